@@ -20,12 +20,12 @@ import click
 import structlog
 
 from common import ownership, startup
-from common.config import CONFIG_FILE, Config
 from common.errors import ConfigError, FatalError
 from common.files import explained
 from common.rpc import sockets
 from common.security.keyring import PUBLIC, SECRET, Keyring
 from common.security.tokens import Tokens
+from common.settings import CONFIG_FILE, CoreConfig
 from common.telemetry import logs, tracing
 
 log = structlog.get_logger()
@@ -208,7 +208,7 @@ def write_as_owner_of(folder: Path) -> None:
     click.get_current_context().with_resource(ownership.as_owner_of(folder))
 
 
-def keyring_of(settings: Config, folder: Path, own: str) -> Keyring | None:
+def keyring_of(settings: CoreConfig, folder: Path, own: str) -> Keyring | None:
     """The keyring of the process at `own` (host:port, or OPERATOR); None if `[security] keys` is not set.
 
     Args:
@@ -230,7 +230,7 @@ def keyring_of(settings: Config, folder: Path, own: str) -> Keyring | None:
     return ring
 
 
-def tokens_of(settings: Config, folder: Path) -> Tokens | None:
+def tokens_of(settings: CoreConfig, folder: Path) -> Tokens | None:
     """The tokens that a facade accepts; None if it checks none. `folder` contains config.toml.
 
     Raises:

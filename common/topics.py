@@ -20,6 +20,7 @@ INTERNAL = "_"  # begins the name of a topic for the cluster's own records, whic
 ERASURES_TOPIC = f"{INTERNAL}erasures"  # has the records of erasures by query
 ERASED_IDS_TOPIC = f"{INTERNAL}erased"  # has the records of erasures by id
 TOKENS_TOPIC = f"{INTERNAL}tokens"  # has the additions and revocations of tokens
+ALERTS_TOPIC = f"{INTERNAL}alerts"  # has the alert rules, and the progress of their evaluation
 URGENT_TOPICS = (ERASURES_TOPIC, ERASED_IDS_TOPIC, TOKENS_TOPIC)  # their messages may use the reserve of a full disk
 STORED_NAME = f"{INTERNAL}?{NAME}"
 

@@ -10,9 +10,9 @@ import falcon
 from falcon.routing import CompiledRouter
 
 from common.config import Config, TopicSettings
-from common.config.schema import LOKI_LABELS
 from common.errors import ThreefoldError
 from common.query.loki.origins import Origin
+from common.query.loki.settings import LOKI_LABELS
 from common.security.tokens import Scope
 from facade.api import middleware, openapi, responses
 from facade.api import topics as request_topics

@@ -15,7 +15,6 @@ from common.cluster.identity import IdFollower
 from common.cluster.registry_client import Registration
 from common.cluster.releases import ReleaseCheckingTransport
 from common.cluster.roster import Roster, RosterFile
-from common.cluster.settings import shared_settings
 from common.config.live import DestinationKinds, LiveConfig
 from common.formats.lines.catalog import FormatCatalog
 from common.rpc.client import PooledTransport, WaitingTransport
@@ -113,7 +112,7 @@ class Assembly:
         collector = StatusCollector(
             client,
             own=listed_address,
-            settings=shared_settings(settings),
+            settings=settings.shared(),
             warnings=warnings,
             auth_warnings=cluster_tokens.warnings if cluster_tokens else list,
             command_of=partial(cluster_command, settings, path) if path else plain_command,

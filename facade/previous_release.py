@@ -2,13 +2,13 @@
 
 from functools import partial
 
+from common.alerts.rules import Rule
 from common.client.discovery import MESSAGES
 from common.errors import PeerError, RequestError
 from common.protocol.admin import Inspect, Report
-from common.protocol.alert_rules import Rule
-from common.protocol.search import staged_of
-from common.protocol.tables import decoded_plan
 from common.query.dimensions import RECORD_KIND
+from common.query.protocol.search import staged_of
+from common.query.protocol.tables import decoded_plan
 from common.query.stages.base import Stage
 from common.query.stages.format import ApplyFormat
 from common.query.tree import Builtin, subjects

@@ -5,26 +5,15 @@ from collections.abc import Callable
 from msgspec import structs
 
 from common import ids
+from common.alerts.protocol import InspectAlerts, SendTest
 from common.client.discovery import Discovery
 from common.client.log import LogClient, RetryPolicy
 from common.errors import Cause, CostlyQueryError, InvalidMessageError, UnavailableError
 from common.protocol.admin import Inspect, report
-from common.protocol.alerts import InspectAlerts, SendTest
 from common.protocol.codec import Reply, Request
-from common.protocol.messages import (
-    Code,
-    Count,
-    Counted,
-    Describe,
-    Description,
-    Page,
-    Ping,
-    Read,
-    State,
-    Status,
-    failure,
-)
+from common.protocol.messages import Code, Describe, Description, Page, Ping, Read, State, Status, failure
 from common.protocol.search import TOO_COSTLY
+from common.query.protocol.scans import Count, Counted
 from common.query.steps import ALL_MS
 from nodes.alerts.service import AlertService
 

@@ -4,7 +4,8 @@ import asyncio
 import contextlib
 import time
 from collections.abc import Callable, Coroutine, Iterator, Mapping
-from typing import Any, TypeVar, get_args
+from functools import cache
+from typing import Any, TypeVar
 
 import prometheus_client
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
@@ -23,7 +24,6 @@ REPORT_S = 1.0  # timeout for the node's report; after it a scrape has only coun
 SILENT_S = 3.0  # a client that sends nothing for so long is disconnected, because it holds a thread
 # Upper limits of the histogram buckets; a request with a ticket is answered within about 0.6 s.
 SECONDS = (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0)
-_TYPE_NAMES = {kind: str(kind.__struct_config__.tag) for kind in get_args(Request)}
 
 T = TypeVar("T")
 AskReport = Callable[[], Coroutine[Any, Any, Report]]
@@ -92,7 +92,7 @@ class NodeMetrics:
             outcome = str(reply.code)
         else:
             outcome = "ok"
-        self._requests.ended((_TYPE_NAMES[type(request)], outcome), time.perf_counter() - began_s)
+        self._requests.ended((_type_name(type(request)), outcome), time.perf_counter() - began_s)
 
     def watch(
         self, report: AskReport, health: AskHealth, refused: Callable[[], Mapping[str, int]], reads: Mapping[str, int]
@@ -221,3 +221,8 @@ class _State(Collector):
         except (TimeoutError, ThreefoldError):
             asking.cancel()
             return None
+
+
+@cache
+def _type_name(kind: type[Request]) -> str:
+    return str(kind.__struct_config__.tag)

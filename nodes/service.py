@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, get_args
 from msgspec import json, structs
 
 from common import ids
+from common.alerts.protocol import Match
 from common.errors import InvalidMessageError, RefusedError, StoreError
 from common.protocol.admin import (
     HEALTH,
@@ -22,32 +23,33 @@ from common.protocol.admin import (
     Report,
     report,
 )
-from common.protocol.alert_rules import TOPIC as ALERTS_TOPIC
-from common.protocol.alerts import FindErased, Forget, Match
 from common.protocol.codec import Reply, Request
 from common.protocol.messages import (
     HOLD_S,
+    LOG,
     REASON_CHARACTERS,
     Append,
-    BaseScan,
     Code,
     Erase,
     Failure,
+    FindErased,
+    Forget,
     Lookup,
     LookupResult,
     Ping,
     Read,
     ReadSince,
-    ScanRequest,
     State,
     Status,
     Tail,
     failure,
 )
 from common.protocol.replication import Digest, ListEntries, ListErasures, Verify
-from common.protocol.tables import Tabulate, Tabulated
 from common.protocol.transfer import FetchRecords, ReadSnapshot, TakeSnapshot
+from common.query.protocol.scans import ScanRequest
+from common.query.protocol.tables import Tabulate, Tabulated
 from common.rpc.server import IN_FLIGHT
+from common.topics import ALERTS_TOPIC
 from nodes import folder_notes
 from nodes.agreement import Agreement
 from nodes.handlers import forecast, topic_reports
@@ -74,8 +76,6 @@ if TYPE_CHECKING:
 # Limit of appends and reads in flight, including those that peers forward. The rest of IN_FLIGHT is for replication,
 # because a node that a flood of clients keeps from answering its peers is fenced.
 CLIENT_REQUESTS = IN_FLIGHT * 3 // 4
-
-ClientRequest = Append | Erase | FindErased | Forget | BaseScan | ReadSince | Match | Tail
 
 
 class LoggingNode:
@@ -193,7 +193,7 @@ class LoggingNode:
         if type(request) not in self._answers:
             raise InvalidMessageError(f"a logging node does not answer {type(request).__name__}")
         # Only the requests of clients are counted, and refused while this node cannot serve.
-        is_client = isinstance(request, ClientRequest)
+        is_client = request.SUBJECT == LOG
         if is_client:
             refusal = self._refusal()
             if refusal:

@@ -8,7 +8,6 @@ from dataclasses import dataclass
 from msgspec import UNSET, structs
 
 from common.cluster.roster import Roster
-from common.config import Config, ServiceIps
 from common.errors import ConfigError, InvalidMessageError, suggestion
 from common.protocol import admin
 from common.protocol.admin import Inspect, Leases, ListLeases, report
@@ -29,6 +28,7 @@ from common.protocol.messages import (
     Status,
 )
 from common.protocol.replication import Admit, Bootstrap, Fence, Renew
+from common.settings import CoreConfig, ServiceIps
 from registry.in_sync import FIRST_RENEWALS_S, InSyncDirectory, ReplicaLease
 
 SERVICES = tuple(ServiceIps.__struct_encode_fields__)
@@ -84,7 +84,7 @@ class Directory:
         }
 
     @classmethod
-    def from_config(cls, config: Config, *, is_known: Callable[[str], bool] = lambda _address: True) -> "Directory":
+    def from_config(cls, config: CoreConfig, *, is_known: Callable[[str], bool] = lambda _address: True) -> "Directory":
         """A directory of the services and settings in `[service_ips]` and `[hazelcast]`."""
         return cls(
             {

@@ -29,9 +29,9 @@ from common.config import config_option
 from common.errors import FatalError, InvalidMessageError, RequestError, ServiceError, without_pattern
 from common.files import arriving_lines, why_no_text
 from common.formats import values
-from common.protocol.content import FIELDS_BYTES, Message, MessageId, Text, canonical, content_bytes
+from common.protocol.content import FIELDS_BYTES, Message, MessageId, Text, canonical, content_bytes, fields_of
 from common.protocol.messages import Page
-from common.query.text import SPELLINGS, fields_of
+from common.query.text import SPELLINGS
 from common.rpc.client import PooledTransport, WaitingTransport
 from common.security import keyring
 from common.topics import DEFAULT, NAME, NAME_RULE, shown_name, stored_name

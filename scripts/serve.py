@@ -32,7 +32,6 @@ from common.cluster.roster import (
     read_roster,
     write_roster,
 )
-from common.cluster.settings import shared_settings
 from common.config import config_option, data_folder, expanded
 from common.config.loading import FOUNDER
 from common.errors import FatalError, StoreError
@@ -367,7 +366,7 @@ def _enter(
 ) -> Roster:
     """Ask the other hosts, and return the roster with which this one starts; raises FatalError if it must not."""
     this_host = settings.serve.host
-    shared = shared_settings(settings)
+    shared = settings.shared()
     journal = folder / journal_name(ports_of(this_host).node)
     if stored and len(stored.active) == 1 and recovery.has_vanished(journal):  # No peer would fill an empty log.
         option = f"--data {shlex.quote(str(folder))}"

@@ -15,8 +15,8 @@ import click
 from click.core import ParameterSource
 
 from common import config, hostport, process
+from common.alerts.destinations import catalog
 from common.cluster.roster import FIRST_PORT, OFFSETS
-from common.destinations import catalog
 from scripts.client import Client
 from scripts.client.collector import heartbeat, uncollected
 from scripts.client.errors import Error, RefusedError, UnavailableError

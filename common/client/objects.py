@@ -17,9 +17,8 @@ import msgspec
 from common import ids
 from common.batches import batched
 from common.client.log import LogClient
-from common.protocol.alerts import Forget
 from common.protocol.content import Message
-from common.protocol.messages import PAGE_MESSAGES, Append, Appended, Arrived, Erased, ReadSince
+from common.protocol.messages import PAGE_MESSAGES, Append, Appended, Arrived, Erased, Forget, ReadSince
 from common.protocol.position import BEGINNING
 
 APPEND_BYTES = 500_000  # The limit on the texts in one request.

@@ -4,12 +4,14 @@ import os
 from collections.abc import Iterable
 from pathlib import Path
 
-from common.client.object_kinds import TOKENS
-from common.client.objects import ObjectTable
+from common.client.objects import ObjectKind, ObjectTable
 from common.files import write_flushed
 from common.security.tokens import TokenEntry
+from common.topics import TOKENS_TOPIC
 
 FILE = "cluster-tokens.jsonl"
+# A revocation never expires, because a token file may still have its token.
+TOKENS = ObjectKind(TOKENS_TOPIC, TokenEntry, is_tombstone=lambda _: False)
 
 
 def load(file: Path) -> dict[str, TokenEntry]:

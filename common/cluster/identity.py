@@ -11,10 +11,9 @@ from msgspec import structs
 from common.cluster import ids
 from common.cluster.ids import ClusterId
 from common.cluster.roster import Roster, RosterFile, ports_of
-from common.cluster.settings import shared_settings
-from common.config import Config
 from common.protocol.identity import PROFILE_ADDRESSES, Profile
 from common.protocol.messages import OLDEST_PEER, UPGRADE_ADVICE, Code, Failure
+from common.settings import CoreConfig
 
 log = structlog.get_logger()
 
@@ -31,7 +30,7 @@ class Mismatch(NamedTuple):
     address: str
 
 
-def profile_of(settings: Config, address: str = "", roster: Roster | None = None) -> Profile:
+def profile_of(settings: CoreConfig, address: str = "", roster: Roster | None = None) -> Profile:
     """The profile of the process at host:port before it has asked others."""
     profile = Profile(
         address=address,
@@ -39,7 +38,7 @@ def profile_of(settings: Config, address: str = "", roster: Roster | None = None
         cluster_id=roster.cluster_id if roster else "",
         nodes=settings.service_ips.logging_service,
         registries=settings.registry.addresses,
-        settings=shared_settings(settings),
+        settings=settings.shared(),
     )
     return with_hosts(profile, roster) if roster else profile
 
@@ -89,8 +88,8 @@ class ProcessIdentity(ABC):
         """Replace the configured addresses by those of the hosts of `threefold serve`."""
         self.profile = with_hosts(self.profile, roster)
 
-    def use_settings(self, settings: Config) -> None:
-        self.profile = structs.replace(self.profile, settings=shared_settings(settings))
+    def use_settings(self, settings: CoreConfig) -> None:
+        self.profile = structs.replace(self.profile, settings=settings.shared())
 
     def hold(self, cluster_id: ClusterId) -> None:
         if cluster_id == (self.profile.cluster_id, self.profile.certainty):
@@ -215,7 +214,7 @@ class IdFollower(ProcessIdentity):
 
     @classmethod
     def of(
-        cls, settings: Config, hosts: RosterFile | None, address: str = "", *, is_registry: bool = False
+        cls, settings: CoreConfig, hosts: RosterFile | None, address: str = "", *, is_registry: bool = False
     ) -> "IdFollower":
         """The identity of the process at host:port, or of a command, which has no address."""
         roster = hosts.roster if hosts else None

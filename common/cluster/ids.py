@@ -4,8 +4,8 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Sequence
 from typing import NamedTuple
 
-from common.config import ServiceIps
 from common.protocol.identity import Certainty, Profile
+from common.settings import ServiceIps
 
 RANDOM_BITS = 64
 DEFAULT_NODES = ServiceIps().logging_service

@@ -14,20 +14,14 @@ from typing import cast
 from common.errors import PeerError
 from common.protocol import codec
 from common.protocol.admin import Inspect, Report
-from common.protocol.alerts import FindErased, Forget, InspectAlerts, Match
 from common.protocol.codec import Reply, Request
 from common.protocol.messages import (
+    LOG,
     OLDEST_PEER,
     OUTDATED,
     OUTDATED_REPLICA,
-    Append,
-    Erase,
-    ReadSince,
-    ScanRequest,
-    Tail,
 )
 from common.protocol.replication import Heartbeat, Join, Replicate
-from common.protocol.tables import Tabulate
 from common.rpc.client import Network, Transport
 from common.rpc.pipeline import Watcher
 from common.rpc.server import DirectHandler
@@ -35,11 +29,6 @@ from common.rpc.server import DirectHandler
 VERSION_S = 0.3  # timeout for the version of a peer, which delays the first request to it
 OUTDATED_S = 1.0  # an outdated peer is asked again after this time, because it may have been upgraded
 SILENT_S = 10.0  # and a silent one after this time, so that a hung peer delays few requests
-
-# Registries and probes are not checked: both sides need the same arbiter, and the status names outdated peers.
-_ABOUT_THE_LOG = Append | Erase | ScanRequest | Tabulate | ReadSince | Tail | Match | Forget | FindErased
-# Messages nodes do ask outdated ones about alerts, or both would evaluate the rules.
-_ABOUT_THE_LOG_OR_ALERTS = _ABOUT_THE_LOG | InspectAlerts
 
 
 def is_outdated(version: str) -> bool:
@@ -84,7 +73,8 @@ class ReleaseCheckingTransport:
         self._peers = _PeerReleases(clock)
 
     def call(self, address: str, request: Request, *, timeout_s: float) -> Reply:
-        if isinstance(request, _ABOUT_THE_LOG_OR_ALERTS):
+        # Registries and probes are not checked: both sides need the same arbiter, and the status names outdated peers.
+        if request.SUBJECT:
             if self._peers.is_due(address):
                 self._peers.note(address, self._inspect(address))
             if address in self._peers.outdated:
@@ -128,7 +118,8 @@ class ReleaseCheckingNetwork:
         return await self._network.refuses(address)
 
     async def call(self, address: str, request: Request, *, timeout_s: float) -> Reply:
-        if isinstance(request, _ABOUT_THE_LOG):
+        # Messages nodes do ask outdated ones about alerts, or both would evaluate the rules.
+        if request.SUBJECT == LOG:
             if self._peers.is_due(address):
                 await asyncio.wait([self._check(address)])
             if address in self._peers.outdated:

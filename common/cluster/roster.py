@@ -16,11 +16,11 @@ import msgspec
 import structlog
 
 from common import hostport
-from common.config import Config
 from common.errors import FatalError
 from common.files import flush_folder, version_of, write_private
 from common.protocol.hosts import HOST_ENTRIES, HostAddress, HostAddresses, HostEntries, HostEntry
 from common.protocol.messages import MEMBERS, ClusterIdText
+from common.settings import CoreConfig
 
 log = structlog.get_logger()
 
@@ -183,7 +183,7 @@ class RosterFile:
         self.roster = read_roster(folder)
 
     @classmethod
-    def of(cls, settings: Config, config_folder: Path) -> "RosterFile | None":
+    def of(cls, settings: CoreConfig, config_folder: Path) -> "RosterFile | None":
         """The file of a process that `threefold serve` has started; None if the configuration names all addresses."""
         return cls(config_folder / settings.storage.directory) if settings.serve.host else None
 

@@ -7,8 +7,8 @@ from typing import NamedTuple
 
 import msgspec
 
-from common.config import Config, TopicSettings
 from common.protocol.admin import ConfirmedLimit, LimitKey
+from common.topics import TopicSettings
 
 MIN_IN_SYNC, ARCHIVE_URL, TOKENS = "[storage] min_in_sync", "[archive] url", "[security] tokens"
 NOTIFY = "[notify]"  # the names and kinds of the destinations; nothing else, because URLs are secrets
@@ -59,48 +59,8 @@ class Difference(NamedTuple):
     addresses: Mapping[str, Sequence[str]]
 
 
-def shared_settings(config: Config) -> dict[str, str]:
-    """The settings that hosts compare, by key. Most are as written in config.toml; long or secret ones are reduced."""
-    texts = {
-        ARCHIVE_URL: as_written(config.archive.url.rstrip("/")),
-        MIN_IN_SYNC: as_written(config.storage.min_in_sync),
-        DETECT_FORMATS: as_written(config.storage.detect_formats),
-    }
-    for table, keys in ADVISED.items():
-        for key in keys:
-            texts[f"[{table}] {key}"] = as_written(getattr(getattr(config, table), key))
-
-    # These may be long, so only their digests are compared. The order within their lists does not matter.
-    if config.roles:
-        texts[ROLES] = _version(config.roles)
-    filters = config.filters.items()
-    drops = {topic: sorted(settings.drop) for topic, settings in filters if settings.drop}
-    for topic, settings in filters:
-        if settings.drop_whole_entries:  # without it, the digest is that of earlier releases
-            drops.setdefault(topic, []).append("drop_whole_entries = true")
-    texts[DROP] = _version(drops)
-    texts[MASKS] = _version(
-        {
-            topic: [sorted(settings.mask_fields), sorted(settings.mask_patterns), *sorted(settings.mask_keys)]
-            for topic, settings in filters
-            if settings.has_masks
-        }
-    )
-    texts[FORMATS] = _version(config.formats)
-    texts[NOTIFY] = ", ".join(f"{name} ({config.notify[name].kind})" for name in sorted(config.notify)) or "empty"
-
-    switches = {  # only whether they are set: paths may differ, and the hash is secret
-        TOKENS: config.security.tokens,
-        "[facade] tls_cert": config.facade.tls_cert,
-        "[sso] secret_sha256": config.sso.secret_sha256,
-    }
-    for key, value in switches.items():
-        texts[key] = "set" if value else NOT_SET
-    return texts
-
-
-def _version(tables: Mapping[str, object]) -> str:
-    """A digest of some tables."""
+def digest_of(tables: Mapping[str, object]) -> str:
+    """A short text that stands for some tables when hosts compare them."""
     if not tables:
         return NOT_SET
     return f"version {hashlib.sha256(msgspec.json.encode(tables, order='sorted')).hexdigest()[:8]}"

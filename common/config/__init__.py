@@ -3,10 +3,11 @@
 Each `__main__` and the launcher call `load`; all other code gets the settings that it needs as arguments.
 """
 
+from common.alerts.destinations.settings import NotifySettings
+from common.alerts.settings import AlertSettings
 from common.config.loading import (
     ADDRESS,
     CHECKOUT,
-    CONFIG_FILE,
     NAME,
     PACKAGED,
     as_toml,
@@ -22,24 +23,9 @@ from common.config.loading import (
     variable_of,
     without_overrides,
 )
-from common.config.schema import (
-    HIDDEN,
-    AlertSettings,
-    Archive,
-    Config,
-    Facade,
-    Hazelcast,
-    Limits,
-    ServiceIps,
-    Storage,
-    all_tables,
-    by_heading,
-    certificate_copy,
-    is_secret,
-    metrics_of,
-)
+from common.config.schema import HIDDEN, Config, Facade, all_tables, by_heading, certificate_copy, is_secret, metrics_of
 from common.config.validation import check, expanded, with_service_ips
-from common.destinations.settings import NotifySettings
+from common.settings import CONFIG_FILE, Archive, Hazelcast, Limits, ServiceIps, Storage
 from common.topics import TopicSettings
 
 __all__ = [

@@ -6,7 +6,7 @@ from functools import partial
 
 from common.config.schema import Config
 from common.errors import ConfigError, RequestError
-from common.protocol.search import NAME_CHARACTERS
+from common.protocol.content import NAME_CHARACTERS
 from common.query import sources
 from common.query.dropping import parse_drop
 from common.query.tree import PATTERN_INSTRUCTIONS, compiled

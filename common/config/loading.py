@@ -18,10 +18,11 @@ import structlog
 import tomli
 from msgspec.structs import fields
 
-from common.config.schema import HIDDEN, PREFIX, TABLES, Config
+from common.config.schema import HIDDEN, TABLES, Config
 from common.config.validation import SHOWN_CHARACTERS, check, checked_value, expanded
 from common.errors import ConfigError, suggestion
 from common.files import read_text
+from common.settings import CONFIG_FILE, PREFIX
 
 log = structlog.get_logger()
 
@@ -29,7 +30,6 @@ NAME = "config.toml"
 SERVED = "serve.toml"  # the effective configuration in a data folder, which `threefold serve` writes at each start
 PACKAGED = Path(__file__).parents[1] / "default.toml"  # the configuration of an installation without a config.toml
 CHECKOUT = Path(__file__).parents[2] / NAME
-CONFIG_FILE = "THREEFOLD_CONFIG"  # names the configuration file
 ADDRESS = "THREEFOLD_ADDRESS"  # names the process that `scripts.launcher.ping` asks
 FOUNDER = "THREEFOLD_FOUNDER"  # the default of `threefold serve --founder`
 _NOT_SETTINGS = (CONFIG_FILE, ADDRESS, FOUNDER)

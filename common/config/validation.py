@@ -12,27 +12,15 @@ import tomli
 from msgspec import Struct, inspect
 from msgspec.structs import FieldInfo, fields, replace
 
-from common.config.schema import (
-    HIDDEN,
-    MAP_SHARE,
-    NAMED_TABLES,
-    PREFIX,
-    TABLES,
-    AlertSettings,
-    Config,
-    Facade,
-    Hazelcast,
-    named_type,
-)
-from common.destinations.settings import NotifySettings
-from common.destinations.urls import WEB, why_no_url
+from common.alerts.settings import check_alerts, check_destination
+from common.config.schema import HIDDEN, NAMED_TABLES, TABLES, Config, Facade, named_type
 from common.errors import ConfigError, suggestion
 from common.hostport import HIGHEST_PORT, split
+from common.settings import MAP_SHARE, Hazelcast
 from common.topics import DEFAULT, MOST_TOPICS, NAME_RULE
 from common.topics import NAME as TOPIC_NAME
 
 SHOWN_CHARACTERS = 80  # An error shows at most this much of a wrong value.
-PUBLIC_URL_CHARACTERS = 500  # leaves room for the search in a link
 
 
 def check(tables: Mapping[str, object]) -> Config:
@@ -54,8 +42,8 @@ def check(tables: Mapping[str, object]) -> Config:
     config = replace(msgspec.convert(checked, Config), notify=notify)
     _refuse_inconsistent(config)
     for name, destination in config.notify.items():
-        _refuse_wrong_destination(f"notify.{name}", destination)
-    _refuse_wrong_alerts(config.alerts)
+        check_destination(f"notify.{name}", destination)
+    check_alerts(config.alerts)
     _refuse_half_of_sso(config)
     if config.filters:
         from common.config.filters import check_filters  # noqa: PLC0415 (most processes need no query parser)
@@ -231,67 +219,6 @@ def _refuse_oversized_map(hazelcast: Hazelcast) -> None:
         raise ConfigError(
             f"[hazelcast] map_mb is {hazelcast.map_mb}, over {MAP_SHARE:.0%} of heap_mb: "
             f"set heap_mb = {math.ceil(hazelcast.map_mb / MAP_SHARE)} or more"
-        )
-
-
-def _secret_key(table: str, keys: Mapping[str, Any], secret: str) -> str:
-    """Which of the keys SECRET, SECRET_file and SECRET_env a table sets; "" if none."""
-    given = [key for key in (secret, f"{secret}_file", f"{secret}_env") if keys.get(key)]
-    if len(given) > 1:
-        raise ConfigError(f"[{table}] has both {given[0]} and {given[1]}: remove one of them")
-    if re.match(r"\w+:/", keys[f"{secret}_file"]):
-        raise ConfigError(f"[{table}] {secret}_file must be the path of a file, such as secrets/{secret}")
-    variable = keys[f"{secret}_env"]
-    if variable and (not re.fullmatch("[A-Za-z_][A-Za-z0-9_]*", variable) or variable.upper().startswith(PREFIX)):
-        raise ConfigError(
-            f"[{table}] {secret}_env must be the name of a variable that does not begin with {PREFIX}, "
-            f"such as OPS_{secret.upper()}"
-        )
-    return given[0] if given else ""
-
-
-def _refuse_wrong_destination(table: str, destination: NotifySettings) -> None:
-    """Raise ConfigError if a [notify.NAME] table lacks a key that its kind needs, or has one that it does not use."""
-    from common.destinations import catalog  # noqa: PLC0415 (the kinds import the query parser)
-
-    keys = msgspec.to_builtins(destination)
-    kind = destination.kind
-    service = catalog.services()[kind]
-    # Each is the name of the key that provides the secret, such as "token_file"; "" if there is none.
-    url_key = _secret_key(table, keys, "url")
-    token_key = _secret_key(table, keys, "token")
-    password_key = _secret_key(table, keys, "password")
-
-    if not url_key and not service.default_url:
-        raise ConfigError(f"[{table}] needs url, url_file or url_env")
-    if destination.url and (reason := why_no_url(destination.url, service.schemes)):
-        raise ConfigError(f"[{table}] url {reason}")
-    unused = catalog.foreign_keys(destination)
-    if token_key and service.auth == "none":
-        unused.append(token_key)
-    if password_key and not service.has_login:
-        unused.append(password_key)
-    if unused:
-        raise ConfigError(f"[{table}] has {unused[0]}, which the kind {kind} does not use: remove it")
-    if bool(destination.user) != bool(password_key):
-        raise ConfigError(f"[{table}] needs both user and password_file or password_env, or none of them")
-    if token_key and password_key:
-        raise ConfigError(f"[{table}] has both {token_key} and {password_key}: remove one of them")
-    if service.auth == "in_request" and not token_key:
-        raise ConfigError(f'[{table}] needs token_file or token_env, such as token_file = "secrets/{kind}-token"')
-    if problem := destination.own(service.keys).problem():
-        raise ConfigError(f"[{table}] {problem}")
-
-
-def _refuse_wrong_alerts(alerts: AlertSettings) -> None:
-    _secret_key("alerts", msgspec.to_builtins(alerts), "heartbeat_url")
-    for key in ("public_url", "heartbeat_url"):
-        if (url := getattr(alerts, key)) and (reason := why_no_url(url, WEB)):
-            raise ConfigError(f"[alerts] {key} {reason}")
-    if len(alerts.public_url) > PUBLIC_URL_CHARACTERS or re.search("[?#<>|]", alerts.public_url):
-        raise ConfigError(
-            f"[alerts] public_url must have at most {PUBLIC_URL_CHARACTERS} characters and no query, "
-            "such as https://logs.example.org/"
         )
 
 

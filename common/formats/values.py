@@ -4,9 +4,10 @@ import codecs
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, cast
 
+from common.protocol.content import NAME_CHARACTERS
+
 AS_WINDOWS_1252 = "threefold.windows-1252"  # the `errors` for decoding UTF-8; unlike "replace", it loses no byte
 EXACT_CHARACTERS = 16  # a float keeps any 15 digits, here with their point
-NAME_CHARACTERS = 128  # limit on the name of a field
 
 Leaf = tuple[str, Any]  # a dotted name and its value
 

@@ -10,7 +10,7 @@ from msgspec import UNSET, Meta, Struct, convert
 from common import VERSION
 from common.protocol.content import Cursor
 from common.protocol.identity import Profile
-from common.protocol.messages import LookupResult, Name, Reason, State, Wire, WireMessage, WireReply
+from common.protocol.messages import LookupResult, Name, Reason, State, Wire, WireReply, WireRequest
 from common.topics import Topic, TopicSettings
 
 REPORTED_TOPICS = 1_000  # limit on the topics of a report; those that were declared once may still be stored
@@ -20,17 +20,17 @@ FilePath = Annotated[str, Meta(max_length=4_096)]
 Since = Annotated[int, Meta(ge=0)]  # milliseconds since 1970, 0 for never
 
 
-class Inspect(WireMessage, frozen=True, kw_only=True):
+class Inspect(WireRequest, frozen=True, kw_only=True):
     """Asks any server for its status. Answered by Report within a fraction of a second; slower details are left out."""
 
     wire: Wire = UNSET
 
 
-class ListLeases(WireMessage, frozen=True, kw_only=True):
+class ListLeases(WireRequest, frozen=True, kw_only=True):
     """Asks a registry for all registered and configured addresses. Answered by Leases."""
 
 
-class Compact(WireMessage, frozen=True, kw_only=True):
+class Compact(WireRequest, frozen=True, kw_only=True):
     """Asks a logging node to seal and merge everything now. Answered by Compacted when the space is free."""
 
 
@@ -43,7 +43,7 @@ class Compacted(WireReply, frozen=True, kw_only=True):
     segments: Count
 
 
-class FindExcess(WireMessage, frozen=True, kw_only=True):
+class FindExcess(WireRequest, frozen=True, kw_only=True):
     """Asks a logging node what exceeds a topic's size limit. Answered by Excess.
 
     Without `exact`, the node may leave most of a segment in excess.
@@ -70,7 +70,7 @@ class ConfirmedLimit(NamedTuple):
     value: Annotated[float, Meta(ge=0)]
 
 
-class ConfirmLimits(WireMessage, frozen=True, kw_only=True):
+class ConfirmLimits(WireRequest, frozen=True, kw_only=True):
     """Asks a logging node to let some limits count for the node `host`, which is down. Answered by Report."""
 
     host: Name

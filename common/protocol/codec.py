@@ -5,15 +5,18 @@ a request may also have `context`: the context of the client request for which i
 
 A server refuses a request with an unknown field. To add a field, give it a default and name it in the message's
 `ADDED`: it is left out of the frame while it has that default, so the previous release refuses only requests that use
-it. The ADDED fields of a reply are also withheld from some senders; see `for_sender`. This module has all that depends
-on the release of the other side.
+it. The ADDED fields of a reply are also withheld from some senders; see `for_sender`.
+
+The codec knows the core's messages. The module that defines a feature's messages adds them with `register`, so a
+process decodes the messages of exactly those features that it imports.
 """
 
 import copy
 import re
+import threading
 from collections.abc import Mapping
 from operator import attrgetter
-from typing import TypeVar, get_args
+from typing import Any, Generic, TypeVar, Union
 
 import msgpack
 import msgspec
@@ -21,193 +24,70 @@ from msgspec import UNSET
 from msgspec.structs import force_setattr, replace
 
 from common.errors import Cause, InvalidMessageError
-from common.protocol.admin import (
-    Compact,
-    Compacted,
-    ConfirmLimits,
-    Excess,
-    FindExcess,
-    Inspect,
-    Leases,
-    ListLeases,
-    Report,
-)
-from common.protocol.alerts import (
-    AlertReport,
-    FindErased,
-    Forget,
-    FoundErased,
-    InspectAlerts,
-    Match,
-    Matched,
-    SendTest,
-    SentTest,
-)
+from common.protocol import admin, hosts, identity, messages, replication, transfer
 from common.protocol.content import VECTOR_ENTRIES
-from common.protocol.hosts import HostsShared, ShareHosts
-from common.protocol.identity import Identified, Identify
 from common.protocol.messages import (
     OLDEST_WIRE,
     OUTDATED,
     REPLY_BYTES,
     REQUEST_BYTES,
     WIRE,
-    Append,
-    Appended,
-    Arrived,
     Code,
-    Count,
-    Deregister,
-    Describe,
-    Description,
-    Erase,
-    Erased,
     Failure,
-    LeaseGranted,
-    Lookup,
-    LookupResult,
-    Ping,
-    ReadSince,
-    Register,
-    ScanReply,
-    ScanRequest,
-    Status,
-    Tail,
-    Tailed,
     WireMessage,
+    WireReply,
+    WireRequest,
 )
 from common.protocol.packed import Packed
-from common.protocol.replication import (
-    Admit,
-    Bootstrap,
-    Digest,
-    Digested,
-    Fence,
-    Heartbeat,
-    Join,
-    ListedErasures,
-    ListEntries,
-    ListErasures,
-    Renew,
-    Renewed,
-    ReplicaState,
-    Replicate,
-    Replicated,
-    Verified,
-    Verify,
-)
-from common.protocol.tables import Tabulate, Tabulated
-from common.protocol.transfer import Chunk, FetchedRecords, FetchRecords, ReadSnapshot, SnapshotTaken, TakeSnapshot
 from common.telemetry.request_context import RequestContext
 
-Request = (
-    Ping
-    | Inspect
-    | ListLeases
-    | Lookup
-    | Register
-    | Deregister
-    | Append
-    | Erase
-    | ScanRequest
-    | Tabulate
-    | ReadSince
-    | Tail
-    | Describe
-    | Join
-    | Heartbeat
-    | Replicate
-    | Renew
-    | Fence
-    | Admit
-    | Bootstrap
-    | Digest
-    | ListEntries
-    | ListErasures
-    | Verify
-    | Compact
-    | FindExcess
-    | ConfirmLimits
-    | TakeSnapshot
-    | ReadSnapshot
-    | FetchRecords
-    | ShareHosts
-    | Identify
-    | Match
-    | Forget
-    | FindErased
-    | InspectAlerts
-    | SendTest
-)
-Reply = (
-    Status
-    | Report
-    | Leases
-    | LookupResult
-    | LeaseGranted
-    | Appended
-    | Erased
-    | ScanReply
-    | Tabulated
-    | Arrived
-    | Tailed
-    | Description
-    | ReplicaState
-    | Replicated
-    | Renewed
-    | Digested
-    | ListedErasures
-    | Verified
-    | Compacted
-    | Excess
-    | SnapshotTaken
-    | Chunk
-    | FetchedRecords
-    | HostsShared
-    | Identified
-    | Matched
-    | FoundErased
-    | AlertReport
-    | SentTest
-    | Failure
-)
+Request = WireRequest
+Reply = WireReply
 
 # Frames that are longer than this are unpacked with msgpack first. It rejects an array that is too long before it reads
 # the items; msgspec checks the length afterwards, which takes 0.3 s for a frame of 1 MB.
 SCANNED_BYTES = 65_536
 Decoded = TypeVar("Decoded", Request, Reply)
 
-ADDED_DEFAULTS = {
-    kind: {field.name: field.default for field in msgspec.structs.fields(kind) if field.name in kind.ADDED}
-    for kind in (*get_args(Request), *get_args(Reply))
-}
-_LISTS_WITH_TOPICS = {
-    kind: [name for name in ("entries", "records") if name in kind.__struct_fields__ and kind is not Report]
-    for kind in ADDED_DEFAULTS
-}
-_REQUESTS_WITH_WIRE = {kind for kind in get_args(Request) if "wire" in kind.__struct_fields__}
-_GROUPING = (Count, Match, Tabulate)
-# Rules for new kinds group by these dimensions. Releases compute them differently, so a known bug would look new.
-_KINDS_OF_RULES = re.compile(r'"\\u0000form"|"@error\(\\u0000kind')
 # Releases before 0.3.0 refuse every request of a cluster with these words, and send no cause.
 _UNKNOWN_CLUSTER_ID = re.compile(r"\w+: Object contains unknown field `cluster_id`")
 
-_REQUEST_TYPES, _REPLY_TYPES = (
-    {kind.__struct_config__.tag: kind for kind in get_args(kinds)} for kinds in (Request, Reply)
-)
+
+class _MessageTypes(Generic[Decoded]):
+    """The registered requests or replies by their names in frames, and a decoder for all of them."""
+
+    decoder: "msgspec.msgpack.Decoder[Decoded]"
+
+    def __init__(self, limit_bytes: int) -> None:
+        self.limit_bytes = limit_bytes
+        self.by_name: dict[str, type[Decoded]] = {}
+
+    def add(self, kinds: list[type[Decoded]]) -> None:
+        # The decoder raises TypeError if two types have the same name.
+        self.decoder = msgspec.msgpack.Decoder(Union[(*self.by_name.values(), *kinds)], dec_hook=_packed_of)
+        self.by_name = self.by_name | {str(kind.__struct_config__.tag): kind for kind in kinds}
 
 
-def _packed_of(_kind: type, data: object) -> Packed:
-    if not isinstance(data, bytes):
-        raise TypeError(f"expected `bytes`, got `{type(data).__name__}`")
-    return Packed.checked(data)
-
-
-# msgspec 0.22 inspects the types of a struct at their first use, and crashes the process if two threads trigger that at
-# once. These decoders make it inspect all types at import.
-_request_decoder: "msgspec.msgpack.Decoder[Request]" = msgspec.msgpack.Decoder(Request, dec_hook=_packed_of)
-_reply_decoder: "msgspec.msgpack.Decoder[Reply]" = msgspec.msgpack.Decoder(Reply)
+REQUESTS = _MessageTypes[Request](REQUEST_BYTES)
+REPLIES = _MessageTypes[Reply](REPLY_BYTES)
+_added_defaults: dict[type[WireMessage], dict[str, Any]] = {}
+_lists_with_topics: dict[type[WireMessage], list[str]] = {}
 _encoder = msgspec.msgpack.Encoder(enc_hook=attrgetter("data"))
+# msgspec 0.22 inspects the types of a struct at their first use, and crashes the process if two threads trigger that at
+# once. Making the decoders under this lock inspects all types.
+_register_lock = threading.Lock()
+
+
+def register(*kinds: type[WireMessage]) -> None:
+    """Add types of requests and replies. A type must be registered before it is encoded or decoded."""
+    with _register_lock:
+        for kind in kinds:
+            defaults = {field.name: field.default for field in msgspec.structs.fields(kind)}
+            _added_defaults[kind] = {name: defaults[name] for name in kind.ADDED}
+            if kind is not admin.Report:  # its fields of these names are counts
+                _lists_with_topics[kind] = [name for name in ("entries", "records") if name in defaults]
+        REQUESTS.add([kind for kind in kinds if issubclass(kind, Request)])
+        REPLIES.add([kind for kind in kinds if issubclass(kind, Reply)])
 
 
 def encode(message: Request | Reply, context: RequestContext | None = None) -> bytes:
@@ -215,15 +95,13 @@ def encode(message: Request | Reply, context: RequestContext | None = None) -> b
     framed = copy.copy(message)  # `replace` would validate the message again
     force_setattr(framed, "v", OLDEST_WIRE)
     force_setattr(framed, "context", context or UNSET)
-    if kind in _REQUESTS_WITH_WIRE and message.wire is UNSET:  # type: ignore[union-attr]
-        force_setattr(framed, "wire", WIRE)
-    for name in _LISTS_WITH_TOPICS.get(kind, ()):  # programs that know no topics expect the shorter list
+    if isinstance(framed, Request):
+        if getattr(framed, "wire", None) is UNSET:
+            force_setattr(framed, "wire", WIRE)
+        framed.before_encode()
+    for name in _lists_with_topics.get(kind, ()):  # programs that know no topics expect the shorter list
         force_setattr(framed, name, [item if item.topic else item[:-1] for item in getattr(message, name)])
-    if kind in _GROUPING:
-        grouped_by = _dimensions_in(message)
-        if "@record(" in grouped_by or _KINDS_OF_RULES.search(grouped_by):
-            force_setattr(framed, "kinds", True)
-    for name, default in ADDED_DEFAULTS.get(kind, {}).items():
+    for name, default in _added_defaults[kind].items():
         if getattr(framed, name) == default:
             force_setattr(framed, name, UNSET)
     return _encoder.encode(framed)
@@ -231,27 +109,15 @@ def encode(message: Request | Reply, context: RequestContext | None = None) -> b
 
 def decode_request(frame: bytes) -> tuple[Request, RequestContext | None]:
     """The request in a frame and its request context; raises InvalidMessageError for any other bytes."""
-    request, context = _decode(_request_decoder, frame, REQUEST_BYTES, _REQUEST_TYPES)
-    lacks_flag = isinstance(request, _GROUPING) and not request.kinds
-    if lacks_flag and _KINDS_OF_RULES.search(_dimensions_in(request)):
-        raise InvalidMessageError("the kinds of messages have changed; ask a node of the sender's release")
+    request, context = _decode(frame, REQUESTS)
+    request.after_decode()
     return request, context
-
-
-def _dimensions_in(request: object) -> str:
-    """A JSON text that has all dimensions of one of _GROUPING."""
-    match request:
-        case Count():
-            return msgspec.json.encode(request.group).decode()
-        case Match():
-            return msgspec.json.encode([watch.by for watch in request.watches]).decode()
-    return request.plan if isinstance(request, Tabulate) else ""
 
 
 def decode_reply(frame: bytes) -> Reply:
     """The reply in a frame; raises InvalidMessageError for any other bytes."""
     try:
-        reply = _decode(_reply_decoder, frame, REPLY_BYTES, _REPLY_TYPES)[0]
+        reply = _decode(frame, REPLIES)[0]
     except InvalidMessageError as error:
         if error.cause is Cause.OUTDATED_PEER:  # such a server refuses every frame of ours
             return OUTDATED
@@ -270,26 +136,30 @@ def for_sender(request: Request, reply: Reply) -> Reply:
         return reply
     if any(getattr(request, name, None) for name in ("wire", "scanners", "fresh")):
         return reply
-    return replace(reply, **ADDED_DEFAULTS[type(reply)])
+    return replace(reply, **_added_defaults[type(reply)])
 
 
-def _decode(
-    decoder: "msgspec.msgpack.Decoder[Decoded]", frame: bytes, limit_bytes: int, kinds: Mapping[str, type[WireMessage]]
-) -> tuple[Decoded, RequestContext | None]:
-    if len(frame) > limit_bytes:
-        raise InvalidMessageError(f"a frame of {len(frame)} bytes is over the limit of {limit_bytes}")
+def _decode(frame: bytes, types: _MessageTypes[Decoded]) -> tuple[Decoded, RequestContext | None]:
+    if len(frame) > types.limit_bytes:
+        raise InvalidMessageError(f"a frame of {len(frame)} bytes is over the limit of {types.limit_bytes}")
     if len(frame) > SCANNED_BYTES:
         _unpack(frame)
     try:
-        message = decoder.decode(frame)
+        message = types.decoder.decode(frame)
     except (msgspec.DecodeError, ValueError, RecursionError) as error:
-        raise _why_invalid(_unpack(frame), kinds, error) from error
+        raise _why_invalid(_unpack(frame), types.by_name, error) from error
     if not OLDEST_WIRE <= message.v <= WIRE:
         raise _other_version(message.v or None)
     context = message.context or None
     force_setattr(message, "v", 0)
     force_setattr(message, "context", UNSET)
     return message, context
+
+
+def _packed_of(_kind: type, data: object) -> Packed:
+    if not isinstance(data, bytes):
+        raise TypeError(f"expected `bytes`, got `{type(data).__name__}`")
+    return Packed.checked(data)
 
 
 def _unpack(frame: bytes) -> object:
@@ -332,3 +202,23 @@ def _shown(value: object) -> str:
 
 def _no_extension(code: int, _data: bytes) -> object:
     raise ValueError(f"extension type {code} is not used")
+
+
+register(
+    *(messages.Ping, messages.Status, messages.Failure),
+    *(messages.Lookup, messages.LookupResult, messages.Register, messages.Deregister, messages.LeaseGranted),
+    *(messages.Append, messages.Appended, messages.Read, messages.Page, messages.Describe, messages.Description),
+    *(messages.ReadSince, messages.Arrived, messages.Tail, messages.Tailed),
+    *(messages.Erase, messages.Forget, messages.Erased, messages.FindErased, messages.FoundErased),
+    *(replication.Join, replication.Heartbeat, replication.ReplicaState),
+    *(replication.Replicate, replication.Replicated),
+    *(replication.Renew, replication.Fence, replication.Admit, replication.Bootstrap, replication.Renewed),
+    *(replication.Digest, replication.Digested, replication.Verify, replication.Verified),
+    *(replication.ListEntries, replication.ListErasures, replication.ListedErasures),
+    *(transfer.TakeSnapshot, transfer.SnapshotTaken, transfer.ReadSnapshot, transfer.Chunk),
+    *(transfer.FetchRecords, transfer.FetchedRecords),
+    *(admin.Inspect, admin.Report, admin.ListLeases, admin.Leases),
+    *(admin.Compact, admin.Compacted, admin.FindExcess, admin.Excess, admin.ConfirmLimits),
+    *(hosts.ShareHosts, hosts.HostsShared),
+    *(identity.Identify, identity.Identified),
+)

@@ -13,6 +13,7 @@ from common.topics import STORED_NAME, Topic
 VECTOR_ENTRIES = 10_000
 MESSAGE_BYTES = 65_536  # limit on one text in UTF-8; a log line with a long stack trace is below 10 kB
 FIELDS_BYTES = 65_536  # limit on the fields of one message as JSON in UTF-8; `[limits] fields_bytes` may be lower
+NAME_CHARACTERS = 128  # limit on the name of a field
 KEY_CHARACTERS = 255  # limit on an idempotency key
 
 Term = Annotated[int, Meta(ge=0)]
@@ -28,6 +29,7 @@ IdempotencyKey = Annotated[str, Meta(pattern=rf"^{KEY}\Z")]
 Key = Annotated[str, Meta(pattern=rf"^({KEY})?\Z")]  # an IdempotencyKey, or "" for none
 Text = Annotated[str, Meta(max_length=MESSAGE_BYTES)]
 Fields = Annotated[str, Meta(max_length=FIELDS_BYTES)]  # a flat JSON object; "" for none. Facades make and read it.
+FieldValue = str | int | float | bool
 
 
 class VectorEntry(NamedTuple):
@@ -88,6 +90,15 @@ def text_bytes(text: str, name: str = "msg") -> int:
         return len(text.encode())
     except UnicodeEncodeError as error:
         raise InvalidMessageError(f"{name} is not valid Unicode text: {error.reason} at {error.start}") from error
+
+
+def fields_of(fields: str) -> dict[str, FieldValue]:
+    """The decoded fields of a message; {} for "", and for invalid JSON from a broken peer."""
+    try:
+        decoded = json.loads(fields) if fields else {}
+    except (ValueError, RecursionError):
+        return {}
+    return decoded if isinstance(decoded, dict) else {}
 
 
 def check_fields(fields: str) -> None:

@@ -4,7 +4,7 @@ from typing import Annotated, NamedTuple
 
 from msgspec import Meta
 
-from common.protocol.messages import Name, WireMessage, WireReply
+from common.protocol.messages import Name, WireReply, WireRequest
 
 HOST_ENTRIES = 1_000  # limit on the entries of a roster, removed hosts included
 HostAddress = Annotated[str, Meta(pattern=r"^([A-Za-z0-9._-]{1,58}|\[[0-9A-Fa-f:.]{2,45}\]):[1-9][0-9]{0,4}\Z")]
@@ -28,7 +28,7 @@ HostEntries = Annotated[tuple[HostEntry, ...], Meta(max_length=HOST_ENTRIES)]
 HostAddresses = Annotated[tuple[HostAddress, ...], Meta(max_length=HOST_ENTRIES)]
 
 
-class ShareHosts(WireMessage, frozen=True, kw_only=True):
+class ShareHosts(WireRequest, frozen=True, kw_only=True):
     """Asks a registry to merge `hosts`, which may be empty, into its roster. Answered by HostsShared.
 
     `cluster` is the name of the sender's cluster; a registry of another cluster refuses the request.

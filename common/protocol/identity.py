@@ -5,7 +5,7 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from common.protocol.messages import ClusterIdText, Name, Reason, WireMessage, WireReply
+from common.protocol.messages import ClusterIdText, Name, Reason, WireReply, WireRequest
 
 PROFILE_ADDRESSES = 1_000  # limit on each list of a profile; a roster has no more entries
 Addresses = Annotated[tuple[str, ...], Meta(max_length=PROFILE_ADDRESSES)]
@@ -48,7 +48,7 @@ class Profile(Struct, frozen=True, kw_only=True):
     outdated: Addresses = ()
 
 
-class Identify(WireMessage, frozen=True, kw_only=True):
+class Identify(WireRequest, frozen=True, kw_only=True):
     """Asks any server for its profile, whichever cluster the sender belongs to. Answered by Identified.
 
     `profile` describes the sender, so that a logging node also hears of peers that it does not know yet.

@@ -1,4 +1,6 @@
-"""The messages between processes; `common.protocol.replication` has those for replication and the in-sync set.
+"""The core's messages between processes; `common.protocol.replication` has those for replication and the in-sync set.
+
+A feature defines its own messages on the same base classes, as `common.query.protocol` and `common.alerts.protocol` do.
 
 `common.protocol.codec` encodes and decodes them. Decoding checks all types and limits, so a received message is valid.
 mypy checks the types of messages that this code builds, and every receiver their limits: to check each message twice
@@ -8,7 +10,7 @@ involve two fields or the length of a text in bytes, and raises InvalidMessageEr
 
 import enum
 from collections.abc import Sequence
-from typing import Annotated, ClassVar, NamedTuple
+from typing import Annotated, ClassVar
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
@@ -24,13 +26,7 @@ from common.protocol.content import (
 )
 from common.protocol.packed import Packed, TopicCounts
 from common.protocol.position import PositionText
-from common.protocol.samples import SAMPLED_NAMES, SampleChunk
-from common.protocol.search import NAME_CHARACTERS, NO_SEARCH, FieldName, Search, Wanted
-from common.protocol.summaries import REPLY_FORMS, FinalSteps, FormCount, SentCaveats, SentHistogram, SentSummary
-from common.query.dimensions import DIMENSIONS
-from common.query.reducers.histograms import MOST_BINS
-from common.query.reducers.summaries import FIELD_NAMES, STATISTIC
-from common.query.steps import HOUR_MS, CountedStepLength, even_ms
+from common.protocol.search import NO_SEARCH, Search
 from common.telemetry.request_context import RequestContext
 from common.topics import Topic, Topics
 
@@ -49,7 +45,6 @@ PAGE_MESSAGES = 1_000  # limit on the messages of one page; facades serve other 
 HOLD_S = 30.0  # time limit of a node for a request without a ticket, whose client may have left long ago
 PENDING_S = 0.6  # a node answers PENDING after this wait for a request with a ticket; well within a facade's attempt
 TAIL_S = 1.0  # duration of the long poll of a Tail when there are no new messages
-COUNTED_VALUES = 20  # limit on the values that are counted for each step; levels have ten
 SCANNERS = 8  # limit on the nodes for which one scan is cut
 CUT_ROUNDS = 4  # limit on the cuts in a reply, for each of these nodes
 PAGE_BYTES = 1_048_576  # limit on the texts and fields of one page; a page ends after the message that reaches it
@@ -72,6 +67,7 @@ Cuts = Annotated[tuple[MessageId, ...], Meta(max_length=CUT_ROUNDS * SCANNERS)]
 Unmatched = Annotated[tuple[tuple[Cursor, Annotated[int, Meta(ge=0)]], ...], Meta(max_length=PAGE_MESSAGES + 2)]
 ClusterIdText = Annotated[str, Meta(pattern=r"^[0-9a-z.]{0,64}\Z")]  # empty: the process has none yet
 PackedKeys = Annotated[tuple[str, ...], Meta(max_length=PAGE_MESSAGES)]  # see `check_packed_keys`
+LOG = "log"  # see `WireRequest.SUBJECT`
 NOT_ERASABLE = "erasure is not allowed"  # begins the reason of a refused Erase
 REASON_CHARACTERS = 1_000  # two sentences with a path and an address; `failure` cuts longer ones
 Reason = Annotated[str, Meta(max_length=REASON_CHARACTERS)]
@@ -97,11 +93,30 @@ class WireMessage(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True,
     cluster_id: ClusterIdText | UnsetType = UNSET
 
 
+class WireRequest(WireMessage, frozen=True, kw_only=True):
+    """The base of all requests. Its class attributes tell the transports how to treat a type that they do not know.
+
+    Attributes:
+        SUBJECT: LOG if a client reads or changes the log with it, or else the name of the feature that it asks about.
+            Requests that keep the cluster running have none.
+        SCANS: it may scan many messages, so it must not take the sockets of quick requests.
+    """
+
+    SUBJECT: ClassVar[str] = ""
+    SCANS: ClassVar[bool] = False
+
+    def before_encode(self) -> None:
+        """Set the fields that are derived from others. The codec calls this on its own copy of the request."""
+
+    def after_decode(self) -> None:
+        """Raise InvalidMessageError if the sender has not set a derived field."""
+
+
 class WireReply(WireMessage, frozen=True, kw_only=True, forbid_unknown_fields=False):
     """The base of all replies. Unknown fields are ignored, so that a later version can add information."""
 
 
-class Ping(WireMessage, frozen=True, kw_only=True):
+class Ping(WireRequest, frozen=True, kw_only=True):
     """Asks any server what it is and whether it can serve. Answered by Status.
 
     Attributes:
@@ -113,13 +128,13 @@ class Ping(WireMessage, frozen=True, kw_only=True):
     session: Vector = ()
 
 
-class Lookup(WireMessage, frozen=True, kw_only=True):
+class Lookup(WireRequest, frozen=True, kw_only=True):
     """Asks the registry for the values under `name`. Answered by LookupResult."""
 
     name: Name
 
 
-class Register(WireMessage, frozen=True, kw_only=True):
+class Register(WireRequest, frozen=True, kw_only=True):
     """Registers `address` for the service `name` at a registry, or renews its lease. Answered by LeaseGranted.
 
     Logging nodes use `common.protocol.replication.Renew` instead.
@@ -130,14 +145,14 @@ class Register(WireMessage, frozen=True, kw_only=True):
     wire: Wire = UNSET
 
 
-class Deregister(WireMessage, frozen=True, kw_only=True):
+class Deregister(WireRequest, frozen=True, kw_only=True):
     """Removes the registration of `address` for the service `name` at a registry. Answered by LeaseGranted."""
 
     name: Name
     address: Name
 
 
-class Append(WireMessage, frozen=True, kw_only=True):
+class Append(WireRequest, frozen=True, kw_only=True):
     """Asks a logging node to store messages, each exactly once. Answered by Appended when all are stored.
 
     Attributes:
@@ -154,6 +169,7 @@ class Append(WireMessage, frozen=True, kw_only=True):
         runs: instead of `topic`, for a packed batch of several topics; see `Packed.topic_counts`.
     """
 
+    SUBJECT = LOG
     ADDED = ("arrived_ms", "packed", "fresh", "ticket", "keys", "owners", "topic", "runs")
 
     entries: Annotated[tuple[Message, ...], Meta(max_length=PAGE_MESSAGES)]
@@ -207,7 +223,7 @@ def check_packed_keys(packed: Packed | None, keys: Sequence[str], topic: str = "
         packed.check_keys(keys, topic)
 
 
-class Erase(WireMessage, frozen=True, kw_only=True):
+class Erase(WireRequest, frozen=True, kw_only=True):
     """Asks a logging node to erase messages in all journals. Answered by Erased.
 
     If one of them is in a topic that is not erasable, none is erased, and the refusal has the cause
@@ -219,6 +235,7 @@ class Erase(WireMessage, frozen=True, kw_only=True):
         session, ticket, topics: as in BaseScan.
     """
 
+    SUBJECT = LOG
     ADDED = ("ticket", "topics", "ids")
 
     id: Cursor = ""
@@ -233,7 +250,25 @@ class Erase(WireMessage, frozen=True, kw_only=True):
         return bool(self.ids) or not self.id
 
 
-class BaseScan(WireMessage, frozen=True, kw_only=True):
+class Forget(WireRequest, frozen=True, kw_only=True):
+    """Asks a logging node to remove the messages of an internal topic that a position covers. Answered by Erased."""
+
+    SUBJECT = LOG
+
+    topic: Topic
+    position: PositionText
+    session: Vector = ()
+
+
+class FindErased(WireRequest, frozen=True, kw_only=True):
+    """Asks a logging node which of these messages it knows to be erased. Answered by FoundErased."""
+
+    SUBJECT = LOG
+
+    ids: Annotated[tuple[MessageId, ...], Meta(max_length=PAGE_MESSAGES)]
+
+
+class BaseScan(WireRequest, frozen=True, kw_only=True):
     """Selects the messages of a scan. The type of a request names its reducer, and adds that reducer's options.
 
     Attributes:
@@ -246,6 +281,9 @@ class BaseScan(WireMessage, frozen=True, kw_only=True):
         brief: the request is a probe: it has an early deadline, so that the client gets its cuts soon.
         topics: only messages of these topics; the node answers as if no others existed.
     """
+
+    SUBJECT = LOG
+    SCANS = True
 
     after: Cursor = ""
     before: Cursor = ""
@@ -285,7 +323,7 @@ class Read(BaseScan, frozen=True, kw_only=True):
         return bool(self.search)
 
 
-class ReadSince(WireMessage, frozen=True, kw_only=True):
+class ReadSince(WireRequest, frozen=True, kw_only=True):
     """Asks a logging node for the messages that a position lacks, in the order of arrival. Answered by Arrived.
 
     Attributes:
@@ -294,6 +332,7 @@ class ReadSince(WireMessage, frozen=True, kw_only=True):
         each: the answer shall have the position after each message.
     """
 
+    SUBJECT = LOG
     ADDED = ("ticket", "topics")
 
     position: PositionText
@@ -306,7 +345,7 @@ class ReadSince(WireMessage, frozen=True, kw_only=True):
     topics: Topics = None
 
 
-class Tail(WireMessage, frozen=True, kw_only=True):
+class Tail(WireRequest, frozen=True, kw_only=True):
     """Asks a logging node for new messages, in the order in which its journal stored them. Answered by Tailed.
 
     A long poll: the answer is sent when there are new messages, or after TAIL_S.
@@ -319,6 +358,7 @@ class Tail(WireMessage, frozen=True, kw_only=True):
         session, topics: as in BaseScan.
     """
 
+    SUBJECT = LOG
     ADDED = ("session", "prefetch", "topics")
 
     journal: Annotated[str, Meta(max_length=64)]
@@ -329,122 +369,7 @@ class Tail(WireMessage, frozen=True, kw_only=True):
     topics: Topics = None
 
 
-class Count(BaseScan, frozen=True, kw_only=True):
-    """Asks the messages node or a logging node for the number of messages in each step of time. Answered by Counted.
-
-    Attributes:
-        step_ms: the length of a step; see `common.query.steps.step_at`.
-        by: names of fields; the values of the first one that a message has are counted, too.
-        by_level: group by the normalised level instead of `by`.
-        top: the number of values that the client wants for each step.
-        of: the name of a field whose numbers are summarised, or "".
-        tz: the time zone whose clocks the steps follow; "" for UTC.
-        group: group by all of these dimensions instead of `by`; the values in the reply are their keys.
-        sort: the statistic of `of` that chooses the `top` values; "" for their frequency.
-        bins: the reply has histograms of `of` for this many bins; 0 for none.
-        final: lets a node leave out the points that the sender will not need. It changes no result.
-        errors: ignored. Processes of 0.6.0 send it.
-        kinds: it groups by `@record(kind)`, or by a dimension of rules for new kinds. The codec sets this, so that a
-            node of 0.6.0 refuses the request.
-    """
-
-    ADDED = (
-        "session",
-        "by_level",
-        "top",
-        "of",
-        "tz",
-        "ticket",
-        "scanners",
-        "brief",
-        "group",
-        "sort",
-        "bins",
-        "topics",
-        "final",
-        "errors",
-        "kinds",
-    )
-    newest_first: ClassVar[bool] = False
-
-    step_ms: CountedStepLength
-    by: Annotated[tuple[FieldName, ...], Meta(max_length=4)] = ()
-    wire: Wire = UNSET
-    by_level: bool = False
-    top: Annotated[int, Meta(ge=1, le=PAGE_MESSAGES)] = COUNTED_VALUES
-    of: Annotated[str, Meta(max_length=NAME_CHARACTERS)] = ""
-    tz: Annotated[str, Meta(max_length=64)] = ""
-    group: Annotated[tuple[FieldName, ...], Meta(max_length=DIMENSIONS)] = ()
-    sort: Annotated[str, Meta(pattern=rf"^({STATISTIC})?\Z")] = ""
-    bins: Annotated[int, Meta(ge=0, le=MOST_BINS)] = 0
-    final: FinalSteps | None = None
-    errors: bool = False
-    kinds: bool = False
-
-    @property
-    def is_grouped(self) -> bool:
-        """True if values are counted."""
-        return bool(self.by or self.by_level or self.group)
-
-    @property
-    def needs_scan(self) -> bool:
-        """False for unfiltered counts of whole hours, which are precomputed."""
-        length_ms = even_ms(self.step_ms)
-        has_whole_hours = length_ms is not None and length_ms % HOUR_MS == 0
-        return bool(self.search or self.is_grouped or self.of or self.tz or not has_whole_hours)
-
-
-class Survey(BaseScan, frozen=True, kw_only=True):
-    """Asks a logging node for the fields of messages and their values, newest first. Answered by Surveyed.
-
-    Attributes:
-        name: only this field; "" for all.
-    """
-
-    ADDED = ("ticket", "scanners", "brief", "topics")
-    newest_first: ClassVar[bool] = True
-
-    name: Annotated[str, Meta(max_length=NAME_CHARACTERS)] = ""
-
-
-class Classify(BaseScan, frozen=True, kw_only=True):
-    """Asks a logging node for the forms of messages (`common.query.masking`), newest first. Answered by Classified.
-
-    Attributes:
-        dated: False leaves out the times, trend and example of each form, which is faster.
-        kinds: asks for the keys of `@record(kind)` instead of the forms; see `common.query.kinds.keys.listed`.
-    """
-
-    ADDED = ("topics", "kinds")
-    newest_first: ClassVar[bool] = True
-
-    dated: bool = True
-    kinds: bool = False
-
-
-class Sample(BaseScan, frozen=True, kw_only=True):
-    """Asks a logging node for random messages as columns, newest first. Answered by Sampled.
-
-    Attributes:
-        selection: tells the matches from the other messages. Without stages, it sees the fields of the search's.
-        match_share, other_share: the probability that a message of each kind is drawn.
-        names: the dimensions of the columns.
-        step_ms: the length of the time steps in the first column.
-    """
-
-    newest_first: ClassVar[bool] = True
-
-    selection: Search = NO_SEARCH
-    match_share: Annotated[float, Meta(ge=0, le=1)] = 1.0
-    other_share: Annotated[float, Meta(ge=0, le=1)] = 1.0
-    names: Annotated[tuple[Wanted, ...], Meta(max_length=SAMPLED_NAMES)] = ()
-    step_ms: Annotated[int, Meta(ge=1, lt=2**48)] = 1
-
-
-ScanRequest = Read | Count | Survey | Classify | Sample
-
-
-class Describe(WireMessage, frozen=True, kw_only=True):
+class Describe(WireRequest, frozen=True, kw_only=True):
     """Asks the messages node for a sentence about the log. Answered by Description.
 
     Attributes:
@@ -509,6 +434,13 @@ class Erased(WireReply, frozen=True, kw_only=True):
     node: Name
     vector: Vector = ()
     unknown: Annotated[tuple[MessageId, ...], Meta(max_length=PAGE_MESSAGES)] | None = None
+
+
+class FoundErased(WireReply, frozen=True, kw_only=True):
+    """The erased ones; not those that retention has removed."""
+
+    ids: Annotated[tuple[MessageId, ...], Meta(max_length=PAGE_MESSAGES)]
+    node: Name
 
 
 class BaseScanReply(WireReply, frozen=True, kw_only=True):
@@ -611,75 +543,6 @@ class Tailed(WireReply, frozen=True, kw_only=True):
     position: PositionText = ""
     positions: Annotated[tuple[PositionText, ...], Meta(max_length=PAGE_MESSAGES)] = ()
     truncated: bool = False
-
-
-class StepCount(NamedTuple):
-    """The messages of one step: its start in milliseconds since 1970, their number, and the most frequent values."""
-
-    begin_ms: Annotated[int, Meta(ge=0)]
-    messages: Annotated[int, Meta(ge=0)]
-    values: Annotated[tuple[tuple[Wanted, int], ...], Meta(max_length=COUNTED_VALUES)] = ()
-
-
-class Counted(BaseScanReply, frozen=True, kw_only=True):
-    """The steps that have messages, in the order of time. A step may go on in the next answer.
-
-    Attributes:
-        summaries: for each step, all that a scan has found; `steps` has only what version 5 understands.
-        histograms: for each step, if the request has `bins`.
-        caveats: for each step, if the request has `of`.
-    """
-
-    ADDED = ("vector", "summaries", "cuts", "unmatched", "histograms", "is_readable", "caveats", "omits_nothing")
-
-    steps: Annotated[tuple[StepCount, ...], Meta(max_length=PAGE_MESSAGES)]
-    node: Name
-    summaries: Annotated[tuple[SentSummary, ...], Meta(max_length=PAGE_MESSAGES)] = ()
-    histograms: Annotated[tuple[SentHistogram, ...], Meta(max_length=PAGE_MESSAGES)] = ()
-    caveats: Annotated[tuple[SentCaveats, ...], Meta(max_length=PAGE_MESSAGES)] = ()
-
-    @property
-    def results(self) -> int:
-        return len(self.steps)
-
-
-class Surveyed(BaseScanReply, frozen=True, kw_only=True):
-    """The fields of the messages that a node has scanned.
-
-    Attributes:
-        messages: the number of matches.
-        fields: the most frequent names, each with a summary of its values.
-        has_more: less frequent names were left out.
-    """
-
-    ADDED = ("cuts", "unmatched", "is_readable", "omits_nothing")
-
-    messages: Annotated[int, Meta(ge=0)]
-    fields: Annotated[tuple[tuple[Wanted, SentSummary], ...], Meta(max_length=FIELD_NAMES)]
-    has_more: bool
-
-
-class Classified(BaseScanReply, frozen=True, kw_only=True):
-    """The forms of all matches that a node has scanned.
-
-    Attributes:
-        forms: each once.
-        step_ms: the length of the steps of their trends.
-    """
-
-    ADDED = ("is_readable", "omits_nothing")
-
-    forms: Annotated[tuple[FormCount, ...], Meta(max_length=REPLY_FORMS)]
-    step_ms: Annotated[int, Meta(ge=1)]
-
-
-class Sampled(BaseScanReply, frozen=True, kw_only=True):
-    """The messages that a node has drawn, in any order."""
-
-    chunks: tuple[SampleChunk, ...]
-
-
-ScanReply = Page | Counted | Surveyed | Classified | Sampled
 
 
 class Description(WireReply, frozen=True, kw_only=True):

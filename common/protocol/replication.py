@@ -29,8 +29,8 @@ from common.protocol.messages import (
     PackedKeys,
     Timestamp,
     Wire,
-    WireMessage,
     WireReply,
+    WireRequest,
     check_packed_keys,
 )
 from common.protocol.packed import Packed, TopicCounts
@@ -194,7 +194,7 @@ class PackedRecords(abc.Sequence[Record]):
         return Record.of(message, sequence, self.term, self.arrived_ms if is_late else 0)
 
 
-class Join(WireMessage, frozen=True, kw_only=True):
+class Join(WireRequest, frozen=True, kw_only=True):
     """Tells a logging node that `node` is not in sync and wants to join. Answered by ReplicaState.
 
     Attributes:
@@ -216,7 +216,7 @@ class Join(WireMessage, frozen=True, kw_only=True):
     can_serve: bool
 
 
-class Heartbeat(WireMessage, frozen=True, kw_only=True):
+class Heartbeat(WireRequest, frozen=True, kw_only=True):
     """Tells a member of the same in-sync set the replication progress of the sender. Answered by ReplicaState.
 
     Attributes:
@@ -259,7 +259,7 @@ class ReplicaState(WireReply, frozen=True, kw_only=True):
     lineage: Lineage | None = None
 
 
-class Replicate(WireMessage, frozen=True, kw_only=True):
+class Replicate(WireRequest, frozen=True, kw_only=True):
     """Asks a logging node to store the records of one origin in (after, upto]. Answered by Replicated.
 
     A sequence in that range without a record was removed by retention or erased.
@@ -323,7 +323,7 @@ class Replicated(WireReply, frozen=True, kw_only=True):
     in_sync: InSyncSet | None = None
 
 
-class Renew(WireMessage, frozen=True, kw_only=True):
+class Renew(WireRequest, frozen=True, kw_only=True):
     """Renews the lease of a logging node at a registry. Answered by Renewed.
 
     Attributes:
@@ -346,7 +346,7 @@ class Renew(WireMessage, frozen=True, kw_only=True):
     lineage: Lineage | None = None
 
 
-class Fence(WireMessage, frozen=True, kw_only=True):
+class Fence(WireRequest, frozen=True, kw_only=True):
     """Asks a registry to remove members from the in-sync set; `node` must be a listed member. Answered by Renewed."""
 
     node: Name
@@ -354,7 +354,7 @@ class Fence(WireMessage, frozen=True, kw_only=True):
     targets: Annotated[tuple[Identity, ...], Meta(max_length=MEMBERS)]
 
 
-class Admit(WireMessage, frozen=True, kw_only=True):
+class Admit(WireRequest, frozen=True, kw_only=True):
     """Asks a registry to add `joiner` to the in-sync set, or to list it. Answered by Renewed.
 
     First, a listed member asks for a joiner that has nearly caught up: it is added, and confirms records, but is not
@@ -368,7 +368,7 @@ class Admit(WireMessage, frozen=True, kw_only=True):
     since: Term = 0
 
 
-class Bootstrap(WireMessage, frozen=True, kw_only=True):
+class Bootstrap(WireRequest, frozen=True, kw_only=True):
     """Asks a registry to install a new in-sync set, if the last one is gone or contested. Answered by Renewed.
 
     `term` is the highest term that any of the `members` has seen; all `members` have the same records. `lineage` is
@@ -417,7 +417,7 @@ class Renewed(WireReply, frozen=True, kw_only=True):
 RegistryRequest = Renew | Fence | Admit | Bootstrap  # what logging nodes ask the registries
 
 
-class Digest(WireMessage, frozen=True, kw_only=True):
+class Digest(WireRequest, frozen=True, kw_only=True):
     """Asks a logging node for digests of its journal by hour, up to the id `until`. Answered by Digested."""
 
     from_hour: Annotated[int, Meta(ge=0)]
@@ -438,14 +438,14 @@ class Digested(WireReply, frozen=True, kw_only=True):
     hours: Annotated[tuple[HourDigest, ...], Meta(max_length=PAGE_MESSAGES)]
 
 
-class ListEntries(WireMessage, frozen=True, kw_only=True):
+class ListEntries(WireRequest, frozen=True, kw_only=True):
     """Asks a logging node for the messages in its journal with an id in (after, until]. Answered by Page."""
 
     after: Cursor
     until: MessageId
 
 
-class ListErasures(WireMessage, frozen=True, kw_only=True):
+class ListErasures(WireRequest, frozen=True, kw_only=True):
     """Asks a logging node for the erasures in its journal with an id above `after`. Answered by ListedErasures."""
 
     after: Cursor
@@ -457,7 +457,7 @@ class ListedErasures(WireReply, frozen=True, kw_only=True):
     records: Annotated[tuple[Record, ...], Meta(max_length=PAGE_MESSAGES)]
 
 
-class Verify(WireMessage, frozen=True, kw_only=True):
+class Verify(WireRequest, frozen=True, kw_only=True):
     """Asks a logging node to compare its journal up to `until` with the others and repair it. Answered by Verified."""
 
     until: MessageId

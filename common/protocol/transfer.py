@@ -5,14 +5,14 @@ from typing import Annotated
 from msgspec import Meta
 
 from common.protocol.content import Cursor, Incarnation, Sequence
-from common.protocol.messages import PAGE_MESSAGES, Name, WireMessage, WireReply
+from common.protocol.messages import PAGE_MESSAGES, Name, WireReply, WireRequest
 from common.protocol.replication import Record
 from common.topics import Topics
 
 CHUNK_BYTES = 524_288  # The size of one Chunk. Heartbeats wait behind it on a slow link.
 
 
-class TakeSnapshot(WireMessage, frozen=True, kw_only=True):
+class TakeSnapshot(WireRequest, frozen=True, kw_only=True):
     """Asks a logging node to keep a consistent copy of its journal while it is read. Answered by SnapshotTaken.
 
     Attributes:
@@ -30,7 +30,7 @@ class SnapshotTaken(WireReply, frozen=True, kw_only=True):
     snapshot: Name
 
 
-class ReadSnapshot(WireMessage, frozen=True, kw_only=True):
+class ReadSnapshot(WireRequest, frozen=True, kw_only=True):
     """Asks for a part of a snapshot's database, or of a `segment` that this database lists. Answered by Chunk."""
 
     snapshot: Name
@@ -44,7 +44,7 @@ class Chunk(WireReply, frozen=True, kw_only=True):
     data: bytes
 
 
-class FetchRecords(WireMessage, frozen=True, kw_only=True):
+class FetchRecords(WireRequest, frozen=True, kw_only=True):
     """Asks a logging node for the first records of an origin in (after, upto]. Answered by FetchedRecords.
 
     Attributes:

@@ -11,9 +11,10 @@ from typing import NamedTuple
 
 from common.formats import causes
 from common.formats.exceptions import wording
+from common.protocol.content import FieldValue
 from common.query import masking
 from common.query.dimensions import ERROR_PARTS
-from common.query.text import FieldValue, as_text
+from common.query.text import as_text
 from common.regex import lazy_regex
 
 BEFORE_SIGNATURE = "\t"  # no form has a control character

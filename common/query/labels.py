@@ -9,11 +9,12 @@ import re
 from collections.abc import Collection, Container, Mapping
 from typing import NamedTuple
 
+from common.protocol.content import FieldValue
 from common.query.loki import origins
 from common.query.loki.origins import Origin
 from common.query.loki.parsers import sanitised
 from common.query.sources import SERVICE_LABELS, SERVICE_NAME, UNKNOWN_SERVICE
-from common.query.text import NOTES, SERVICE_NAME_NOTE, FieldValue, as_text, composed
+from common.query.text import NOTES, SERVICE_NAME_NOTE, as_text, composed
 from common.query.tree import ERROR_DIMENSIONS, LABEL_MARK, Builtin, Subject
 
 LABEL_NAME = "[A-Za-z_][A-Za-z0-9_]{0,127}"

@@ -16,7 +16,8 @@ import re2
 from common.formats.causes import ERROR_FIELDS
 from common.formats.colours import COLOUR_IN_PATTERN
 from common.formats.wrappers import SHAPE_OF_CRI_PREFIX, SHAPES_BEFORE_MESSAGE
-from common.query.text import FieldValue, as_text, folded
+from common.protocol.content import FieldValue
+from common.query.text import as_text, folded
 
 VALUE, ANY_WORD = "0", "1"
 MARKS = {VALUE: "<#>", ANY_WORD: "<*>"}  # how queries spell them

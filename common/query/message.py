@@ -11,6 +11,7 @@ from functools import cached_property
 
 from common.formats import colours
 from common.formats.wrappers import unwrapped
+from common.protocol.content import FieldValue, fields_of
 from common.query import error_kinds, sources, tree
 from common.query.kinds import keys
 from common.query.labels import Label, is_in_line, label_of, labels_of
@@ -21,7 +22,7 @@ from common.query.loki.origins import Origin
 from common.query.loki.readings import decode_reading
 from common.query.masking import error_of, form_of, with_error
 from common.query.spellings import as_sent
-from common.query.text import LAYOUT, NOTES, FieldValue, as_text, composed, fields_of, folded
+from common.query.text import LAYOUT, NOTES, as_text, composed, folded
 from common.query.tree import (
     Builtin,
     Condition,

@@ -7,6 +7,7 @@ from typing import Any
 
 from common import ids
 from common.formats.lines.matching import CompiledFormat
+from common.protocol.content import FieldValue
 from common.query import dimensions, masking, sources, tree
 from common.query.cost import TimeBudget
 from common.query.functions.base import CellFunction
@@ -21,7 +22,7 @@ from common.query.skeletons import skeleton_of
 from common.query.stages.base import RowStage
 from common.query.stages.where import Where
 from common.query.stored_lines import given_fields
-from common.query.text import NOTES, FieldValue, as_text, composed
+from common.query.text import NOTES, as_text, composed
 from common.query.tree import And, Builtin, Condition, IsNumber, Not, Or, Subject, Term
 
 _DERIVED_NAMES = (*sources.DERIVED, TIME, ID, NOW)  # They look like names of fields, but their values are computed.

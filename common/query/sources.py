@@ -9,8 +9,9 @@ from collections.abc import Mapping
 
 from common.formats.colours import without_colours
 from common.formats.prefixes import names_in
+from common.protocol.content import FieldValue
 from common.query.dimensions import LEVEL, TOPIC
-from common.query.text import HOST_NOTE, SERVICE_NOTE, FieldValue, as_text
+from common.query.text import HOST_NOTE, SERVICE_NOTE, as_text
 from common.query.tree import ERROR_SUBJECTS, Builtin, Subject
 
 SUBJECTS = {"@service": Builtin.SERVICE, "@host": Builtin.HOST}

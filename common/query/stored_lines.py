@@ -18,9 +18,10 @@ from common.formats.prefixes import Hosts
 from common.formats.timestamps import Timestamps
 from common.formats.values import unique
 from common.formats.wrappers import CRI, JSON, Layer, as_unicode, layers
+from common.protocol.content import FieldValue
 from common.query import line_fields
 from common.query.levels import level_of
-from common.query.text import EXTRACTED, GUESS_END, FieldValue, as_text, composed
+from common.query.text import EXTRACTED, GUESS_END, as_text, composed
 
 MOST_PAIRS = 1_000  # limit on the fields that one line names itself
 

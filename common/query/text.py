@@ -8,6 +8,8 @@ import json
 import re
 import unicodedata
 
+from common.protocol.content import FieldValue
+
 SPELLINGS = "threefold.numbers"  # the field of `common.query.spellings`
 LAYOUT, REMAINDER = "threefold.layout", "threefold.remainder"  # the fields of `common.query.loki.notes`
 SERVICE_NOTE, HOST_NOTE = "threefold.service", "threefold.host"  # the fields of `common.query.sources.NOTE_OF`
@@ -20,7 +22,6 @@ NOTES = frozenset((SPELLINGS, LAYOUT, REMAINDER, SERVICE_NOTE, HOST_NOTE, SERVIC
 HIDDEN = NOTES - {SPELLINGS}  # responses never have these
 EXTRACTED = "_extracted"  # the suffix of a name that a label or a field has already
 
-FieldValue = str | int | float | bool
 
 # Turkish pairs I with a dotless i, and i with a dotted capital, which folds to i and a combining dot. All are equal.
 TURKISH_I = "[i\u0131]\u0307+|\u0131"
@@ -36,15 +37,6 @@ def folded(text: str) -> str:
     if text.isascii():
         return text.lower()
     return composed(re.sub(TURKISH_I, "i", text.casefold()))  # in this order, because folding may decompose a letter
-
-
-def fields_of(fields: str) -> dict[str, FieldValue]:
-    """The decoded fields of a message; {} for "", and for invalid JSON from a broken peer."""
-    try:
-        decoded = json.loads(fields) if fields else {}
-    except (ValueError, RecursionError):
-        return {}
-    return decoded if isinstance(decoded, dict) else {}
 
 
 def as_text(value: FieldValue) -> str:

@@ -9,9 +9,8 @@ from dataclasses import dataclass, field
 import zmq
 
 from common.errors import DisconnectedError, PeerError, TimedOutError, UnreachableError
-from common.protocol.alerts import Match
 from common.protocol.codec import Request
-from common.protocol.messages import BaseScan, Read, ReadSince, Tail
+from common.protocol.messages import Read, ReadSince, Tail
 from common.rpc.channel import BROKEN, CONNECT_WAIT_S, Channel, Dialer
 
 LANE_SOCKETS = 16  # sockets that each lane may occupy; a socket takes four descriptors
@@ -35,7 +34,7 @@ def lane_of(request: Request) -> Lane:
         return Lane.SCAN if request.search else Lane.READ
     if isinstance(request, Tail):
         return Lane.LONG_POLL
-    return Lane.SCAN if isinstance(request, (BaseScan, Match)) else Lane.CONTROL
+    return Lane.SCAN if request.SCANS else Lane.CONTROL
 
 
 @dataclass(slots=True, eq=False)

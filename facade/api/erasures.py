@@ -34,9 +34,10 @@ from common.errors import (
     without_pattern,
 )
 from common.protocol.content import UUID, Message
-from common.protocol.messages import PAGE_MESSAGES, Count, Counted, Page
-from common.protocol.search import Matcher
+from common.protocol.messages import PAGE_MESSAGES, Page
 from common.query import dimensions
+from common.query.protocol.scans import Count, Counted
+from common.query.protocol.search import Matcher
 from common.query.steps import ALL_MS
 from common.telemetry.metrics import Timing
 from common.topics import Topics, shown_name, stored_name

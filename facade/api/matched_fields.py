@@ -8,10 +8,11 @@ from collections.abc import Iterable
 from functools import partial
 
 from common.protocol.content import Message
-from common.protocol.search import Search, search_cost, staged_of
+from common.protocol.search import Search
 from common.query import sources
 from common.query.message import DecodedMessage
 from common.query.message_row import matched_subjects
+from common.query.protocol.search import search_cost, staged_of
 from common.query.tree import ERROR_DIMENSIONS, Builtin, Subject
 from facade.api.schema import FieldMatches
 from facade.ingest.turns import Turns, checkpoint

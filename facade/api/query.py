@@ -9,20 +9,13 @@ from urllib.parse import urlencode
 from common import ids, times
 from common.errors import CostlyQueryError, OverrunError, RequestError
 from common.formats.lines.catalog import FormatCatalog
-from common.protocol.content import UUID
+from common.protocol.content import NAME_CHARACTERS, UUID
 from common.protocol.messages import PAGE_MESSAGES, Read
-from common.protocol.search import (
-    CONTAINS_CHARACTERS,
-    FIELDS,
-    NAME_CHARACTERS,
-    NO_SEARCH,
-    TOO_LONG,
-    TREE_CHARACTERS,
-    Search,
-)
+from common.protocol.search import CONTAINS_CHARACTERS, FIELDS, NO_SEARCH, TOO_LONG, TREE_CHARACTERS, Search
 from common.query import numbers, parser
 from common.query.cost import TimeBudget
 from common.query.plan import SEARCH_STAGES, StagedQuery, combined
+from common.query.protocol.search import encoded_search
 from common.query.steps import StepLength, parse_step
 from common.query.syntax.conditions import TERMS
 from common.query.text import composed, folded
@@ -160,7 +153,7 @@ def search(
     whole = combined(conditions)
     if isinstance(whole, StagedQuery) and whole.is_too_long:
         raise RequestError(f"the queries have at most {SEARCH_STAGES} stages together")
-    encoded = Search.of(whole)
+    encoded = encoded_search(whole)
     if len(encoded.tree) > TREE_CHARACTERS:
         raise RequestError(TOO_LONG)
     return encoded

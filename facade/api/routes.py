@@ -10,11 +10,11 @@ from typing import Annotated, Any, Literal
 
 from msgspec import Meta
 
+from common.alerts.rules import RULE_NAME
 from common.config import Limits
-from common.protocol.alert_rules import RULE_NAME
-from common.protocol.content import UUID
+from common.protocol.content import NAME_CHARACTERS, UUID
 from common.protocol.messages import PAGE_MESSAGES
-from common.protocol.search import CONTAINS_CHARACTERS, NAME_CHARACTERS
+from common.protocol.search import CONTAINS_CHARACTERS
 from common.query import stages, steps
 from common.query.completion import Completions
 from common.query.outline import QueryOutline

@@ -5,9 +5,8 @@ from typing import Annotated, Any, Literal
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from common.config import Limits
-from common.protocol.content import MESSAGE_BYTES, UUID
+from common.protocol.content import MESSAGE_BYTES, NAME_CHARACTERS, UUID
 from common.protocol.messages import PAGE_MESSAGES
-from common.protocol.search import NAME_CHARACTERS
 from common.query.kinds.keys import Category
 
 EVENTS = "text/event-stream"

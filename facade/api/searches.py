@@ -13,12 +13,11 @@ import structlog
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from common.client.object_kinds import SEARCHES
 from common.client.objects import new_version
 from common.errors import ForbiddenError, MissingError, RequestError
-from common.protocol.searches import SearchEntry, StoredSearch
 from common.query.outline import is_stored_table
 from common.query.parts import read_pipeline
+from common.query.saved_searches import SEARCHES, SearchEntry, StoredSearch
 from common.security.tokens import Scope
 from common.topics import is_within, shown_name
 from facade.api import json_body, query, topics

@@ -5,11 +5,11 @@ from dataclasses import dataclass, field, replace
 
 from msgspec import UNSET, UnsetType
 
+from common.alerts.rules import Rule
 from common.config import TopicSettings
-from common.config.schema import LOKI_LABELS
 from common.formats.lines.catalog import FormatCatalog
-from common.protocol.alert_rules import Rule
 from common.query.loki.origins import Origin
+from common.query.loki.settings import LOKI_LABELS
 from common.topics import DEFAULT, Topics
 from facade.api.advisor.findings import Findings
 from facade.api.responses import MakeDocument, StreamSemaphore

@@ -13,8 +13,8 @@ from pathlib import Path
 import structlog
 
 from common.client import token_copy
-from common.client.object_kinds import TOKENS
 from common.client.objects import ObjectTable
+from common.client.token_copy import TOKENS
 from common.errors import RequestError, ServiceError
 from common.files import explained
 from common.protocol.messages import PAGE_MESSAGES, Arrived, ReadSince, State

@@ -6,10 +6,9 @@ from contextlib import suppress
 import structlog
 from msgspec.structs import replace
 
-from common.client.object_kinds import SEARCHES
 from common.client.objects import next_version
 from common.errors import RequestError, ServiceError
-from common.protocol.searches import SearchEntry, StoredSearch
+from common.query.saved_searches import SEARCHES, SearchEntry, StoredSearch
 from common.security.tokens import Token
 from common.telemetry.metrics import Timing
 from facade.auth.cluster_tokens import ClusterTokens

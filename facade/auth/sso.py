@@ -3,9 +3,9 @@
 import hmac
 from collections.abc import Iterable
 
-from common.config.schema import ALL, RoleSettings, SsoSettings
 from common.errors import UnauthenticatedError
 from common.security.tokens import Scope, digest_of
+from common.settings import ALL, RoleSettings, SsoSettings
 from common.topics import stored_name
 from facade.auth.origins import Header
 from facade.auth.principal import Grant, Principal

@@ -3,9 +3,9 @@
 import contextlib
 from typing import NamedTuple
 
+from common.alerts.protocol import AlertReport, Delivery, InspectAlerts, SendTest, SentTest
 from common.client.discovery import MESSAGES
 from common.errors import PeerError, UnavailableError
-from common.protocol.alerts import AlertReport, Delivery, InspectAlerts, SendTest, SentTest
 from common.rpc.client import ask
 from facade.client.client import Client
 

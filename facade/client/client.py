@@ -22,7 +22,6 @@ from common.protocol.messages import (
     PAGE_MESSAGES,
     TAIL_S,
     Arrived,
-    Count,
     Describe,
     Description,
     Erase,
@@ -30,11 +29,11 @@ from common.protocol.messages import (
     Page,
     Read,
     ReadSince,
-    ScanRequest,
     Tail,
     Tailed,
 )
 from common.protocol.search import Search
+from common.query.protocol.scans import Count, ScanRequest
 from common.rpc.client import Transport
 from common.telemetry.metrics import Timing
 from common.topics import Topics, intersection

@@ -21,8 +21,9 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from common import ids
-from common.protocol.messages import CUT_ROUNDS, SCANNERS, BaseScanReply, Read, ScanRequest
-from common.protocol.search import stages_of
+from common.protocol.messages import CUT_ROUNDS, SCANNERS, BaseScanReply, Read
+from common.query.protocol.scans import ScanRequest
+from common.query.protocol.search import stages_of
 from common.telemetry.metrics import Timing
 from facade.client.client import Client
 from facade.scheduler import connection_closed, set_from_call

@@ -2,7 +2,7 @@
 
 from collections import defaultdict
 
-from common.protocol.messages import Surveyed
+from common.query.protocol.scans import Surveyed
 from common.query.reducers.summaries import Summary
 from facade.client.scans import Merger
 

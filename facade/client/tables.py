@@ -4,9 +4,9 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 
 from common.client.discovery import LOGGING
-from common.client.table_pages import TablePages
 from common.errors import UnavailableError
-from common.protocol.tables import Answer, Tabulate, Tabulated
+from common.query.protocol.table_pages import TablePages
+from common.query.protocol.tables import Answer, Tabulate, Tabulated
 from common.telemetry.metrics import Timing
 from facade.client.client import Client
 

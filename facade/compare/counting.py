@@ -12,15 +12,16 @@ from common import ids
 from common.client.discovery import LOGGING
 from common.client.progress import LONGEST_QUESTION_S
 from common.errors import UnavailableError
-from common.protocol.messages import Sample, Sampled, Survey, Surveyed
-from common.protocol.samples import SAMPLED_CHARACTERS
-from common.protocol.search import NO_SEARCH, Search, staged_of
-from common.protocol.tables import Tabulate, encoded_plan
+from common.protocol.search import NO_SEARCH, Search
 from common.query import sources
 from common.query.dimensions import LEVEL, PATTERN, RECORD_KEY, TOPIC, skeleton_field
 from common.query.expressions import Aggregate
 from common.query.kinds import keys
 from common.query.plan import Plan, StagedQuery
+from common.query.protocol.samples import SAMPLED_CHARACTERS
+from common.query.protocol.scans import Sample, Sampled, Survey, Surveyed
+from common.query.protocol.search import encoded_search, staged_of
+from common.query.protocol.tables import Tabulate, encoded_plan
 from common.query.reducers import templates
 from common.query.reducers.summaries import FIELD_NAMES, most_common
 from common.query.schema import TIME
@@ -99,7 +100,7 @@ class ClusterSource:
         self._search = search
         self._selection = staged.conditions
         # This search selects every message, but still runs the stages, so that the others have extracted fields too.
-        self._everything = Search.of(StagedQuery(EVERYTHING, stages)) if stages else NO_SEARCH
+        self._everything = encoded_search(StagedQuery(EVERYTHING, stages)) if stages else NO_SEARCH
         # A stage such as `rename` removes what an earlier condition has tested, so the nodes must run them in order.
         self._has_other_stages = not all(isinstance(stage, Extract) for stage in stages)
         self._left_out = defaultdict[str, list[str]](list)  # names by the reason
@@ -152,7 +153,7 @@ class ClusterSource:
             """Sample one period into its merger. Return the part of it that was read before time or memory ran out."""
             request = Sample(
                 search=self._everything,
-                selection=self._search if self._has_other_stages else Search.of(self._selection),
+                selection=self._search if self._has_other_stages else encoded_search(self._selection),
                 names=names,
                 match_share=shares.matches,
                 other_share=shares.others,

@@ -5,10 +5,10 @@ from collections.abc import Collection
 from dataclasses import dataclass
 from typing import cast
 
-from common.protocol.samples import SAMPLED_CHARACTERS
 from common.query import masking, parser
 from common.query.dimensions import PATTERN, RECORD_KIND, skeleton_field
 from common.query.kinds import keys
+from common.query.protocol.samples import SAMPLED_CHARACTERS
 from common.query.syntax.quoting import quoted
 from common.query.tree import Condition
 from facade.compare.model import Group, Trait

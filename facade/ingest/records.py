@@ -18,7 +18,7 @@ from msgspec import Struct
 from msgspec.structs import astuple
 
 from common.errors import RequestError
-from common.protocol.search import NAME_CHARACTERS
+from common.protocol.content import NAME_CHARACTERS
 from facade.ingest.encoding.fields import FEWEST_ROWS, json_of
 from facade.ingest.parsing.record_times import ns_of, ns_of_each
 from facade.ingest.turns import slices

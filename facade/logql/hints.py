@@ -10,7 +10,7 @@ from functools import cached_property
 from itertools import takewhile
 
 from common.protocol.messages import Read
-from common.protocol.search import TREE_CHARACTERS, Search
+from common.protocol.search import TREE_CHARACTERS
 from common.query.labels import DEFAULTS, DETECTED_LEVEL, Label
 from common.query.loki import filters
 from common.query.loki.line import ERROR, ERROR_LABELS, JSON_ERROR
@@ -30,6 +30,7 @@ from common.query.loki.stages import (
     names_in,
 )
 from common.query.message import DecodedMessage
+from common.query.protocol.search import encoded_search
 from common.query.tree import And, Condition, Contains, Not, Or
 from facade.logql.metrics.plans import LINE_COUNT
 from facade.logql.source import LogSource
@@ -135,7 +136,7 @@ class HintFinder:
 
     def _sample(self, condition: Condition, *, is_likely: bool) -> list[DecodedMessage]:
         """The first records that meet a condition. If there are likely none, a count shows that from the indexes."""
-        search = Search.of(condition)
+        search = encoded_search(condition)
         if len(search.tree) > TREE_CHARACTERS:
             return []
         if not is_likely:

@@ -15,6 +15,7 @@ from common.query.loki.readings import Asked, PushReading
 from common.query.loki.stages import LogQuery
 from common.query.message import DecodedMessage
 from common.query.plan import Plan, StagedQuery, combined
+from common.query.protocol.search import encoded_search
 from common.query.stages.limit import Limit
 from common.query.stages.stats import Stats
 from common.query.tree import Condition, Contains, Not, Or
@@ -88,7 +89,7 @@ def _kinds(source: LogSource) -> list[tuple[Condition, Sequence[str]]]:
 
 
 def _search(*conditions: Condition | StagedQuery) -> Search:
-    return Search.of(combined(conditions))
+    return encoded_search(combined(conditions))
 
 
 def _distinct(

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from common.errors import RequestError
 from common.formats.wrappers import TEXT_NAMES
-from common.protocol.search import TREE_CHARACTERS, Search
+from common.protocol.search import TREE_CHARACTERS
 from common.query.labels import NO_NAME, Label, extracted_name, label_name, label_of, may_read_text
 from common.query.loki import extraction, filters
 from common.query.loki.line import ERROR, ERROR_LABELS
@@ -41,6 +41,7 @@ from common.query.loki.stages import (
     names_in,
 )
 from common.query.plan import SEARCH_STAGES, StagedQuery, combined
+from common.query.protocol.search import encoded_search
 from common.query.stages.base import RowStage
 from common.query.stages.extract import Extract
 from common.query.stages.where import Where
@@ -133,7 +134,7 @@ class Translation:
         for stage_of_search, condition in zip(self._stages, later, strict=True):
             stages += stage_of_search, Where(condition)
         self.query = combined([StagedQuery(first, tuple(stages))])
-        self.search = Search.of(self.query)
+        self.search = encoded_search(self.query)
         if len(self.search.tree) > TREE_CHARACTERS:
             raise RequestError('the filters are too long together; one like host=~"web-.*" can replace a long list')
 

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable
 from typing import Any, Self
 from wsgiref.types import StartResponse, WSGIEnvironment
 
-from common.config import Limits
+from common.settings import Limits
 from common.telemetry import request_context
 from facade import problem
 from facade.api.routes import error_response

@@ -19,7 +19,7 @@ from waitress.channel import ClientDisconnected
 from waitress.task import WSGITask
 from waitress.utilities import build_http_date
 
-from common.config import Limits
+from common.settings import Limits
 from common.telemetry import logs, request_context
 from facade import problem
 from facade.api.responses import Stream

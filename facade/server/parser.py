@@ -16,7 +16,7 @@ import httptools
 from msgspec.structs import replace
 from waitress.buffers import OverflowableBuffer
 
-from common.config import Limits
+from common.settings import Limits
 
 _TOKEN = rb"[!#$%&'*+.^_`|~0-9A-Za-z-]+"
 _REQUEST_LINE = re.compile(_TOKEN + rb" [!-~]+ HTTP/1\.[01]")

@@ -13,9 +13,9 @@ from typing import Any
 
 import structlog
 
-from common.config import Limits
 from common.errors import FatalError
 from common.security.tokens import Scope
+from common.settings import Limits
 from facade.api.routes import ROUTES
 from facade.scheduler import Event, Scheduler
 from facade.server.connection import Connection

@@ -15,7 +15,7 @@ from http import HTTPStatus
 
 import structlog
 
-from common.config import Limits
+from common.settings import Limits
 from common.telemetry import logs
 from facade.scheduler import PACE_S
 from facade.server.connection import Connection, ConnectionOwner

@@ -12,10 +12,10 @@ from common.formats.lines.matching import CompiledFormat
 from common.formats.plain import LINE_CHARACTERS
 from common.formats.timestamps import Timestamps
 from common.formats.wrappers import unwrapped
-from common.protocol.content import Message
+from common.protocol.content import Message, fields_of
 from common.query.levels import level_of
 from common.query.sources import COLLECTOR_HOST
-from common.query.text import GUESS_END, as_text, fields_of
+from common.query.text import GUESS_END, as_text
 from facade.ingest.parsing.choice import FormatChoice
 from facade.ingest.parsing.naming import NAMING_MEMBERS, PATH
 from facade.ingest.parsing.reading import LineReading, read_text

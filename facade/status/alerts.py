@@ -8,10 +8,10 @@ from typing import NamedTuple
 
 from prometheus_client.core import GaugeMetricFamily, Metric
 
-from common.client.object_kinds import RULES
+from common.alerts.protocol import AlertReport, RuleReport
+from common.alerts.stored_rules import RULES
 from common.durations import rough_duration
 from common.errors import ServiceError
-from common.protocol.alerts import AlertReport, RuleReport
 from common.telemetry.metrics import Timing, gauges
 from facade.client import objects
 from facade.client.client import Client

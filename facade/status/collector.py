@@ -13,10 +13,10 @@ import msgspec
 import structlog
 
 from common import VERSION, ids
+from common.alerts.protocol import AlertReport, InspectAlerts
 from common.client.health import NodeCounts
 from common.errors import ForeignError
 from common.protocol.admin import HEALTH, Health, Inspect, LeaseInfo, Leases, ListLeases, Report, TopicReport
-from common.protocol.alerts import AlertReport, InspectAlerts
 from common.protocol.identity import Profile
 from common.protocol.messages import Lookup, LookupResult
 from common.telemetry.metrics import quantile
@@ -150,7 +150,7 @@ class StatusCollector:
     Args:
         client: has the registries, and knows what this facade observed of each node.
         own: host:port of this facade.
-        settings: the `shared_settings` of this facade, which are compared with those of the logging nodes.
+        settings: the `Config.shared` of this facade, which are compared with those of the logging nodes.
         warnings: about unprotected interfaces of this facade, which precede those about the cluster.
         auth_warnings: returns the problems of this facade with the cluster's tokens.
         is_single_host: True while `threefold serve` runs the cluster on one host, whose one copy is intended.

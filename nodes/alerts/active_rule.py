@@ -10,9 +10,9 @@ import structlog
 from msgspec.structs import replace
 
 from common import ids
+from common.alerts.protocol import JOINED, Watch, Watched
+from common.alerts.rules import Group, Retirement, Rule, RuleEntry
 from common.client.log import loop_time
-from common.protocol.alert_rules import Group, Retirement, Rule, RuleEntry
-from common.protocol.alerts import JOINED, Watch, Watched
 from nodes.alerts.conditions import Condition, ConditionState, condition_id, condition_of
 from nodes.alerts.store import RuleProgress
 

@@ -10,8 +10,8 @@ from collections.abc import Iterator, Sequence
 from msgspec import Struct
 from msgspec.structs import replace
 
-from common.protocol.alert_rules import Group, RuleKind
-from common.protocol.notifications import LINES, Notification, Occasion
+from common.alerts.notifications import LINES, Notification, Occasion
+from common.alerts.rules import Group, RuleKind
 from nodes.alerts.deliveries import StoredDelivery, Subject
 
 # The lengths of a queue from which a new delivery is merged with an unsent one, which is called gathering.

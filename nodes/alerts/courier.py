@@ -7,11 +7,11 @@ from collections.abc import Callable, Iterator, Sequence
 import structlog
 from msgspec.structs import replace
 
+from common.alerts.rules import Rule
 from common.client.log import LogClient
 from common.config import NotifySettings
 from common.errors import DeliveryError, FailureScope, UnavailableError
-from common.protocol.alert_rules import Rule
-from common.protocol.alerts import FindErased, FoundErased
+from common.protocol.messages import FindErased, FoundErased
 from common.topics import Topics, is_within
 from nodes.alerts.deliveries import StoredDelivery
 from nodes.alerts.destinations import DeliveryLimits, Destinations, NotificationContent, missing_destination

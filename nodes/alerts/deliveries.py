@@ -4,8 +4,8 @@ from typing import Literal, NamedTuple
 
 from msgspec import Struct
 
-from common.protocol.alert_rules import Group, Rule
-from common.protocol.notifications import LabelSet, Notification
+from common.alerts.notifications import LabelSet, Notification
+from common.alerts.rules import Group, Rule
 
 FAILED_MS = 86_400_000  # a delivery that was given up is listed for this long
 

@@ -14,15 +14,15 @@ from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 import structlog
 from msgspec.structs import replace
 
+from common.alerts.destinations import new_kinds
+from common.alerts.destinations.pagers import LIFETIME_MS
+from common.alerts.notifications import Notification, Occasion
+from common.alerts.rules import RuleKind, pager_refusal
 from common.client.log import loop_time
-from common.destinations import new_kinds
-from common.destinations.pagers import LIFETIME_MS
 from common.errors import DeliveryError, FailureScope
 from common.notifier import Notifier
 from common.pacing import TokenBucket
-from common.protocol.alert_rules import RuleKind, pager_refusal
 from common.protocol.messages import REASON_CHARACTERS
-from common.protocol.notifications import Notification, Occasion
 from nodes.alerts.backlog import QueuedDelivery, RuleBacklog, until_first_end
 from nodes.alerts.courier import Courier
 from nodes.alerts.deliveries import StoredDelivery, Subject

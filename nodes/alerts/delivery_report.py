@@ -5,9 +5,9 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from common.protocol.alerts import Delivery, Notified, RuleReport
+from common.alerts.notifications import Notification
+from common.alerts.protocol import Delivery, Notified, RuleReport
 from common.protocol.messages import REASON_CHARACTERS
-from common.protocol.notifications import Notification
 from common.topics import Topics
 from nodes.alerts.deliveries import StoredDelivery
 from nodes.alerts.ledger import HISTORY

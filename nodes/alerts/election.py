@@ -7,9 +7,9 @@ import asyncio
 import contextlib
 
 from common import hostport
+from common.alerts.protocol import AlertReport, InspectAlerts
 from common.client.discovery import MESSAGES, Discovery
 from common.errors import PeerError, UnavailableError
-from common.protocol.alerts import AlertReport, InspectAlerts
 from common.rpc.client import expected
 from nodes.alerts.clock import epoch_of
 

@@ -3,10 +3,9 @@
 from collections.abc import Iterable
 from typing import NamedTuple
 
+from common.alerts.rules import Group
 from common.client.log import LogClient
-from common.protocol.alert_rules import Group
-from common.protocol.alerts import FindErased, FoundErased
-from common.protocol.messages import PAGE_MESSAGES
+from common.protocol.messages import PAGE_MESSAGES, FindErased, FoundErased
 
 RuleGroup = tuple[str, Group]  # the name of a rule, and the values of one of its groups
 GroupSource = tuple[RuleGroup, str]  # with the id of a message that has these values; for (), that a text quotes

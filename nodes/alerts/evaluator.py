@@ -20,13 +20,8 @@ import msgspec
 import structlog
 
 from common import process
-from common.batches import batched
-from common.client.discovery import Discovery
-from common.client.log import LogClient, loop_time
-from common.errors import CostlyQueryError, TableLimitError, UnavailableError
-from common.pacing import Pacer
-from common.protocol.alert_rules import RuleKind
-from common.protocol.alerts import (
+from common.alerts.notifications import Occasion
+from common.alerts.protocol import (
     LISTED_GROUPS,
     REPORTED_COLUMNS,
     WATCHES,
@@ -36,8 +31,13 @@ from common.protocol.alerts import (
     RuleCaveats,
     RuleReport,
 )
+from common.alerts.rules import RuleKind
+from common.batches import batched
+from common.client.discovery import Discovery
+from common.client.log import LogClient, loop_time
+from common.errors import CostlyQueryError, TableLimitError, UnavailableError
+from common.pacing import Pacer
 from common.protocol.messages import LIST_BYTES, REASON_CHARACTERS, TAIL_S
-from common.protocol.notifications import Occasion
 from common.query.caveats import Caveats
 from nodes.alerts.active_rule import CHANGE_ATTEMPTS, CHECKPOINT_S, ActiveRule
 from nodes.alerts.arrivals import RATE_S, Arrivals

@@ -11,9 +11,9 @@ from collections.abc import Container, Iterable, Iterator, Sequence
 
 from msgspec.structs import replace
 
-from common.destinations.content import alert_key
-from common.protocol.alert_rules import Group, Rule
-from common.protocol.notifications import LabelSet, Notification
+from common.alerts.destinations.content import alert_key
+from common.alerts.notifications import LabelSet, Notification
+from common.alerts.rules import Group, Rule
 from nodes.alerts.deliveries import DeliveryKey, Receipt, StoredDelivery, Subject
 from nodes.alerts.erased_groups import RuleGroup
 

@@ -20,8 +20,8 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from common.protocol.alert_rules import RuleKind
-from common.protocol.notifications import Notification, Occasion
+from common.alerts.notifications import Notification, Occasion
+from common.alerts.rules import RuleKind
 from nodes.alerts.backlog import QueuedDelivery, merged, until_first_end
 from nodes.alerts.deliveries import StoredDelivery
 

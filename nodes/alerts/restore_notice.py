@@ -6,10 +6,10 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from common.destinations.content import digest
+from common.alerts.destinations.content import digest
+from common.alerts.notifications import Notification, Occasion
+from common.alerts.rules import Rule
 from common.errors import UnavailableError
-from common.protocol.alert_rules import Rule
-from common.protocol.notifications import Notification, Occasion
 from common.protocol.search import NO_SEARCH
 from nodes.alerts.deliveries import StoredDelivery
 from nodes.alerts.outbox import WRITE_BACKOFF

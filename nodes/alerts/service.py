@@ -9,14 +9,14 @@ from pathlib import Path
 import structlog
 
 from common import ids
+from common.alerts.notifications import Notification, Occasion
+from common.alerts.protocol import AlertReport, Delivery, SentTest
+from common.alerts.rules import TOPIC, pager_refusal
 from common.client.discovery import Discovery
 from common.client.log import LogClient, RetryPolicy, loop_time
 from common.client.session import Session
 from common.errors import CostlyQueryError, UnavailableError
-from common.protocol.alert_rules import TOPIC, pager_refusal
-from common.protocol.alerts import AlertReport, Delivery, SentTest
 from common.protocol.messages import REASON_CHARACTERS, Code, Failure, Tail, Tailed, failure
-from common.protocol.notifications import Notification, Occasion
 from nodes.alerts.clock import MedianClock
 from nodes.alerts.courier import DEFECT
 from nodes.alerts.destinations import DeliveryError, Destinations, NotificationContent, missing_destination

@@ -9,8 +9,8 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 
 from common import ids
+from common.alerts.rules import OVERDUE_LOOKBACK_MS, Rule
 from common.errors import CostlyQueryError, TableLimitError, UnavailableError
-from common.protocol.alert_rules import OVERDUE_LOOKBACK_MS, Rule
 from nodes.alerts.active_rule import ActiveRule
 from nodes.alerts.conditions.state import GroupState
 from nodes.alerts.conditions.tables import Tables

@@ -12,13 +12,13 @@ import msgspec
 from msgspec import Raw, Struct
 
 from common import ids
-from common.client.alert_groups import GroupTable
-from common.client.alert_rules import RuleTable
+from common.alerts.groups import GroupTable
+from common.alerts.protocol import JOINED
+from common.alerts.rule_table import RuleTable
+from common.alerts.rules import GroupEntry, GroupMute, Retirement, Rule, RuleEntry
+from common.alerts.stored_rules import RULES
 from common.client.log import LogClient
-from common.client.object_kinds import RULES
 from common.client.objects import KEEP_MS, CompactedTopic
-from common.protocol.alert_rules import GroupEntry, GroupMute, Retirement, Rule, RuleEntry
-from common.protocol.alerts import JOINED
 from nodes.alerts import conditions
 from nodes.alerts.deliveries import StoredDelivery
 from nodes.alerts.erased_groups import GroupSource, RuleGroup

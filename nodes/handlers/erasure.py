@@ -8,9 +8,18 @@ from functools import partial
 from common.batches import batched
 from common.cluster.settings import UNDECLARED
 from common.errors import Cause, StoreError
-from common.protocol.alerts import FindErased, Forget, FoundErased
 from common.protocol.codec import Reply
-from common.protocol.messages import NOT_ERASABLE, Code, Erase, Erased, Failure, failure
+from common.protocol.messages import (
+    NOT_ERASABLE,
+    Code,
+    Erase,
+    Erased,
+    Failure,
+    FindErased,
+    Forget,
+    FoundErased,
+    failure,
+)
 from common.protocol.replication import Record
 from common.topics import is_internal, shown_name
 from nodes.agreement import Agreement

@@ -5,8 +5,8 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from common import ids
-from common.config import TopicSettings
 from common.protocol.admin import Health
+from common.topics import TopicSettings
 from nodes.retention import DAY_MS, DAY_S, GB
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.values import HOUR_MS, DiskUsage

@@ -9,22 +9,12 @@ from typing import TYPE_CHECKING, cast
 
 from msgspec import structs
 
-from common.protocol.alerts import Match, Matched
+from common.alerts.protocol import Match, Matched
 from common.protocol.codec import Reply
 from common.protocol.content import Message
-from common.protocol.messages import (
-    PAGE_MESSAGES,
-    TAIL_S,
-    Arrived,
-    Page,
-    Read,
-    ReadSince,
-    ScanReply,
-    ScanRequest,
-    Tail,
-    Tailed,
-)
-from common.protocol.tables import Tabulate, Tabulated
+from common.protocol.messages import PAGE_MESSAGES, TAIL_S, Arrived, Page, Read, ReadSince, Tail, Tailed
+from common.query.protocol.scans import ScanReply, ScanRequest
+from common.query.protocol.tables import Tabulate, Tabulated
 from common.telemetry.metrics import ms_since
 from nodes.handlers.consistency import ReadBarrier
 from nodes.query.reducers.table.pages import TablePager

@@ -1,9 +1,8 @@
 """The figures and the settings of topics, for the status of a logging node."""
 
-from common.config import TopicSettings
 from common.protocol.admin import REPORTED_TOPICS, TopicReport
 from common.protocol.messages import REASON_CHARACTERS
-from common.topics import is_internal
+from common.topics import TopicSettings, is_internal
 from nodes.agreement import Agreement
 from nodes.retention import RetentionJob
 from nodes.storage.journal import SqliteJournal

@@ -21,8 +21,9 @@ from common.batches import batched
 from common.protocol.content import Message, content_bytes
 from common.protocol.messages import PAGE_BYTES, PAGE_MESSAGES, ReadSince
 from common.protocol.position import BEGINNING, GAPS, NOW, Position, birth
-from common.protocol.search import Search, search_cost
+from common.protocol.search import Search
 from common.query.cost import STEP_WORK
+from common.query.protocol.search import search_cost
 from nodes.query.resources.limits import ScanLimits
 from nodes.storage.snapshot import Snapshot
 from nodes.storage.values import MERGED_ORIGINS, ArrivedRecord

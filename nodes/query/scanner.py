@@ -11,9 +11,10 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
-from common.protocol.alerts import Match, Watched
-from common.protocol.messages import BaseScanReply, ReadSince, ScanRequest
-from common.protocol.tables import Tabulate, Tabulated
+from common.alerts.protocol import Match, Watched
+from common.protocol.messages import BaseScanReply, ReadSince
+from common.query.protocol.scans import ScanRequest
+from common.query.protocol.tables import Tabulate, Tabulated
 from nodes.query import feed, shortcuts
 from nodes.query.resources import threads
 from nodes.query.resources.limits import ScanLimits, ScanQueue

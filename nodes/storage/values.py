@@ -10,9 +10,8 @@ import mmh3
 from msgspec import Struct
 
 from common.ids import AHEAD_MS, HIGHEST_MS, last_id, time_ms
-from common.protocol.content import Content, Message
+from common.protocol.content import Content, Message, fields_of
 from common.protocol.replication import InSyncSet, Lineage, PackedRecords, Record
-from common.query.text import fields_of
 
 ABOVE_ALL = "g"  # greater than every id, because ids are hexadecimal
 EVERY_TOPIC = ("*",)  # as the topics of a read: all, also internal ones. No frame can have it.

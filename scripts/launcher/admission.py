@@ -102,7 +102,7 @@ def check_own_archive(cluster_id: str, settings: Mapping[str, str], originals: M
 
     Args:
         cluster_id: the id in the copied journal.
-        settings: the `shared_settings` of this host.
+        settings: the `Config.shared` of this host.
         originals: the profiles of the hosts that the journal knows, and that are not in the cluster of this one.
     """
     url = settings[ARCHIVE_URL]

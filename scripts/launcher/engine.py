@@ -9,8 +9,8 @@ from msgspec.structs import replace
 
 from common import config, hostport, memory
 from common.config import data_folder
-from common.config.schema import Serve
 from common.errors import FatalError
+from common.settings import Serve
 from nodes.hazelcast import java
 
 log = structlog.get_logger()

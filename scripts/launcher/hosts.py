@@ -79,7 +79,7 @@ class HostsClient:
             peers: the hosts in `--peers`.
             stored: the roster in its data folder; None for a new host.
             journal_id: the cluster id in its journal.
-            settings: its `shared_settings`; None: they are not compared.
+            settings: its `Config.shared`; None: they are not compared.
             founder: the only one of `peers` that may found the cluster; empty if any may.
 
         Raises:

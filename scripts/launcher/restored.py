@@ -6,9 +6,9 @@ from pathlib import Path
 
 import structlog
 
+from common.alerts.notifications import RESTORE_MARKER
 from common.config import data_folder
 from common.errors import FatalError
-from common.protocol.notifications import RESTORE_MARKER
 from nodes.storage import recovery
 
 log = structlog.get_logger()

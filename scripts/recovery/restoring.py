@@ -7,13 +7,13 @@ from pathlib import Path
 import click
 
 from common import config, ids
+from common.alerts.notifications import RESTORE_MARKER
 from common.client import token_copy
 from common.cluster.ids import are_of_different_families
 from common.cluster.roster import RosterFile
 from common.config import data_folder, expanded
 from common.errors import FatalError, StoreError
 from common.files import explained, write_flushed
-from common.protocol.notifications import RESTORE_MARKER
 from common.topics import shown_name
 from common.wording import counted
 from nodes.storage import recovery

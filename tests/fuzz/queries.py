@@ -5,11 +5,11 @@ import random
 from common import ids
 from common.errors import QueryError
 from common.protocol.content import Message, canonical
-from common.protocol.search import Search, staged_of
 from common.query import parser
 from common.query.message import DecodedMessage
 from common.query.message_row import is_found
 from common.query.plan import StagedQuery, combined
+from common.query.protocol.search import encoded_search, staged_of
 from common.query.tree import terms
 from nodes.query.evaluation import searching
 from nodes.storage.batch import MessageBatch
@@ -47,7 +47,7 @@ def _check(query, batch):
             return "refused"
         raise
     search, messages = (
-        Search.of(condition),
+        encoded_search(condition),
         [DecodedMessage(message.msg, message.fields, message.topic, message.id) for message in MESSAGES],
     )
     given, staged = condition if isinstance(condition, StagedQuery) else StagedQuery(condition, ()), staged_of(search)

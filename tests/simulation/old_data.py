@@ -12,9 +12,10 @@ from msgspec.structs import replace
 from common import ids
 from common.errors import NotErasableError, UnavailableError, UnreachableError
 from common.protocol.content import Message
-from common.protocol.messages import Append, Appended, Count, Counted, Erase, Erased, Page, Read
+from common.protocol.messages import Append, Appended, Erase, Erased, Page, Read
 from common.protocol.packed import topic_counts_of
 from common.protocol.search import Search
+from common.query.protocol.scans import Count, Counted
 from common.topics import includes, key_prefix
 from facade.client.scans import rest_of
 from nodes.storage.values import HOUR_MS

@@ -6,7 +6,7 @@ import pytest
 
 from common.errors import Cause
 from common.protocol.messages import Code, Page
-from common.protocol.tables import Tabulate, Tabulated
+from common.query.protocol.tables import Tabulate, Tabulated
 from nodes.query.scanner import Scanner
 from tests.simulation.cluster import POLICY, Node
 from tests.simulation.test_old_data_schedules import READ, slow_down

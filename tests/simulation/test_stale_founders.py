@@ -2,7 +2,7 @@
 
 import pytest
 
-from common.protocol import alert_rules
+from common.alerts import rules as alert_rules
 from common.protocol.content import Message
 from common.protocol.messages import Append, Appended
 from nodes.replication.core.machine import DEFAULT

@@ -7,7 +7,8 @@ import pytest
 from common.errors import StoreError
 from common.protocol.admin import Inspect, Report
 from common.protocol.content import Message, VectorEntry
-from common.protocol.messages import WIRE, Append, Appended, Arrived, Code, Count, Erase, Erased, Read, ReadSince, Tail
+from common.protocol.messages import WIRE, Append, Appended, Arrived, Code, Erase, Erased, Read, ReadSince, Tail
+from common.query.protocol.scans import Count
 from nodes.replication.core.machine import DEFAULT
 from tests.simulation.cluster import Disk, Node, Simulation
 from tests.simulation.lifecycle import restore

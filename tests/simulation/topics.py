@@ -12,12 +12,12 @@ from functools import lru_cache
 import pyarrow as pa
 import pyarrow.parquet as pq
 
+from common.alerts.protocol import Match, Matched, Watch
 from common.errors import UnavailableError
-from common.protocol.alerts import Match, Matched, Watch
 from common.protocol.messages import WIRE, Arrived, Page, Read, ReadSince
-from common.protocol.search import Search
 from common.query.dimensions import VALUE_CHARACTERS
 from common.query.parser import parse
+from common.query.protocol.search import encoded_search
 from common.topics import is_internal
 from nodes.storage.segments.catalog import topic_of
 from nodes.storage.values import ABOVE_ALL
@@ -25,7 +25,7 @@ from tests.chaos.checker import FullRead, check
 from tests.simulation.cluster import AUDIT, DEBUG, NEVER, SHORT_LIVED
 
 SELECTIONS = ((AUDIT,), (DEBUG,), ("", AUDIT))  # the topics of each reader
-EXTRACTING = Search.of(parse('* | extract "<text>"'))
+EXTRACTING = encoded_search(parse('* | extract "<text>"'))
 
 
 class TopicReader:

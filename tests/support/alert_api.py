@@ -3,8 +3,8 @@
 from msgspec.structs import replace
 
 from common import VERSION
+from common.alerts.protocol import AlertReport, Delivery, InspectAlerts, RuleReport, SendTest, SentTest
 from common.protocol.admin import Inspect
-from common.protocol.alerts import AlertReport, Delivery, InspectAlerts, RuleReport, SendTest, SentTest
 from tests.support.facade import MESSAGES
 
 DESTINATIONS = {"ops": "webhook", "mail": "email"}

@@ -6,8 +6,8 @@ import math
 
 from msgspec.structs import replace
 
+from common.alerts.protocol import Match, Matched, Watched
 from common.client.log import loop_time
-from common.protocol.alerts import FindErased, Forget, FoundErased, Match, Matched, Watched
 from common.protocol.content import Message, VectorEntry
 from common.protocol.messages import (
     Append,
@@ -16,6 +16,9 @@ from common.protocol.messages import (
     Code,
     Erased,
     Failure,
+    FindErased,
+    Forget,
+    FoundErased,
     Page,
     Ping,
     Read,
@@ -27,7 +30,7 @@ from common.protocol.messages import (
 )
 from common.protocol.position import Position
 from common.protocol.replication import Record
-from common.protocol.tables import Tabulate, Tabulated
+from common.query.protocol.tables import Tabulate, Tabulated
 from common.topics import is_internal
 from nodes.query.reducers.table.pages import TablePager
 from nodes.query.scanner import Scanner

@@ -9,14 +9,14 @@ from collections import Counter, defaultdict
 import msgspec
 
 from common import ids
-from common.client.alert_groups import GroupTable
-from common.client.alert_rules import RuleTable
+from common.alerts.destinations.catalog import services
+from common.alerts.groups import GroupTable
+from common.alerts.rule_table import RuleTable
+from common.alerts.rules import TOPIC, GroupMute, Retirement, Rule, RuleEntry
+from common.alerts.stored_rules import RULES
 from common.client.discovery import Discovery
-from common.client.object_kinds import RULES
 from common.client.objects import next_version
-from common.destinations.catalog import services
 from common.errors import DeliveryError, TimedOutError
-from common.protocol.alert_rules import TOPIC, GroupMute, Retirement, Rule, RuleEntry
 from common.protocol.content import Message
 from common.protocol.messages import (
     Append,
@@ -25,8 +25,8 @@ from common.protocol.messages import (
     State,
     Status,
 )
-from common.protocol.search import Search
 from common.query.parser import parse
+from common.query.protocol.search import encoded_search
 from facade.api.alerts import entries, validation
 from facade.api.alerts.schema import AlertRequest
 from nodes.alerts.service import AlertService
@@ -256,7 +256,9 @@ class AlertWorld:
 
     def put(self, name, word="boom", *, notify=("ops",), changed_at="", **members):
         """Make or change a rule; without a word, remove it."""
-        rule = Rule(name=name, query=word, search=Search.of(parse(word)), notify=notify, **members) if word else None
+        rule = (
+            Rule(name=name, query=word, search=encoded_search(parse(word)), notify=notify, **members) if word else None
+        )
         self.put_rule(name, rule, changed_at)
 
     def define(self, name, query, notify="ops", **body):

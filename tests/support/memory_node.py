@@ -26,7 +26,7 @@ from common.protocol.messages import (
     Tail,
 )
 from common.protocol.replication import InSyncSet, Member, Record, Renew, Renewed
-from common.protocol.tables import Tabulate, Tabulated
+from common.query.protocol.tables import Tabulate, Tabulated
 from nodes.handlers import appends
 from nodes.query.scanner import Scanner
 from nodes.storage.db import checksums
@@ -109,7 +109,7 @@ class MemoryNode:
             case Append():
                 ahead = appends.ahead(request.messages, self._now_ms(), self.address)
                 return ahead or await self.append(request)
-            case _ if isinstance(request, messages.Erase | ReadSince | Tail | Tabulate | messages.ScanRequest):
+            case _ if isinstance(request, messages.Erase | ReadSince | Tail | Tabulate | messages.BaseScan):
                 return await getattr(self, type(request).__name__.lower(), self.scan)(request)
         raise InvalidMessageError(f"a node in memory does not answer {type(request).__name__}")
 

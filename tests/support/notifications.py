@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from common import config, ids
-from common.protocol.alert_rules import Rule
+from common.alerts.notifications import Notification, Occasion
+from common.alerts.rules import Rule
 from common.protocol.content import Message
-from common.protocol.notifications import Notification, Occasion
 from common.protocol.search import Search
 from nodes.alerts.destinations import DeliveryError, Destinations, NotificationContent
 

@@ -7,13 +7,13 @@ from asyncio import sleep
 from msgspec.structs import replace
 
 from common import ids
+from common.alerts.notifications import Notification, Occasion
+from common.alerts.protocol import RuleReport
+from common.alerts.stored_rules import RULES
 from common.client.discovery import Discovery
 from common.client.log import LogClient
-from common.client.object_kinds import RULES
-from common.protocol.alerts import RuleReport
 from common.protocol.content import Message
 from common.protocol.messages import LookupResult
-from common.protocol.notifications import Notification, Occasion
 from nodes.alerts.outbox import Outbox
 from nodes.alerts.service import POLICY
 from nodes.alerts.store import AlertStore

@@ -5,7 +5,7 @@ import re
 import shutil
 import subprocess
 import sys
-from collections import Counter
+from collections import Counter, defaultdict
 from contextlib import closing
 from functools import cache
 from graphlib import CycleError, TopologicalSorter
@@ -37,14 +37,21 @@ MAY_IMPORT_LOKI = {  # who may import each of Loki's packages
     "common.query.loki": (
         *("facade/ingest/loki/", "facade/api/loki/", "facade/logql/", "nodes/query/"),
         *("common/query/labels.py", "common/query/message.py", "common/query/tree.py"),
-        *("facade/api/services.py", "facade/app.py"),
+        *("facade/api/services.py", "facade/app.py", "common/config/schema.py"),
         "facade/ingest/sending/batch.py",  # a repeat must not change the time from which a line is restored
     ),
 }
 
+CORE = (  # `registry/__main__.py` is no part of it: it validates the whole configuration, as each process does
+    *("registry/directory.py", "registry/gossip.py", "registry/in_sync.py", "nodes/replication/core/"),
+    *("common/client/", "common/cluster/", "common/protocol/", "common/rpc/", "common/process.py"),
+)
+FEATURES = {"alerts", "analysis", "formats", "ingest", "loki", "query"}
+
 STORAGE = "nodes/storage/"
 EARLIER_NAMES = {  # for other programs; they import upwards
     f"{CLIENT}api.py",
+    "common/destinations.py",
     *(f"{STORAGE}{name}.py" for name in ("sqlite", "backups", "repair", "maintenance/backup")),
 }
 READ_INTERFACE = {"nodes.storage.snapshot", "nodes.storage.batch", "nodes.storage.index"}
@@ -168,6 +175,27 @@ def test_imports_run_in_one_direction():
     edges = [(part(module_of(file)), part(name)) for file, name in imports() if name.startswith(PACKAGES)]
 
     assert [] == find_cycle((above, below) for above, below in edges if "." in below)
+
+
+def test_the_core_imports_no_feature():
+    """Not through other modules, not for type annotations, and not inside a function."""
+    imported_by = {module_of(file): "" for file in sources() if file.startswith(CORE)}
+    imports_of = defaultdict(set)
+    for file, name in imports():
+        if name.partition(".")[0] in PACKAGES:
+            imports_of[module_of(file)].add(name)
+    unvisited = list(imported_by)
+    while unvisited:
+        module = unvisited.pop()
+        package = module.rpartition(".")[0]  # Python runs its `__init__` first
+        for name in {*imports_of[module], package} - set(imported_by):
+            assert FEATURES.isdisjoint(name.split(".")), (
+                f"{module}, imported by {imported_by[module]!r}, imports {name}"
+            )
+            imported_by[name] = module
+            unvisited.append(name)
+
+    assert "common.errors" in imported_by
 
 
 def test_no_modules_import_each_other():

@@ -14,11 +14,12 @@ from typing import Literal
 
 from common.formats import causes
 from common.formats.exceptions import wording
+from common.protocol.content import FieldValue
 from common.query import error_kinds, masking
 from common.query.error_kinds import AFTER_DOUBTFUL_NAME, BEFORE_NAMES, BEFORE_SIGNATURE, CACHED_FORMS, ErrorMarks
 from common.query.kinds import requests
 from common.query.kinds.requests import ABSENT, Request
-from common.query.text import FieldValue, as_text
+from common.query.text import as_text
 from common.regex import lazy_regex
 
 SIGNATURE_CHARACTERS = masking.FORM_CHARACTERS - len(BEFORE_SIGNATURE)

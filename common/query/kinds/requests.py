@@ -11,8 +11,9 @@ from http import HTTPMethod, HTTPStatus
 from typing import NamedTuple
 
 from common.formats.exceptions import wording
+from common.protocol.content import FieldValue
 from common.query.skeletons import skeleton_of
-from common.query.text import FieldValue, as_text
+from common.query.text import as_text
 from common.query.tree import compiled
 from common.regex import lazy_regex
 

@@ -27,12 +27,13 @@ from typing import NamedTuple
 import msgspec
 
 from common import ids
+from common.protocol.content import FieldValue
 from common.query.labels import DEFAULTS, DETECTED_LEVEL
 from common.query.loki import parsers
 from common.query.loki.clocks import Clock
 from common.query.loki.parsers import JsonMember, JsonType
 from common.query.sources import LOKI_SERVICE_LABELS, SERVICE_NAME
-from common.query.text import EXTRACTED, LAYOUT, REMAINDER, FieldValue, as_text
+from common.query.text import EXTRACTED, LAYOUT, REMAINDER, as_text
 
 # Loki's spellings of the levels that a shipper may send as `detected_level`. It leaves any other value as it is.
 LOKI_LEVELS = {level: level for level in ("trace", "debug", "info", "warn", "error", "critical", "fatal")}

@@ -9,9 +9,10 @@ from dataclasses import replace
 from typing import NamedTuple, cast
 
 from common import ids
-from common.protocol.search import TREE_CHARACTERS, Search, staged_of
-from common.protocol.tables import Answer
+from common.protocol.search import TREE_CHARACTERS, Search
 from common.query.plan import Plan, combined, is_changed, on_messages, stored_subjects
+from common.query.protocol.search import encoded_search, staged_of
+from common.query.protocol.tables import Answer
 from common.query.schema import TIME, Schema
 from common.query.stages.limit import Limit
 from common.query.stages.where import Where
@@ -160,7 +161,7 @@ def with_conditions_of(plan: Plan, search: Search) -> Search:
     if not conditions:
         return search
     # "Everything or these conditions" is always true, so it mentions the conditions without changing the matches.
-    extended = Search.of(combined([staged_of(search), Or((EVERYTHING, *conditions))]))
+    extended = encoded_search(combined([staged_of(search), Or((EVERYTHING, *conditions))]))
     return extended if len(extended.tree) <= TREE_CHARACTERS else search
 
 

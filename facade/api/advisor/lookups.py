@@ -7,9 +7,11 @@ from dataclasses import replace
 
 from common.errors import RequestError, ServiceError
 from common.protocol.content import Message
-from common.protocol.messages import Page, Survey, Surveyed
+from common.protocol.messages import Page
 from common.protocol.search import Search
 from common.query.message import DecodedMessage
+from common.query.protocol.scans import Survey, Surveyed
+from common.query.protocol.search import encoded_search
 from common.query.text import NOTES, folded
 from common.query.tree import Builtin, Contains, Equals
 from common.telemetry.metrics import Timing
@@ -84,7 +86,7 @@ class StoredLog(LogFacts):
 
     def has_service(self, name: str, /) -> bool | None:
         """Also true for a service that has messages only at other times."""
-        newest = self._newest(query.Query(), Search.of(Equals(Builtin.SERVICE, folded(name))), self._soon_s())
+        newest = self._newest(query.Query(), encoded_search(Equals(Builtin.SERVICE, folded(name))), self._soon_s())
         return None if newest is None else bool(newest)
 
     def service_names(self) -> Sequence[str]:
@@ -103,7 +105,7 @@ class StoredLog(LogFacts):
         key = self._services.client.topics, name
         if key in seen and whole.after < seen[key] and (not whole.before or seen[key] < whole.before):
             return True
-        newest = self._newest(whole, Search.of(Contains(name, "")), ends_s)  # Every value contains "".
+        newest = self._newest(whole, encoded_search(Contains(name, "")), ends_s)  # Every value contains "".
         if newest:
             if len(seen) >= SEEN_FIELDS:
                 seen.clear()

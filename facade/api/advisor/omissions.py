@@ -16,10 +16,11 @@ from msgspec.structs import replace
 from common import ids
 from common.errors import CostlyQueryError, ServiceError
 from common.protocol.messages import Page
-from common.protocol.search import TREE_CHARACTERS, Search, staged_of
+from common.protocol.search import TREE_CHARACTERS, Search
 from common.query.message import DecodedMessage
 from common.query.omissions import SERVER_ERROR, Omission, omissions_of, omitted_sources
 from common.query.plan import StagedQuery
+from common.query.protocol.search import encoded_search, staged_of
 from common.query.tree import And, Builtin, Condition, Equals, Not, Or, Regex
 from facade.api.advisor.findings import Findings, OmittedPair, OmittedServerErrors, OmittedSource, QueryFinding
 from facade.api.advisor.guesses import quotes
@@ -98,7 +99,7 @@ def _search(
     """
     if isinstance(omitted, StagedQuery) and not omitted.stages:
         omitted = omitted.condition
-    search = Search.of(omitted)
+    search = encoded_search(omitted)
     if len(search.tree) > TREE_CHARACTERS or must_end():
         return []
     request = replace(wanted.request(1), search=search, newest_first=True)

@@ -10,11 +10,11 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 
 from common import ids
+from common.alerts.rules import MOST_RULES, Rule
 from common.errors import CostlyQueryError, ServiceError
-from common.protocol.alert_rules import MOST_RULES, Rule
 from common.protocol.messages import Page
-from common.protocol.search import upgraded_search
-from common.protocol.tables import Answer, Tabulated, decoded_plan
+from common.query.protocol.search import upgraded_search
+from common.query.protocol.tables import Answer, Tabulated, decoded_plan
 from facade.api import query
 from facade.api.advisor import answers, missing, omissions, suggestions, unreadable
 from facade.api.advisor.findings import Correction, Findings, RecentFinding, UnreadableExample

@@ -9,12 +9,13 @@ import re
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
-from common.protocol.search import Search, staged_of
+from common.protocol.search import Search
 from common.query import networks, parser, reference
 from common.query.dimensions import LEVEL, TEXT, is_field, skeleton_field
 from common.query.outline import MARK
 from common.query.parts import joined, read_pipeline
 from common.query.plan import StagedQuery, is_changed
+from common.query.protocol.search import staged_of
 from common.query.schema import TIME, is_internal
 from common.query.sources import SUBJECTS
 from common.query.tree import And, Builtin, Condition, Equals, Not, Or, Subject, subjects, terms

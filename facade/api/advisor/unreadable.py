@@ -15,10 +15,11 @@ from msgspec.structs import replace
 from common import ids
 from common.errors import CostlyQueryError, ServiceError
 from common.protocol.messages import Page
-from common.protocol.search import TREE_CHARACTERS, Search, staged_of
+from common.protocol.search import TREE_CHARACTERS
 from common.query.message import DecodedMessage
 from common.query.message_row import MessageRow
 from common.query.plan import StagedQuery
+from common.query.protocol.search import encoded_search, staged_of
 from common.query.readability import lenient, unreadable_tests
 from common.query.stages.where import Where
 from common.query.text import composed
@@ -92,7 +93,7 @@ def _search(client: Client, wanted: Query, suspects: Iterable[_Suspect], must_en
     """The newest unreadable value in the range. There is no finding if no node answers."""
     ends_s = time.monotonic() + SEARCH_S
     for staged, depth, tests, use in suspects:
-        search = Search.of(_narrowed(staged, depth, Or(tuple(tests.values()))))
+        search = encoded_search(_narrowed(staged, depth, Or(tuple(tests.values()))))
         if len(search.tree) > TREE_CHARACTERS or must_end():
             break
         request = replace(wanted.request(1), search=search, newest_first=True)
@@ -100,7 +101,7 @@ def _search(client: Client, wanted: Query, suspects: Iterable[_Suspect], must_en
             for page in scan:
                 if page.entries:
                     # Nodes send a message as it is stored, so run the earlier stages again to get the tested value.
-                    earlier = Search.of(replace(staged, stages=staged.stages[:depth]))
+                    earlier = encoded_search(replace(staged, stages=staged.stages[:depth]))
                     entry = page.entries[0]
                     message = DecodedMessage(entry.msg, entry.fields, entry.topic, entry.id)
                     example = _value_in(after_stages(message, earlier, client.scheduler), tests)

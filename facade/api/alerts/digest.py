@@ -5,10 +5,10 @@ from collections.abc import Callable
 from msgspec import UNSET
 
 from common import ids, times
-from common.changes import digests
-from common.changes.periods import DAY_MS
-from common.changes.search import ChangeQuestion
-from common.protocol.alert_rules import Rule
+from common.alerts import digests
+from common.alerts.rules import Rule
+from common.analysis.changes.periods import DAY_MS
+from common.analysis.changes.search import ChangeQuestion
 from common.telemetry.metrics import Timing
 from facade.api.alerts.schema import AlertFiring, AlertPreview
 from facade.api.read.changes import changes_of

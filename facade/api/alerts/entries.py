@@ -2,8 +2,8 @@
 
 from msgspec.structs import replace
 
+from common.alerts.rules import Group, GroupMute, Retirement, Rule, RuleEntry
 from common.client.objects import new_version, next_version
-from common.protocol.alert_rules import Group, GroupMute, Retirement, Rule, RuleEntry
 
 
 def with_rule(old: RuleEntry | None, rule: Rule, version: str, position: str, now_ms: int) -> RuleEntry:

@@ -6,10 +6,10 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import pairwise
 from typing import NamedTuple
 
+from common.alerts.rules import Rule
 from common.episodes import episodes, has_lasted
-from common.protocol.alert_rules import Rule
-from common.protocol.tables import decoded_plan
 from common.query import tree
+from common.query.protocol.tables import decoded_plan
 from common.query.schema import Cell
 from common.query.stages.base import RowStage
 from common.query.stages.rename import Rename

@@ -11,16 +11,17 @@ import structlog
 from msgspec.structs import replace
 
 from common import ids
-from common.client.alert_groups import GroupTable
-from common.client.alert_rules import RuleTable
-from common.client.object_kinds import RULES
+from common.alerts.groups import GroupTable
+from common.alerts.protocol import AlertReport
+from common.alerts.rule_table import RuleTable
+from common.alerts.rules import MOST_RULES, Group, GroupMute, Retirement, Rule, RuleEntry, RuleKind
+from common.alerts.stored_rules import RULES
 from common.client.objects import new_version
 from common.errors import ForbiddenError, MissingError, RequestError
-from common.protocol.alert_rules import MOST_RULES, Group, GroupMute, Retirement, Rule, RuleEntry, RuleKind
-from common.protocol.alerts import AlertReport
 from common.protocol.content import MESSAGE_BYTES
 from common.protocol.position import NOW
-from common.protocol.search import NO_SEARCH, Search, staged_of, upgraded_search
+from common.protocol.search import NO_SEARCH, Search
+from common.query.protocol.search import staged_of, upgraded_search
 from common.telemetry.metrics import Timing
 from common.topics import is_within
 from facade import previous_release

@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from common import ids
-from common.protocol.alert_rules import Group, Rule
-from common.protocol.notifications import CAUSE, FLOOD_KINDS, PATTERN
+from common.alerts.notifications import CAUSE, FLOOD_KINDS, PATTERN
+from common.alerts.rules import Group, Rule
 from common.query import masking
 from common.query.kinds import keys
 from common.query.kinds.new_requests import NewRequests, with_stand_in

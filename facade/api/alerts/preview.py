@@ -15,10 +15,10 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from common import ids
-from common.protocol.alert_rules import Group, Rule, RuleKind
-from common.protocol.tables import decoded_plan
+from common.alerts.rules import Group, Rule, RuleKind
 from common.query.expressions import Aggregate, Arithmetic, Constant, Dimension, Value
 from common.query.plan import STAGES, Plan
+from common.query.protocol.tables import decoded_plan
 from common.query.schema import INTERNAL, TIME, Cell
 from common.query.stages.base import RowStage, Stage, TableStage
 from common.query.stages.math import Math

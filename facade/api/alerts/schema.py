@@ -4,8 +4,8 @@ from typing import Annotated, Literal
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
-from common.protocol.alert_rules import Severity
-from common.protocol.notifications import Occasion
+from common.alerts.notifications import Occasion
+from common.alerts.rules import Severity
 from common.query.schema import Cell
 from facade.api.schema import Hint
 

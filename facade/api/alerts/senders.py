@@ -9,8 +9,8 @@ from collections.abc import Callable, Mapping, Set
 from typing import NamedTuple
 
 from common import durations, ids
-from common.errors import CostlyQueryError, ServiceError, TableLimitError
-from common.protocol.alert_rules import (
+from common.alerts.protocol import RuleReport
+from common.alerts.rules import (
     OVERDUE_LOOKBACK_MS,
     WATCH_GRACE_MS,
     Group,
@@ -19,7 +19,7 @@ from common.protocol.alert_rules import (
     RuleEntry,
     watched_since_ms,
 )
-from common.protocol.alerts import RuleReport
+from common.errors import CostlyQueryError, ServiceError, TableLimitError
 from common.query.expressions import Aggregate, Dimension, Value
 from common.query.groups import normalised
 from common.query.plan import Plan

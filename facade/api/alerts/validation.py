@@ -7,16 +7,17 @@ from typing import cast, get_args
 import msgspec
 
 from common import durations
-from common.destinations import catalog
+from common.alerts.destinations import catalog
+from common.alerts.rules import LATE_MS, RULE_NAME, Group, Rule, Severity, pager_refusal
 from common.errors import CostlyQueryError, RequestError
 from common.formats.lines.catalog import FormatCatalog
-from common.protocol.alert_rules import LATE_MS, RULE_NAME, Group, Rule, Severity, pager_refusal
-from common.protocol.content import MESSAGE_BYTES
-from common.protocol.search import NAME_CHARACTERS, TOO_LONG, TREE_CHARACTERS, Search, search_cost, staged_of
+from common.protocol.content import MESSAGE_BYTES, NAME_CHARACTERS
+from common.protocol.search import TOO_LONG, TREE_CHARACTERS, Search
 from common.query import dimensions
 from common.query.cost import STEP_WORK
 from common.query.outline import is_stored_table
 from common.query.plan import Plan, StagedQuery
+from common.query.protocol.search import encoded_search, search_cost, staged_of
 from common.query.sources import SUBJECTS
 from common.query.stages.stats import Stats
 from common.query.tree import EVERYTHING, And, Builtin, Contains, Or
@@ -329,7 +330,7 @@ def _stored_search(search: Search, by: tuple[str, ...], *, is_computed: bool) ->
     if subjects:
         staged = staged_of(Search(tree=search.tree))
         always = Or((EVERYTHING, *(Contains(subject, "") for subject in subjects)))
-        search = search._replace(tree=Search.of(StagedQuery(And((staged.condition, always)), staged.stages)).tree)
+        search = search._replace(tree=encoded_search(StagedQuery(And((staged.condition, always)), staged.stages)).tree)
     if len(search.tree) > TREE_CHARACTERS:
         raise RequestError(TOO_LONG)
     return search

@@ -8,10 +8,10 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from common import durations, ids
-from common.changes.digests import rows_of
+from common.alerts.digests import rows_of
+from common.alerts.protocol import AlertReport, Delivery, Notified, RuleCaveats, RuleReport
+from common.alerts.rules import Group, GroupMute, Retirement, Rule, RuleEntry, RuleKind
 from common.client.objects import KEEP_MS
-from common.protocol.alert_rules import Group, GroupMute, Retirement, Rule, RuleEntry, RuleKind
-from common.protocol.alerts import AlertReport, Delivery, Notified, RuleCaveats, RuleReport
 from common.topics import is_within, shown_name
 from facade.api.alerts.schema import Alert, AlertDelivery, AlertGroup, AlertMute, AlertNotification, AlertRetirement
 from facade.client import alerts

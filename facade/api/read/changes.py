@@ -1,4 +1,4 @@
-"""`GET /v1/changes`: what has changed in a range of time. `common.changes` finds it, and this module asks the nodes."""
+"""`GET /v1/changes`: what has changed in a range of time. `common.analysis.changes` finds it; this asks the nodes."""
 
 import time
 from collections.abc import Callable
@@ -10,13 +10,13 @@ import msgspec
 from msgspec.structs import asdict
 
 from common import times
-from common.changes.periods import HOUR_MS
-from common.changes.report import ChangeReport
-from common.changes.search import ChangeQuestion, find_changes
+from common.analysis.changes.periods import HOUR_MS
+from common.analysis.changes.report import ChangeReport
+from common.analysis.changes.search import ChangeQuestion, find_changes
 from common.client.discovery import LOGGING
 from common.errors import RequestError
 from common.protocol.messages import Page
-from common.protocol.tables import Tabulate
+from common.query.protocol.tables import Tabulate
 from common.telemetry.metrics import Timing
 from facade.api import query
 from facade.api.advisor import answers, suggestions

@@ -20,10 +20,11 @@ from common.client.discovery import LOGGING
 from common.client.progress import LONGEST_QUESTION_S
 from common.errors import RequestError, UnavailableError
 from common.formats.lines.catalog import FormatCatalog
-from common.protocol.messages import COUNTED_VALUES, PAGE_MESSAGES, Count, Counted
-from common.protocol.search import NAME_CHARACTERS
-from common.protocol.summaries import FinalSteps
+from common.protocol.content import NAME_CHARACTERS
+from common.protocol.messages import PAGE_MESSAGES
 from common.query import dimensions
+from common.query.protocol.scans import COUNTED_VALUES, Count, Counted
+from common.query.protocol.summaries import FinalSteps
 from common.query.reducers.histograms import MOST_BINS
 from common.query.reducers.summaries import KEPT_VALUES, STATISTIC, Summary
 from common.query.reducers.templates import Paced

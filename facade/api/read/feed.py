@@ -11,8 +11,9 @@ from common import durations
 from common.errors import InvalidMessageError, RequestError, ServiceError
 from common.protocol.messages import PAGE_MESSAGES, Arrived
 from common.protocol.position import NOW, PREFIX, Position
-from common.protocol.search import Search, search_cost
+from common.protocol.search import Search
 from common.query.cost import INLINE_WORK, STEP_WORK
+from common.query.protocol.search import search_cost
 from common.telemetry.metrics import Timing
 from facade.api import query
 from facade.api.read.presenter import Presenter

@@ -6,8 +6,8 @@ from collections.abc import Callable
 from msgspec import UNSET
 
 from common.formats.lines.catalog import FormatCatalog
-from common.protocol.messages import Survey, Surveyed
 from common.query.dimensions import VALUE_CHARACTERS
+from common.query.protocol.scans import Survey, Surveyed
 from common.query.reducers.summaries import FIELD_NAMES, Summary, most_common
 from common.query.text import NOTES
 from common.telemetry.metrics import Timing

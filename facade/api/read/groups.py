@@ -7,8 +7,8 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from common import ids
-from common.protocol.summaries import SentSummary
 from common.query.dimensions import PATTERN, VALUE_CHARACTERS, characters_of, key_of, values_of
+from common.query.protocol.summaries import SentSummary
 from common.query.reducers.summaries import REST, Summary
 from common.query.reducers.templates import Paced
 from facade.api.schema import Bin, CountedGroup, CountedRest, CountedStep

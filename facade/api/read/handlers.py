@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from common.errors import MissingError, RequestError
 from common.protocol.messages import Page
 from common.protocol.position import BEGINNING, NOW, PREFIX
-from common.protocol.search import stages_of
+from common.query.protocol.search import stages_of
 from facade import coding
 from facade.api import query, responses, schema
 from facade.api.advisor import answers, suggestions

@@ -21,19 +21,19 @@ from common import ids
 from common.errors import QueryError, RequestError
 from common.formats.lines.catalog import FormatCatalog
 from common.formats.wrappers import unwrapped
-from common.protocol.messages import Classified, Classify
-from common.protocol.summaries import FormCount
-from common.protocol.tables import Tabulate, encoded_plan
+from common.protocol.content import fields_of
 from common.query import masking, parser
 from common.query.dimensions import PATTERN, RECORD_KIND
 from common.query.kinds import keys, listing
 from common.query.levels import LEVELS
 from common.query.plan import StagedQuery
+from common.query.protocol.scans import Classified, Classify
+from common.query.protocol.summaries import FormCount
+from common.query.protocol.tables import Tabulate, encoded_plan
 from common.query.reducers import templates
 from common.query.reducers.templates import Paced, Seen
 from common.query.steps import trend_step_ms
 from common.query.syntax.conditions import QUERY_CHARACTERS, TERMS
-from common.query.text import fields_of
 from common.query.tree import HasElement, Or
 from common.telemetry.metrics import Timing
 from facade.api import query

@@ -25,14 +25,15 @@ from common import ids
 from common.errors import OverrunError
 from common.formats.causes import root_cause
 from common.formats.wrappers import unwrapped
-from common.protocol.content import Message, canonical
-from common.protocol.search import Search, search_cost, staged_of, stages_of
+from common.protocol.content import FieldValue, Message, canonical, fields_of
+from common.protocol.search import Search
 from common.query.cost import INLINE_WORK, TimeBudget
 from common.query.message import DecodedMessage, Span, merged
 from common.query.message_row import MessageRow
+from common.query.protocol.search import search_cost, staged_of, stages_of
 from common.query.sources import source_of
 from common.query.spellings import as_sent
-from common.query.text import HIDDEN, NOTES, SPELLINGS, FieldValue, fields_of
+from common.query.text import HIDDEN, NOTES, SPELLINGS
 from common.query.tree import Builtin, Subject, terms
 from facade.api.schema import Highlights, MessageBody, RootCauseBody
 from facade.auth.seal import NO_SEAL, Seal

@@ -19,10 +19,10 @@ from common import ids, times
 from common.formats.lines.description import FORMAT_FIELD
 from common.protocol.content import Message
 from common.protocol.messages import Page
-from common.protocol.search import Search, staged_of
-from common.protocol.tables import Tabulate, encoded_plan
 from common.query import parser
 from common.query.plan import combined
+from common.query.protocol.search import encoded_search, staged_of
+from common.query.protocol.tables import Tabulate, encoded_plan
 from common.query.syntax.quoting import quoted
 from common.telemetry.metrics import Timing
 from facade.api import query, responses
@@ -199,7 +199,7 @@ class SourceSurvey:
         wanted = self._wanted
         condition = parser.parse(self._query(key), has_topics=self._terms.has_topics)
         staged = staged_of(wanted.search)
-        search = Search.of(combined([staged if staged.stages else staged.condition, condition]))
+        search = encoded_search(combined([staged if staged.stages else staged.condition, condition]))
         before = ids.first_id(self._counts[key].newest_ms + 1)
         newest = query.Query(wanted.after, min(before, wanted.before or before), newest_first=True, search=search)
         with DividedScan(self._client, newest.request(SAMPLE_LINES), Page, self._timing, wanted=SAMPLE_LINES) as scan:

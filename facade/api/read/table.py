@@ -14,10 +14,11 @@ from msgspec import UNSET
 from common import ids
 from common.errors import RequestError, TooLargeError
 from common.formats.lines.catalog import FormatCatalog
-from common.protocol.search import NO_SEARCH, TOO_LONG, TREE_CHARACTERS, Search, staged_of, stages_of
-from common.protocol.tables import PLAN_CHARACTERS, Answer, Tabulate, Tabulated, encoded_plan
+from common.protocol.search import NO_SEARCH, TOO_LONG, TREE_CHARACTERS
 from common.query.parser import TableQuery, parse_table
 from common.query.plan import SEARCH_STAGES, StagedQuery, combined
+from common.query.protocol.search import encoded_search, staged_of, stages_of
+from common.query.protocol.tables import PLAN_CHARACTERS, Answer, Tabulate, Tabulated, encoded_plan
 from common.query.tree import EVERYTHING
 from facade.api import query, topics
 from facade.api.advisor import answers, suggestions
@@ -83,7 +84,7 @@ def parse(
     whole = combined([narrowed if narrowed.stages else narrowed.condition, table.search])
     if isinstance(whole, StagedQuery) and whole.is_too_long:
         raise RequestError(f"the queries have at most {SEARCH_STAGES} stages together")
-    search = NO_SEARCH if whole == EVERYTHING else Search.of(whole)
+    search = NO_SEARCH if whole == EVERYTHING else encoded_search(whole)
     plan = encoded_plan(table.plan)
     if len(search.tree) > TREE_CHARACTERS or len(plan) > PLAN_CHARACTERS:
         raise RequestError(TOO_LONG)

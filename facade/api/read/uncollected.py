@@ -7,8 +7,8 @@ from typing import Annotated
 import msgspec
 from msgspec import Meta, Struct
 
-from common.protocol.tables import Tabulate, encoded_plan
 from common.query import parser
+from common.query.protocol.tables import Tabulate, encoded_plan
 from common.telemetry.metrics import Timing
 from facade.api import query
 from facade.api.services import Services

@@ -9,7 +9,7 @@ import msgspec
 
 from common import ids
 from common.errors import RequestError
-from common.protocol.search import NAME_CHARACTERS
+from common.protocol.content import NAME_CHARACTERS
 from facade.api import middleware, query, schema
 from facade.api.services import Services
 from facade.api.write.upload import open_upload, other_parameters, set_dropped_header, set_headers

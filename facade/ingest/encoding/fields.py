@@ -25,8 +25,7 @@ import msgspec
 from common.config import Limits
 from common.formats.values import Numeral, merged
 from common.formats.wrappers import as_unicode
-from common.protocol.content import canonical, is_plain_float
-from common.protocol.search import NAME_CHARACTERS
+from common.protocol.content import NAME_CHARACTERS, canonical, is_plain_float
 from common.query import spellings
 from common.query.spellings import MARK
 from common.query.text import SPELLINGS

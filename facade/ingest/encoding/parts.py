@@ -12,8 +12,7 @@ import msgspec
 from common.config import Limits
 from common.formats.values import Numeral, unique
 from common.formats.wrappers import as_unicode, layers
-from common.protocol.content import canonical
-from common.protocol.search import NAME_CHARACTERS
+from common.protocol.content import NAME_CHARACTERS, canonical
 from common.query.levels import level_of
 from facade.ingest.columns import rows_with
 from facade.ingest.encoding.fields import CUT, DROPPED, IMPORTANT, LONG_CHARACTERS, REST, FieldEncoder, json_of, scalar

@@ -10,10 +10,11 @@ from msgspec import Struct
 from common.errors import CostlyQueryError, OverrunError
 from common.formats.lines.description import FORMAT_FIELD
 from common.formats.traces import EntryJoiner, doubtful_parts
+from common.protocol.content import fields_of
 from common.query.cost import INLINE_WORK, TimeBudget, cost_of
 from common.query.levels import level_of
 from common.query.message import DecodedMessage
-from common.query.text import BY_NAME, GUESS_END, fields_of
+from common.query.text import BY_NAME, GUESS_END
 from common.query.tree import Builtin, Condition, Or, subjects
 from facade.ingest.encoding.fields import json_of
 from facade.ingest.encoding.maker import EncodedBatch

@@ -19,7 +19,7 @@ from common.formats.lines.builtin import access
 from common.formats.lines.description import FORMAT_FIELD
 from common.formats.plain import LINE_CHARACTERS
 from common.formats.values import unique
-from common.protocol.search import NAME_CHARACTERS
+from common.protocol.content import NAME_CHARACTERS
 from common.query import sources
 from common.query.spellings import as_sent
 from common.query.text import SPELLINGS

@@ -30,14 +30,14 @@ from msgspec.json import encode
 
 from common.config import Limits
 from common.formats.wrappers import as_unicode
-from common.protocol.content import FIELDS_BYTES, canonical, text_bytes
+from common.protocol.content import FIELDS_BYTES, canonical, fields_of, text_bytes
 from common.query.labels import DETECTED_LEVEL
 from common.query.loki import clocks, notes
 from common.query.loki.clocks import Clock
 from common.query.loki.notes import Hole, SentLabel
 from common.query.loki.parsers import JsonMember, JsonType
 from common.query.sources import LOKI_SERVICE_LABELS, SERVICE_NAME
-from common.query.text import EXTRACTED, LAYOUT, REMAINDER, fields_of
+from common.query.text import EXTRACTED, LAYOUT, REMAINDER
 from facade.ingest.caches import BoundedCache, LabelCache
 from facade.ingest.columns import picked, rows_by_notation, rows_where, signature_of
 from facade.ingest.encoding.fields import GAP, SHORTEST_BYTES, FieldEncoder, exceeds, truncated

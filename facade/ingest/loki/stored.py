@@ -2,9 +2,9 @@
 
 from collections.abc import Mapping
 
-from common.protocol.content import Message
+from common.protocol.content import FieldValue, Message, fields_of
 from common.query.loki import notes
-from common.query.text import LAYOUT, REMAINDER, FieldValue, as_text, fields_of
+from common.query.text import LAYOUT, REMAINDER, as_text
 from facade.ingest.loki.records import Push, PushedRecord
 from facade.ingest.records import LogRecord
 

@@ -16,7 +16,7 @@ from msgspec.json import decode
 
 from common.formats.values import Numeral, number
 from common.formats.wrappers import TIME_NAMES, text_name
-from common.protocol.search import NAME_CHARACTERS
+from common.protocol.content import NAME_CHARACTERS
 from common.query.loki import clocks, notes
 from common.query.loki.clocks import Clock
 from common.query.loki.notes import Hole

@@ -13,7 +13,7 @@ ended by then, such as during a cooldown.
 from msgspec.structs import replace
 
 from common import ids
-from common.protocol.alert_rules import Rule, RuleEntry, RuleKind
+from common.alerts.rules import Rule, RuleEntry, RuleKind
 from nodes.alerts.conditions import spans
 from nodes.alerts.conditions.absence import Absence
 from nodes.alerts.conditions.any_match import AnyMatch

@@ -26,9 +26,9 @@ from dataclasses import dataclass
 from msgspec.structs import replace
 
 from common import episodes, ids
+from common.alerts.protocol import MatchTally, Watch
+from common.alerts.rules import Group, Retirement, Rule, RuleEntry, first_absence_ms, watched_since_ms
 from common.errors import CostlyQueryError, TableLimitError, UnavailableError
-from common.protocol.alert_rules import Group, Retirement, Rule, RuleEntry, first_absence_ms, watched_since_ms
-from common.protocol.alerts import MatchTally, Watch
 from common.query.groups import normalised
 from nodes.alerts.conditions.base import Condition, retry_time_ms
 from nodes.alerts.conditions.signs_of_life import ArrivalSpan, live_streaks, undecided_until_ms

@@ -2,8 +2,8 @@
 
 from collections.abc import Sequence
 
-from common.protocol.alert_rules import Retirement
-from common.protocol.alerts import MatchTally, Watch
+from common.alerts.protocol import MatchTally, Watch
+from common.alerts.rules import Retirement
 from nodes.alerts.conditions.base import Condition
 from nodes.alerts.conditions.state import GROUPS, MatchRange
 

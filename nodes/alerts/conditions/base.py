@@ -6,8 +6,8 @@ from collections.abc import Mapping, Sequence
 from msgspec.structs import replace
 
 from common import VERSION
-from common.protocol.alert_rules import Group, Retirement, Rule, RuleEntry
-from common.protocol.alerts import MatchTally, Watch
+from common.alerts.protocol import MatchTally, Watch
+from common.alerts.rules import Group, Retirement, Rule, RuleEntry
 from common.query.caveats import Caveats
 from nodes.alerts.conditions.spellings import has_derived_groups, respell
 from nodes.alerts.conditions.state import ConditionState, GroupState

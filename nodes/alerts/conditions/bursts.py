@@ -11,7 +11,7 @@ import enum
 from typing import NamedTuple
 
 from common import episodes, ids
-from common.protocol.alert_rules import Rule, RuleKind
+from common.alerts.rules import Rule, RuleKind
 from nodes.alerts.conditions import spans
 from nodes.alerts.conditions.spans import Span
 from nodes.alerts.conditions.state import GroupState, MatchRange

@@ -6,13 +6,13 @@ from datetime import datetime, time, timedelta
 from msgspec.structs import replace
 
 from common import ids, times
-from common.changes import digests
-from common.changes.periods import DAY_MS, HOUR_MS, MINUTE_MS
-from common.changes.report import ChangeReport
-from common.changes.search import ChangeQuestion
-from common.protocol.alert_rules import Rule, RuleEntry, RuleKind
-from common.protocol.alerts import MatchTally, Watch
-from common.protocol.notifications import Notification, Occasion
+from common.alerts import digests
+from common.alerts.notifications import Notification, Occasion
+from common.alerts.protocol import MatchTally, Watch
+from common.alerts.rules import Rule, RuleEntry, RuleKind
+from common.analysis.changes.periods import DAY_MS, HOUR_MS, MINUTE_MS
+from common.analysis.changes.report import ChangeReport
+from common.analysis.changes.search import ChangeQuestion
 from nodes.alerts.conditions.base import RETRY_MS, Condition
 from nodes.alerts.conditions.notifier import ID_CHARACTERS
 from nodes.alerts.conditions.state import ConditionState, condition_id, digest

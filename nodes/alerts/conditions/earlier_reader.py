@@ -15,10 +15,10 @@ from common.formats.exceptions import structured, wording
 from common.formats.exceptions.frames import CACHED_FRAMES, FRAME_CHARACTERS, Frame
 from common.formats.exceptions.printed import LINE_CHARACTERS, PANIC, PLACE_CHARACTERS, Raised
 from common.formats.wrappers import as_unicode, unwrapped
+from common.protocol.content import FieldValue
 from common.query import masking
 from common.query.error_kinds import AFTER_DOUBTFUL_NAME, BEFORE_NAMES, ErrorMarks, kind_text
 from common.query.message import DecodedMessage
-from common.query.text import FieldValue
 from common.regex import lazy_regex
 
 _MESSAGE_FIELDS = ("panic", *ERROR_FIELDS)

@@ -13,7 +13,7 @@ import heapq
 from collections import Counter
 from operator import itemgetter
 
-from common.protocol.alert_rules import Group
+from common.alerts.rules import Group
 from common.protocol.content import Message
 from common.query.reducers.known_kinds import FormRow, GroupForm, KnownKinds
 from nodes.alerts.conditions.earlier_reader import earlier_kind

@@ -7,7 +7,7 @@ and "removing ssh", are *variants* of one *template*. A *kind* is a template wit
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
 
-from common.protocol.notifications import FLOOD_KINDS
+from common.alerts.notifications import FLOOD_KINDS
 from common.query import masking
 from common.query.reducers import templates
 from common.query.reducers.known_kinds import GroupForm, MessageKind

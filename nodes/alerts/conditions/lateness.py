@@ -13,7 +13,7 @@ So a second and slower shipper keeps its own incident open, but neither it nor a
 
 from collections.abc import Collection, Iterable
 
-from common.protocol.alert_rules import Group
+from common.alerts.rules import Group
 from nodes.alerts.conditions.fronts import JITTER_MS, LONGEST_BATCH_MS, MEMORY_MS, Front, GroupFronts
 from nodes.alerts.conditions.spans import Span
 from nodes.alerts.conditions.state import Sighting, StoredFront

@@ -24,12 +24,7 @@ from collections.abc import Iterable, Sequence
 from msgspec.structs import replace
 
 from common import VERSION
-from common.formats.causes import root_cause
-from common.formats.wrappers import unwrapped
-from common.protocol.alert_rules import LATE_MS, Group, Rule, RuleEntry, RuleKind
-from common.protocol.alerts import MatchTally, Watch
-from common.protocol.content import Message
-from common.protocol.notifications import (
+from common.alerts.notifications import (
     CAUSE,
     ERROR_KIND,
     FRAME,
@@ -40,6 +35,11 @@ from common.protocol.notifications import (
     Notification,
     Occasion,
 )
+from common.alerts.protocol import MatchTally, Watch
+from common.alerts.rules import LATE_MS, Group, Rule, RuleEntry, RuleKind
+from common.formats.causes import root_cause
+from common.formats.wrappers import unwrapped
+from common.protocol.content import Message
 from common.query import masking
 from common.query.kinds import keys
 from common.query.kinds.new_requests import NewRequests, with_stand_in

@@ -9,8 +9,8 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 
 from msgspec.structs import replace
 
-from common.protocol.alert_rules import Group, Rule, RuleKind
-from common.protocol.notifications import Notification, Occasion, drop_texts
+from common.alerts.notifications import Notification, Occasion, drop_texts
+from common.alerts.rules import Group, Rule, RuleKind
 from nodes.alerts.conditions.base import Condition
 from nodes.alerts.conditions.state import ConditionState, GroupState, MatchRange, digest
 from nodes.alerts.ledger import GroupKey

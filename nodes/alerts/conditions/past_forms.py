@@ -1,8 +1,8 @@
 """Reads the forms of a rule's earlier matches from the log, in slices of time that are each quick to scan."""
 
+from common.alerts.rules import Rule
 from common.client.log import loop_time
 from common.errors import TableLimitError
-from common.protocol.alert_rules import Rule
 from common.query.reducers.known_kinds import FormRow
 from nodes.alerts.conditions.tables import Tables
 

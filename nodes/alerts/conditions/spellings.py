@@ -7,8 +7,8 @@ to which group the last match of a stored group belongs.
 
 import contextlib
 
+from common.alerts.rules import Group, Rule, RuleKind
 from common.errors import CostlyQueryError, TableLimitError
-from common.protocol.alert_rules import Group, Rule, RuleKind
 from nodes.alerts.conditions.state import GroupState
 from nodes.alerts.conditions.tables import Tables
 

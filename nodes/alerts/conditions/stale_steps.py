@@ -7,7 +7,7 @@ Matches keep arriving while a query runs, and its table may lack them. So a call
 import itertools
 from collections.abc import Iterable
 
-from common.protocol.alert_rules import Group
+from common.alerts.rules import Group
 from nodes.alerts.conditions import spans
 from nodes.alerts.conditions.spans import Span
 from nodes.alerts.conditions.state import GROUPS

@@ -7,8 +7,8 @@ from typing import NamedTuple
 import msgspec
 from msgspec import Struct
 
-from common.protocol.alert_rules import Group, Rule, RuleEntry, RuleKind
-from common.protocol.notifications import LINES, Notification, TextSources, Values
+from common.alerts.notifications import LINES, Notification, TextSources, Values
+from common.alerts.rules import Group, Rule, RuleEntry, RuleKind
 from common.topics import Topics
 from nodes.alerts.conditions.spans import Span
 

@@ -8,25 +8,26 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from common import ids
-from common.changes.reading import LogRequest
-from common.changes.report import ChangeReport
-from common.changes.search import ChangeQuestion, find_changes
+from common.alerts.destinations.links import group_query
+from common.alerts.notifications import LINES
+from common.alerts.rules import Group, Rule, RuleKind
+from common.analysis.changes.reading import LogRequest
+from common.analysis.changes.report import ChangeReport
+from common.analysis.changes.search import ChangeQuestion, find_changes
 from common.client.log import LogClient, loop_time
-from common.client.table_pages import TablePages
-from common.destinations.links import group_query
 from common.errors import CostlyQueryError, TableLimitError
-from common.protocol.alert_rules import Group, Rule, RuleKind
-from common.protocol.content import Message
+from common.protocol.content import NAME_CHARACTERS, Message
 from common.protocol.messages import Page, Read
-from common.protocol.notifications import LINES
-from common.protocol.search import NAME_CHARACTERS, Search, stages_of, upgraded_search
-from common.protocol.tables import PLAN_CHARACTERS, Answer, Tabulate, Tabulated, decoded_plan, encoded_plan
+from common.protocol.search import Search
 from common.query import dimensions
 from common.query.caveats import Caveats
 from common.query.expressions import Aggregate, Dimension, Value
 from common.query.groups import normalised
 from common.query.parser import parse, parse_table
 from common.query.plan import Plan, StagedQuery
+from common.query.protocol.search import encoded_search, stages_of, upgraded_search
+from common.query.protocol.table_pages import TablePages
+from common.query.protocol.tables import PLAN_CHARACTERS, Answer, Tabulate, Tabulated, decoded_plan, encoded_plan
 from common.query.reducers.known_kinds import FormRow, forms_plan
 from common.query.schema import ID, TIME
 from common.query.stages.base import Stage
@@ -267,7 +268,7 @@ def _search_within(rule: Rule, query: str) -> Search:
     """The search for a narrower form of a rule's query. Its line formats are those that the rule has stored."""
     parsed = parse(query, has_topics=True)
     if not isinstance(parsed, StagedQuery):
-        return Search.of(parsed)
+        return encoded_search(parsed)
     formats = {stage.name: stage for stage in stages_of(rule.search) if isinstance(stage, ApplyFormat)}
     stages = (formats.get(stage.name, stage) if isinstance(stage, ApplyFormat) else stage for stage in parsed.stages)
-    return Search.of(StagedQuery(parsed.condition, tuple(stages)))
+    return encoded_search(StagedQuery(parsed.condition, tuple(stages)))

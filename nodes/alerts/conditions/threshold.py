@@ -6,9 +6,9 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from common import ids
-from common.protocol.alert_rules import Group, Rule, RuleEntry
-from common.protocol.alerts import MatchTally, Watch
-from common.protocol.notifications import LINES
+from common.alerts.notifications import LINES
+from common.alerts.protocol import MatchTally, Watch
+from common.alerts.rules import Group, Rule, RuleEntry
 from common.query.groups import normalised
 from nodes.alerts.conditions import spans
 from nodes.alerts.conditions.spans import Span

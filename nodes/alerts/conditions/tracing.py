@@ -9,13 +9,13 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from common import ids
+from common.alerts.notifications import LINES, TextSources, Values
+from common.alerts.rules import Group
 from common.errors import TableLimitError
-from common.protocol.alert_rules import Group
-from common.protocol.notifications import LINES, TextSources, Values
-from common.protocol.tables import Answer
 from common.query import dimensions
 from common.query.expressions import Aggregate, Dimension, Value
 from common.query.plan import Plan
+from common.query.protocol.tables import Answer
 from common.query.schema import COLUMNS, ID, INTERNAL, Cell, Kind, Schema, is_internal
 from common.query.sources import DERIVED
 from common.query.stages.base import Stage

@@ -23,8 +23,8 @@ that end by `state.checked_ms` have been. A step before that is *late* when a fu
 from collections.abc import Iterable, Mapping, Sequence
 
 from common import ids
-from common.protocol.alert_rules import LATE_MS, Group, Rule
-from common.protocol.alerts import MatchTally
+from common.alerts.protocol import MatchTally
+from common.alerts.rules import LATE_MS, Group, Rule
 from common.query.groups import normalised
 from nodes.alerts.conditions import spans
 from nodes.alerts.conditions.base import retry_time_ms

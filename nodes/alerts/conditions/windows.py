@@ -20,9 +20,9 @@ from collections.abc import Mapping, Sequence
 from msgspec.structs import replace
 
 from common import episodes, ids
+from common.alerts.protocol import MatchTally, Watch
+from common.alerts.rules import Group, Rule, RuleEntry
 from common.errors import CostlyQueryError, TableLimitError
-from common.protocol.alert_rules import Group, Rule, RuleEntry
-from common.protocol.alerts import MatchTally, Watch
 from nodes.alerts.conditions import bursts, spans
 from nodes.alerts.conditions.base import Condition
 from nodes.alerts.conditions.bursts import BurstEvent, BurstPhase, FiringWindow, phase_of

@@ -1,6 +1,6 @@
 """Delivers notifications to the destinations in `[notify]`, one attempt at a time. The caller paces and retries.
 
-`common.destinations` has their kinds.
+`common.alerts.destinations` has their kinds.
 """
 
 import os
@@ -10,12 +10,12 @@ from functools import partial
 from pathlib import Path
 
 from common import hostport, ids
+from common.alerts.destinations.attempts import DeliveryAttempt, DeliveryLane
+from common.alerts.destinations.catalog import limits_of, services
+from common.alerts.destinations.content import Contents, Envelope, NotificationContent, Post, combined
+from common.alerts.destinations.service import DeliveryLimits, Service
 from common.config import Config, NotifySettings
 from common.config.live import LiveConfig
-from common.destinations.attempts import DeliveryAttempt, DeliveryLane
-from common.destinations.catalog import limits_of, services
-from common.destinations.content import Contents, Envelope, NotificationContent, Post, combined
-from common.destinations.service import DeliveryLimits, Service
 from common.errors import DeliveryError, FailureScope
 from nodes.alerts.destinations import web
 from nodes.alerts.destinations.secrets import Secrets

@@ -7,10 +7,10 @@ import ssl
 from collections.abc import Mapping
 from pathlib import Path
 
+from common.alerts.destinations.access import DestinationAccess
+from common.alerts.destinations.catalog import services
+from common.alerts.destinations.urls import WEB, why_no_url
 from common.config import AlertSettings, NotifySettings
-from common.destinations.access import DestinationAccess
-from common.destinations.catalog import services
-from common.destinations.urls import WEB, why_no_url
 from common.errors import DeliveryError
 from common.files import read_text
 

@@ -19,13 +19,14 @@ from common.formats.lines.matching import CompiledFormat, FormatExpression
 from common.formats.plain import LINE_CHARACTERS, typed
 from common.formats.timestamps import Timestamps
 from common.formats.wrappers import MAY_WRAP
+from common.protocol.content import fields_of
 from common.query.arrow import columns, strings
 from common.query.cost import STEP_WORK, TimeBudget
 from common.query.level_fields import is_read, names_read, stated_by
 from common.query.levels import level_of
 from common.query.line_fields import CONTAINERS
 from common.query.stored_lines import Fields, given_fields
-from common.query.text import as_text, fields_of
+from common.query.text import as_text
 from nodes.storage.batch import Batch
 
 ROWS_PER_STEP = 1_000  # So many lines are read singly between two checks of the budget.

@@ -6,10 +6,11 @@ from functools import lru_cache
 
 import pyarrow as pa
 
-from common.protocol.search import Search, condition_of, search_cost, staged_of, stages_of
+from common.protocol.search import Search
 from common.query import tree, words
 from common.query.cost import TimeBudget
 from common.query.labels import may_read_text
+from common.query.protocol.search import condition_of, search_cost, staged_of, stages_of
 from common.query.stages.where import Where
 from nodes.query.evaluation import dimensions
 from nodes.query.evaluation.filters import FOLDED_SLICES, Evaluator

@@ -6,9 +6,10 @@ from typing import Any, ClassVar, Generic, TypeVar
 
 import pyarrow as pa
 
-from common.protocol.messages import BaseScanReply, ScanRequest
-from common.protocol.search import stages_of
-from common.protocol.tables import Tabulate
+from common.protocol.messages import BaseScanReply
+from common.query.protocol.scans import ScanRequest
+from common.query.protocol.search import stages_of
+from common.query.protocol.tables import Tabulate
 from nodes.query.evaluation import searching
 from nodes.query.hooks import hook
 from nodes.query.reducers import checks

@@ -14,10 +14,11 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common import ids
-from common.protocol.messages import COUNTED_VALUES, PAGE_BYTES, PAGE_MESSAGES, REPLY_BYTES, Count, Counted, StepCount
-from common.protocol.summaries import SENT_VALUES, FinalSteps, SentCaveats, SentHistogram, SentSummary
+from common.protocol.messages import PAGE_BYTES, PAGE_MESSAGES, REPLY_BYTES
 from common.query.arrow.columns import constant
 from common.query.dimensions import LEVEL, PATTERN
+from common.query.protocol.scans import COUNTED_VALUES, Count, Counted, StepCount
+from common.query.protocol.summaries import SENT_VALUES, FinalSteps, SentCaveats, SentHistogram, SentSummary
 from common.query.reducers.summaries import Summary
 from common.query.sketch import EXACT_POINTS
 from common.query.steps import even_ms

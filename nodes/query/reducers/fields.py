@@ -5,8 +5,8 @@ from collections.abc import Iterable
 
 import pyarrow as pa
 
-from common.protocol.messages import Survey, Surveyed
-from common.protocol.summaries import SENT_VALUES, SentSummary
+from common.query.protocol.scans import Survey, Surveyed
+from common.query.protocol.summaries import SENT_VALUES, SentSummary
 from common.query.reducers.summaries import FIELD_NAMES, KEPT_VALUES, Summary, Tally, most_common
 from common.query.text import composed
 from nodes.query.evaluation import staged

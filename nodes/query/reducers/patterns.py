@@ -12,10 +12,11 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common import ids
-from common.protocol.messages import PAGE_BYTES, Classified, Classify
-from common.protocol.summaries import REPLY_FORMS, FormCount
+from common.protocol.messages import PAGE_BYTES
 from common.query.kinds.keys import listed
 from common.query.levels import LEVELS
+from common.query.protocol.scans import Classified, Classify
+from common.query.protocol.summaries import REPLY_FORMS, FormCount
 from common.query.steps import TREND_STEPS, trend_step_ms
 from nodes.query.evaluation import masking, record_kinds, searching
 from nodes.query.reducers.base import ParallelReducer, WindowOverflowError

@@ -6,10 +6,11 @@ from collections.abc import Sequence
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from common.protocol.messages import PAGE_BYTES, Sample, Sampled
-from common.protocol.samples import CHUNK_MESSAGES, SAMPLED_CHARACTERS, SampleChunk, SampleColumn
-from common.protocol.search import condition_of, search_cost, stages_of
+from common.protocol.messages import PAGE_BYTES
 from common.query.dimensions import PATTERN
+from common.query.protocol.samples import CHUNK_MESSAGES, SAMPLED_CHARACTERS, SampleChunk, SampleColumn
+from common.query.protocol.scans import Sample, Sampled
+from common.query.protocol.search import condition_of, search_cost, stages_of
 from nodes.query.evaluation import dimensions, searching
 from nodes.query.evaluation.rows import BatchRows
 from nodes.query.evaluation.staged import StagedBatch, spread

@@ -12,7 +12,8 @@ import uuid
 from collections import Counter
 from collections.abc import Iterable
 
-from common.protocol.messages import CUT_ROUNDS, ScanRequest
+from common.protocol.messages import CUT_ROUNDS
+from common.query.protocol.scans import ScanRequest
 from nodes.storage.snapshot import SegmentExtent, Snapshot
 from nodes.storage.values import ABOVE_ALL
 

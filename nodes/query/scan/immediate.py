@@ -1,6 +1,7 @@
 """The hook for a request that needs no scan. This module does not import pyarrow."""
 
-from common.protocol.messages import BaseScanReply, ScanRequest
+from common.protocol.messages import BaseScanReply
+from common.query.protocol.scans import ScanRequest
 from nodes.query.hooks import hook
 from nodes.storage.snapshot import Snapshot
 

@@ -23,8 +23,9 @@ import pyarrow as pa
 from msgspec.structs import replace
 
 from common import ids
-from common.protocol.messages import BaseScanReply, ScanRequest, Unmatched
-from common.protocol.search import search_cost, stages_of
+from common.protocol.messages import BaseScanReply, Unmatched
+from common.query.protocol.scans import ScanRequest
+from common.query.protocol.search import search_cost, stages_of
 from nodes.query import reducers
 from nodes.query.evaluation import searching
 from nodes.query.hooks import hook

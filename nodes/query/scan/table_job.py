@@ -4,7 +4,7 @@ import contextlib
 
 from common.errors import Cause, InvalidMessageError, OverrunError, TableLimitError
 from common.protocol.search import TOO_COSTLY
-from common.protocol.tables import Tabulate, Tabulated
+from common.query.protocol.tables import Tabulate, Tabulated
 from nodes.query.reducers.table import answer
 from nodes.query.reducers.table.reducer import TableReducer
 from nodes.query.resources.limits import ScanLimits

@@ -2,8 +2,9 @@
 
 from functools import cache, lru_cache
 
-from common.protocol.search import NO_SEARCH, Search, staged_of
+from common.protocol.search import NO_SEARCH, Search
 from common.query import tree
+from common.query.protocol.search import staged_of
 from common.topics import Topics, shown_name
 from nodes.storage.snapshot import Snapshot
 from nodes.storage.values import EVERY_TOPIC

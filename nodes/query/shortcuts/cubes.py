@@ -11,10 +11,11 @@ from typing import Any, NamedTuple, cast
 
 import pyarrow as pa
 
-from common.protocol.messages import Count
-from common.protocol.search import NO_SEARCH, Search, condition_of, stages_of
+from common.protocol.search import NO_SEARCH
 from common.query.caveats import Caveats
 from common.query.dimensions import VALUE_CHARACTERS, characters_of, is_field, key_of
+from common.query.protocol.scans import Count
+from common.query.protocol.search import condition_of, encoded_search, stages_of
 from common.query.schema import TIME, Schema
 from common.query.stages.stats import Stats, makes_steps
 from common.query.steps import ALL_MS
@@ -130,7 +131,7 @@ def _counters(reducer: Reducer[Any]) -> dict[Condition, CubeCounter]:
     steps = reducer.context.steps if is_grouped_by_time else Steps(ALL_MS, "")
     counters = {}
     for condition in conditions:
-        counted = Search.of(And((condition_of(search), condition)))
+        counted = encoded_search(And((condition_of(search), condition)))
         counters[condition] = CubeCounter(counted, steps.at, names, includes_ends=reducer.plan.includes_ends)
     return counters
 

@@ -3,8 +3,9 @@
 from collections import Counter
 
 from common import ids
-from common.protocol.messages import PAGE_MESSAGES, Count, Counted, ScanRequest, StepCount
-from common.protocol.summaries import SentSummary
+from common.protocol.messages import PAGE_MESSAGES
+from common.query.protocol.scans import Count, Counted, ScanRequest, StepCount
+from common.query.protocol.summaries import SentSummary
 from common.query.steps import step_at
 from nodes.query.hooks import shortcut_for
 from nodes.query.scan.immediate import reply_without_scan

@@ -15,10 +15,10 @@ from typing import Any, cast
 import pyarrow as pa
 
 from common.batches import batched
-from common.protocol.search import stages_of
 from common.query.arrow import columns
 from common.query.caveats import Caveats
 from common.query.dimensions import LEVEL
+from common.query.protocol.search import stages_of
 from common.query.sources import SUBJECTS
 from common.query.tree import EVERYTHING
 from nodes.query.evaluation import dimensions, searching

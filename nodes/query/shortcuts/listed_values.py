@@ -4,7 +4,7 @@ from typing import Any
 
 import pyarrow as pa
 
-from common.protocol.messages import Survey
+from common.query.protocol.scans import Survey
 from common.query.sources import SUBJECTS
 from nodes.query.hooks import shortcut_for
 from nodes.query.reducers.base import Reducer

@@ -2,12 +2,13 @@
 
 from functools import cache
 
-from common.protocol.messages import BaseScan, Count, Read
-from common.protocol.search import Search, condition_of
-from common.protocol.tables import Tabulate
+from common.protocol.messages import BaseScan, Read
 from common.query import tree
 from common.query.cost import TimeBudget
 from common.query.omissions import Omission, omissions_of
+from common.query.protocol.scans import Count
+from common.query.protocol.search import condition_of, encoded_search
+from common.query.protocol.tables import Tabulate
 from common.query.steps import ALL_MS
 from common.query.text import folded
 from nodes.query.evaluation import filters, searching
@@ -91,4 +92,4 @@ def _may_have_prefix(prefix: str, part: PartIndex) -> bool:
 
 def _counter_of(omission: Omission) -> CubeCounter:
     """A counter of the messages that an omission's term misses, in one step for all time and without groups."""
-    return CubeCounter(Search.of(omission.missed), Steps(ALL_MS, "").at, ())
+    return CubeCounter(encoded_search(omission.missed), Steps(ALL_MS, "").at, ())

@@ -16,11 +16,12 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import re2
 
-from common.protocol.search import Search, condition_of
+from common.protocol.search import Search
 from common.query import tree, words
 from common.query.arrow import strings
 from common.query.arrow.columns import constant
 from common.query.cost import TimeBudget
+from common.query.protocol.search import condition_of
 from common.query.tree import Builtin
 from nodes.query.evaluation import filters, searching
 from nodes.query.hooks import shortcut_for

@@ -17,11 +17,12 @@ import pyarrow.compute as pc
 from msgspec.structs import replace
 
 from common.formats.colours import without_colours
-from common.protocol.search import Search, condition_of
+from common.protocol.search import Search
 from common.query import tree, words
 from common.query.arrow.columns import constant
 from common.query.labels import Label, label_of
 from common.query.loki import required as loki_required
+from common.query.protocol.search import condition_of
 from common.query.sources import is_denial, name_in
 from common.query.text import LAYOUT, composed, folded
 from common.query.tree import Builtin

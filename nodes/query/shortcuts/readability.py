@@ -7,12 +7,13 @@ this with an example, for which it needs a second search. It skips that search i
 from collections import Counter
 from collections.abc import Iterator
 
-from common.protocol.messages import BaseScan, Count, Read
-from common.protocol.search import staged_of
-from common.protocol.tables import Tabulate, decoded_plan
+from common.protocol.messages import BaseScan, Read
 from common.query import tree
 from common.query.cost import TimeBudget
 from common.query.plan import on_messages
+from common.query.protocol.scans import Count
+from common.query.protocol.search import staged_of
+from common.query.protocol.tables import Tabulate, decoded_plan
 from common.query.readability import lenient, unreadable_tests
 from common.query.stages.extract import Extract
 from common.query.stages.where import Where

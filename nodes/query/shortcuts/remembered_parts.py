@@ -18,8 +18,9 @@ from typing import Any, NamedTuple
 import pyarrow as pa
 from msgspec.structs import replace
 
-from common.protocol.messages import Classify, Count, Read
-from common.protocol.search import stages_of
+from common.protocol.messages import Read
+from common.query.protocol.scans import Classify, Count
+from common.query.protocol.search import stages_of
 from common.query.schema import NOW
 from common.query.stages.base import Stage
 from nodes.query import hooks

@@ -7,8 +7,8 @@ from functools import cached_property
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from common.protocol.alerts import MatchTally, Watch
-from common.protocol.notifications import LINES
+from common.alerts.notifications import LINES
+from common.alerts.protocol import MatchTally, Watch
 from common.query.dimensions import values_of
 from nodes.query.evaluation import dimensions
 from nodes.storage.batch import Batch

@@ -21,13 +21,14 @@ from typing import NamedTuple
 import pyarrow as pa
 from msgspec import structs
 
+from common.alerts.protocol import Match, Watch, Watched
 from common.errors import InvalidMessageError, OverrunError
-from common.protocol.alerts import Match, Watch, Watched
 from common.protocol.messages import REASON_CHARACTERS
 from common.protocol.position import BEGINNING, GAPS, NOW, Position, birth
-from common.protocol.search import NO_SEARCH, TOO_COSTLY, Search, condition_of, search_cost, stages_of, upgraded_search
+from common.protocol.search import NO_SEARCH, TOO_COSTLY, Search
 from common.query.arrow.columns import constant
 from common.query.cost import TimeBudget
+from common.query.protocol.search import condition_of, search_cost, stages_of, upgraded_search
 from common.topics import Topics
 from nodes.query import feed
 from nodes.query.evaluation import dimensions, searching

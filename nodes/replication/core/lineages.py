@@ -2,9 +2,9 @@
 
 from collections.abc import Collection, Sequence
 
-from common.protocol import alert_rules
 from common.protocol.messages import MEMBERS
 from common.protocol.replication import CUTOFF, Lineage, Record
+from common.topics import ALERTS_TOPIC
 
 
 def of_founders(merged: Sequence[Lineage], absent: Collection[str], records: int) -> Lineage:
@@ -39,7 +39,7 @@ def reunited(lineage: Lineage, addresses: Collection[str]) -> Lineage:
 
 def is_bookkeeping(records: Sequence[Record]) -> bool:
     """True for what a cluster writes without any client. A set that stores nothing else still counts as idle."""
-    return bool(records) and all(record.topic == alert_rules.TOPIC or record.term == CUTOFF for record in records)
+    return bool(records) and all(record.topic == ALERTS_TOPIC or record.term == CUTOFF for record in records)
 
 
 def _latest(lineages: Sequence[Lineage]) -> Lineage:

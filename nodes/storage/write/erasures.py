@@ -12,10 +12,9 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from common.ids import time_ms
-from common.protocol.content import canonical
+from common.protocol.content import canonical, fields_of
 from common.protocol.messages import PAGE_MESSAGES
 from common.protocol.replication import ERASURE, Record
-from common.query.text import fields_of
 from common.topics import includes
 from nodes.storage.db.cache import Change
 from nodes.storage.db.erasure_pages import Tombstone

@@ -15,7 +15,7 @@ from pathlib import Path
 import click
 
 from common import process
-from common.protocol.alert_rules import TOPIC
+from common.alerts.rules import TOPIC
 from scripts.launcher import processes
 from tests.chaos import convergence
 from tests.chaos.checker import Ledger, Query

@@ -8,7 +8,7 @@ import urllib.request
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
-from common.protocol.alerts import RuleReport
+from common.alerts.protocol import RuleReport
 from facade.status.alerts import AlertStatus, alert_metrics
 from scripts.launcher.processes import ROOT
 from tests.support.servers import metric_values, scrape

@@ -1,7 +1,6 @@
 """Strategies for frames of the wire protocol: valid messages, derived from the message types, and invalid bytes."""
 
 from functools import cache
-from typing import get_args
 
 import msgpack
 import msgspec
@@ -12,11 +11,11 @@ from common import ids
 from common.cluster.settings import LIMIT_KEYS
 from common.protocol import codec, content, messages, position
 from common.protocol.admin import ConfirmedLimit
-from common.protocol.codec import Reply, Request
 from common.protocol.messages import WireMessage
 from common.protocol.packed import Packed
 from common.telemetry.request_context import RequestContext
 from common.topics import Topic, key_prefix
+from tests.support.wire_types import REPLY_TYPES, REQUEST_TYPES
 
 LONGEST = 3  # items of a list; other tests check the limits of lists
 FAR = 2**63 - 1  # largest number where a field has no upper limit
@@ -186,7 +185,7 @@ def _of(info):  # noqa: C901, PLR0911, PLR0912 (a table of types)
 
 
 _contexts = _of(inspect.type_info(RequestContext))
-_tagged = {kind.__struct_config__.tag: kind for kind in (*get_args(Request), *get_args(Reply))}
+_tagged = {kind.__struct_config__.tag: kind for kind in (*REQUEST_TYPES, *REPLY_TYPES)}
 _kinds = tuple(_tagged.values())
 _tags = st.sampled_from([*_tagged])
 
@@ -199,7 +198,7 @@ def valid_frames(draw, kinds=_kinds):
 
 def _map_of(draw, kind):
     """A valid message as a map, half of the requests with a request context."""
-    with_context = kind in get_args(Request) and draw(st.booleans())
+    with_context = kind in REQUEST_TYPES and draw(st.booleans())
     context = {"context": draw(_contexts)} if with_context else {}
     return {"v": codec.OLDEST_WIRE, "type": kind.__struct_config__.tag, **context, **draw(fields_of(kind))}
 
@@ -227,7 +226,7 @@ def frames():
     """Frames of all kinds; half are valid, because tests.fuzz.corpus makes invalid ones of these by mutation."""
     cut = st.tuples(valid_frames(), st.integers(0, 200)).map(lambda drawn: drawn[0][: drawn[1]])
     other = st.one_of(st.sampled_from(_HOSTILE), st.binary(max_size=80), anything.map(_packed), cut)
-    requests = valid_frames(get_args(Request))
+    requests = valid_frames(REQUEST_TYPES)
     return st.integers(0, 7).flatmap(
         lambda number: (requests, requests, requests, valid_frames(), wrong_frames(), wrong_frames(), other, other)[
             number

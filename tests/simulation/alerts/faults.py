@@ -4,8 +4,8 @@ import math
 from asyncio import sleep
 from unittest.mock import patch
 
+from common.alerts.rules import GroupMute
 from common.errors import DeliveryError, FailureScope
-from common.protocol.alert_rules import GroupMute
 from tests.simulation.alerts.fleet import Host
 from tests.simulation.alerts.previous_release import downgraded
 from tests.simulation.alerts.receivers import KINDS

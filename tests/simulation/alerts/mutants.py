@@ -10,7 +10,7 @@ import click
 from msgspec.structs import replace
 
 from common import episodes
-from common.protocol.notifications import LabelSet
+from common.alerts.notifications import LabelSet
 from nodes.alerts.conditions import absence, base, signs_of_life
 from nodes.alerts.conditions.kind_memory import KindMemory
 from nodes.alerts.conditions.lateness import Lateness

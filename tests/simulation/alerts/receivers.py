@@ -2,8 +2,8 @@
 
 import asyncio
 
-from common.destinations.catalog import services
-from common.destinations.content import Envelope
+from common.alerts.destinations.catalog import services
+from common.alerts.destinations.content import Envelope
 from common.errors import DeliveryError
 from tests.support.alert_pagers import Alertmanager, PagerDuty, Webhook
 from tests.support.alert_world import Receivers, now_ms

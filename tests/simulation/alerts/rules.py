@@ -6,7 +6,7 @@ from collections import defaultdict
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from common.protocol.alert_rules import LATE_MS
+from common.alerts.rules import LATE_MS
 from common.query import masking
 from tests.simulation.alerts.fleet import BEAT_MS
 from tests.simulation.alerts.receivers import KINDS

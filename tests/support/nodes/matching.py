@@ -5,17 +5,17 @@ from collections import Counter, defaultdict
 from msgspec import structs
 
 from common import ids
-from common.protocol.alerts import Match, Watch
+from common.alerts.notifications import LINES
+from common.alerts.protocol import Match, Watch
 from common.protocol.messages import ReadSince
-from common.protocol.notifications import LINES
-from common.protocol.search import Search
 from common.query.parser import parse
+from common.query.protocol.search import encoded_search
 from nodes.query.scanner import Scanner
 
 
 def watch_of(query="", position="", **more):
     """A watch with a query as users write it."""
-    return Watch(position=position, search=Search.of(parse(query, has_topics=True)), **more)
+    return Watch(position=position, search=encoded_search(parse(query, has_topics=True)), **more)
 
 
 async def follow(journal, vector, watches, live=()):

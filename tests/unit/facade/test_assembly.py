@@ -217,7 +217,7 @@ def test_the_status_is_watched_and_knows_this_facade_and_its_configuration(assem
     facade = assemble("127.0.0.1:5000", path=tmp_path / "config.toml")
     given = assembly.StatusCollector.call_args.kwargs
     assert given["own"] == "127.0.0.1:5000"
-    assert given["settings"] == assembly.shared_settings(config.Config())
+    assert given["settings"] == config.Config().shared()
     assert str(tmp_path / "config.toml") in given["command_of"](["status"])
     assert not given["is_single_host"]()
     ClusterConnection.watch.assert_called_once_with(facade.stop)

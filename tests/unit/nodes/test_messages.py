@@ -9,7 +9,8 @@ from common.client.discovery import Discovery
 from common.errors import InvalidMessageError
 from common.protocol.admin import Inspect, Report
 from common.protocol.content import Message
-from common.protocol.messages import Code, Count, Describe, Failure, Lookup, LookupResult, Ping, State, Status
+from common.protocol.messages import Code, Describe, Failure, Lookup, LookupResult, Ping, State, Status
+from common.query.protocol.scans import Count
 from nodes.messages import MessagesNode, ago
 from tests.support.memory_node import MemoryNode
 from tests.support.memory_transport import AsyncMemoryTransport

@@ -10,9 +10,9 @@ import pytest
 from msgspec.structs import replace
 
 from common import ids
+from common.alerts.protocol import Match, Watch
 from common.errors import InvalidMessageError, StoreError
 from common.protocol.admin import Compact, Compacted, Inspect, Report
-from common.protocol.alerts import FindErased, Forget, Match, Watch
 from common.protocol.content import Message, VectorEntry
 from common.protocol.messages import (
     TAIL_S,
@@ -22,6 +22,8 @@ from common.protocol.messages import (
     Code,
     Erase,
     Failure,
+    FindErased,
+    Forget,
     Lookup,
     Page,
     Ping,

@@ -9,7 +9,7 @@ from click.testing import CliRunner
 from structlog.testing import capture_logs
 
 from common import ids
-from common.protocol.alerts import Delivery
+from common.alerts.protocol import Delivery
 from common.protocol.content import Message
 from scripts import cli
 from scripts.client import Client, RefusedError, UnavailableError

@@ -8,11 +8,11 @@ import pytest
 import tomli
 from click.testing import CliRunner
 
-import common.destinations.kinds
+import common.alerts.destinations.kinds
 from common import config
-from common.cluster.settings import differences, shared_settings
+from common.alerts.destinations import catalog
+from common.cluster.settings import differences
 from common.config.live import DestinationKinds, LiveConfig
-from common.destinations import catalog
 from common.errors import ConfigError, FatalError
 from nodes.alerts.destinations import Destinations
 from scripts import config as command
@@ -71,8 +71,8 @@ def test_a_wrong_table_is_explained_without_its_secret(tmp_path, text, reason):
 
 
 NEW_KIND = """
-from common.destinations.content import Post
-from common.destinations.service import DeliveryLimits, OwnKeys, Service
+from common.alerts.destinations.content import Post
+from common.alerts.destinations.service import DeliveryLimits, OwnKeys, Service
 
 class Keys(OwnKeys):
     room: int = 0
@@ -88,7 +88,7 @@ SERVICE = Service(lambda envelope: Post(envelope.url, b""), len, DeliveryLimits(
 def pigeon(tmp_path, monkeypatch):
     """A valid table of a kind that only one new file defines."""
     (tmp_path / "pigeon.py").write_text(NEW_KIND)
-    package = common.destinations.kinds
+    package = common.alerts.destinations.kinds
     monkeypatch.setattr(package, "__path__", [*package.__path__, str(tmp_path)])
     for cached in (catalog.services, catalog.settings_type):
         monkeypatch.setattr(catalog, cached.__name__, functools.cache(cached.__wrapped__))
@@ -145,14 +145,14 @@ def test_a_host_that_lacks_single_sign_on_is_open_and_differs():
     hosts = {"a": config.check({"sso": {"secret_sha256": "a" * 64}, "roles": {"staff": role}}), "b": config.Config()}
 
     assert [True, False] == [settings.authenticates_clients for settings in hosts.values()]
-    (difference,) = differences({host: shared_settings(settings) for host, settings in hosts.items()})
+    (difference,) = differences({host: settings.shared() for host, settings in hosts.items()})
     assert ("[sso] secret_sha256", {"set": ["a"], "not set": ["b"]}) == difference
 
 
 def test_hosts_compare_only_the_names_and_kinds_of_destinations():
     """A host without destinations differs, too."""
     texts = {"a": SLACK, "b": SLACK.replace(PRIVATE, "other"), "c": WEBHOOK, "d": ""}
-    settings = {host: shared_settings(config.check(tomli.loads(text))) for host, text in texts.items()}
+    settings = {host: config.check(tomli.loads(text)).shared() for host, text in texts.items()}
 
     assert [("[notify]", {"ops (slack)": ["a", "b"], "ops (webhook)": ["c"], "empty": ["d"]})] == [
         *differences(settings)

@@ -14,13 +14,14 @@ from typing import Any, Generic, TypeVar
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from common.protocol.content import fields_of
 from common.query.arrow import columns, strings
 from common.query.cost import TimeBudget
 from common.query.labels import DEFAULTS, DETECTED_LEVEL
 from common.query.loki import notes
 from common.query.loki.clocks import MOST_DIGITS, Clock
 from common.query.loki.notes import Hole, HoleSource, LabelLayout, LineLayout, Part, PushedEntry
-from common.query.text import LAYOUT, REMAINDER, fields_of
+from common.query.text import LAYOUT, REMAINDER
 from common.query.tree import Condition
 from nodes.query.evaluation.pushed import clocks
 from nodes.storage.batch import Batch

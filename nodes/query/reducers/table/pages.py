@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from common.errors import TableLimitError
 from common.notifier import Notifier
-from common.protocol.tables import Tabulate, Tabulated
+from common.query.protocol.tables import Tabulate, Tabulated
 
 UNFETCHED_S = 30.0  # a table is dropped if no page is fetched within this time; a facade may wait for memory meanwhile
 

@@ -11,12 +11,12 @@ from typing import NamedTuple, TypeGuard
 import pyarrow as pa
 
 from common import ids
-from common.protocol.tables import Tabulate, decoded_plan
 from common.query import tree
 from common.query.caveats import Caveats
 from common.query.cost import FORM_COST, cost_of
 from common.query.dimensions import is_field
 from common.query.plan import Plan, schema_after
+from common.query.protocol.tables import Tabulate, decoded_plan
 from common.query.schema import TIME, Kind, SortKey, Timeframe
 from common.query.stages.base import RowStage, Stage
 from common.query.stages.stats import Stats

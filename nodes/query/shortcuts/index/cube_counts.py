@@ -16,10 +16,11 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 
 from msgspec.structs import replace
 
-from common.protocol.search import Search, condition_of
+from common.protocol.search import Search
 from common.query import tree
 from common.query.dimensions import LEVEL, TEXT, TOPIC, is_field, skeleton_field
 from common.query.labels import Label, label_of, may_read_text
+from common.query.protocol.search import condition_of
 from common.query.skeletons import skeleton_of
 from common.query.sources import SUBJECTS
 from common.query.text import LAYOUT

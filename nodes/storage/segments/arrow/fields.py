@@ -14,9 +14,8 @@ import msgspec
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from common.protocol.content import canonical
+from common.protocol.content import canonical, fields_of
 from common.query.arrow import strings
-from common.query.text import fields_of
 
 _ESCAPED_BYTES = bytes(range(0x20)) + b'"\\'  # JSON escapes these in a string
 _CHARACTER = r'[^"\\\x00-\x1f]'

@@ -12,12 +12,12 @@ import msgspec
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from common.protocol.summaries import SENT_VALUES
 from common.query import quantities
 from common.query.arrow import strings
 from common.query.arrow.columns import spelled_numbers
 from common.query.dimensions import VALUE_CHARACTERS
 from common.query.level_versions import RULES
+from common.query.protocol.summaries import SENT_VALUES
 from nodes.storage.segments.index import cubes, id_filter, layout, shapes
 from nodes.storage.segments.index.layout import OVERFLOW_COLUMN, TEXT_COLUMN, BuiltPart, PartEntry, Values
 from nodes.storage.segments.index.masks import ByteMasks

@@ -1,8 +1,9 @@
 """Tests of common.client.quarantine: which queries are held back."""
 
 from common.client.quarantine import Quarantine
-from common.protocol.messages import Count, Ping, Read
+from common.protocol.messages import Ping, Read
 from common.protocol.search import Search
+from common.query.protocol.scans import Count
 from tests.support.waiting import ManualClock
 
 

@@ -8,10 +8,11 @@ import pytest
 from msgspec.structs import replace
 
 from common import ids
+from common.alerts.groups import GroupTable
+from common.alerts.rule_table import RuleTable
+from common.alerts.rules import GroupMute, Rule, RuleEntry
+from common.alerts.stored_rules import RULES
 from common.client import token_copy
-from common.client.alert_groups import GroupTable
-from common.client.alert_rules import RuleTable
-from common.client.object_kinds import RULES, TOKENS
 from common.client.objects import (
     APPEND_BYTES,
     KEEP_MS,
@@ -22,11 +23,10 @@ from common.client.objects import (
     new_version,
     next_version,
 )
+from common.client.token_copy import TOKENS
 from common.errors import UnavailableError
-from common.protocol.alert_rules import GroupMute, Rule, RuleEntry
-from common.protocol.alerts import Forget
 from common.protocol.content import Message
-from common.protocol.messages import Append, ReadSince
+from common.protocol.messages import Append, Forget, ReadSince
 from common.protocol.position import Position
 from common.protocol.search import Search
 from common.security.tokens import TokenEntry

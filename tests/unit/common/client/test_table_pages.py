@@ -1,10 +1,10 @@
-"""Tests of common.client.table_pages: a table from the replies of nodes that may fail."""
+"""Tests of common.query.protocol.table_pages: a table from the replies of nodes that may fail."""
 
 import pytest
 
-from common.client.table_pages import MOST_STARTS, TablePages
 from common.errors import TableLimitError, UnavailableError
-from common.protocol.tables import Tabulate, Tabulated
+from common.query.protocol.table_pages import MOST_STARTS, TablePages
+from common.query.protocol.tables import Tabulate, Tabulated
 
 
 @pytest.fixture

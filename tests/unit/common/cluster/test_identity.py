@@ -9,7 +9,6 @@ from common import config
 from common.cluster.identity import LASTING_S, QUIET_S, REMEMBERED, REVIEW_S, IdFollower, Mismatch, with_hosts
 from common.cluster.ids import ClusterId
 from common.cluster.roster import Roster
-from common.cluster.settings import shared_settings
 from common.protocol.hosts import HostEntry
 from common.protocol.identity import Certainty, Profile
 from tests.support.waiting import ManualClock
@@ -120,7 +119,7 @@ def test_a_process_does_not_ask_itself():
 def test_a_process_reports_its_current_settings():
     identity, settings = IdFollower(PROFILE), config.check({"storage": {"min_in_sync": 2}})
     identity.use_settings(settings)
-    assert shared_settings(settings) == identity.report().settings
+    assert settings.shared() == identity.report().settings
 
 
 @pytest.mark.parametrize(
@@ -188,7 +187,7 @@ def test_a_process_of_a_host_starts_with_the_id_and_the_addresses_of_its_roster(
     assert "stored" == identity.profile.cluster_id
     assert "b:5005" == identity.profile.address
     assert ("a:5005", "b:5005") == identity.profile.registries
-    assert shared_settings(config.Config()) == identity.profile.settings
+    assert config.Config().shared() == identity.profile.settings
     assert ["b:5002"] == identity.sources()
 
 

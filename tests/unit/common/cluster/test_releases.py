@@ -5,17 +5,18 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from common.alerts.protocol import InspectAlerts, Match
 from common.cluster.releases import OUTDATED_S, SILENT_S, ReleaseCheckingNetwork, ReleaseCheckingTransport, is_outdated
 from common.errors import TimedOutError, UnreachableError
 from common.protocol import codec
 from common.protocol.admin import Inspect, Report
-from common.protocol.alerts import FindErased, Forget, InspectAlerts, Match
 from common.protocol.messages import (
     OUTDATED,
     OUTDATED_REPLICA,
     Append,
-    Count,
     Erase,
+    FindErased,
+    Forget,
     Lookup,
     Read,
     ReadSince,
@@ -24,7 +25,8 @@ from common.protocol.messages import (
     Tail,
 )
 from common.protocol.replication import NO_SET, Heartbeat, Join
-from common.protocol.tables import Tabulate
+from common.query.protocol.scans import Count
+from common.query.protocol.tables import Tabulate
 from common.rpc.server import DirectHandler
 from tests.support.virtual_time import in_virtual_time
 from tests.support.waiting import ManualClock

@@ -14,7 +14,6 @@ from common.cluster.settings import (
     TOKENS,
     differences,
     settings_in_force,
-    shared_settings,
     spell_limit,
     why_not_join,
 )
@@ -48,7 +47,7 @@ def test_a_key_that_a_host_does_not_report_is_no_difference():
 )
 def test_filters_are_compared_by_their_content_in_any_order(key, values):
     def shared(listed):
-        return shared_settings(config.check({"topics": {"web": {key: listed}}}))
+        return config.check({"topics": {"web": {key: listed}}}).shared()
 
     assert shared(values) == shared(values[::-1])
     assert shared(values) != shared(values[:1])
@@ -84,7 +83,7 @@ def test_a_new_host_must_be_able_to_read_the_archive_of_the_cluster(own, cluster
     ],
 )
 def test_hosts_notice_each_setting_on_which_they_must_agree(tables):
-    assert shared_settings(config.Config()) != shared_settings(config.check(tables))
+    assert config.Config().shared() != config.check(tables).shared()
 
 
 def test_other_spellings_and_paths_are_no_difference():
@@ -92,14 +91,14 @@ def test_other_spellings_and_paths_are_no_difference():
         config.check({"archive": {"url": url}, "security": {"tokens": path}})
         for url, path in (("s3://logs/a", "a.toml"), ("s3://logs/a/", "b.toml"))
     )
-    assert shared_settings(first) == shared_settings(second)
+    assert first.shared() == second.shared()
 
 
 def test_hosts_compare_the_names_and_kinds_of_destinations_but_no_secrets():
     notify = {
         name: {"kind": kind, "url": "https://hooks.test/hunter2"} for name, kind in (("b", "slack"), ("a", "ntfy"))
     }
-    shared = shared_settings(config.check({"notify": notify}))
+    shared = config.check({"notify": notify}).shared()
     assert "a (ntfy), b (slack)" == shared[NOTIFY]
     assert "hunter2" not in str(shared)
     assert {NOT_SET} == {shared[key] for key in (DROP, MASKS, TOKENS)}
@@ -109,7 +108,7 @@ def test_hosts_compare_the_names_and_kinds_of_destinations_but_no_secrets():
 def test_hosts_compare_their_roles_and_whether_single_sign_on_is_set():
     def shared(digit, scope):
         roles = {"staff": {"groups": ["*"], "scopes": [scope], "topics": ["*"]}}
-        return shared_settings(config.check({"sso": {"secret_sha256": digit * 64}, "roles": roles}))
+        return config.check({"sso": {"secret_sha256": digit * 64}, "roles": roles}).shared()
 
     assert shared("0", "read") == shared("1", "read")
     assert shared("0", "read")[ROLES] != shared("0", "admin")[ROLES]
@@ -119,7 +118,7 @@ def test_hosts_compare_their_roles_and_whether_single_sign_on_is_set():
 @pytest.mark.parametrize(("key", "changed"), [("drop", DROP), ("mask_fields", MASKS), ("mask_patterns", MASKS)])
 def test_a_filter_differs_under_its_own_key_only(key, changed):
     hosts = {"plain": config.Config(), "filtering": config.check({"storage": {key: ["password"]}})}
-    compared = differences({name: shared_settings(settings) for name, settings in hosts.items()})
+    compared = differences({name: settings.shared() for name, settings in hosts.items()})
     assert [changed] == [difference.key for difference in compared]
 
 

@@ -1,9 +1,9 @@
-"""Tests of common.protocol.alert_rules: what follows from the options of a rule."""
+"""Tests of common.alerts.rules: what follows from the options of a rule."""
 
 import pytest
 from msgspec.structs import replace
 
-from common.protocol.alert_rules import (
+from common.alerts.rules import (
     OVERDUE_LOOKBACK_MS,
     WATCH_GRACE_MS,
     WATCH_LOOKBACK_MS,

@@ -232,7 +232,7 @@ def test_msgpack_of_something_else_raises_one_error(value):
         (msgpack.packb({"v": 1, "type": "ping"}), "protocol version 1 is not 4"),
         (
             msgpack.packb({"v": 4, "type": "pong"}),
-            "known types: ping, inspect, listleases, lookup, register, deregister, append, ",
+            "known types: ping, lookup, register, deregister, append, ",
         ),
         (msgpack.packb({"v": 4}), "type"),
         (
@@ -335,7 +335,7 @@ def test_every_sender_learns_that_messages_did_not_fit_its_search():
 def test_a_frame_may_have_exactly_its_limit(monkeypatch):
     frame = codec.encode(Inspect())
 
-    monkeypatch.setattr(codec, "REQUEST_BYTES", len(frame))
+    monkeypatch.setattr(codec.REQUESTS, "limit_bytes", len(frame))
     assert isinstance(codec.decode_request(frame)[0], Inspect)
     with pytest.raises(InvalidMessageError, match="over the limit"):
         codec.decode_request(frame + b"\0")

@@ -5,26 +5,26 @@ import operator
 import re
 import subprocess
 import sys
-from typing import get_args
 
 import msgspec
 import pytest
 
 from common.errors import InvalidMessageError
 from common.protocol import codec, content, messages
-from common.protocol.codec import Reply, Request
 from common.protocol.content import Message
-from common.protocol.messages import Append, Code, Count, Erase, Lookup, Page, Read, State, WireMessage
+from common.protocol.messages import Append, Code, Erase, Lookup, Page, Read, State, WireMessage
 from common.protocol.replication import (
     Fence,
     Identity,
     Standing,
 )
 from common.protocol.search import Search
+from common.query.protocol.scans import Count
 from common.telemetry.request_context import RequestContext
 from scripts.launcher.processes import ROOT
+from tests.support.wire_types import REPLY_TYPES, REQUEST_TYPES
 
-KINDS = (*get_args(Request), *get_args(Reply))
+KINDS = (*REQUEST_TYPES, *REPLY_TYPES)
 ID = "018bcfe5-687b-7fff-bfff-ffffffffffff"
 
 
@@ -85,7 +85,7 @@ def test_the_wire_document_has_every_message_and_field():
         optional = {field.name for field in msgspec.structs.fields(kind) if not field.required} - {
             *WireMessage.__struct_fields__
         }
-        column = 1 if kind in get_args(Request) else 0
+        column = 1 if kind in REQUEST_TYPES else 0
         fields = " ".join(row.split("|")[column] for row in documented[kind.__name__.lower()])
         assert {*kind.__struct_fields__} - {*WireMessage.__struct_fields__} == set(re.findall(r"`(\w+)`", fields)), kind
         assert optional == set(re.findall(r"`(\w+)` \[", fields)), kind

@@ -1,7 +1,7 @@
-"""Tests of common.protocol.notifications."""
+"""Tests of common.alerts.notifications."""
 
-from common.protocol.alert_rules import RuleKind
-from common.protocol.notifications import Notification, Occasion
+from common.alerts.notifications import Notification, Occasion
+from common.alerts.rules import RuleKind
 
 
 def test_a_notification_forgets_both_the_text_and_the_id_of_an_erased_message():

@@ -6,10 +6,11 @@ from unicodedata import normalize
 import pytest
 
 from common.errors import InvalidMessageError
-from common.protocol.content import Message
-from common.protocol.search import NO_SEARCH, Matcher, Search, decoded_tree, staged_of, upgraded_search
+from common.protocol.content import Message, fields_of
+from common.protocol.search import NO_SEARCH, Search
 from common.query.parser import parse
-from common.query.text import as_text, fields_of
+from common.query.protocol.search import Matcher, decoded_tree, encoded_search, staged_of, upgraded_search
+from common.query.text import as_text
 from common.query.tree import Builtin, Contains, Not
 
 ENTRY = Message("i", "Disk FULL on straße", '{"level":"Error","n":5,"load":0.5,"on":true,"a.b":"%_"}')
@@ -78,7 +79,7 @@ def test_an_empty_search_is_false():
 
 
 def test_a_search_with_stages_keeps_each_filter_and_its_other_conditions():
-    search = Search.of(parse('paid | extract "by <user> for <sum>" | where user=ada | where sum=5'))
+    search = encoded_search(parse('paid | extract "by <user> for <sum>" | where user=ada | where sum=5'))
 
     def is_found(text, search=search):
         return Matcher(search).matches(Message("i", text))
@@ -96,7 +97,7 @@ def test_an_invalid_tree_is_an_invalid_message():
 
 
 def test_a_word_in_the_rule_of_an_earlier_release_also_finds_numbers():
-    earlier = Search.of(Not(Contains(Builtin.ANY_TEXT, "5")))
+    earlier = encoded_search(Not(Contains(Builtin.ANY_TEXT, "5")))
 
     upgraded = upgraded_search(earlier)
 
@@ -108,7 +109,7 @@ def test_a_word_in_the_rule_of_an_earlier_release_also_finds_numbers():
 def test_a_search_that_only_extracts_has_the_encoding_of_earlier_releases_and_decodes_to_itself():
     query = parse('paid | extract "by <user>" | where user=ada | extract "for <sum>"')
 
-    tree = Search.of(query).tree
+    tree = encoded_search(query).tree
 
     assert [["user"], ["sum"]] == [stage[2] for stage in json.loads(tree)[-1]]
     assert query == decoded_tree(tree)

@@ -1,9 +1,9 @@
-"""Tests of common.protocol.summaries: a summary on its way from a node to a facade."""
+"""Tests of common.query.protocol.summaries: a summary on its way from a node to a facade."""
 
 import pytest
 
-from common.protocol import summaries
-from common.protocol.summaries import SentCaveats, SentSummary
+from common.query.protocol import summaries
+from common.query.protocol.summaries import SentCaveats, SentSummary
 from common.query.reducers.summaries import Summary
 
 

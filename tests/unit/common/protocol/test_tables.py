@@ -1,12 +1,12 @@
-"""Tests of common.protocol.tables and notifications: what a table passes on."""
+"""Tests of common.query.protocol.tables and notifications: what a table passes on."""
 
 import json
 
 import pytest
 
+from common.alerts.notifications import drop_texts
 from common.errors import InvalidMessageError
-from common.protocol.notifications import drop_texts
-from common.protocol.tables import PLAIN_BYTES, Answer, Skipped, Tabulated, decoded_plan, packed_rows
+from common.query.protocol.tables import PLAIN_BYTES, Answer, Skipped, Tabulated, decoded_plan, packed_rows
 
 
 def test_an_answer_has_the_rows_of_all_pages_and_the_figures_of_the_first():

@@ -11,7 +11,6 @@ import pytest
 from common import ids
 from common.errors import QueryError
 from common.protocol.content import Message, canonical
-from common.protocol.tables import decoded_plan, encoded_plan
 from common.query import functions, reference
 from common.query.arrow import columns
 from common.query.cost import TimeBudget
@@ -20,6 +19,7 @@ from common.query.message import DecodedMessage
 from common.query.message_row import MessageRow
 from common.query.parser import parse, parse_table
 from common.query.plan import StagedQuery
+from common.query.protocol.tables import decoded_plan, encoded_plan
 from common.query.schema import NOW
 from common.query.schema import NUMBERS as NUMBER_TYPE
 from common.query.stages.base import RowStage

@@ -2,12 +2,11 @@
 
 import pytest
 
-from common.protocol.content import canonical
+from common.protocol.content import canonical, fields_of
 from common.query import arrays, membership, networks, readability, tree
 from common.query.labels import Label
 from common.query.message import DecodedMessage
 from common.query.parser import parse
-from common.query.text import fields_of
 from common.query.tree import Builtin, Contains, HasElement, InNetwork, IsNumber, Pattern, Unreadable
 from tests.support.versions import with_regexes
 

@@ -11,8 +11,9 @@ import zmq
 from common.errors import DisconnectedError, PeerError, TimedOutError, UnlistedError, UnreachableError
 from common.hostport import split
 from common.protocol import codec
-from common.protocol.messages import Count, Lookup, LookupResult, Ping, Read, Tail
+from common.protocol.messages import Lookup, LookupResult, Ping, Read, Tail
 from common.protocol.search import Search
+from common.query.protocol.scans import Count
 from common.rpc.blocking import POOL_SOCKETS
 from common.rpc.channel import Dialer
 from common.rpc.client import PooledTransport, SingleTransport

@@ -7,9 +7,9 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from common import ids
-from common.protocol.alert_rules import GroupMute, Retirement, Rule, RuleKind
-from common.protocol.alerts import AlertReport, Notified, RuleReport
-from common.protocol.notifications import Notification, Occasion
+from common.alerts.notifications import Notification, Occasion
+from common.alerts.protocol import AlertReport, Notified, RuleReport
+from common.alerts.rules import GroupMute, Retirement, Rule, RuleKind
 from common.protocol.search import NO_SEARCH
 from facade.api.alerts import entries, views
 

@@ -1,6 +1,6 @@
 """Tests of facade.api.alerts.firings and bounded: when a preview says that a rule would have fired."""
 
-from common.protocol.alert_rules import Rule
+from common.alerts.rules import Rule
 from common.protocol.search import NO_SEARCH
 from facade.api.alerts import firings
 from facade.api.alerts.bounded import ranges

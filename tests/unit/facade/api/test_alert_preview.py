@@ -6,11 +6,11 @@ import pytest
 from msgspec import UNSET
 
 from common import ids
+from common.alerts.notifications import FLOOD_KINDS
+from common.alerts.rules import WATCH_GRACE_MS
 from common.errors import UnavailableError
-from common.protocol.alert_rules import WATCH_GRACE_MS
 from common.protocol.content import Message
-from common.protocol.notifications import FLOOD_KINDS
-from common.protocol.tables import decoded_plan
+from common.query.protocol.tables import decoded_plan
 from common.telemetry.metrics import Timing
 from facade.api.alerts import new_kinds, preview, senders
 from facade.api.alerts.bounded import BoundedTables, ExhaustedError

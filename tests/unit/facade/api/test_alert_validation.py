@@ -3,7 +3,7 @@
 import pytest
 
 from common.errors import RequestError
-from common.protocol.search import NAME_CHARACTERS
+from common.protocol.content import NAME_CHARACTERS
 from facade.api.alerts import validation
 from facade.api.alerts.schema import AlertRequest
 

@@ -8,14 +8,15 @@ import pytest
 from msgspec.structs import replace
 
 from common import ids
-from common.client.object_kinds import RULES
+from common.alerts.notifications import Notification, Occasion
+from common.alerts.protocol import Delivery, FiringGroup, Notified, RuleCaveats, RuleReport
+from common.alerts.rules import Retirement, RuleEntry, RuleKind
+from common.alerts.stored_rules import RULES
 from common.client.objects import next_version
 from common.errors import CostlyQueryError, InvalidMessageError, UnavailableError
-from common.protocol.alert_rules import Retirement, RuleEntry, RuleKind
-from common.protocol.alerts import Delivery, FiringGroup, Notified, RuleCaveats, RuleReport
 from common.protocol.content import Message
-from common.protocol.notifications import Notification, Occasion
-from common.protocol.search import NO_SEARCH, Search, staged_of
+from common.protocol.search import NO_SEARCH, Search
+from common.query.protocol.search import staged_of
 from common.security.tokens import Scope, Token, Tokens, digest_of
 from common.telemetry.metrics import Timing
 from facade.api.advisor import rules as advisor

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from common import config
-from common.cluster.settings import differences, shared_settings
+from common.cluster.settings import differences
 from common.errors import ConfigError
 from common.security.tokens import Scope, Token, Tokens, digest_of
 from facade.api.page import PAGES, page_documents
@@ -248,7 +248,7 @@ def test_half_a_configuration_is_refused(table):
 def test_hosts_compare_their_roles_in_any_order():
     def differing(roles):
         other = config.check(TABLES | {"roles": dict(roles)})
-        return [key for key, _ in differences({"a": shared_settings(SETTINGS), "b": shared_settings(other)})]
+        return [key for key, _ in differences({"a": SETTINGS.shared(), "b": other.shared()})]
 
     roles = [*TABLES["roles"].items()]
     assert [] == differing(reversed(roles))

@@ -9,12 +9,12 @@ from urllib.parse import quote
 import pytest
 
 from common import ids
-from common.config.schema import RoleSettings, SsoSettings
 from common.protocol.content import Message
 from common.protocol.messages import Code, Failure
 from common.protocol.position import Position
 from common.protocol.search import NO_SEARCH
 from common.security.tokens import Scope, Token, Tokens, digest_of
+from common.settings import RoleSettings, SsoSettings
 from common.telemetry.metrics import Timing
 from facade.api.read.feed import Feed
 from facade.auth.access import Access

@@ -5,9 +5,9 @@ from functools import partial
 
 import pytest
 
-from common.config.schema import SsoSettings
 from common.errors import CrossSiteError, ForbiddenError, MisdirectedError, RateError, UnauthenticatedError
 from common.security.tokens import Scope, Token, Tokens, digest_of
+from common.settings import SsoSettings
 from facade.api.routes import ROUTES
 from facade.auth import cookie
 from facade.auth.access import SIGNED_IN_STREAM_S, Access, has_credentials

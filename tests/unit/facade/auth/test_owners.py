@@ -9,7 +9,7 @@ from common import ids
 from common.errors import UnavailableError
 from common.protocol.content import Message
 from common.protocol.messages import Append
-from common.protocol.searches import TOPIC
+from common.query.saved_searches import TOPIC
 from common.security.tokens import Scope, Token, Tokens, digest_of
 from facade.auth.access import Access
 from facade.auth.cluster_tokens import ClusterTokens

@@ -2,9 +2,9 @@
 
 import pytest
 
-from common.config.schema import RoleSettings, SsoSettings
 from common.errors import UnauthenticatedError
 from common.security.tokens import Scope, digest_of
+from common.settings import RoleSettings, SsoSettings
 from facade.auth.sso import SingleSignOn
 
 OPERATORS = RoleSettings(groups=("ops", "oncall@example.org", "Büro"), scopes=("write",), topics=("*",))

@@ -5,7 +5,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from common.client.object_kinds import TOKENS
+from common.client.token_copy import TOKENS
 from common.errors import UnavailableError
 from common.protocol.content import Message
 from common.protocol.messages import State

@@ -8,13 +8,14 @@ from unittest.mock import Mock
 import pytest
 
 from common import ids
+from common.alerts.protocol import AlertReport, RuleReport, SentTest
 from common.client.log import RetryPolicy
 from common.client.session import RESET_AFTER_S
 from common.errors import DisconnectedError, PeerError, UnavailableError
-from common.protocol.alerts import AlertReport, RuleReport, SentTest
 from common.protocol.content import Message, VectorEntry
-from common.protocol.messages import Append, Code, Count, Counted, Failure, Lookup, LookupResult, Page, Read
+from common.protocol.messages import Append, Code, Failure, Lookup, LookupResult, Page, Read
 from common.protocol.search import Search
+from common.query.protocol.scans import Count, Counted
 from common.telemetry.metrics import Timing
 from facade.client import alerts
 from facade.client.client import Client

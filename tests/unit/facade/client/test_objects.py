@@ -8,9 +8,8 @@ from msgspec import Struct
 from common import ids
 from common.client.objects import KEEP_MS, ObjectKind, new_version
 from common.errors import TooLargeError
-from common.protocol.alerts import Forget
 from common.protocol.content import MESSAGE_BYTES, Message
-from common.protocol.messages import Code, Erased, Page, failure
+from common.protocol.messages import Code, Erased, Forget, Page, failure
 from common.telemetry.metrics import Timing
 from facade.client import objects
 from nodes.storage.values import Range

@@ -7,7 +7,8 @@ import pytest
 from common import ids
 from common.errors import OutcomeUnknownError
 from common.protocol.content import Message
-from common.protocol.messages import PENDING_S, Append, Classify, Code, Count, Failure, Read, ReadSince, Survey
+from common.protocol.messages import PENDING_S, Append, Code, Failure, Read, ReadSince
+from common.query.protocol.scans import Classify, Count, Survey
 from tests.support.facade import NODES, MemorySystem
 from tests.support.memory_node import MemoryNode
 

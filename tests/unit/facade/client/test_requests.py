@@ -12,8 +12,6 @@ from common.protocol.messages import (
     TAIL_S,
     Appended,
     Arrived,
-    Count,
-    Counted,
     Erased,
     Lookup,
     LookupResult,
@@ -24,7 +22,8 @@ from common.protocol.messages import (
     Tailed,
 )
 from common.protocol.search import NO_SEARCH
-from common.protocol.tables import Tabulate, Tabulated
+from common.query.protocol.scans import Count, Counted
+from common.query.protocol.tables import Tabulate, Tabulated
 from common.telemetry.metrics import Timing
 from facade.client import alerts, connection, objects
 from facade.client.client import COMPARISONS, FEED_READS, WAITING_COMPARISONS, Client

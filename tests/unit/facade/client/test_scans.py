@@ -9,7 +9,7 @@ from common import ids
 from common.errors import UnavailableError
 from common.protocol.content import Message
 from common.protocol.messages import Page, Read
-from common.protocol.tables import Tabulate, Tabulated
+from common.query.protocol.tables import Tabulate, Tabulated
 from common.telemetry.metrics import Timing
 from facade.api import query
 from facade.client import scans

@@ -2,7 +2,7 @@
 
 import pytest
 
-from common.protocol.search import search_cost
+from common.query.protocol.search import search_cost
 from facade.logql.parser import parse
 from facade.logql.translation import Translation
 from nodes.query.resources.limits import UNLIMITED_COST

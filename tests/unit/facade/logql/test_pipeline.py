@@ -9,8 +9,8 @@ import pytest
 
 from common.errors import CostlyQueryError, RequestError
 from common.protocol.content import Message
-from common.protocol.search import Matcher
 from common.query.plan import SEARCH_STAGES
+from common.query.protocol.search import Matcher
 from facade.logql.parser import parse_log
 from facade.logql.pipeline import LogPipeline
 from nodes.query.evaluation.searching import matching

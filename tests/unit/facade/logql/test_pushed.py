@@ -14,11 +14,11 @@ from common import ids
 from common.config import Limits
 from common.errors import RequestError
 from common.protocol.content import FIELDS_BYTES, check_fields
-from common.protocol.search import Matcher, condition_of
 from common.query.arrow.columns import constant
 from common.query.cost import TimeBudget
 from common.query.loki.readings import Asked, PushReading
 from common.query.message import DecodedMessage
+from common.query.protocol.search import Matcher, condition_of
 from common.query.spellings import as_sent
 from facade.ingest.encoding.maker import MessageMaker
 from facade.logql.parser import parse_log

@@ -6,10 +6,10 @@ import msgspec
 import pytest
 
 from common import ids
-from common.client.object_kinds import RULES
+from common.alerts.protocol import AlertReport, InspectAlerts, RuleReport
+from common.alerts.rules import TOPIC, Rule, RuleEntry
+from common.alerts.stored_rules import RULES
 from common.errors import UnavailableError
-from common.protocol.alert_rules import TOPIC, Rule, RuleEntry
-from common.protocol.alerts import AlertReport, InspectAlerts, RuleReport
 from common.protocol.content import Message
 from common.protocol.messages import LookupResult, Page, Read
 from common.protocol.search import NO_SEARCH

@@ -4,12 +4,12 @@ import json
 
 import msgspec
 
+from common.alerts.protocol import Match, Matched
 from common.client.discovery import Discovery
 from common.client.log import LogClient
-from common.protocol.alerts import Match, Matched
 from common.protocol.content import Message
 from common.protocol.messages import LookupResult
-from common.protocol.tables import Tabulate
+from common.query.protocol.tables import Tabulate
 from facade.api.alerts import validation
 from facade.api.alerts.schema import AlertRequest
 from nodes.alerts.conditions import ConditionState

@@ -7,8 +7,8 @@ import pytest
 from msgspec.structs import replace
 
 from common import ids
-from common.protocol.alert_rules import Retirement, RuleEntry
-from common.protocol.alerts import Watched
+from common.alerts.protocol import Watched
+from common.alerts.rules import Retirement, RuleEntry
 from nodes.alerts import active_rule
 from nodes.alerts.active_rule import CHANGE_RETRY_S, ERROR_S, ActiveRule
 from nodes.alerts.conditions.state import ConditionState, GroupState

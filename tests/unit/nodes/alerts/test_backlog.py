@@ -3,8 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
-from common.protocol.alert_rules import RuleKind
-from common.protocol.notifications import Occasion
+from common.alerts.notifications import Occasion
+from common.alerts.rules import RuleKind
 from nodes.alerts import backlog as backlog_module
 from nodes.alerts.backlog import GATHER_MATCHES, QueuedDelivery, RuleBacklog
 from nodes.alerts.paging import event_of, fires_again, present_state

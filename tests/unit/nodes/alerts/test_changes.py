@@ -5,10 +5,10 @@ from asyncio import sleep
 
 import pytest
 
+from common.alerts.notifications import Occasion
+from common.alerts.stored_rules import RULES
 from common.client import objects
-from common.client.object_kinds import RULES
-from common.protocol.alerts import Forget
-from common.protocol.notifications import Occasion
+from common.protocol.messages import Forget
 from nodes.alerts import store
 from tests.support.alert_log import BROKEN, ModelLog
 from tests.support.alert_world import HOSTS, AlertWorld, now_ms

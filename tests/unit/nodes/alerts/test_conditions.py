@@ -6,7 +6,7 @@ from asyncio import sleep
 
 import pytest
 
-from common.protocol.tables import Tabulate
+from common.query.protocol.tables import Tabulate
 from nodes.alerts.conditions import absence, tables, windows
 from scripts.setup import RULES
 from tests.support.alert_world import HOSTS, AlertWorld, now_ms

@@ -6,11 +6,11 @@ from asyncio import create_task, sleep, wait
 import pytest
 from msgspec.structs import replace
 
+from common.alerts.destinations.catalog import services
+from common.alerts.notifications import LabelSet, Occasion
+from common.alerts.rules import RuleKind
 from common.client.log import loop_time
-from common.destinations.catalog import services
 from common.errors import DeliveryError, FailureScope
-from common.protocol.alert_rules import RuleKind
-from common.protocol.notifications import LabelSet, Occasion
 from nodes.alerts import delivery_queue
 from nodes.alerts.delivery_queue import COMMIT_S, DeliveryQueue
 from nodes.alerts.destinations import DeliveryLimits

@@ -11,18 +11,18 @@ import pytest
 from msgspec.structs import replace
 
 from common import ids
-from common.changes.digests import DigestRow, notes_of, rows_of, with_rows
-from common.changes.periods import DAY_MS, HOUR_MS
-from common.client.object_kinds import RULES
-from common.destinations.catalog import services, settings_type
-from common.destinations.content import Envelope
-from common.destinations.links import named_links
+from common.alerts.destinations.catalog import services, settings_type
+from common.alerts.destinations.content import Envelope
+from common.alerts.destinations.links import named_links
+from common.alerts.digests import DigestRow, notes_of, rows_of, with_rows
+from common.alerts.notifications import Occasion
+from common.alerts.rules import RuleEntry, RuleKind
+from common.alerts.stored_rules import RULES
+from common.analysis.changes.periods import DAY_MS, HOUR_MS
 from common.errors import TableLimitError
-from common.protocol.alert_rules import RuleEntry, RuleKind
 from common.protocol.content import Message
-from common.protocol.notifications import Occasion
-from common.protocol.search import Matcher
-from common.protocol.tables import Tabulated
+from common.query.protocol.search import Matcher
+from common.query.protocol.tables import Tabulated
 from nodes.alerts.conditions import slicing
 from nodes.alerts.conditions.daily_digest import last_due_ms
 from tests.support.alert_world import START_MS, AlertWorld, new_id

@@ -4,8 +4,8 @@ from asyncio import sleep
 
 import pytest
 
+from common.alerts.protocol import AlertReport
 from common.errors import UnavailableError
-from common.protocol.alerts import AlertReport
 from common.protocol.messages import State, Status, Tailed
 from nodes.alerts.arrivals import FAST_RATE, Arrivals
 from nodes.alerts.clock import MedianClock

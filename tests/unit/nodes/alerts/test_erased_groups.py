@@ -1,7 +1,7 @@
 """Which values of groups must be dropped after an erasure."""
 
 from common.ids import last_id
-from common.protocol.alerts import FoundErased
+from common.protocol.messages import FoundErased
 from nodes.alerts.erased_groups import erased_values
 from tests.support.virtual_time import in_virtual_time
 

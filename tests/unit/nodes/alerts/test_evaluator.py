@@ -5,12 +5,12 @@ from asyncio import sleep
 
 import pytest
 
+from common.alerts.destinations.catalog import services
+from common.alerts.protocol import Match
 from common.client.log import LogClient, loop_time
-from common.destinations.catalog import services
 from common.errors import UnavailableError
-from common.protocol.alerts import FindErased, Match
-from common.protocol.messages import Code, Failure
-from common.protocol.tables import Tabulate, Tabulated
+from common.protocol.messages import Code, Failure, FindErased
+from common.query.protocol.tables import Tabulate, Tabulated
 from nodes.alerts.active_rule import CHANGE_ATTEMPTS
 from nodes.alerts.conditions.tables import Tables
 from nodes.alerts.courier import DEFECT

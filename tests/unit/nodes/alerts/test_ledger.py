@@ -3,11 +3,11 @@
 import pytest
 from msgspec.structs import replace
 
+from common.alerts.notifications import LabelSet, Notification, Occasion
+from common.alerts.protocol import Delivery, RuleReport
+from common.alerts.rules import RuleKind
 from common.backoff import Backoff
 from common.errors import DeliveryError, FailureScope
-from common.protocol.alert_rules import RuleKind
-from common.protocol.alerts import Delivery, RuleReport
-from common.protocol.notifications import LabelSet, Notification, Occasion
 from nodes.alerts.deliveries import FAILED_MS, Receipt, StoredDelivery
 from nodes.alerts.delivery_report import history, with_deliveries
 from nodes.alerts.destinations import DeliveryLimits

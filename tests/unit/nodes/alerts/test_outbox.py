@@ -7,13 +7,13 @@ from asyncio import sleep
 import pytest
 from msgspec.structs import replace
 
+from common.alerts.destinations.catalog import limits_of, services, settings_type
+from common.alerts.notifications import Notification, Occasion
+from common.alerts.protocol import RuleReport
 from common.client.log import loop_time
 from common.config import NotifySettings
-from common.destinations.catalog import limits_of, services, settings_type
 from common.errors import DeliveryError, FailureScope
-from common.protocol.alerts import RuleReport
 from common.protocol.content import Message
-from common.protocol.notifications import Notification, Occasion
 from nodes.alerts import backlog, delivery_queue
 from nodes.alerts.outbox import RECONCILE_S, STOP_S
 from tests.support.alert_world import new_id

@@ -6,9 +6,9 @@ from datetime import datetime
 import pytest
 from msgspec.structs import replace
 
-from common.destinations.content import Envelope, combined
-from common.destinations.kinds import alertmanager, pagerduty
-from common.protocol.notifications import LabelSet, Occasion
+from common.alerts.destinations.content import Envelope, combined
+from common.alerts.destinations.kinds import alertmanager, pagerduty
+from common.alerts.notifications import LabelSet, Occasion
 from tests.support.notifications import NOW_MS, content_of, silent_hosts
 
 

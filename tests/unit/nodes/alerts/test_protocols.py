@@ -7,9 +7,9 @@ import ssl
 
 import pytest
 
-from common.destinations.access import DestinationAccess
-from common.destinations.catalog import settings_type
-from common.destinations.kinds import email as mail
+from common.alerts.destinations.access import DestinationAccess
+from common.alerts.destinations.catalog import settings_type
+from common.alerts.destinations.kinds import email as mail
 from common.errors import DeliveryError, FailureScope
 from nodes.alerts.destinations import web
 from tests.support.notifications import MAIL, content_of, destinations_of

@@ -11,7 +11,7 @@ import pytest
 import urllib3
 
 from common import config, ids
-from common.protocol.notifications import Occasion
+from common.alerts.notifications import Occasion
 from nodes.alerts.destinations import Destinations, FailureScope
 from scripts.launcher.ports import free_addresses
 from scripts.launcher.processes import ROOT

@@ -2,9 +2,9 @@
 
 import pytest
 
+from common.alerts.destinations.access import DestinationAccess
+from common.alerts.destinations.catalog import settings_type
 from common.config import AlertSettings, NotifySettings
-from common.destinations.access import DestinationAccess
-from common.destinations.catalog import settings_type
 from common.errors import DeliveryError
 from nodes.alerts.destinations.secrets import Secrets
 from tests.support.notifications import PRIVATE

@@ -8,14 +8,14 @@ import pytest
 from msgspec import Raw
 from structlog.testing import capture_logs
 
+from common.alerts.notifications import Occasion
+from common.alerts.protocol import Match, SendTest
 from common.client import objects
 from common.client.discovery import Discovery
 from common.client.log import LogClient
 from common.errors import Cause
-from common.protocol.alerts import Forget, Match, SendTest
-from common.protocol.messages import Append, Code, Failure, LookupResult, Page, Read
-from common.protocol.notifications import Occasion
-from common.protocol.tables import Tabulate
+from common.protocol.messages import Append, Code, Failure, Forget, LookupResult, Page, Read
+from common.query.protocol.tables import Tabulate
 from nodes.alerts import backlog, delivery_queue, ledger, store
 from nodes.alerts.active_rule import ActiveRule
 from nodes.alerts.election import START_S

@@ -16,8 +16,8 @@ import pytest
 from msgspec.structs import replace
 
 from common import ids
-from common.client.alert_rules import RuleTable
-from common.client.object_kinds import RULES
+from common.alerts.rule_table import RuleTable
+from common.alerts.stored_rules import RULES
 from common.client.objects import next_version
 from common.protocol.content import Message
 from common.protocol.replication import Record

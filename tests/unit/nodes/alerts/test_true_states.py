@@ -4,10 +4,10 @@ from asyncio import sleep
 
 import pytest
 
-from common.protocol.alert_rules import Rule
-from common.protocol.search import Search
+from common.alerts.rules import Rule
 from common.query import masking
 from common.query.parser import parse
+from common.query.protocol.search import encoded_search
 from nodes.alerts.conditions import base, bursts
 from nodes.alerts.conditions.lateness import Lateness
 from nodes.alerts.conditions.state import GroupState
@@ -143,7 +143,7 @@ def test_a_rate_that_flaps_in_short_windows_outlasts_a_long_for():
     rule = Rule(
         name="r",
         query="boom",
-        search=Search.of(parse("boom")),
+        search=encoded_search(parse("boom")),
         notify=("ops",),
         above=0,
         window_ms=10_000,

@@ -7,16 +7,16 @@ import pytest
 from msgspec.structs import replace
 
 from common import ids
-from common.destinations import new_kinds
-from common.destinations.catalog import settings_type
-from common.destinations.content import Envelope, combined
-from common.destinations.error_line import error_line
-from common.destinations.kinds import alertmanager, discord, pagerduty, slack, teams, webhook
-from common.destinations.links import group_query, search_link
-from common.destinations.rendering import FIELDS_BYTES, LINE_BYTES, SAMPLES_BYTES, Layout, headline, plain, title
-from common.protocol.alert_rules import RuleKind
+from common.alerts.destinations import new_kinds
+from common.alerts.destinations.catalog import settings_type
+from common.alerts.destinations.content import Envelope, combined
+from common.alerts.destinations.error_line import error_line
+from common.alerts.destinations.kinds import alertmanager, discord, pagerduty, slack, teams, webhook
+from common.alerts.destinations.links import group_query, search_link
+from common.alerts.destinations.rendering import FIELDS_BYTES, LINE_BYTES, SAMPLES_BYTES, Layout, headline, plain, title
+from common.alerts.notifications import FLOOD_KINDS, Occasion
+from common.alerts.rules import RuleKind
 from common.protocol.content import Message
-from common.protocol.notifications import FLOOD_KINDS, Occasion
 from tests.support.notifications import NOW_MS, content_of, silent_hosts
 
 PAGE = "https://logs.example.org/"

@@ -4,13 +4,13 @@ import itertools
 import math
 
 from common import ids
-from common.protocol.alerts import Match
+from common.alerts.protocol import Match
 from common.protocol.content import Message, canonical
 from common.protocol.messages import ReadSince
 from common.protocol.position import EPOCH_S, NOW, draw_incarnation
-from common.protocol.search import Search
-from common.protocol.tables import Answer, Tabulate, encoded_plan
 from common.query.parser import parse, parse_table
+from common.query.protocol.search import encoded_search
+from common.query.protocol.tables import Answer, Tabulate, encoded_plan
 from nodes.query import shortcuts
 from nodes.query.reducers.table.reducer import TableReducer
 from nodes.query.resources.limits import ScanLimits
@@ -78,12 +78,12 @@ def message(text="text", topic="", ms=NOW_MS, **fields):
 
 
 def search_of(query):
-    return Search.of(parse(query, has_topics=True))
+    return encoded_search(parse(query, has_topics=True))
 
 
 def table_request(query, step_ms=0, **options):
     table = parse_table(query, step_ms=step_ms)
-    return Tabulate(plan=encoded_plan(table.plan), search=Search.of(table.search), **options)
+    return Tabulate(plan=encoded_plan(table.plan), search=encoded_search(table.search), **options)
 
 
 def reducer_of(request, memory=DEFAULT_MEMORY):

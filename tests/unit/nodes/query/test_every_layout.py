@@ -5,11 +5,12 @@ from contextlib import nullcontext
 
 import pytest
 
-from common.protocol.messages import Count, Read
-from common.protocol.search import Matcher, Search
+from common.protocol.messages import Read
 from common.query.dimensions import values_of
 from common.query.labels import Label
 from common.query.parser import parse
+from common.query.protocol.scans import Count
+from common.query.protocol.search import Matcher, encoded_search
 from common.query.steps import ALL_MS
 from common.query.text import SERVICE_NOTE
 from common.query.tree import Builtin, Contains, Not, OneOf
@@ -89,7 +90,7 @@ FINDS = {
     Not(Contains(POD, "")): "abcdeh",
     OneOf(Label("service_name").subject, ("unknown_service",)): "cdefgh",
 }
-SEARCHES = {query: Search.of(parse(query) if isinstance(query, str) else query) for query in FINDS}
+SEARCHES = {query: encoded_search(parse(query) if isinstance(query, str) else query) for query in FINDS}
 LAYOUTS = {  # the limits with which each file is written
     "columns": [],
     "overflow": [(writer, "RARE", 1)],
@@ -137,13 +138,13 @@ async def test_a_file_has_the_matches(sealed):
 
 @pytest.mark.parametrize("query", ["price=19.90", "état.civil=ok", "@host=box", "-@service=*", "-user=bob"], ids=ascii)
 async def test_a_count_of_a_file_agrees_with_the_search(sealed, query):
-    search = Search.of(parse(query))
+    search = encoded_search(parse(query))
     [step] = (await sealed.scan(Count(step_ms=ALL_MS, search=search))).steps
     assert step.messages == sum(map(Matcher(search).matches, MESSAGES.values()))
 
 
 async def test_a_line_filter_of_logql_also_reads_numbers_and_booleans(sealed):
-    page = await sealed.scan(Read(after="", limit=100, search=Search.of(Contains(Builtin.ANY_VALUE, "true"))))
+    page = await sealed.scan(Read(after="", limit=100, search=encoded_search(Contains(Builtin.ANY_VALUE, "true"))))
     assert letters_of(page.entries) == "g"
 
 
@@ -160,12 +161,14 @@ async def test_a_file_is_grouped_by_what_each_message_names(sealed):
 
 async def test_one_of_several_values_is_found_among_more_values_than_are_tested_singly(sealed, monkeypatch):
     monkeypatch.setattr(pruning, "PYTHON_VALUES", 0)
-    page = await sealed.scan(Read(after="", limit=100, search=Search.of(OneOf("user", ("bob", "eve")))))
+    page = await sealed.scan(Read(after="", limit=100, search=encoded_search(OneOf("user", ("bob", "eve")))))
     assert letters_of(page.entries) == "b"
 
 
 async def test_a_label_falls_back_from_a_field_that_every_message_has_but_one_leaves_empty():
     node = Node(indexed_rows=0)
     await node.add_sealed([message(service="cart"), message(service="", job="logs")])
-    page = await node.scan(Read(after="", limit=10, search=Search.of(OneOf(Label("service_name").subject, ("logs",)))))
+    page = await node.scan(
+        Read(after="", limit=10, search=encoded_search(OneOf(Label("service_name").subject, ("logs",))))
+    )
     assert len(page.entries) == 1

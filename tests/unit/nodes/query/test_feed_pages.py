@@ -7,7 +7,7 @@ import pytest
 from common import ids
 from common.errors import OverrunError
 from common.protocol.messages import ReadSince
-from common.protocol.search import search_cost
+from common.query.protocol.search import search_cost
 from nodes.query import feed
 from nodes.query.resources.limits import ScanLimits
 from nodes.query.scanner import Scanner

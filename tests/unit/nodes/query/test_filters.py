@@ -8,8 +8,8 @@ import pytest
 
 from common import ids
 from common.protocol.content import Message, canonical
-from common.protocol.search import Matcher, Search
 from common.query.parser import parse
+from common.query.protocol.search import Matcher, encoded_search
 from common.query.text import folded
 from nodes.query.evaluation import filters, searching
 from nodes.storage.journal import SqliteJournal
@@ -44,7 +44,7 @@ async def test_random_conditions_on_slices_of_a_file_with_hidden_rows(tmp_path, 
         for text in [*(query(3) for _ in range(queries)), *(str(70_000 + row) for row in range(0, 600, stride))]:
             reader = chance.choice([whole, hiding])
             log.segments.decoded.discard_if(lambda _key: chance.randrange(4))
-            rows, search = range(chance.randrange(90), chance.randrange(500, 601)), Search.of(parse(text))
+            rows, search = range(chance.randrange(90), chance.randrange(500, 601)), encoded_search(parse(text))
             batch = FileBatch(reader, rows, log.message, chance.choice([None, *reader.indexes * 3]))
             expected = map(Matcher(search).matches, (messages[row] for row in rows if reader.visible[row]))
             assert searching.matching(batch, search).to_pylist() == list(expected), text

@@ -9,13 +9,13 @@ import pytest
 
 from common import ids
 from common.protocol.content import Message, canonical
-from common.protocol.messages import Count
-from common.protocol.search import Matcher, Search
 from common.query import dimensions, tree
 from common.query.labels import Label, is_in_line, labels_of
 from common.query.loki.origins import Origin
 from common.query.message import DecodedMessage
 from common.query.plan import StagedQuery, combined
+from common.query.protocol.scans import Count
+from common.query.protocol.search import Matcher, encoded_search
 from common.query.stages.regexp import from_regexp
 from common.query.steps import ALL_MS
 from common.query.text import SERVICE_NAME_NOTE
@@ -94,7 +94,7 @@ async def test_nodes_filter_and_group_by_the_labels_that_a_facade_shows(seed, mo
         condition = random_condition(rng, label.subject)
         stage = from_regexp(LINE.subject, f"in (?P<{label.name}>.+)")
         staged = combined([StagedQuery(tree.EVERYTHING, (stage,)), tree.OneOf(label.subject, ("Web",))])
-        for search in map(Search.of, (staged, condition)):
+        for search in map(encoded_search, (staged, condition)):
             expected = list(filter(Matcher(search).matches, messages))
             assert expected == list((await search_page(journal, "", 1_000, search=search)).entries), search
 
@@ -122,10 +122,10 @@ async def test_an_indexed_segment_knows_the_origin_and_the_line_of_a_collected_r
     await journal.engine.sealer.seal_all()
 
     for pattern, count in {'"id": 4703': 1, "late.:true": 30, "2345": 3, "rare": 3, "shop": 0}.items():
-        search = Search.of(tree.Regex(tree.Builtin.JSON_LINE, pattern))
+        search = encoded_search(tree.Regex(tree.Builtin.JSON_LINE, pattern))
         assert len((await search_page(journal, "", 100, search=search)).entries) == count, pattern
     for kind, value in {"rebuilt": '{"msg":"paid","is_late":true}', "error": "JSONParserErr"}.items():
-        search = Search.of(tree.OneOf(Label("none", or_text=kind).subject, (value,)))
+        search = encoded_search(tree.OneOf(Label("none", or_text=kind).subject, (value,)))
         assert len((await search_page(journal, "", 100, search=search)).entries) == 29, kind
     hosts = {"node": 90} if origin is Origin.PREFERRED else {"node": 60, "vhost": 30}
     for name, counts in {"service_name": {"shop": 90}, "host": hosts}.items():

@@ -12,8 +12,8 @@ from common import ids
 from common.errors import InvalidMessageError
 from common.protocol.content import Message
 from common.protocol.messages import Read
-from common.protocol.search import Search
 from common.query.parser import parse
+from common.query.protocol.search import encoded_search
 from nodes.query.resources.limits import BATCH_S
 from nodes.query.scanner import Scanner
 from nodes.storage.journal import SqliteJournal
@@ -38,7 +38,7 @@ async def store(journal, texts):
 
 def read(journal, query, after=""):
     """A page of a search."""
-    return journal.scanner.scan(Read(after=after, limit=100, search=Search.of(parse(query))))
+    return journal.scanner.scan(Read(after=after, limit=100, search=encoded_search(parse(query))))
 
 
 @pytest.fixture

@@ -9,12 +9,12 @@ import pyarrow as pa
 import pytest
 
 from common import ids
+from common.alerts.protocol import WATCHES, Match, Matched, Watch
 from common.protocol import codec
-from common.protocol.alerts import WATCHES, Match, Matched, Watch
+from common.protocol.content import fields_of
 from common.protocol.messages import REPLY_BYTES
 from common.protocol.position import NOW
 from common.protocol.search import TOO_COSTLY, Search
-from common.query.text import fields_of
 from common.query.words import Words
 from nodes.query.scanner import Scanner
 from nodes.query.shortcuts import prefilter

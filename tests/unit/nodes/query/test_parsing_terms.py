@@ -11,11 +11,11 @@ import pytest
 
 from common import ids
 from common.protocol.content import Message, canonical
-from common.protocol.search import Matcher, Search, condition_of, search_cost, upgraded_search
 from common.query import tree
 from common.query.cost import TimeBudget
 from common.query.message import DecodedMessage
 from common.query.parser import parse
+from common.query.protocol.search import Matcher, condition_of, encoded_search, search_cost, upgraded_search
 from nodes.query.evaluation import searching
 from nodes.query.shortcuts.prefilter import SharedFilter, prefilter_of
 from nodes.query.watches.matching import matches_of
@@ -60,7 +60,7 @@ def test_all_evaluators_agree(query):
     messages = messages_with(VALUES)
     batch = MessageBatch(messages)
     for text in (query, f"-{query}", f'| extract "got <w>" | w{query[1:]}'):
-        search = Search.of(parse(text))
+        search = encoded_search(parse(text))
         expected = [(value in FINDS[query]) != text.startswith("-") for value in VALUES]
         assert list(map(Matcher(search).matches, messages)) == expected
         assert searching.matching(batch, search).to_pylist() == expected
@@ -78,21 +78,21 @@ async def test_an_index_skips_no_match(tmp_path, others):
         await journal.commit([range_of(messages)], None)
         await journal.engine.sealer.seal_all()
         for condition in (*map(parse, FINDS), tree.Unreadable("v", "size"), tree.Unreadable("v", "address")):
-            search = Search.of(condition)
+            search = encoded_search(condition)
             page = await search_page(journal, "", 30, search=search)
             assert list(page.entries) == list(filter(Matcher(search).matches, messages[:70]))[:30]
 
 
 @pytest.mark.parametrize("query", [query for query in FINDS if query.startswith("v=")])
 def test_an_equality_means_the_same_as_a_stored_rule_spells_it(query):
-    search = Search.of(with_regexes(parse(query)))
+    search = encoded_search(with_regexes(parse(query)))
     sent = msgspec.json.decode(search.tree, type=tree.Condition)
 
     assert {type(term) for term, _ in tree.terms(sent)} <= {tree.Equals, tree.Wildcard, tree.Regex}
     assert {value for value in VALUES if DecodedMessage("", canonical({"v": value})).satisfies(sent)} == {*FINDS[query]}
     assert condition_of(search) == tree.And((parse(query),))
-    assert search_cost(search) <= search_cost(Search.of(sent.operands[0])) + 1
-    assert condition_of(upgraded_search(Search.of(sent.operands[0]))) == condition_of(search)
+    assert search_cost(search) <= search_cost(encoded_search(sent.operands[0])) + 1
+    assert condition_of(upgraded_search(encoded_search(sent.operands[0]))) == condition_of(search)
     assert upgraded_search(search) == search
 
 
@@ -131,7 +131,7 @@ async def test_an_element_is_found_whatever_the_nesting_the_escapes_and_the_star
         with release():
             await journal.engine.sealer.seal_all()
         for value in ("admin", "é/ü", "é*", "😀", "*".join("abcdefghijk"), "4*3", "1.5", "tr*", "10.0.0.1/8"):
-            search, glob = Search.of(parse(f"v={value}")), value.removesuffix("/8")
+            search, glob = encoded_search(parse(f"v={value}")), value.removesuffix("/8")
             expected = [
                 message
                 for message, array in zip(messages, arrays, strict=True)

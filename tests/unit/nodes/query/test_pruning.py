@@ -6,11 +6,13 @@ from contextlib import nullcontext
 import pytest
 
 from common import ids
-from common.protocol.messages import Classify, Count, Read, Survey
-from common.protocol.search import NO_SEARCH, Search, condition_of
+from common.protocol.messages import Read
+from common.protocol.search import NO_SEARCH
 from common.query import tree
 from common.query.cost import TimeBudget
 from common.query.labels import Label
+from common.query.protocol.scans import Classify, Count, Survey
+from common.query.protocol.search import condition_of, encoded_search
 from common.query.steps import ALL_MS
 from nodes.query.evaluation import searching, sources
 from nodes.query.evaluation.steps import Steps
@@ -98,8 +100,8 @@ async def test_a_list_of_values_that_is_not_complete_proves_nothing(monkeypatch)
 
 def test_a_search_uses_indexes_up_to_a_number_of_words():
     words = [tree.Contains(tree.Builtin.TEXT, f"w{number}") for number in range(searching.MOST_WORDS + 1)]
-    assert searching.uses_indexes(Search.of(tree.Or(tuple(words[1:]))))
-    assert not searching.uses_indexes(Search.of(tree.Or(tuple(words))))
+    assert searching.uses_indexes(encoded_search(tree.Or(tuple(words[1:]))))
+    assert not searching.uses_indexes(encoded_search(tree.Or(tuple(words))))
 
 
 @pytest.mark.parametrize(("query", "cost"), [("", 1), ("a=1 b=2", 2), ('msg~"disk.*full" n>1', 3)])

@@ -3,11 +3,12 @@
 import pytest
 
 from common import ids
-from common.protocol.messages import COUNTED_VALUES, Classify, Count, Read, Sample, Survey
-from common.protocol.samples import SAMPLED_CHARACTERS
-from common.protocol.summaries import FinalSteps
+from common.protocol.messages import Read
 from common.query.dimensions import KIND, VALUE_CHARACTERS, values_of
 from common.query.levels import LEVELS
+from common.query.protocol.samples import SAMPLED_CHARACTERS
+from common.query.protocol.scans import COUNTED_VALUES, Classify, Count, Sample, Survey
+from common.query.protocol.summaries import FinalSteps
 from common.query.reducers.summaries import REST
 from nodes.query.reducers import counts, fields, pages, patterns, samples
 from nodes.query.reducers.base import WindowOverflowError

@@ -6,8 +6,9 @@ from types import SimpleNamespace
 import pyarrow as pa
 import pytest
 
-from common.protocol.messages import Classify, Count, Read
+from common.protocol.messages import Read
 from common.query.caveats import Caveats, UnreadableValue
+from common.query.protocol.scans import Classify, Count
 from common.query.tree import Unreadable
 from nodes.query.evaluation import searching
 from nodes.query.reducers.table.reducer import ReducedBatch

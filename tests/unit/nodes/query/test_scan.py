@@ -11,6 +11,7 @@ from common.protocol.content import Message, canonical
 from common.protocol.search import Search
 from common.query.arrow import strings
 from common.query.parser import parse
+from common.query.protocol.search import encoded_search
 from common.query.text import folded
 from nodes.query.evaluation import filters, searching
 from nodes.storage import sqlite
@@ -44,7 +45,9 @@ def test_every_value_of_an_indexed_field_is_found(tmp_path):
     messages = [Message(ids.new_id(), "text", canonical({"trace_id": value})) for value in values]
 
     async def found(query):
-        return [entry.id for entry in (await search_page(journal, "", 100, search=Search.of(parse(query)))).entries]
+        return [
+            entry.id for entry in (await search_page(journal, "", 100, search=encoded_search(parse(query)))).entries
+        ]
 
     async def check():
         await journal.commit([range_of(messages)], None)

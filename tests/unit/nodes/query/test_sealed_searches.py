@@ -6,8 +6,8 @@ import pytest
 
 from common import ids
 from common.protocol.content import Message, canonical
-from common.protocol.search import Search
 from common.query.parser import parse
+from common.query.protocol.search import encoded_search
 from common.query.text import SERVICE_NOTE
 from nodes.storage.values import HOUR_MS, SegmentLimits
 from tests.support.nodes.journals import range_of, search_page
@@ -61,5 +61,5 @@ async def test_a_sealed_file_has_the_matches_of_its_messages(case):
     await journal.engine.sealer.seal_all()
 
     for query, matches in expected.items():
-        entries, _ = await search_page(journal, "", 10, search=Search.of(parse(query)))
+        entries, _ = await search_page(journal, "", 10, search=encoded_search(parse(query)))
         assert "".join(numbers[entry.id] for entry in entries) == matches, query

@@ -10,7 +10,7 @@ from unittest.mock import patch
 import pytest
 
 from common import ids
-from common.protocol.alerts import Match, Watch
+from common.alerts.protocol import Match, Watch
 from nodes.query import hooks, shortcuts
 from nodes.query.scanner import Scanner
 from nodes.storage.values import Range, SegmentLimits

@@ -4,7 +4,7 @@ import asyncio
 
 from common.client.log import loop_time
 from common.errors import TableLimitError
-from common.protocol.tables import Tabulate, Tabulated
+from common.query.protocol.tables import Tabulate, Tabulated
 from nodes.query.reducers.table.pages import UNFETCHED_S, TablePager
 from tests.support.virtual_time import in_virtual_time
 

@@ -4,8 +4,8 @@ import pytest
 
 from common import ids
 from common.errors import OverrunError, TableLimitError
-from common.protocol.tables import Answer
 from common.query.arrow import columns
+from common.query.protocol.tables import Answer
 from common.query.stages import fill
 from nodes.query.reducers import grouping
 from nodes.query.reducers.table import answer, listing

@@ -11,12 +11,14 @@ from msgspec.structs import replace
 from common import ids
 from common.errors import StoreError
 from common.protocol.content import Message, canonical
-from common.protocol.messages import Classify, Count, Read, ReadSince, Survey
+from common.protocol.messages import Read, ReadSince
 from common.protocol.packed import Packed
 from common.protocol.replication import PackedRecords
-from common.protocol.search import NO_SEARCH, Matcher, Search
+from common.protocol.search import NO_SEARCH
 from common.query.dimensions import values_of
 from common.query.parser import parse
+from common.query.protocol.scans import Classify, Count, Survey
+from common.query.protocol.search import Matcher, encoded_search
 from common.query.steps import ALL_MS
 from common.topics import includes, shown_name
 from nodes.query.scanner import Scanner
@@ -146,7 +148,7 @@ async def test_reads_equal_those_of_a_log_with_only_the_requested_topics(journal
 
     unfiltered = [(topics, "") for topics in REQUESTED]
     for topics, query in unfiltered + [(rng.choice(REQUESTED[4:]) if seed else None, query) for query in QUERIES]:
-        search = Search.of(parse(query, has_topics=True)) if query else NO_SEARCH
+        search = encoded_search(parse(query, has_topics=True)) if query else NO_SEARCH
         shown = [message for message in messages if message.id in kept and includes(topics, message.topic)]
         expected = [message for message in shown if QUERIES[query](shown_name(message.topic), message.msg)]
         assert expected == list(filter(Matcher(search).matches, shown))
@@ -209,7 +211,7 @@ async def test_a_lost_file_fails_only_the_reads_of_its_topic(journal, tmp_path):
     for file in segments_of(tmp_path / "x.sqlite").glob("*.debug.parquet"):
         file.write_bytes(b"")
 
-    for selection in ({"topics": ("audit",)}, {"search": Search.of(parse("@topic=audit", has_topics=True))}):
+    for selection in ({"topics": ("audit",)}, {"search": encoded_search(parse("@topic=audit", has_topics=True))}):
         await check_scans(journal, rng, audit, selection)
         assert len(audit) == len((await since(journal, ReadSince(position="", limit=100, **selection))).entries)
     with pytest.raises(StoreError):

@@ -20,8 +20,8 @@ from common import ids
 from common.errors import StoreError
 from common.formats.colours import without_colours
 from common.protocol.content import Message, canonical
-from common.protocol.messages import Count, Read, Survey
-from common.protocol.search import NO_SEARCH, Search, staged_of
+from common.protocol.messages import Read
+from common.protocol.search import NO_SEARCH
 from common.query import numbers, tree, words
 from common.query.arrow import strings
 from common.query.labels import Label
@@ -30,6 +30,8 @@ from common.query.message_row import MessageRow, is_found
 from common.query.omissions import omissions_of
 from common.query.parser import parse
 from common.query.plan import StagedQuery, combined
+from common.query.protocol.scans import Count, Survey
+from common.query.protocol.search import encoded_search, staged_of
 from common.query.reducers.summaries import Summary
 from common.query.skeletons import skeleton_of
 from common.query.stages.extract import from_template
@@ -350,8 +352,8 @@ async def test_an_index_prunes_no_match_among_colours_and_still_prunes_other_par
         return [pruning.may_match(parse("9876543"), part) for part in parts]
 
     for query in ("9876543", '"user=eve"', "10.1.2.3", "ref=ok", 'msg~"3 user=e"', r'"\u001b[36muser"'):
-        assert [rare.id] == await searched(journal, Search.of(parse(query))), query
-    assert [] == await searched(journal, Search.of(parse("muser OR 36m")))
+        assert [rare.id] == await searched(journal, encoded_search(parse(query))), query
+    assert [] == await searched(journal, encoded_search(parse("muser OR 36m")))
     assert [False, True] == await journal.engine.in_background(parts_left)
 
 
@@ -447,7 +449,7 @@ async def test_an_index_of_0_3_0_gains_numbers_and_addresses_and_keeps_no_erased
         for expected in ({3}, {1}):
             assert expected == await parts_left()
             for query in queries:
-                assert [rare.id] == await searched(journal, Search.of(parse(query)))
+                assert [rare.id] == await searched(journal, encoded_search(parse(query)))
             while await journal.engine.compactor.add_index() or await journal.engine.compactor.merge():
                 pass
         await commit_own(journal, await journal.plan_erasure(rare.id))
@@ -490,7 +492,7 @@ async def test_what_an_index_proves_of_all_messages_holds_for_each(seed):
                     assert all(message.satisfies(condition) for message in decoded), condition
                 if not pruning.may_match(condition, part):
                     assert not any(message.satisfies(condition) for message in decoded), condition
-                omissions = OmissionCheck(Count(step_ms=ALL_MS, search=Search.of(condition)))
+                omissions = OmissionCheck(Count(step_ms=ALL_MS, search=encoded_search(condition)))
                 omissions.add_part(part)
                 proofs[omissions.holds] += 1
                 for omission in omissions_of(condition) if omissions.holds else ():
@@ -534,14 +536,14 @@ async def test_indexed_scans_equal_plain_ones(seed, monkeypatch):
     for number in range(40):
         has_aggregates = number < 7  # they take ten scans, and a search takes one
         has_stages = has_aggregates and number % 3 == 0
-        search = Search.of(query := (random_staged_query if has_stages else random_condition)(rng, messages))
+        search = encoded_search(query := (random_staged_query if has_stages else random_condition)(rng, messages))
         after, before = sorted(message.id for message in rng.sample(messages, 2)) if rng.random() < 0.3 else ("", "")
         newest_first, bounds = rng.random() < 0.5, {"after": after, "before": before}
         in_range = {key: message for key, message in stored.items() if after < key < (before or "~")}
         expected = [key for key, message in in_range.items() if is_found(message, staged_of(search))]
         if has_stages:
             await check_stages(journal, search, in_range.values(), bounds)
-            assert expected == await searched(journal, Search.of(combined([query])), after, before), search
+            assert expected == await searched(journal, encoded_search(combined([query])), after, before), search
         found = await searched(journal, search, after, before, newest_first=newest_first)
         assert expected == (found[::-1] if newest_first else found), search
         if not has_aggregates:
@@ -600,7 +602,7 @@ async def test_bounds_and_thresholds_of_numbers_change_no_answer(seed):
         term = tree.Compare("n", rng.choice(["<", "<=", ">", ">="]), str(bound))
         for condition in (term, tree.Not(term)):
             expected = [message.id for message in stored if DecodedMessage(*message[1:3]).satisfies(condition)]
-            assert expected == await searched(node.journal, Search.of(condition)), condition
+            assert expected == await searched(node.journal, encoded_search(condition)), condition
     for template, order in itertools.product(RANKINGS, ["asc", "desc"]):
         query = template.format(order=order, limit=rng.choice([1, 3, 30]))
         (ranked,) = await Scanner(node.journal).table(table_request(query))
@@ -614,7 +616,7 @@ async def test_a_scan_of_bulky_sections_and_columns_evicts_no_index(monkeypatch)
     node = Node(segment_rows=200)
     await node.add_sealed([new_message("paid", ms=START_MS + row, n=row // 2) for row in range(600)])
     segments = node.journal.engine.segments
-    absent = Search.of(parse("deadlock"))
+    absent = encoded_search(parse("deadlock"))
     await searched(node.journal, absent)
     segments.indexes.limit_bytes = segments.indexes.size_bytes + 1_000
     segments.cache_budget.limit_bytes = 3 * segments.indexes.limit_bytes
@@ -633,7 +635,7 @@ async def test_rare_matches_stay_cached_although_their_row_groups_do_not():
     messages = [new_message("paid" if row % 10 else f"quota-{row}", ms=START_MS + row) for row in range(40)]
     await node.add_sealed(messages)
     node.journal.engine.segments.decoded.limit_bytes = 0
-    search = Search.of(parse("quota-20"))
+    search = encoded_search(parse("quota-20"))
     await searched(node.journal, search)
 
     with columns_read() as names:
@@ -654,7 +656,7 @@ async def test_bounds_spare_reads_and_keep_no_erased_number():
         return max(part.entry.number_bounds["field.n"][1] for part in parts)
 
     with columns_read() as names:
-        assert [messages[0].id] == await searched(node.journal, Search.of(parse("n>119")))
+        assert [messages[0].id] == await searched(node.journal, encoded_search(parse("n>119")))
         assert [["987654"]] == list((await node.table("| sort n desc | limit 1 | fields n")).rows())
     assert 1 == len(names)
     await commit_own(node.journal, await node.journal.plan_erasure(messages[0].id))
@@ -786,16 +788,16 @@ async def test_questions_read_only_the_segments_that_their_indexes_leave(journal
         'secret | extract "of <a>" a=req*',
     ]:
         with columns_read() as names:
-            assert [journal.secret_id] == await searched(journal, Search.of(parse(query)))
+            assert [journal.secret_id] == await searched(journal, encoded_search(parse(query)))
         assert len(names) <= 1, query
 
     with columns_read() as names:
-        assert [] == await searched(journal, Search.of(parse("deadlock OR other=1 OR level=fatal")))
+        assert [] == await searched(journal, encoded_search(parse("deadlock OR other=1 OR level=fatal")))
         bars = await counted(journal, Count(step_ms=300_000, by_level=True))
         failures = await counted(
-            journal, Count(step_ms=ALL_MS, search=Search.of(parse("status>=500")), by=("service",))
+            journal, Count(step_ms=ALL_MS, search=encoded_search(parse("status>=500")), by=("service",))
         )
-        connections = await counted(journal, Count(step_ms=ALL_MS, search=Search.of(parse("connection"))))
+        connections = await counted(journal, Count(step_ms=ALL_MS, search=encoded_search(parse("connection"))))
         messages, fields = await surveyed(journal, Survey())
     assert not names
     assert [1_200] * 6 == [messages for messages, _ in bars.values()]
@@ -821,9 +823,9 @@ async def test_a_part_that_is_full_of_numbers_still_rules_out_a_long_one(journal
 
     for query in (f"blk_{block}", block, block[3:16]):
         with columns_read() as names:
-            assert [message.id] == await searched(journal, Search.of(parse(query)))
+            assert [message.id] == await searched(journal, encoded_search(parse(query)))
         assert len(names) <= 1, query
-    assert [message.id] == await searched(journal, Search.of(parse(f'"_{block[:6]}"')))
+    assert [message.id] == await searched(journal, encoded_search(parse(f'"_{block[:6]}"')))
     assert [True] * 3 == await journal.engine.in_background(allowed_by_earlier_sections)
 
 
@@ -832,11 +834,11 @@ async def test_indexes_serve_labels_like_the_fields_behind_them(journal):
     service, level, session = (Label(name).subject for name in ("service_name", "detected_level", "session"))
     for term in (tree.OneOf(service, ("classified", "WEB", *map(str, range(500)))), tree.OneOf(session, ("tOkEn",))):
         with columns_read() as names:
-            assert [journal.secret_id] == await searched(journal, Search.of(term))
+            assert [journal.secret_id] == await searched(journal, encoded_search(term))
         assert len(names) <= 1, term
 
     with columns_read() as names:
-        search = Search.of(tree.OneOf(service, ("web", "db")))
+        search = encoded_search(tree.OneOf(service, ("web", "db")))
         steps = await counted(journal, Count(step_ms=ALL_MS, search=search, group=(service, level)))
     assert set() == names
     assert 7_199 == steps[0][0]
@@ -846,9 +848,9 @@ async def test_indexes_serve_labels_like_the_fields_behind_them(journal):
 @pytest.mark.slow
 async def test_a_page_may_span_row_groups_of_which_only_some_have_cached_texts(journal):
     """A search for an id caches the texts of one row group."""
-    await searched(journal, Search.of(parse(UUID)))
+    await searched(journal, encoded_search(parse(UUID)))
 
-    found = await searched(journal, Search.of(parse("service=*")), ids.first_id(START_MS + 250 * 2_900))
+    found = await searched(journal, encoded_search(parse("service=*")), ids.first_id(START_MS + 250 * 2_900))
 
     assert 1_000 == len(found)
     assert journal.secret_id in found
@@ -867,7 +869,7 @@ async def test_a_number_within_an_id_is_found_in_any_row_group():
 
     for number in rng.sample(re.findall(r"\d{5}", " ".join(traces.values())), 12):
         expected = [key for key, trace in traces.items() if number in trace]
-        assert expected == await searched(journal, Search.of(parse(number)))
+        assert expected == await searched(journal, encoded_search(parse(number)))
 
 
 @pytest.mark.slow
@@ -904,8 +906,8 @@ async def test_a_file_of_an_earlier_release_gains_an_index(tmp_path):
     with closing(SqliteJournal(path, "test", "a:1", sizes=sizes)) as journal:
         for unindexed in (3, 2, 1, 0):
             with columns_read() as names:
-                assert [] == await searched(journal, Search.of(parse("nothing")))
-            assert [messages[400].id] == await searched(journal, Search.of(parse("needle")))
+                assert [] == await searched(journal, encoded_search(parse("nothing")))
+            assert [messages[400].id] == await searched(journal, encoded_search(parse("needle")))
             assert unindexed == len(names)
             assert (unindexed > 0) == await journal.engine.compactor.add_index()
         assert not await journal.lacking(messages)
@@ -924,5 +926,5 @@ async def test_a_damaged_index_fails_the_search(journal, damaged):
     file.write_bytes(data)
 
     with pytest.raises(StoreError, match="index"):
-        await searched(journal, Search.of(parse("secret")))
+        await searched(journal, encoded_search(parse("secret")))
     assert [file.name] == list(journal.engine.segments.damaged)

@@ -2,8 +2,8 @@
 
 from unittest.mock import Mock
 
-from common.protocol.messages import Surveyed
-from common.protocol.summaries import SentSummary
+from common.query.protocol.scans import Surveyed
+from common.query.protocol.summaries import SentSummary
 from facade.client.client import ScanLoad
 
 

@@ -7,7 +7,7 @@ from unittest.mock import ANY
 
 import pytest
 
-from common.changes import reading
+from common.analysis.changes import reading
 from facade.api.read import changes as route
 from tests.support.changes import DAY, HOUR, MINUTE, START, lines, moment, ndjson, requests, scattered
 

@@ -6,7 +6,7 @@ import pytest
 
 from common import ids
 from common.protocol.content import Message
-from common.protocol.search import Matcher
+from common.query.protocol.search import Matcher
 from facade.api import query
 from facade.compare import counting
 from facade.compare.model import Trait

@@ -8,8 +8,8 @@ import pytest
 
 from common import ids
 from common.errors import RequestError
-from common.protocol.messages import Counted, StepCount, Surveyed
-from common.protocol.summaries import SentSummary
+from common.query.protocol.scans import Counted, StepCount, Surveyed
+from common.query.protocol.summaries import SentSummary
 from common.telemetry.metrics import Timing
 from facade.api.read import counts, fields
 from tests.unit.facade.api.read.conftest import BEGIN_MS

@@ -2,9 +2,9 @@
 
 import pytest
 
-from common.destinations.links import group_query
-from common.protocol.search import upgraded_search
+from common.alerts.destinations.links import group_query
 from common.query import numbers, tree
+from common.query.protocol.search import upgraded_search
 from facade.api import query
 
 SHIPPED = [

@@ -15,8 +15,9 @@ from msgspec.structs import replace
 from common import ids
 from common.errors import DisconnectedError, RefusedError
 from common.protocol.content import Message, canonical
-from common.protocol.messages import Code, Count, Counted, Page, Read, ScanRequest
+from common.protocol.messages import Code, Page, Read
 from common.protocol.search import Search
+from common.query.protocol.scans import Count, Counted, ScanRequest
 from common.telemetry.metrics import Timing
 from facade.api.read import counts, patterns
 from facade.client import scans

@@ -9,10 +9,10 @@ import pytest
 from common.errors import InvalidMessageError, RequestError
 from common.protocol import codec
 from common.protocol.content import Message, canonical
-from common.protocol.messages import Count
-from common.protocol.search import Matcher
 from common.query.dimensions import KIND, KIND_PER_FRAME
 from common.query.dropping import parse_drop
+from common.query.protocol.scans import Count
+from common.query.protocol.search import Matcher
 from facade.api import query
 from facade.ingest.filters.dropping import Dropper
 from nodes.storage.values import SegmentLimits

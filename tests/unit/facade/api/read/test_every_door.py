@@ -9,7 +9,7 @@ import pytest
 
 from common import ids
 from common.protocol.content import Message, canonical
-from common.protocol.search import Matcher
+from common.query.protocol.search import Matcher
 from facade.api import query
 from tests.support.alert_world import START_MS, AlertWorld, new_id
 from tests.support.selection.cases import quick_only

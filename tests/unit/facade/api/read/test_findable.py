@@ -8,9 +8,9 @@ import pytest
 
 from common import ids
 from common.protocol.content import Message
-from common.protocol.search import Matcher, Search
 from common.query.cost import TimeBudget
 from common.query.parser import parse
+from common.query.protocol.search import Matcher, encoded_search
 from facade.api.advisor import omissions
 from nodes.query.shortcuts.prefilter import SharedFilter, prefilter_of
 from nodes.query.watches.matching import matches_of
@@ -205,7 +205,7 @@ def test_a_rule_is_warned_of_a_service_that_has_no_match_yet(system, store):
 
 @pytest.mark.parametrize("q", ['"user=eve"', 'msg~"declined user"', r'"\u001b[31muser"'])
 def test_rules_and_live_streams_match_across_colours(q):
-    search, message = Search.of(parse(q)), Message(ids.new_id(), COLOURED)
+    search, message = encoded_search(parse(q)), Message(ids.new_id(), COLOURED)
     rules = SharedFilter(MessageBatch([message]), prefilter_of(frozenset([search])), TimeBudget(math.inf))
 
     assert [True] == matches_of(rules, search, TimeBudget(60))[1].to_pylist()

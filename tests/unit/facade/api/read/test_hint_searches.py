@@ -10,8 +10,9 @@ from common import ids
 from common.errors import CostlyQueryError, UnavailableError
 from common.formats.lines.catalog import FormatCatalog
 from common.protocol.content import Message, canonical
-from common.protocol.messages import Page, Surveyed
-from common.protocol.summaries import SentSummary
+from common.protocol.messages import Page
+from common.query.protocol.scans import Surveyed
+from common.query.protocol.summaries import SentSummary
 from facade.api import query
 from facade.api.advisor import answers, lookups, omissions, screening, unreadable
 from facade.api.advisor.findings import FieldUse, hint_of

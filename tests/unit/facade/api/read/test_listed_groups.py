@@ -4,8 +4,8 @@ import pytest
 from msgspec import UNSET
 
 from common.errors import RequestError
-from common.protocol.summaries import SentSummary
 from common.query.dimensions import VALUE_CHARACTERS, key_of
+from common.query.protocol.summaries import SentSummary
 from common.query.reducers.summaries import Summary
 from facade.api.read import counts
 from facade.api.read.groups import Listing, merge_similar, plain_step_of, step_of

@@ -9,10 +9,10 @@ from msgspec import UNSET
 from common import ids
 from common.errors import RequestError, UnavailableError
 from common.protocol.content import Message
-from common.protocol.messages import Classified, Counted, StepCount
-from common.protocol.summaries import FormCount, SentCaveats, SentNumbers, SentSummary
 from common.query.dimensions import key_of
 from common.query.levels import LEVELS
+from common.query.protocol.scans import Classified, Counted, StepCount
+from common.query.protocol.summaries import FormCount, SentCaveats, SentNumbers, SentSummary
 from common.query.text import NOTES
 from common.telemetry.metrics import Timing
 from facade.api import query

@@ -11,9 +11,9 @@ import pytest
 
 from common import ids
 from common.protocol.content import Message
-from common.protocol.messages import Classify
-from common.protocol.search import Matcher
 from common.query import masking
+from common.query.protocol.scans import Classify
+from common.query.protocol.search import Matcher
 from common.telemetry.metrics import Timing
 from facade.api import query
 from facade.api.read import patterns

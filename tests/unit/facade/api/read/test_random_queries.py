@@ -15,7 +15,7 @@ import pytest
 
 from common import ids
 from common.protocol.content import Message, canonical
-from common.protocol.search import Matcher
+from common.query.protocol.search import Matcher
 from facade.api import query
 from tests.support.nodes.journals import commit_own, opened, range_of
 

@@ -11,10 +11,10 @@ import pytest
 from common.errors import RequestError
 from common.protocol import codec
 from common.protocol.content import Message, canonical
-from common.protocol.messages import Classify, Count
-from common.protocol.search import Matcher
 from common.query.dropping import parse_drop
 from common.query.kinds import keys, listing
+from common.query.protocol.scans import Classify, Count
+from common.query.protocol.search import Matcher
 from common.query.reducers.templates import Seen
 from facade.api import query
 from nodes.storage.values import SegmentLimits

@@ -196,7 +196,7 @@ def test_random_tables_equal_a_plain_reference(system, seed, monkeypatch):
         monkeypatch.setattr(QueryMemory, "of", lambda _: memory)
         monkeypatch.setattr(SqliteJournal, "folder", None)  # that of a journal in memory does not exist
         monkeypatch.setattr("nodes.query.reducers.shards.SHARDS", 4)
-        monkeypatch.setattr("common.protocol.tables.PLAIN_BYTES", 0)
+        monkeypatch.setattr("common.query.protocol.tables.PLAIN_BYTES", 0)
     chance, http = random.Random(seed), system.http(topics=["audit"])
     log = asyncio.run(random_log(system, chance))
     for _ in range(25):

@@ -4,8 +4,8 @@ import pytest
 
 from common import ids
 from common.protocol.content import Message
-from common.protocol.search import Search
 from common.query.parser import parse
+from common.query.protocol.search import encoded_search
 from facade.client.subscriptions import FeedDelivery
 from tests.support.facade import MemorySystem
 
@@ -62,7 +62,7 @@ def test_a_facade_filters_its_followers_by_the_topic(system):
     """As a node would."""
     delivery, search = (
         FeedDelivery([PLAIN, PRETENDING, AUDITED], (), ""),
-        Search.of(parse("@topic=audit", has_topics=True)),
+        encoded_search(parse("@topic=audit", has_topics=True)),
     )
 
     assert [AUDITED] == list(delivery.matching(search, system.scheduler).entries)

@@ -3,7 +3,6 @@
 import pytest
 
 from common import config
-from common.cluster.settings import shared_settings
 from common.errors import ConfigError
 from common.topics import MOST_DROP_QUERIES, FilterSettings
 from tests.support.filtering import JSON, ROUTES, collect_body, encoded, writes
@@ -161,7 +160,7 @@ def test_each_topic_says_whether_it_drops_whole_entries(system):
 
 def test_hosts_compare_whether_they_drop_whole_entries():
     storages = ({"drop": ["noise"], "drop_whole_entries": is_whole} for is_whole in (False, True))
-    in_parts, whole = (shared_settings(config.check({"storage": storage})) for storage in storages)
+    in_parts, whole = (config.check({"storage": storage}).shared() for storage in storages)
 
     assert in_parts != whole
 

@@ -9,7 +9,6 @@ from urllib.parse import quote_plus
 import pytest
 
 from common import config
-from common.cluster.settings import shared_settings
 from common.errors import ConfigError
 from common.protocol.identity import Profile
 from facade.status.agreement import agreement_warnings, filter_warnings
@@ -162,8 +161,8 @@ def test_a_wrong_mask_is_refused(key, value):
 
 
 def test_a_host_without_the_masks_differs():
-    masked = shared_settings(config.check({"topics": {"web": {"mask_fields": ["password"]}}}))
-    plain = shared_settings(config.check({"topics": {"web": {}}}))
+    masked = config.check({"topics": {"web": {"mask_fields": ["password"]}}}).shared()
+    plain = config.check({"topics": {"web": {}}}).shared()
     hosts = {"a:1": masked, "b:1": plain, "c:1": plain}
     nodes = {address: SimpleNamespace(profile=Profile(name="x", settings=hosts[address])) for address in hosts}
     (warning,) = agreement_warnings(nodes, [], {})

@@ -4,9 +4,9 @@ import json
 
 import pytest
 
-from common.protocol.content import FIELDS_BYTES
+from common.protocol.content import FIELDS_BYTES, fields_of
 from common.query.loki import notes
-from common.query.text import REMAINDER, fields_of
+from common.query.text import REMAINDER
 from tests.support.bodies import MANY, TIME_NS, TIME_S, post, push
 
 TIME = "2025-11-24T08:00:00Z"

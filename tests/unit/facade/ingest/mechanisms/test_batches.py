@@ -7,8 +7,9 @@ import sys
 import pytest
 
 from common.config import Limits
+from common.protocol.content import fields_of
 from common.query.loki import notes
-from common.query.text import LAYOUT, fields_of
+from common.query.text import LAYOUT
 from common.topics import FilterSettings
 from facade.client.posts import Acknowledgement
 from facade.ingest.encoding.maker import MessageMaker

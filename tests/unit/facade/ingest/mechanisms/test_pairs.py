@@ -2,7 +2,7 @@
 
 import pytest
 
-from common.protocol.search import NAME_CHARACTERS
+from common.protocol.content import NAME_CHARACTERS
 from facade.ingest.members import leaves_of
 from facade.ingest.parsing.pairs import has_special_meaning
 

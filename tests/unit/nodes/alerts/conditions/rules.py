@@ -1,8 +1,8 @@
 """Rules, matches and conditions for these examples."""
 
 from common import ids
-from common.protocol.alert_rules import Rule, RuleEntry
-from common.protocol.alerts import MatchTally
+from common.alerts.protocol import MatchTally
+from common.alerts.rules import Rule, RuleEntry
 from common.protocol.search import NO_SEARCH
 from nodes.alerts.conditions import ConditionState, condition_of
 from nodes.alerts.conditions.tracing import Row

@@ -3,8 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
+from common.alerts.rules import Retirement
 from common.errors import CostlyQueryError, TableLimitError, UnavailableError
-from common.protocol.alert_rules import Retirement
 from nodes.alerts.conditions import absence
 from nodes.alerts.conditions.state import ConditionState, GroupState, Sighting
 from tests.support.virtual_time import in_virtual_time

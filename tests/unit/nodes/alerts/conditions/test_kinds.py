@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
+from common.alerts.notifications import FLOOD_KINDS
 from common.errors import TableLimitError
-from common.protocol.notifications import FLOOD_KINDS
 from common.query.reducers.known_kinds import FormRow, GroupForm, MessageKind
 from nodes.alerts.conditions import kind_memory, past_forms
 from nodes.alerts.conditions.kind_memory import KindMemory

@@ -3,8 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
-from common.protocol.alert_rules import Retirement
-from common.protocol.notifications import Occasion
+from common.alerts.notifications import Occasion
+from common.alerts.rules import Retirement
 from nodes.alerts.conditions import any_match, notifier, sources
 from nodes.alerts.conditions.notifier import RuleNotifier
 from nodes.alerts.conditions.state import ConditionState, GroupState, MatchRange

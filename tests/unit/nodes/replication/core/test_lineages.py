@@ -1,7 +1,7 @@
 """What a replica remembers of those without which its log was continued."""
 
+from common.alerts.rules import TOPIC
 from common.ids import last_id
-from common.protocol.alert_rules import TOPIC
 from common.protocol.replication import CUTOFF, Lineage, Record
 from nodes.replication.core import lineages
 

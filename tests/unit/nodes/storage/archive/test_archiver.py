@@ -14,7 +14,7 @@ import pytest
 from common import ids
 from common.errors import StoreError
 from common.protocol.content import Message, canonical
-from common.protocol.messages import Count
+from common.query.protocol.scans import Count
 from nodes.query.scanner import Scanner
 from nodes.storage.archive import copies, manifest
 from nodes.storage.archive.archiver import BEHIND_S

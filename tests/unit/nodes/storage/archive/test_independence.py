@@ -10,8 +10,8 @@ from common import ids
 from common.errors import StoreError
 from common.protocol.content import Message
 from common.protocol.messages import ReadSince
-from common.protocol.search import Search
 from common.query.parser import parse
+from common.query.protocol.search import encoded_search
 from nodes.query.scanner import Scanner
 from nodes.storage.archive import manifest
 from nodes.storage.archive.bucket import Bucket
@@ -101,7 +101,7 @@ async def test_a_search_fetches_objects_in_parallel(node):
     first.journal.scan_s, together, get_ranges = 60, threading.Barrier(MOST_SEGMENTS), first.bucket.get_ranges
     first.bucket.get_ranges = lambda *arguments: (together.wait(30), get_ranges(*arguments))[1]
 
-    found = await search_page(first.journal, "", 10, newest_first=True, search=Search.of(parse('"<3>"')))
+    found = await search_page(first.journal, "", 10, newest_first=True, search=encoded_search(parse('"<3>"')))
 
     assert [IDS[3]] == [message.id for message in found.entries]
 

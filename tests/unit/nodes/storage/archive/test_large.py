@@ -7,9 +7,10 @@ import pytest
 
 from common import ids
 from common.protocol.content import Message
-from common.protocol.messages import Count
 from common.protocol.search import Search
 from common.query.parser import parse
+from common.query.protocol.scans import Count
+from common.query.protocol.search import encoded_search
 from common.query.steps import ALL_MS
 from nodes.query.scanner import Scanner
 from nodes.storage.archive.bucket import Bucket
@@ -72,7 +73,7 @@ async def test_short_reads_fetch_little_of_a_large_object(memory_node, tmp_path)
 
     def search(text):
         first.journal.scan_s = 600
-        return search_page(first.journal, "", 1, newest_first=True, search=Search.of(parse(f'"{text}"')))
+        return search_page(first.journal, "", 1, newest_first=True, search=encoded_search(parse(f'"{text}"')))
 
     for read, expected in (
         (lambda: first.journal.get([entries[45].id]), entries[45].msg),
@@ -105,7 +106,7 @@ async def test_a_scan_fetches_the_runs_of_a_set_together_and_only_those_that_it_
     async def received_for(query):
         first.open()
         first.journal.scan_s = 600
-        await Scanner(first.journal).scan(Count(step_ms=ALL_MS, search=Search.of(parse(query))))
+        await Scanner(first.journal).scan(Count(step_ms=ALL_MS, search=encoded_search(parse(query))))
         return first.bucket.received_bytes
 
     monkeypatch.setattr(Downloads, "complete", with_all_ahead)

@@ -11,13 +11,14 @@ import pyarrow.parquet as pq
 import pytest
 from msgspec.structs import replace
 
+from common.alerts.protocol import Match, Watch
 from common.errors import StoreError
-from common.protocol.alerts import Match, Watch
 from common.protocol.content import canonical
-from common.protocol.messages import BaseScanReply, Classify, Count, Read, ReadSince, Survey
+from common.protocol.messages import BaseScanReply, Read, ReadSince
 from common.protocol.position import BEGINNING
-from common.protocol.search import Search
 from common.query.parser import parse
+from common.query.protocol.scans import Classify, Count, Survey
+from common.query.protocol.search import encoded_search
 from nodes.query.scanner import Scanner
 from nodes.storage.segments import writer
 from nodes.storage.segments.arrow import merging
@@ -77,7 +78,7 @@ def damage(file, column="origin", group=0):
 
 async def answers(journal, caches, sent=ALL):
     """The answer to each kind of read, or None for an error. No read knows of the damage that another has found."""
-    word, field, vector = Search.of(parse('"<1"')), Search.of(parse('a="<7>"')), {ORIGIN: len(ALL)}
+    word, field, vector = encoded_search(parse('"<1"')), encoded_search(parse('a="<7>"')), {ORIGIN: len(ALL)}
     for name in caches:
         setattr(journal.engine.segments, name, Cache(10**8))
     results = []

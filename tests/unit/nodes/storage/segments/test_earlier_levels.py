@@ -9,9 +9,9 @@ import pytest
 
 from common import ids
 from common.protocol.content import Message, canonical
-from common.protocol.messages import Count
-from common.protocol.search import Search
 from common.query.parser import parse
+from common.query.protocol.scans import Count
+from common.query.protocol.search import encoded_search
 from common.query.steps import ALL_MS
 from nodes.query.scanner import Scanner
 from nodes.storage.batch import Batch
@@ -106,7 +106,7 @@ async def test_stored_levels_are_corrected(changed, indexed_rows, rules):
     assert await by_level(journal) == Counter(row[3] for row in rows if row[3])
     await commit_own(journal, await journal.plan_erasure(messages[0].id))
     for level in ("info", "error", "fatal"):
-        page = await search_page(journal, "", 100, search=Search.of(parse(f"level={level}")))
+        page = await search_page(journal, "", 100, search=encoded_search(parse(f"level={level}")))
         assert [message.msg for message in page.entries] == [row[0] for row in rows if row[3] == level]
 
 
@@ -136,7 +136,7 @@ async def test_a_prefix_without_its_fields_names_the_service_and_the_host(indexe
     journal, messages = await sealed_earlier(rows, indexed_rows)
 
     for query, expected in {"@service=cron": texts[1:], "@host=DB7": texts[1:2], "@service=web*": texts[:1]}.items():
-        page = await search_page(journal, "", 100, search=Search.of(parse(query)))
+        page = await search_page(journal, "", 100, search=encoded_search(parse(query)))
         assert [message.msg for message in page.entries] == expected
     assert await by_service(journal) == {"cron": 2, "web-1": 1, "shop": 1}
     await commit_own(journal, await journal.plan_erasure(messages[0].id))

@@ -8,10 +8,10 @@ import pytest
 
 from common import ids
 from common.protocol.content import canonical
-from common.protocol.search import Search
 from common.query import tree
 from common.query.labels import Label
 from common.query.parser import parse
+from common.query.protocol.search import encoded_search
 from common.query.sources import DENIALS
 from common.query.text import SERVICE_NOTE
 from nodes.storage.maintenance.compaction.runs import RunPlan
@@ -143,7 +143,7 @@ async def test_a_search_for_one_source_decodes_only_its_run(path, monkeypatch):
     for condition in (*map(parse, ["service=checkout", "@service=checkout", "pod=checkout-7f9c"]), by_label):
         decoded.clear()
         with sealing(path, SIZES) as journal:
-            page = await search_page(journal, "", 100, search=Search.of(condition))
+            page = await search_page(journal, "", 100, search=encoded_search(condition))
 
         assert [message for message in UNEVEN if "checkout" in message.fields] == bare(page.entries)
         assert {run_of(path, "checkout").name} == decoded, condition

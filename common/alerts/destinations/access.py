@@ -1,0 +1,43 @@
+"""The secrets of a destination, and how they are kept out of errors."""
+
+import base64
+import re
+import ssl
+from typing import NamedTuple
+from urllib.parse import quote, unquote, urlsplit
+
+from common.alerts.destinations.rendering import plain
+
+REASON_BYTES = 300
+SECRET_CHARACTERS = 6  # a shorter part of a URL, such as "api", is no secret by itself
+
+
+class DestinationAccess(NamedTuple):
+    """The secrets of a destination, and the certificates that it trusts; `tls` is None without encryption."""
+
+    url: str
+    tls: ssl.SSLContext | None
+    token: str = ""
+    user: str = ""
+    password: str = ""
+
+    @property
+    def basic(self) -> str:
+        """The credentials for HTTP basic authentication."""
+        return _base64(f"{self.user}:{self.password}")
+
+    def redacted(self, reason: str) -> str:
+        """What a server has said, as one short line without the secrets in any form in which it got them."""
+        url = urlsplit(self.url)
+        parts = [url.path, url.query, *re.split("[/&=]", f"{url.path}/{url.query}")]
+        secrets = [self.url, self.token, *(part for part in parts if len(part) >= SECRET_CHARACTERS)]
+        if self.password:
+            secrets += [self.password, self.basic, _base64(self.password), _base64(f"\0{self.user}\0{self.password}")]
+        forms = {form for text in secrets for form in (text, unquote(text), quote(text, safe="", errors="replace"))}
+        for secret in sorted(forms - {""}, key=len, reverse=True):
+            reason = reason.replace(secret, "***")
+        return plain(" ".join(reason.split()), REASON_BYTES)
+
+
+def _base64(text: str) -> str:
+    return base64.b64encode(text.encode(errors="surrogateescape")).decode()

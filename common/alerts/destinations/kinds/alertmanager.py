@@ -1,0 +1,86 @@
+"""The alerts of Prometheus' Alertmanager. Pure."""
+
+from collections.abc import Iterator
+from urllib.parse import urlsplit
+
+import msgspec
+
+from common import ids
+from common.alerts.destinations.content import Contents, Envelope, NotificationContent, Post, combined
+from common.alerts.destinations.links import search_link
+from common.alerts.destinations.pagers import LIFETIME_MS, alert_labels
+from common.alerts.destinations.rendering import Layout, headline, without_mentions
+from common.alerts.destinations.service import DeliveryLimits, Service
+from common.alerts.notifications import LabelSet
+
+ALERTS_PATH = "/api/v2/alerts"
+SKEW_MS = 30_000  # an end is dated back by this, because Alertmanager ignores one that is in its future
+PROMPT_MS = 5_000  # a firing that has waited for longer does not wait for group_wait too
+GROUP_WAIT_MS = 60_000  # such a firing is dated back by at least this; Alertmanager's default is 30 s
+
+
+def post(envelope: Envelope) -> Post:
+    """A batch of alerts.
+
+    A firing that has waited may be about to end, and Alertmanager drops an alert that ends within `group_wait`. So it
+    is dated back, which pages at once. A batch first has every alert with the present time, and then the backdated
+    copies, so that the page names every group.
+    """
+    contents = envelope.contents
+    is_summary = bool(contents[0].notification.new_kinds)  # a flood of new kinds is one alert
+    batches = [contents] if is_summary else [[content] for content in contents]
+    alerts = [alert for batch in batches for alert in _alerts(batch, envelope)]
+    backdated = [
+        alert | {"startsAt": ids.text_of_ms(envelope.now_ms - max(content.waited_ms, GROUP_WAIT_MS))}
+        for content in filter(_is_late_firing, contents)
+        for alert in _alerts([content], envelope)
+    ]
+    if backdated and len(contents) == 1:  # there is no other group that the page would have to name
+        alerts = backdated
+    else:
+        alerts += backdated
+    parts = urlsplit(envelope.url)
+    path = parts.path.rstrip("/").removesuffix(ALERTS_PATH) + ALERTS_PATH
+    return Post(parts._replace(path=path).geturl(), msgspec.json.encode(alerts))
+
+
+def _is_late_firing(content: NotificationContent) -> bool:
+    return content.waited_ms > PROMPT_MS and not (content.is_event or content.is_past_burst or content.has_ended)
+
+
+def _alerts(contents: Contents, envelope: Envelope) -> Iterator[dict[str, object]]:
+    """The alerts for a notification. Labels are their identity: the same for a group, and new for each event."""
+    content = combined(contents)
+    notification, rule, now_ms = content.notification, content.rule, envelope.now_ms
+    # A firing alert starts now. With an earlier start, Alertmanager would page without waiting for the other groups.
+    starts_ms, ends_ms = (now_ms - SKEW_MS,) * 2 if content.has_ended else (now_ms, now_ms + LIFETIME_MS)
+    annotations = {
+        "summary": headline(contents),
+        "description": without_mentions(Layout().body(contents)),
+        "count": str(notification.count),
+        "id": notification.id,
+    }
+    if rule.runbook:
+        annotations["runbook_url"] = rule.runbook
+    alert = {
+        "annotations": annotations,
+        "startsAt": ids.text_of_ms(starts_ms),
+        "endsAt": ids.text_of_ms(ends_ms),
+        "generatorURL": search_link(envelope.page_url, content),
+    }
+    if content.is_event or content.is_past_burst:
+        yield {"labels": alert_labels(content) | {"threefold_id": notification.id}, **alert}
+        return
+    # Release 0.4.0 has opened a further alert for each edit of the labels.
+    for label_set in content.label_sets or [LabelSet(rule.severity, rule.labels)]:
+        yield {"labels": alert_labels(content, label_set), **alert}
+
+
+SERVICE = Service(
+    post,
+    len,
+    DeliveryLimits(batch=500, flood=1, resend_s=60.0, is_pager=True, is_keyed_by_values=True),
+    has_clock=True,
+    auth="bearer",
+    has_login=True,
+)

@@ -1,0 +1,44 @@
+"""Push notifications through ntfy. Pure."""
+
+import base64
+from http import HTTPStatus
+
+import msgspec
+
+from common.alerts.destinations.content import Envelope, Post, combined
+from common.alerts.destinations.links import named_links, search_link
+from common.alerts.destinations.rendering import Layout, title
+from common.alerts.destinations.service import DeliveryLimits, Service
+from common.backoff import Backoff
+
+LAYOUT = Layout()
+PRIORITIES = {"critical": "urgent", "error": "high", None: "high", "warning": "default", "info": "low"}
+
+
+def post(envelope: Envelope) -> Post:
+    """Plain text for the URL of a topic. ntfy would turn 4,096 bytes or more into an attachment."""
+    whole, heading = combined(envelope.contents), title(envelope.contents)
+    headers = {
+        "Content-Type": "text/plain; charset=utf-8",
+        "Title": heading if heading.isascii() else f"=?UTF-8?B?{base64.b64encode(heading.encode()).decode()}?=",
+        "Click": search_link(envelope.page_url, whole),
+        "Priority": PRIORITIES[whole.rule.severity] if whole.notification.occasion.is_firing else "default",
+    }
+    _clicked, *others = named_links(envelope.page_url, envelope.contents).items()
+    if others:
+        actions = [{"action": "view", "label": caption, "url": url} for caption, url in others]
+        headers["Actions"] = msgspec.json.encode(actions).decode()
+    return Post(envelope.url, LAYOUT.body(envelope.contents).encode(), headers)
+
+
+# By default 60 at once, shared with other clients at the same address. ntfy.sh bans one that goes on after 429.
+SERVICE = Service(
+    post,
+    LAYOUT.fitting,
+    DeliveryLimits(
+        burst=50, interval_s=5.0, pauses={HTTPStatus.TOO_MANY_REQUESTS: Backoff(10.0, 900.0)}, is_for_people=True
+    ),
+    misconfigured="topic|JSON",
+    auth="bearer",
+    has_login=True,
+)

@@ -1,0 +1,41 @@
+"""A channel of Slack. Pure."""
+
+import html
+
+import msgspec
+
+from common.alerts.destinations.content import Envelope, Post
+from common.alerts.destinations.links import named_links, row_links
+from common.alerts.destinations.rendering import SEPARATOR, Layout, headline, packed, plain, title, without_mentions
+from common.alerts.destinations.service import REVOKED, DeliveryLimits, Service
+
+LAYOUT = Layout(8_000, {"&": "&amp;", "<": "&lt;", ">": "&gt;"})
+HEADER_BYTES, BLOCK_BYTES = 150, 3_000
+
+
+def post(envelope: Envelope) -> Post:
+    """Blocks for an incoming webhook. Slack interprets nothing in `plain_text`."""
+    sections = packed(without_mentions(LAYOUT.body(envelope.contents)).splitlines(keepends=True), "", BLOCK_BYTES)
+    heading = title(envelope.contents)
+    texts = [("header", plain(heading, HEADER_BYTES, LAYOUT.escapes)), *(("section", text) for text in sections)]
+    links = named_links(envelope.page_url, envelope.contents) | row_links(envelope.page_url, envelope.contents)
+    anchors = packed((f"<{html.escape(url)}|{caption}>" for caption, url in links.items()), SEPARATOR, BLOCK_BYTES)
+    body = {
+        "text": html.escape(headline(envelope.contents), quote=False),  # for push notifications
+        "mrkdwn": False,
+        "unfurl_links": False,
+        "unfurl_media": False,
+        "blocks": [
+            *({"type": kind, "text": {"type": "plain_text", "text": text, "emoji": False}} for kind, text in texts),
+            *({"type": "section", "text": {"type": "mrkdwn", "text": text, "verbatim": True}} for text in anchors),
+        ],
+    }
+    return Post(envelope.url, msgspec.json.encode(body))
+
+
+SERVICE = Service(
+    post,
+    LAYOUT.fitting,
+    DeliveryLimits(interval_s=1.0, pauses=REVOKED, is_for_people=True),
+    misconfigured="invalid_token|_not_found|action_prohibited|_denied",
+)

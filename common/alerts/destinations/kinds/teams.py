@@ -1,0 +1,45 @@
+"""A channel of Microsoft Teams. Pure."""
+
+import msgspec
+
+from common.alerts.destinations.content import Envelope, Post
+from common.alerts.destinations.links import named_links, row_links
+from common.alerts.destinations.rendering import SEPARATOR, Layout, title
+from common.alerts.destinations.service import REVOKED, THROTTLED, DeliveryLimits, Service
+
+LAYOUT = Layout()
+
+
+def post(envelope: Envelope) -> Post:
+    """An Adaptive Card for the webhook of a workflow. A `TextRun` has no Markdown, but would expand {{DATE(…)}}."""
+
+    def block(text: str, **style: str) -> dict[str, object]:
+        run = {"type": "TextRun", "text": text.replace("{{", "{\N{FULLWIDTH LEFT CURLY BRACKET}"), **style}
+        return {"type": "RichTextBlock", "inlines": [run]}
+
+    lines = filter(None, LAYOUT.body(envelope.contents).splitlines())
+    links = named_links(envelope.page_url, envelope.contents)
+    blocks = [block(title(envelope.contents), weight="Bolder", size="Medium"), *map(block, lines)]
+    if rows := row_links(envelope.page_url, envelope.contents):  # They are too many for a button each.
+        anchors = SEPARATOR.join(f"[{caption}]({url})" for caption, url in rows.items())
+        blocks.append({"type": "TextBlock", "text": anchors, "wrap": True})
+    card = {
+        "$schema": "http://adaptivecards.io/schemas/adaptive-card.json",
+        "type": "AdaptiveCard",
+        "version": "1.2",
+        "msteams": {"width": "Full"},
+        "body": blocks,
+        "actions": [{"type": "Action.OpenUrl", "title": caption, "url": url} for caption, url in links.items()],
+    }
+    attachment = {"contentType": "application/vnd.microsoft.card.adaptive", "content": card}
+    return Post(envelope.url, msgspec.json.encode({"type": "message", "attachments": [attachment]}))
+
+
+# A workflow may post 25 times in 5 minutes, 28 KB each. Every line of a card adds some 70 bytes.
+SERVICE = Service(
+    post,
+    LAYOUT.fitting,
+    DeliveryLimits(burst=8, interval_s=18.0, batch=100, pauses=THROTTLED | REVOKED, is_for_people=True),
+    misconfigured="TriggerIsNotEnabled|ApiVersion",
+    auth="bearer",
+)

@@ -1,0 +1,129 @@
+"""Our own JSON. It is for programs, so texts are truncated but otherwise unchanged. Pure."""
+
+from typing import Annotated
+
+import msgspec
+from msgspec import Meta
+
+from common import ids
+from common.alerts import digests
+from common.alerts.destinations import rendering
+from common.alerts.destinations.content import Contents, Envelope, NotificationContent, Post, combined
+from common.alerts.destinations.links import narrowed_query, row_link, search_link
+from common.alerts.destinations.service import DeliveryLimits, OwnKeys, Service
+from common.alerts.notifications import LINES, TEMPLATE
+from common.protocol.content import Message
+from common.query.spellings import as_sent
+from common.topics import shown_name
+
+LINE_BYTES = 4_000  # The limit on the text of a line in JSON, and on its fields.
+SUMMARY_BYTES = 50_000  # The limit on the list of notifications. The whole body stays below 128 KiB.
+KINDS_BYTES = 80_000  # The limit on that list in a summary of new kinds, which has only one line.
+CHANGES_BYTES = 60_000  # The limit on the rows of a digest, each of which repeats the query of the rule.
+
+
+class WebhookKeys(OwnKeys, frozen=True):
+    """Whether the receiver understands summaries."""
+
+    summaries: Annotated[
+        bool, Meta(description="webhook: true sends a flood as summaries, instead of one request for each group")
+    ] = False
+
+    def limits(self, usual: DeliveryLimits) -> DeliveryLimits:
+        return DeliveryLimits() if self.summaries else usual
+
+
+def post(envelope: Envelope) -> Post:
+    """A summary has the properties of a single notification, and lists its parts in `notifications`."""
+    whole = combined(envelope.contents)
+    body = {
+        **_entry(whole),
+        "rule": whole.notification.rule,
+        "kind": whole.notification.shown_kind,
+        "title": rendering.title(envelope.contents),
+        "query": whole.rule.query,
+        "severity": whole.rule.severity,
+        "labels": dict(whole.rule.labels),
+        "runbook": whole.rule.runbook or None,
+        "lines": [_line(line) for line in whole.lines[:LINES]],
+        "link": search_link(envelope.page_url, whole),
+    }
+    if len(envelope.contents) > 1:
+        body["notifications"] = [*map(_entry, envelope.contents)]
+    if whole.notification.new_kinds:
+        body["new_kinds"] = whole.notification.new_kinds
+    if whole.notification.new_kinds > 1:
+        body |= {"notifications": _kind_entries(envelope.contents), "lines": [*map(_line, whole.lines[:1])]}
+    if whole.notification.is_digest:
+        body |= {
+            "values": {},
+            "changes": _changes(envelope.page_url, whole),
+            "notes": digests.notes_of(whole.notification),
+        }
+    return Post(envelope.url, msgspec.json.encode(body))
+
+
+def fitting(contents: Contents) -> int:
+    """How many of the first contents one summary can list."""
+    return rendering.count_within(SUMMARY_BYTES, (len(msgspec.json.encode(_entry(content))) for content in contents))
+
+
+def _entry(content: NotificationContent) -> dict[str, object]:
+    notification = content.notification
+    return {
+        "id": notification.id,
+        "occasion": notification.occasion,
+        "time": ids.text_of_ms(notification.made_ms),
+        "group": content.group,
+        "count": notification.count,
+        "from": ids.text_of_ms(notification.from_ms) if notification.to_ms else None,
+        "to": ids.text_of_ms(notification.to_ms) if notification.to_ms else None,
+        "ids": notification.ids,
+        "values": dict(notification.values),
+    }
+
+
+def _kind_entries(contents: Contents) -> list[dict[str, object]]:
+    """The kinds that a summary has room to name."""
+    entries = [
+        _entry(content) | {"values": {name: text for name, text in content.notification.values if name != TEMPLATE}}
+        for content in contents
+        if content.notification.values
+    ]
+    return entries[: rendering.count_within(KINDS_BYTES, (len(msgspec.json.encode(entry)) for entry in entries))]
+
+
+def _changes(page_url: str, digest: NotificationContent) -> list[dict[str, object]]:
+    entries = [
+        msgspec.to_builtins(row)
+        | {"query": narrowed_query(digest.rule.query, row.query), "link": row_link(page_url, digest, row)}
+        for row in digests.rows_of(digest.notification)
+    ]
+    return entries[: rendering.count_within(CHANGES_BYTES, (len(msgspec.json.encode(entry)) for entry in entries))]
+
+
+def _line(line: Message) -> dict[str, object]:
+    text = line.msg[:LINE_BYTES]
+    while (size := len(msgspec.json.encode(text)) - len('""')) > LINE_BYTES:
+        text = text[: len(text) * LINE_BYTES // size]
+    fields = as_sent(line.fields) or "{}"
+    fields_fit = len(fields.encode()) <= LINE_BYTES
+    return {
+        "id": line.id,
+        "time": ids.time_text(line.id),
+        "topic": shown_name(line.topic),
+        "msg": text,
+        "fields": msgspec.Raw(fields) if fields_fit else {},
+        "truncated": text != line.msg or not fields_fit,
+    }
+
+
+# A program may read only `group` from each request, so a summary would hide groups from it.
+SERVICE = Service(
+    post,
+    fitting,
+    DeliveryLimits(batch=1),
+    keys=WebhookKeys,
+    auth="bearer",
+    has_login=True,
+)

@@ -1,0 +1,193 @@
+"""The links from a notification to the web page, whose parameters are in `log/view.js`. Pure."""
+
+import functools
+import re
+from collections.abc import Mapping
+from urllib.parse import quote, urlencode
+
+from common import ids
+from common.alerts.destinations import new_kinds
+from common.alerts.destinations.content import Contents, NotificationContent, combined
+from common.alerts.digests import DigestRow, rows_of
+from common.alerts.notifications import ERROR_KIND, RECORD_KIND, TEMPLATE, Notification, Occasion
+from common.alerts.rules import MOST_RULES, RuleKind
+from common.errors import QueryError
+from common.query import dimensions, sources
+from common.query.outline import outline
+from common.query.parser import is_pipeline, parse, parse_table
+from common.query.plan import StagedQuery
+from common.topics import shown_name
+
+LINK_CHARACTERS = 2_000  # fits into a block of Slack, a header, and any browser
+ROW_LINK_CHARACTERS = 500  # A digest has up to 15 of these.
+BEFORE_MS = 600_000  # The changes around the start of an alert begin this long before it ...
+AFTER_MS = 300_000  # ... and end this long after its first window or its silence.
+
+
+def search_link(page_url: str, content: NotificationContent) -> str:
+    """The URL of the search with the topics, group and time range of a notification.
+
+    One that would be too long leaves out the group, or else shows the first message among all others. For a
+    digest, it is the view Changes.
+    """
+    notification = content.notification
+    rule = content.rule
+    times = _times(notification)
+    view = {"topic": ",".join(map(shown_name, rule.topics or ())), **times}
+    if notification.shown_kind is RuleKind.CHANGES:
+        view["view"] = "changes"
+    if notification.new_kinds > 1:
+        view |= {"view": "patterns", "new": "1"}
+
+    search, field_of = _search_of(rule.query, rule.kind, rule.by)
+    group = {field_of[name]: value for name, value in content.group.items() if name in field_of}
+    template = new_kinds.text_of(notification, TEMPLATE) if notification.new_kinds else ""
+    error_kind = new_kinds.text_of(notification, ERROR_KIND) if template else ""
+    record_kind = new_kinds.text_of(notification, RECORD_KIND) if template else ""
+    if record_kind:
+        group[dimensions.RECORD_KIND] = record_kind
+    elif error_kind:
+        group["@error(kind)"] = error_kind
+    elif template:
+        group[dimensions.PATTERN] = template
+
+    # The parameters of four links, from the most exact to the shortest. The first one that fits is taken.
+    first_message = {"id": notification.ids[0] if notification.ids else ""}
+    of_group = {"q": _typed(group_query(search, group)), **view}
+    of_rule = {"q": _typed(search), **view}
+    if template:  # without its pattern, only the id leads to the new kind
+        of_rule |= first_message
+    for parameters in (of_group, of_rule, first_message | view, first_message | times):
+        link = _link(page_url, parameters)
+        if len(link) <= LINK_CHARACTERS:
+            break
+    return link
+
+
+def named_links(page_url: str, contents: Contents) -> dict[str, str]:
+    """The links of a message by their captions, with no character that could end a link in any markup."""
+    whole = combined(contents)
+    is_digest = whole.notification.shown_kind is RuleKind.CHANGES
+    links = {
+        "Open the changes" if is_digest else "Open the search": search_link(page_url, whole),
+        "Runbook": whole.rule.runbook,
+        "What changed": "" if is_digest else _changes_link(page_url, whole),
+    }
+    return {caption: _inert(url) for caption, url in links.items() if url}
+
+
+def row_links(page_url: str, contents: Contents) -> dict[str, str]:
+    """Like `named_links`, for the rows of a digest. Other notifications have none."""
+    rows = enumerate(rows_of(contents[0].notification), 1)
+    return {f"Change {number}": row_link(page_url, contents[0], row) for number, row in rows}
+
+
+def row_link(page_url: str, digest: NotificationContent, row: DigestRow) -> str:
+    """The URL of the messages of a row; if that would be too long, of its example."""
+    parameters = {
+        "q": _typed(narrowed_query(digest.rule.query, row.query)),
+        "topic": ",".join(map(shown_name, digest.rule.topics or ())),
+        "from": min(row.since, ids.time_text(row.id)),  # The example of a fall is the last line before it.
+        "to": row.until,
+    }
+    link = _link(page_url, parameters)
+    return _inert(link if len(link) <= ROW_LINK_CHARACTERS else _link(page_url, {"id": row.id}))
+
+
+def group_query(query: str, group: Mapping[str, str | None]) -> str:
+    """A rule's query, narrowed to a group if the query language can say that."""
+    terms = " ".join(filter(None, (_term(name, value) for name, value in group.items())))
+    return narrowed_query(query, terms)
+
+
+def narrowed_query(query: str, terms: str) -> str:
+    """A rule's query with further terms, if the query language can say that."""
+    query = query.strip()
+    if not (terms and query):
+        return terms or query
+    try:
+        if isinstance(parse(query), StagedQuery) or is_pipeline(query):  # a stage may make the field
+            narrowed = f"{query} | {terms}"
+        else:
+            narrowed = f"({query}) {terms}" if "OR" in query else f"{query} {terms}"
+        parse(narrowed)
+    except QueryError:  # such as for too many terms
+        return query
+    return narrowed
+
+
+def _times(notification: Notification) -> dict[str, str]:
+    """The parameters for the time range of a search."""
+    times = {}
+    # The range of an absence is empty. Without it, the page shows the last match.
+    if notification.to_ms and (notification.kind != RuleKind.ABSENT or notification.occasion == Occasion.RESOLVED):
+        times = {"from": ids.text_of_ms(notification.from_ms), "to": ids.text_of_ms(notification.to_ms)}
+    if notification.new_kinds:  # whoever opens it later also wants the messages that have followed
+        times.pop("to", None)
+    return times
+
+
+def _changes_link(page_url: str, content: NotificationContent) -> str:
+    """The changes around the start of a firing; else "". It has no query or topic, as the cause may lie elsewhere."""
+    notification = content.notification
+    if notification.occasion is not Occasion.FIRING or not notification.to_ms:
+        return ""
+    from_ms = max(notification.from_ms - BEFORE_MS, 0)
+    to_ms = notification.from_ms + (content.rule.window_ms or content.rule.absent_ms) + AFTER_MS
+    return _link(page_url, {"view": "changes", "from": ids.text_of_ms(from_ms), "to": ids.text_of_ms(to_ms)})
+
+
+def _link(page_url: str, parameters: Mapping[str, str]) -> str:
+    query = urlencode({name: value for name, value in parameters.items() if value}, quote_via=quote)
+    return f"{page_url}?{query}".removesuffix("?")
+
+
+def _inert(url: str) -> str:
+    return quote(url, safe="%/:?#[]@&=+,;!$*")
+
+
+@functools.lru_cache(MOST_RULES)
+def _search_of(query: str, kind: RuleKind, by: tuple[str, ...]) -> tuple[str, Mapping[str, str]]:
+    """The search for a rule's messages, and the field behind each name in `by`, except for computed ones."""
+    if kind != RuleKind.COMPUTED:
+        return query, {name: name for name in by}
+    table = parse_table(query, has_topics=True)
+    columns = table.plan.schema().columns
+    sources = {name: columns[name].source for name in by if name in columns}
+    return table.search_text, {name: source for name, source in sources.items() if isinstance(source, str)}
+
+
+def _typed(search: str) -> str:
+    """A search as the page needs it, which would take the words `| sort x` of a plain search for a stage."""
+    try:
+        return outline(search, has_topics=True).typed if "|" in search else search
+    except QueryError:
+        return search
+
+
+def _term(dimension: str, value: str | None) -> str:
+    """The condition for the value of a dimension; "" if there is none."""
+    if dimension in (*dimensions.ERROR_PARTS, dimensions.RECORD_KIND):
+        return f"-{dimension} = *" if value is None else f"{dimension} = {_quoted(value)}"
+    field = dimensions.skeleton_field(dimension)
+    if dimensions.is_field(dimension) and dimension not in sources.SUBJECTS:
+        name = _field_name(dimension)
+    else:
+        name = "level" if dimension == dimensions.LEVEL else dimension
+    if value is None or (dimension, value) == (dimensions.LEVEL, ""):
+        return f"-{_field_name(field) if field else name}=*"
+    if len(value) >= dimensions.characters_of(dimension):  # only its start is known
+        return f"{name}={_quoted(value)}*" if dimensions.is_field(dimension) else ""
+    is_bare = dimension != dimensions.PATTERN and re.fullmatch("[a-z0-9][a-z0-9._-]*", value)
+    return f"{name}={value if is_bare else _quoted(value)}"
+
+
+def _field_name(name: str) -> str:
+    is_bare = re.fullmatch("[A-Za-z_][A-Za-z0-9_]*", name) and name.lower() not in ("level", "msg", "and", "or", "not")
+    return name if is_bare else _quoted(name)
+
+
+def _quoted(text: str) -> str:
+    """A text in the quotes of the query language."""
+    escaped = re.sub(r'["\\]', r"\\\g<0>", text)
+    return '"' + re.sub(r"[\x00-\x1f]", lambda found: f"\\u{ord(found[0]):04x}", escaped) + '"'

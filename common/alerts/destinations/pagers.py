@@ -1,0 +1,29 @@
+"""What the services share that keep an alert for each group, from its firing to its end. Pure."""
+
+import re
+
+from common.alerts.destinations.content import NotificationContent, digest
+from common.alerts.destinations.rendering import LINE_BYTES, NAME_BYTES, plain, without_mentions
+from common.alerts.notifications import LabelSet
+
+# An alert that is not sent again ends after this time. It outlasts a takeover, group_wait and group_interval.
+LIFETIME_MS = 900_000
+
+
+def alert_labels(content: NotificationContent, label_set: LabelSet | None = None) -> dict[str, str]:
+    """The labels of the rule and the group. The rule's prevail, so that no log line can change the routing."""
+    notification, rule = content.notification, label_set or content.rule
+    labels = dict(rule.labels)
+    labels |= {"alertname": notification.rule, "threefold_kind": str(notification.shown_kind)}
+    if rule.severity:
+        labels["severity"] = rule.severity
+    if notification.group:  # different groups may look the same after truncation
+        labels["threefold_group"] = digest(notification.group)[:16]
+    group = {_label_name(name): value for name, value in content.group.items() if value}
+    return {name: without_mentions(plain(value, LINE_BYTES)) for name, value in group.items()} | labels
+
+
+def _label_name(dimension: str) -> str:
+    """A dimension as a valid label name that is none of our own."""
+    name = re.sub("[^A-Za-z0-9]+", "_", dimension[:NAME_BYTES]).strip("_")
+    return name if re.match(r"(?!alertname\Z|threefold_)[A-Za-z]", name) else f"by_{name}"

@@ -1,0 +1,372 @@
+"""What a notification or a summary says, as plain text of a limited size. Pure.
+
+Anybody who can write a log line chooses its text, its fields and its group values, so all go through `plain`.
+"""
+
+import itertools
+import re
+import unicodedata
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping
+from datetime import datetime
+from typing import NamedTuple
+
+import msgspec
+
+from common import ids, times
+from common.alerts import digests
+from common.alerts.destinations import new_kinds
+from common.alerts.destinations.content import Contents, NotificationContent, combined
+from common.alerts.destinations.error_line import error_line, without_trace
+from common.alerts.notifications import CAUSE, LINES, PATTERN, Notification, Occasion
+from common.alerts.rules import RuleKind
+from common.protocol.content import Message
+from common.query import sources
+from common.query.spellings import as_sent
+from common.topics import shown_name
+from common.wording import counted
+
+# In bytes of UTF-8
+TITLE_BYTES = 250
+ERROR_BYTES = 100  # The limit on the error in a headline.
+PREVIEW_BYTES = 120  # about what a phone shows of a body
+LINE_BYTES = 400
+FIELDS_BYTES = 200  # The limit on the fields beside a line.
+FACT_BYTES = 300  # The limit on the query, on the labels, and on the computed values.
+VALUE_BYTES = 120  # The limit on a group value.
+NAME_BYTES = 60  # The limit on a dimension, on the list of topics, and on the value of a field.
+SAMPLES_BYTES = 1_000  # what a summary leaves for its lines and their ids, at least
+
+SEPARATOR = " \N{MIDDLE DOT} "  # between links
+
+_MAIN_FIELDS = {"level", "status", "error", *itertools.chain(*sources.FIELDS.values())}
+_INDENTED_LINE = re.compile(rb"\\n(?:  |\\t)")  # in the JSON of a field with a stack trace
+_STATES = {
+    Occasion.FIRING: "firing",
+    Occasion.REMINDER: "still firing",
+    Occasion.RESOLVED: "resolved",
+    Occasion.UNWATCHED: "no longer watched",
+    Occasion.RESTORED: "restored from a backup; your open alerts may be outdated, so compare them with those that fire",
+    Occasion.TEST: "test notification",
+}
+_UNPRINTABLE = ("Cc", "Cf", "Cs", "Zl", "Zp")  # control characters, invisible ones such as bidi marks, and line ends
+_JOINERS = "\u200c\u200d"  # are invisible, but emoji and some scripts need them
+_UNITS = ((86_400_000, "d"), (3_600_000, "h"), (60_000, "m"), (1_000, "s"), (1, "ms"))
+
+
+class Layout(NamedTuple):
+    """Writes the body of a message for a service.
+
+    Attributes:
+        limit: the most bytes. The default leaves room for a title within the 4,096 of ntfy, Telegram and Discord.
+        escapes: replacements for the characters that the service would interpret.
+    """
+
+    limit: int = 3_800
+    escapes: Mapping[str, str] = {}
+
+    def body(self, contents: Contents) -> str:
+        """Up to four paragraphs: the computed values, the lines, the groups of a summary, and the facts.
+
+        A phone shows only the start, so what went wrong comes first. The lines get the room that the rest leaves.
+        """
+        whole = combined(contents)
+        if whole.notification.new_kinds:
+            return self._new_kinds(contents)
+        if whole.notification.is_digest:
+            return self._digest(whole)
+        values = plain(_pairs(whole.notification.values), FACT_BYTES, self.escapes)
+        entries = "\n".join(self._entries(contents)) if len(contents) > 1 else ""
+        facts = self._facts(whole)
+        room = self.limit - sum(len(f"{paragraph}\n\n".encode()) for paragraph in (values, entries, facts))
+        lines = "\n".join(self._samples(whole, room))
+        return "\n\n".join(filter(None, (values, lines, entries, facts)))
+
+    def fitting(self, contents: Contents) -> int:
+        """How many of the first contents one summary can name."""
+        room = self.limit - SAMPLES_BYTES - len(self._facts(contents[0]).encode())
+        return count_within(room, (len(entry.encode()) + 1 for entry in self._entries(contents)))
+
+    def _digest(self, content: NotificationContent) -> str:
+        """The numbered rows, the notes and the facts. Each row gets an equal share of the room."""
+        notification = content.notification
+        zone_name = content.rule.tz or "UTC"  # The rule may have got another condition since.
+        zone = times.zone_of(zone_name)
+        notes = "\n".join(plain(note, FACT_BYTES, self.escapes) for note in digests.notes_of(notification))
+        facts = f"Zone: {zone_name}\n{self._facts(content)}"
+        room_bytes = self.limit - len(f"{notes}{facts}".encode()) - NAME_BYTES  # These stay free for "and 5 more".
+
+        rows = digests.rows_of(notification)
+        lines = []
+        for number, row in enumerate(rows, 1):
+            share = min(room_bytes // len(rows) - len("\n"), LINE_BYTES)
+            began = datetime.fromisoformat(row.began).astimezone(zone)
+            start = f"{number}. {began:%a %H:%M} {row.finding}: "
+            end = f" ({plain(row.summary, share // 2, self.escapes)})"
+            subject = f"[{plain(row.service, NAME_BYTES)}] {row.title}" if row.service else row.title
+            lines.append(start + plain(subject, share - len(f"{start}{end}".encode()), self.escapes) + end)
+        if unlisted := notification.count - len(rows):
+            lines.append(f"and {unlisted:,} more" if rows else "Open the changes to see them.")
+        return "\n\n".join(filter(None, ("\n".join(lines), notes, facts)))
+
+    def _new_kinds(self, contents: Contents) -> str:
+        """The body for new kinds of messages: the details of a single kind, or a list of as many kinds as fit."""
+        whole = combined(contents)
+        facts = self._facts(whole)
+        room_bytes = self.limit - len(f"\n\n{facts}".encode())
+        named = [content for content in contents if new_kinds.entry(content.notification)]  # others are only counted
+        if len(contents) == 1 or not named:
+            # The cause and the pattern come last, but get their room first. Example lines fill the rest.
+            texts = {name.capitalize(): new_kinds.text_of(whole.notification, name) for name in (CAUSE, PATTERN)}
+            if texts["Cause"] and whole.lines and texts["Cause"] in without_trace(whole.lines[0]):
+                texts = {}
+            details = [f"{caption}: {plain(text, FACT_BYTES, self.escapes)}" for caption, text in texts.items() if text]
+            room_bytes -= sum(len(f"{line}\n".encode()) for line in details)
+            lines = [*self._samples(whole, room_bytes), *details]
+        else:
+            entries = [self._kind_entry(content) for content in named]
+            sizes = (len(f"{entry}\n".encode()) for entry in entries)
+            lines = entries[: count_within(room_bytes - NAME_BYTES, sizes)]  # NAME_BYTES stay free for "and 5 more"
+            unlisted = whole.notification.new_kinds - len(lines)
+            if unlisted:
+                lines.append(f"and {unlisted:,} more")
+        paragraphs = ("\n".join(lines), facts)
+        return "\n\n".join(paragraph for paragraph in paragraphs if paragraph)
+
+    def _kind_entry(self, content: NotificationContent) -> str:
+        text = plain(new_kinds.entry(content.notification), FACT_BYTES, self.escapes)
+        return f"{text} [{' '.join(self._group(content))}]" if content.group else text
+
+    def _entries(self, contents: Contents) -> Iterator[str]:
+        """A line for each notification of a summary, after a heading if its state differs from the previous one."""
+        previous = ""
+        for content in contents:
+            notification, state = content.notification, _STATES[content.notification.occasion]
+            if notification.kind == RuleKind.ABSENT and notification.occasion.is_firing:
+                state = _event(content)
+            heading = f"{state.capitalize()}:\n" if state != previous else ""
+            group = " ".join(self._group(content))
+            measure = plain(_measure(content), FACT_BYTES, self.escapes)
+            yield heading + (": ".join(filter(None, (group, measure))) or notification.rule)
+            previous = state
+
+    def _group(self, content: NotificationContent) -> list[str]:
+        return [
+            f"{plain(name, NAME_BYTES, self.escapes)}={plain(_shown(value), VALUE_BYTES, self.escapes)}"
+            for name, value in content.group.items()
+        ]
+
+    def _facts(self, content: NotificationContent) -> str:
+        notification, rule = content.notification, content.rule
+        facts = [
+            *(("Group", pair) for pair in self._group(content)),
+            ("Time", _time_range(notification)),
+            ("Query", plain(re.sub(r"\s*\n\s*", " ", rule.query), FACT_BYTES, self.escapes) or "*"),
+            ("Topic", plain(",".join(map(shown_name, rule.topics or ())), NAME_BYTES)),
+            ("Labels", plain(_pairs(rule.labels), FACT_BYTES, self.escapes)),
+            ("Messages", ", ".join(_message_ids(content))),
+            ("Notification", notification.id),
+        ]
+        return "\n".join(f"{caption}: {text}" for caption, text in facts if text)
+
+    def _samples(self, content: NotificationContent, room: int) -> Iterator[str]:
+        """A line for each message: the start of its text, and its main fields.
+
+        If the first one does not begin with its error, as with JSON, that goes before it.
+        """
+        messages = content.lines[:LINES]
+        error = _error(content)
+        if error and error.removesuffix("…") not in plain(without_trace(messages[0]), PREVIEW_BYTES):
+            error = plain(error, ERROR_BYTES, self.escapes)
+            room -= len(f"{error}\n".encode())
+            yield error
+        for message in messages:
+            # Each message gets an equal share of the `room` bytes, and its fields at most a third of that.
+            share = room // len(messages) - len(" []\n")
+            fields = plain(_main_fields(message, content), min(FIELDS_BYTES, share // 3), self.escapes)
+            text = plain(without_trace(message), min(LINE_BYTES, share - len(fields.encode())), self.escapes)
+            yield f"{text} [{fields}]" if fields else text
+
+
+def title(contents: Contents) -> str:
+    """One printable line with the severity, the rule, what has happened, and the group. The body follows it."""
+    rule, event, group = _title_parts(contents)
+    return _header(f"{rule}: {event} ({group})" if group else f"{rule}: {event}")
+
+
+def headline(contents: Contents) -> str:
+    """The title with the error in it, for where people see only one line, as in a subject or on a pager."""
+    whole = combined(contents)
+    rule, event, group = _title_parts(contents)
+    error = _error(whole)
+    details = []
+    if error and event:  # the error takes the place of the event, which moves into the parentheses
+        details.append(event)
+    if group:
+        details.append(group)
+    if len(contents) == 1 and whole.is_past_burst:
+        details.append("already over")
+    text = f"{rule}: {error or event}"
+    if details:
+        text += f" ({', '.join(details)})"
+    return _header(text)
+
+
+def count_within(room: int, sizes: Iterable[int]) -> int:
+    """How many of the first sizes fit into some room together; at least 1."""
+    return max(1, sum(1 for _ in itertools.takewhile(lambda total: total <= room, itertools.accumulate(sizes))))
+
+
+def packed(pieces: Iterable[str], separator: str, limit_bytes: int) -> list[str]:
+    """Join pieces into as few texts as the limit on each allows."""
+    texts: list[str] = []
+    for piece in pieces:
+        if texts and len(f"{texts[-1]}{separator}{piece}".encode()) <= limit_bytes:
+            texts[-1] += separator + piece
+        else:
+            texts.append(piece)
+    return texts
+
+
+def plain(text: str, limit: int, escapes: Mapping[str, str] | None = None) -> str:
+    r"""A text as one printable line of at most `limit` bytes, which ends with … if it is truncated.
+
+    Unprintable characters are written like `\n` and `\u202e`, and those in `escapes` are replaced.
+    """
+    if not escapes and text.isprintable() and len(text.encode()) <= limit:
+        return text
+    escapes = escapes or {}
+    pieces = []  # one for each character, so that a cut splits neither a character nor its escape
+    size = 0
+    for character in text[: limit + 1]:  # each takes at least a byte, so the rest cannot fit
+        if character in _JOINERS or unicodedata.category(character) not in _UNPRINTABLE:
+            piece = escapes.get(character, character)
+        else:
+            piece = ascii(character)[1:-1]  # without the quotes
+        pieces.append(piece)
+        size += len(piece.encode())
+    if size <= limit:
+        return "".join(pieces)
+    while pieces and size > limit - len("…".encode()):
+        size -= len(pieces.pop().encode())
+    return "".join(pieces) + "…"
+
+
+def without_mentions(text: str) -> str:
+    """Replace the first character of a chat's mentions and links by its full-width form, which means nothing.
+
+    Alertmanager's templates pass labels and annotations on to Slack unescaped.
+    """
+    text = re.sub(r"<(?=[!@#]|[A-Za-z][\w+.-]*:)", "\N{FULLWIDTH LESS-THAN SIGN}", text)
+    return re.sub(r"(?i)@(?=(?:here|channel|everyone|all)\b)", "\N{FULLWIDTH COMMERCIAL AT}", text)
+
+
+def _title_parts(contents: Contents) -> tuple[str, str, str]:
+    """The three parts of a title: the rule with its severity, what has happened, and the group."""
+    whole = combined(contents)
+    rule = whole.notification.rule
+    if whole.rule.severity and not whole.has_ended:
+        rule = f"[{whole.rule.severity}] {rule}"
+
+    if len(contents) == 1 or whole.is_event:
+        event = _event(whole)
+    else:  # a summary counts its groups by their states
+        states = Counter(_STATES[content.notification.occasion] for content in contents)
+        event = ", ".join(f"{count:,} {state}" for state, count in states.items())
+
+    # Only the first group is named.
+    group = _pairs((name, plain(_shown(value), VALUE_BYTES)) for name, value in contents[0].group.items())
+    if whole.notification.new_kinds and not all(content.notification.group for content in contents):
+        group = ""  # the groups of the kinds that are only counted are unknown
+    other_groups = len({content.notification.group for content in contents}) - 1
+    if group and other_groups:
+        group += f" and {other_groups:,} more"
+    return rule, event, group
+
+
+def _header(text: str) -> str:
+    # In a header of ntfy or of an e-mail, "=?" would begin an encoded word, which can hold any character.
+    return plain(without_mentions(text).replace("=?", "=\N{FULLWIDTH QUESTION MARK}"), TITLE_BYTES)
+
+
+def _error(content: NotificationContent) -> str:
+    """What the first message says; "" if that need not be an error."""
+    notification = content.notification
+    if notification.kind in (RuleKind.ABSENT, RuleKind.COMPUTED):
+        return ""
+    if not (notification.occasion.is_firing and content.lines):
+        return ""
+    return plain(error_line(content.lines[0]), ERROR_BYTES)
+
+
+def _time_range(notification: Notification) -> str:
+    if not notification.to_ms:
+        return ""
+    start = ids.text_of_ms(notification.from_ms)
+    is_instant = notification.to_ms - notification.from_ms <= 1  # the end is exclusive
+    return start if is_instant else f"{start} to {ids.text_of_ms(notification.to_ms)}"
+
+
+def _message_ids(content: NotificationContent) -> list[str]:
+    readable = [line.id for line in content.lines]
+    shown = [*dict.fromkeys([*content.notification.ids, *readable])][:LINES]
+    return [message_id if message_id in readable else f"{message_id} (not available)" for message_id in shown]
+
+
+def _event(content: NotificationContent) -> str:
+    """What has happened, such as "no match for 5m"."""
+    notification = content.notification
+    rule = content.rule
+    state = _STATES[notification.occasion]
+    measure = plain(_measure(content), NAME_BYTES)
+    if not notification.occasion.is_firing or notification.kind != rule.kind:  # the rule may have changed since
+        detail = measure
+    elif rule.kind == RuleKind.ABSENT:
+        detail = f"no match for {_duration(rule.absent_ms)}"
+    elif rule.kind != RuleKind.ABOVE:
+        detail = measure
+    elif notification.to_ms - notification.from_ms > rule.window_ms:
+        detail = f"{measure} in several windows of {_duration(rule.window_ms)}, each above {rule.above:,}"
+    else:
+        detail = f"{measure} in {_duration(rule.window_ms)}, above {rule.above:,}"
+    if notification.occasion == Occasion.FIRING:
+        return detail or state
+    return f"{state}, {detail}" if detail else state
+
+
+def _measure(content: NotificationContent) -> str:
+    """The computed values, or else the count; "" if a notification has neither."""
+    notification = content.notification
+    if notification.occasion in (Occasion.TEST, Occasion.UNWATCHED):
+        return ""
+    if notification.new_kinds:
+        return new_kinds.event(notification)
+    if notification.is_digest:
+        return counted(notification.count, "change")
+    if notification.values or not notification.count:
+        return _pairs(notification.values)
+    return f"{notification.count:,} match{'' if notification.count == 1 else 'es'}"
+
+
+def _main_fields(message: Message, content: NotificationContent) -> str:
+    """The fields of a message: first those that the query names, then those about its source and its outcome."""
+    fields = msgspec.json.decode(as_sent(message.fields) or "{}", type=dict[str, msgspec.Raw])
+    named = set(re.findall(r"[\w.@]+", content.rule.query))
+    shown = (name for name, value in fields.items() if name in named or not _INDENTED_LINE.search(value))
+    names = sorted(shown, key=lambda name: (name not in named, name not in _MAIN_FIELDS))
+    texts = (bytes(fields[name]).decode().removeprefix('"').removesuffix('"') for name in names)
+    return _pairs((name, plain(text, NAME_BYTES)) for name, text in zip(names, texts, strict=True))
+
+
+def _pairs(pairs: Iterable[tuple[str, object]]) -> str:
+    return " ".join(f"{name}={_shown(value)}" for name, value in pairs)
+
+
+def _shown(value: object) -> str:
+    if isinstance(value, float):
+        return f"{value:.4g}" if abs(value) < 1 else f"{round(value, 3):.15g}"
+    return "(none)" if value is None else str(value)
+
+
+def _duration(ms: int) -> str:
+    return next(f"{ms // unit_ms}{unit}" for unit_ms, unit in _UNITS if ms % unit_ms == 0)

@@ -1,0 +1,68 @@
+"""The rows of a digest, and how its notification stores them.
+
+Each row is a computed text that quotes its example. So erasures reach it, also while release 0.6.0 evaluates.
+"""
+
+from collections.abc import Sequence
+
+import msgspec
+from msgspec import Struct, field
+from msgspec.structs import replace
+
+from common.alerts.notifications import DIGEST_NOTES, Notification
+from common.analysis.changes.report import ChangeReport
+
+
+class DigestRow(Struct, frozen=True, kw_only=True):
+    """A part of a `ChangeRow`. Its `query` lacks that of the rule, and `id` is that of its example."""
+
+    title: str
+    service: str | None
+    host: str | None
+    finding: str
+    summary: str
+    began: str
+    since: str = field(name="from")
+    until: str = field(name="to")
+    important: bool
+    query: str
+    id: str
+
+
+_decode_row = msgspec.json.Decoder(DigestRow).decode
+
+
+def is_worth_sending(report: ChangeReport) -> bool:
+    return any(row.important for row in report.changes)
+
+
+def chosen_rows(report: ChangeReport) -> list[DigestRow]:
+    """The important rows, and the rare lines that may have set them off."""
+    if not is_worth_sending(report):
+        return []
+    return [
+        msgspec.convert(msgspec.to_builtins(row) | {"id": row.example.id}, DigestRow)
+        for row in report.changes
+        if row.example and (row.important or row.finding == "rare")  # No erasure could reach a row without an example.
+    ]
+
+
+def with_rows(notification: Notification, rows: Sequence[DigestRow], notes: Sequence[str]) -> Notification:
+    named = {f"change{number}": row for number, row in enumerate(rows, 1)}
+    texts = [(name, msgspec.json.encode(row).decode()) for name, row in named.items()]
+    return replace(
+        notification,
+        values=(*texts, (DIGEST_NOTES, "\n".join(notes))),
+        text_sources=tuple((name, row.id) for name, row in named.items()),
+    )
+
+
+def rows_of(notification: Notification) -> list[DigestRow]:
+    """The rows that were not erased; none for another kind of notification."""
+    if not notification.is_digest:
+        return []
+    return [_decode_row(str(text)) for name, text in notification.values if name != DIGEST_NOTES]
+
+
+def notes_of(digest: Notification) -> list[str]:
+    return str(dict(digest.values)[DIGEST_NOTES]).splitlines()

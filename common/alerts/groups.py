@@ -1,0 +1,43 @@
+"""The mutes and retirements of single groups of alert rules. No I/O.
+
+Each is an entry of its own in the topic of the rules, so simultaneous ones for different groups all count.
+"""
+
+from collections.abc import Callable, Iterable, Mapping
+from operator import attrgetter
+from typing import Generic, TypeVar
+
+import msgspec
+
+from common.alerts.rules import Group, GroupMute, Retirement, RuleEntry
+
+GroupEntryType = TypeVar("GroupEntryType", GroupMute, Retirement)
+
+
+class GroupTable(Generic[GroupEntryType]):
+    """The entry with the highest version of each group, in the texts that were read so far."""
+
+    def __init__(self, entry_type: type[GroupEntryType], texts: Iterable[str] = ()) -> None:
+        self._type: type[GroupEntryType] = entry_type
+        self._prefix = f'{{"type":"{entry_type.__struct_config__.tag}",'
+        self._scopes: dict[str, dict[Group, GroupEntryType]] = {}
+        self.add(texts)
+
+    def add(self, texts: Iterable[str]) -> None:
+        for text in texts:
+            if text.startswith(self._prefix):
+                entry = msgspec.json.decode(text, type=self._type)
+                groups = self._scopes.setdefault(entry.scope, {})
+                groups[entry.group] = max(entry, groups.get(entry.group, entry), key=attrgetter("version"))
+
+    def of(self, rule: RuleEntry) -> Mapping[Group, GroupEntryType]:
+        """The entries that apply to a rule."""
+        return self._scopes.get(self._type.scope_of(rule), {})
+
+    def prune(self, is_obsolete: Callable[[GroupEntryType], bool]) -> list[str]:
+        """Drop the obsolete entries. Returns the texts of the others, which a compaction copies."""
+        entries = (entry for groups in self._scopes.values() for entry in groups.values())
+        texts = [msgspec.json.encode(entry).decode() for entry in entries if not is_obsolete(entry)]
+        self._scopes = {}
+        self.add(texts)
+        return texts

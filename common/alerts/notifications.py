@@ -1,0 +1,109 @@
+"""A notification as it is stored and listed. It has the ids of messages; their texts are read for each delivery."""
+
+import enum
+from collections.abc import Container
+
+from msgspec import Struct, field
+from msgspec.structs import replace
+
+from common.alerts.rules import Group, RuleKind
+from common.topics import Topics
+
+# The names of the `values` of a new kind of message: its pattern for people, the exact one for `@pattern=`, and the
+# root cause in the stack trace of its example.
+PATTERN, TEMPLATE, CAUSE = "pattern", "template", "cause"
+FRAME, ERROR_KIND = "frame", "error_kind"  # `@error(frame)` and `@error(kind)`; with `per_frame` or `per_kind`
+RECORD_KIND = "record_kind"  # `@record(kind)`, perhaps with `<*>`; only with `per_kind`
+DIGEST_NOTES = "digest_notes"  # the name of the value that every digest has; see `common.alerts.digests`
+FLOOD_KINDS = 5  # more new kinds at once are one summary, at every destination
+LINES = 5  # limit on the messages that a notification shows
+RESTORE_MARKER = "restored"  # a file in the data folder, from a restore until its notices are queued
+
+
+Values = tuple[tuple[str, int | float | str | None], ...]
+TextSources = tuple[tuple[str, str], ...]  # the name of a column, and the id of the message that it quotes
+
+
+class Occasion(enum.StrEnum):
+    """Why a notification is sent."""
+
+    FIRING = "firing"
+    REMINDER = "reminder"  # the group still fires
+    RESOLVED = "resolved"  # its condition has ended
+    UNWATCHED = "unwatched"  # the rule no longer covers it, so its state is unknown
+    RESTORED = "restored"  # the log was restored, so groups that began to fire after its backup may never end
+    TEST = "test"
+
+    @property
+    def is_firing(self) -> bool:
+        return self in (Occasion.FIRING, Occasion.REMINDER)
+
+
+class LabelSet(Struct, frozen=True, array_like=True):
+    """The severity and the labels of one version of a rule."""
+
+    severity: str | None
+    labels: tuple[tuple[str, str], ...]
+
+
+class Notification(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """What a rule reports at one time.
+
+    Attributes:
+        id: the same in every delivery, also after a takeover.
+        rule, kind: the name of the rule, and its condition.
+        topics: those that the rule read when it gathered the matches; it may have other ones by now.
+        group: the values of its dimensions; empty without any, and for the groups beyond the limit.
+        count: the number of matches that it reports; for a threshold those of the window, and at its end those of the
+            whole burst. For a digest, it is the number of changes, listed or not.
+        ids: of up to LINES of them.
+        from_ms, to_ms: the range of the records' times that it is about, the end exclusive.
+        sources: ids of messages that have the values of its group.
+        values: the computed columns of its row, each with its name.
+        text_sources: for each of these columns that quotes a message, the id of that message.
+        is_over: it fires for a burst or a silence that has already ended.
+        new_kinds: the number of new kinds of messages that it reports. Its `kind` is then ANY, because it is an event
+            like a match.
+        made_ms: when it was made, by the clock. It is only shown, and orders nothing.
+    """
+
+    id: str
+    rule: str
+    kind: RuleKind
+    occasion: Occasion
+    made_ms: int
+    topics: Topics = None
+    group: Group = ()
+    count: int = 0
+    ids: tuple[str, ...] = ()
+    from_ms: int = 0
+    to_ms: int = 0
+    sources: tuple[str, ...] = field(default=(), name="witnesses")
+    values: Values = ()
+    text_sources: TextSources = ()
+    is_over: bool = False
+    new_kinds: int = 0
+
+    @property
+    def is_digest(self) -> bool:
+        return self.kind is RuleKind.ANY and any(name == DIGEST_NOTES for name, _ in self.values)
+
+    @property
+    def shown_kind(self) -> RuleKind:
+        """The condition of its rule, as receivers are told."""
+        if self.is_digest:
+            return RuleKind.CHANGES
+        return RuleKind.NEW if self.new_kinds else self.kind
+
+    def without_texts(self, erased: Container[str]) -> "Notification":
+        values, text_sources = drop_texts(self.values, self.text_sources, erased)
+        return replace(self, values=values, text_sources=text_sources)
+
+
+def drop_texts(values: Values, sources: TextSources, erased: Container[str]) -> tuple[Values, TextSources]:
+    """Leave out the computed columns that quote a message with one of these ids."""
+    dropped = {name for name, source in sources if source in erased}
+    return (
+        tuple((name, cell) for name, cell in values if name not in dropped),
+        tuple((name, source) for name, source in sources if name not in dropped),
+    )

@@ -1,0 +1,34 @@
+"""The alert rules in their topic, which may still have entries that release 0.3.0 has written."""
+
+from collections.abc import Iterable
+
+from msgspec.structs import replace
+
+from common.alerts.rules import RuleEntry
+from common.alerts.stored_rules import RULES
+from common.client.objects import ObjectTable
+
+
+class RuleTable(ObjectTable[RuleEntry]):
+    """To mute a rule, 0.3.0 copied its entry without the members that it did not know. This table puts them back."""
+
+    def __init__(self, texts: Iterable[str] = ()) -> None:
+        self._complete: dict[str, RuleEntry] = {}  # the last entry of each name that 0.3.0 has not written
+        super().__init__(RULES, texts)
+
+    def put(self, entry: RuleEntry, text: str) -> None:
+        super().put(entry, text)
+        name = entry.name
+        is_complete = bool(entry.edited_ms)  # 0.3.0 drops this member, too
+        if is_complete and entry.version >= self._complete.get(name, entry).version:
+            self._complete[name] = entry
+        last, complete = self.entries[name], self._complete.get(name)
+        if complete and last.version > complete.version and _known_part(last) == _known_part(complete):
+            muted = replace(complete, version=last.version, muted_until_ms=last.muted_until_ms, muted_by="")
+            self.entries[name], self._texts[name] = muted, RULES.encode(muted)
+
+
+def _known_part(entry: RuleEntry) -> object:
+    """What a mute by 0.3.0 leaves as it is."""
+    rule = entry.rule and replace(entry.rule, every_ms=0, plan="", remind_ms=0, severity=None, labels=(), runbook="")
+    return entry.origin, entry.revision, rule

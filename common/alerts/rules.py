@@ -1,0 +1,201 @@
+"""Alert rules, and the entries of the internal topic in which facades store them."""
+
+import enum
+from typing import Annotated, Literal
+
+from msgspec import Meta, Struct
+
+from common.protocol.search import Search
+from common.topics import ALERTS_TOPIC, Topics
+
+TOPIC = ALERTS_TOPIC
+MOST_RULES = 1_000
+RULE_NAME = "[A-Za-z0-9][A-Za-z0-9._-]{0,63}"
+LATE_MS = 86_400_000  # a late record recounts its window if that has ended at most this long ago
+WATCH_LOOKBACK_MS = 35 * 86_400_000  # limit on how far a new absence rule reads back; enough for monthly jobs
+WATCH_GRACE_MS = 300_000  # a new absence rule reads this much more, and waits up to this long before it fires
+OVERDUE_LOOKBACK_MS = 7 * 86_400_000  # how far beyond its duration the last match of a stopped sender is looked for
+
+RuleName = Annotated[str, Meta(pattern=rf"^{RULE_NAME}\Z")]
+Group = tuple[str | None, ...]  # a value for each dimension of `Rule.by`; None where a message has none
+Severity = Literal["critical", "error", "warning", "info"]
+
+
+class RuleKind(enum.StrEnum):
+    """When a rule fires."""
+
+    ANY = "any"  # for every match
+    ABOVE = "above"  # when a window has more matches than a threshold
+    ABSENT = "absent"  # when nothing has matched for some time
+    COMPUTED = "computed"  # for each row that a table query gives for a window
+    NEW = "new"  # once for each kind of message that has not occurred for some time
+    CHANGES = "changes"  # once a day, if something important has changed; its notification is a *digest*
+
+    @property
+    def has_state(self) -> bool:
+        """True if a group fires until a later notification ends it. The other kinds report events."""
+        return self not in (RuleKind.ANY, RuleKind.NEW, RuleKind.CHANGES)
+
+
+class Rule(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """A valid rule.
+
+    Attributes:
+        query, search: as the user wrote it, and as nodes evaluate it.
+        topics: the topics that it reads.
+        notify: the names of its destinations in `[notify]`.
+        by: dimensions; each group of their values fires by itself.
+        cooldown_ms: the least time between two notifications of a group.
+        above, window_ms: the threshold, and the length of the windows.
+        every_ms: see `step_ms`; 0 if the windows do not overlap.
+        plan: the stages of a table query after `search`; see `encoded_plan`. `by` then has the dimensions of its last
+            `stats`, which are its first columns. The other columns are the values of a group.
+        absent_ms: the time without a match after which it fires.
+        new_ms: a kind of message is new if it has not occurred for this time.
+        per_frame: the kind of an exception has its frame, and not the text around it.
+        per_kind: its kinds are those of `@record(kind)`.
+        changes_at, tz: the time of day at which its digest is due, such as "08:00", and the zone of that time.
+        delay_ms: how late records may arrive, for windows and absences; 0 if the evaluator is to learn that.
+        for_ms: how long windows must fire before the rule does, and how long none must fire before it resolves.
+        remind_ms: the time after which a group that still fires is reported again; 0 for never.
+        severity, labels, runbook: passed on to the destinations. Labels are sorted pairs; the runbook is a URL.
+    """
+
+    name: RuleName
+    query: str
+    search: Search
+    notify: tuple[str, ...]
+    topics: Topics = None
+    by: tuple[str, ...] = ()
+    cooldown_ms: int = 0
+    above: int | None = None
+    window_ms: int = 0
+    absent_ms: int = 0
+    every_ms: int = 0
+    plan: str = ""
+    remind_ms: int = 0
+    severity: Severity | None = None
+    labels: tuple[tuple[str, str], ...] = ()
+    runbook: str = ""
+    delay_ms: int = 0
+    for_ms: int = 0
+    new_ms: int = 0
+    per_frame: bool = False
+    per_kind: bool = False
+    changes_at: str = ""
+    tz: str = ""
+
+    @property
+    def kind(self) -> RuleKind:
+        if self.changes_at:
+            return RuleKind.CHANGES
+        if self.new_ms:
+            return RuleKind.NEW
+        if self.window_ms:
+            return RuleKind.COMPUTED if self.above is None else RuleKind.ABOVE
+        return RuleKind.ABSENT if self.absent_ms else RuleKind.ANY
+
+    @property
+    def step_ms(self) -> int:
+        """A window ends at each multiple of this time since 1970."""
+        return self.every_ms or self.window_ms
+
+    @property
+    def reach_ms(self) -> int:
+        """The window, rounded up to whole steps. A record affects the steps within this time from its own on."""
+        return self.window_ms and self.window_ms + -self.window_ms % self.step_ms
+
+    @property
+    def watched(self) -> tuple[object, ...]:
+        """What decides which records it reads, and how it counts them."""
+        windows = self.above, self.window_ms, self.step_ms, self.plan
+        kinds = self.new_ms, self.per_frame, self.per_kind
+        return self.search, self.topics, self.by, self.kind, windows, kinds, self.changes_at, self.tz
+
+
+def pager_refusal(destination: str) -> str:
+    return f"{destination} is a pager, which takes no digest; notify a chat, an e-mail address or a webhook"
+
+
+def watched_since_ms(rule: Rule, start_ms: int) -> int:
+    """An absence rule that begins at `start_ms` watches the groups that have had a match since the returned time."""
+    if not rule.by:  # its only group is always watched, so that a job which is already overdue fires
+        return start_ms - rule.absent_ms - rule.delay_ms - OVERDUE_LOOKBACK_MS
+    return start_ms - min(rule.absent_ms, WATCH_LOOKBACK_MS) - rule.delay_ms - WATCH_GRACE_MS
+
+
+def first_absence_ms(rule: Rule, start_ms: int) -> int:
+    """The earliest time at which an absence rule that begins at `start_ms` fires."""
+    return start_ms + min(rule.absent_ms, WATCH_GRACE_MS)
+
+
+class RuleEntry(Struct, frozen=True, kw_only=True, tag="rule"):
+    """The creation, change or removal of a rule, as JSON in a message. Of two entries, the higher `version` counts.
+
+    Attributes:
+        version: an id, above that of the entry which it replaces. A copy that compaction makes keeps it.
+        rule: None if the rule was removed.
+        origin: the version that made the rule. Changes keep it, and with it the rule's progress and history.
+        position, made_ms: where and when the rule began.
+        revision, changed_at: the version that last changed what the rule watches, and the position of the log then.
+        muted_until_ms: no notification is sent before this time.
+        by_changed_ms: when `by` last changed. Earlier notifications have other groups.
+        author, edited_ms: the token or user that last made, changed or removed the rule, and when.
+        muted_by: the token or user that last muted it.
+        removed_topics: in a removal, the topics of the rule. They decide who may learn of the removal.
+    """
+
+    name: RuleName
+    version: str
+    rule: Rule | None
+    origin: str = ""
+    position: str = ""
+    made_ms: int = 0
+    revision: str = ""
+    changed_at: str = ""
+    muted_until_ms: int = 0
+    by_changed_ms: int = 0
+    author: str = ""
+    edited_ms: int = 0
+    muted_by: str = ""
+    removed_topics: Topics = None
+
+
+class GroupEntry(Struct, frozen=True):
+    """An entry about one group of a rule. Of two with the same type, scope and group, the higher `version` counts.
+
+    Attributes:
+        name, origin: those of the RuleEntry.
+        scope: the result of `scope_of` when it was made. The entry ends when a change of the rule changes that.
+    """
+
+    name: str
+    origin: str
+    scope: str
+    group: Group
+    version: str
+
+    @classmethod
+    def scope_of(cls, entry: RuleEntry) -> str:
+        return f"{entry.origin} {entry.by_changed_ms}"
+
+
+class GroupMute(GroupEntry, frozen=True, tag="mute"):
+    """Nothing about the group is sent before `until_ms`. With 0 it ends an earlier mute."""
+
+    until_ms: int
+    author: str = ""
+
+    @classmethod
+    def scope_of(cls, entry: RuleEntry) -> str:
+        """It ends when the topics change, because other tokens may then see the rule, and must not learn the group."""
+        topics = entry.rule.topics if entry.rule else None
+        return " ".join([GroupEntry.scope_of(entry), *(topics or ())])
+
+
+class Retirement(GroupEntry, frozen=True, tag="retirement"):
+    """From `at_ms` on, the group is no longer watched until it has a new match. An evaluator applies it once."""
+
+    at_ms: int
+    author: str = ""
+    topics: Topics = None  # of the rule at that time; only their readers may learn the group

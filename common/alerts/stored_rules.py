@@ -1,0 +1,83 @@
+"""The stored form of an alert rule: `delay`, `for` and `new` are in an envelope around the tree of its search.
+
+An evaluator that does not know the envelope cannot ignore these options. It shows the tag in the error of the rule.
+
+The time and the zone of a digest are stored as two contradictory filters on one field. Release 0.6.0 keeps such a
+search, and finds no match for it. An unknown envelope would make its list of all rules fail.
+"""
+
+from collections.abc import Iterable, Iterator
+
+import msgspec
+from msgspec import Raw, Struct
+from msgspec.structs import replace
+
+from common.alerts.rules import TOPIC, Rule, RuleEntry
+from common.client.objects import ObjectKind
+
+_TAG = "delay, for and new need a release after 0.4.0"  # stored rules have this text
+_DIGEST_FIELD = "a digest needs a release after 0.6.0"  # and this one
+_NO_TREE = "null"
+
+
+class _Envelope(Struct, frozen=True, array_like=True, tag=_TAG):
+    """It has the form of a node of a tree."""
+
+    delay_ms: int
+    for_ms: int
+    new_ms: int
+    tree: Raw
+
+
+_decode_envelope = msgspec.json.Decoder(_Envelope).decode
+
+
+class StoredRules(ObjectKind[RuleEntry]):
+    """Adds and removes the envelope, so that nothing else sees it."""
+
+    def encode(self, entry: RuleEntry) -> str:
+        if entry.rule and _needs_envelope(entry.rule):
+            entry = replace(entry, rule=_wrapped(entry.rule))
+        elif entry.rule and entry.rule.changes_at:
+            entry = replace(entry, rule=_wrapped_digest(entry.rule))
+        return super().encode(entry)
+
+    def decode(self, texts: Iterable[str]) -> Iterator[tuple[RuleEntry, str]]:
+        for entry, text in super().decode(texts):
+            if entry.rule and entry.rule.search.tree.startswith(f'["{_TAG}"'):
+                yield replace(entry, rule=_unwrapped(entry.rule)), text
+            elif entry.rule and _DIGEST_FIELD in dict(entry.rule.search.fields):
+                yield replace(entry, rule=_unwrapped_digest(entry.rule)), text
+            else:
+                yield entry, text
+
+
+def _needs_envelope(rule: Rule) -> bool:
+    return bool(rule.delay_ms or rule.for_ms or rule.new_ms)
+
+
+def _wrapped(rule: Rule) -> Rule:
+    envelope = _Envelope(rule.delay_ms, rule.for_ms, rule.new_ms, Raw(rule.search.tree or _NO_TREE))
+    search = rule.search._replace(tree=msgspec.json.encode(envelope).decode())
+    return replace(rule, search=search, delay_ms=0, for_ms=0, new_ms=0)
+
+
+def _unwrapped(rule: Rule) -> Rule:
+    envelope = _decode_envelope(rule.search.tree)
+    tree = bytes(envelope.tree).decode()
+    search = rule.search._replace(tree="" if tree == _NO_TREE else tree)
+    return replace(rule, search=search, delay_ms=envelope.delay_ms, for_ms=envelope.for_ms, new_ms=envelope.new_ms)
+
+
+def _wrapped_digest(rule: Rule) -> Rule:
+    fields = (_DIGEST_FIELD, rule.changes_at), (_DIGEST_FIELD, rule.tz), *rule.search.fields
+    return replace(rule, search=rule.search._replace(fields=fields), changes_at="", tz="")
+
+
+def _unwrapped_digest(rule: Rule) -> Rule:
+    (_, changes_at), (_, tz), *fields = rule.search.fields
+    return replace(rule, search=rule.search._replace(fields=tuple(fields)), changes_at=changes_at, tz=tz)
+
+
+# The evaluator keeps its progress in the same topic, and only it knows which earlier versions it still needs.
+RULES = StoredRules(TOPIC, RuleEntry, is_tombstone=lambda entry: entry.rule is None, writers_compact=False)

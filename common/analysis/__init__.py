@@ -1,0 +1,1 @@
+"""The analyses that both `facade.analysis` and the daily digest compute."""

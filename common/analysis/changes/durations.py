@@ -1,0 +1,141 @@
+"""Finds the kinds that became `slower`.
+
+Two small tables name the suspects, each with a limit that its durations usually keep. The lines above that limit are
+then a series, which must rise like any other. So a nightly slow hour is no news either.
+"""
+
+import itertools
+from collections import defaultdict
+from collections.abc import Iterable
+from dataclasses import replace
+from statistics import median_low
+from typing import NamedTuple
+
+from common.analysis.changes.measures import DurationSource, measures_of
+from common.analysis.changes.periods import SECOND_MS, SteppedPeriod, Timeline
+from common.analysis.changes.reading import MOST_GROUPS, CountsByGroup, LogReader, RequestGenerator
+from common.analysis.changes.rises import all_lines_of, rise_of
+from common.analysis.changes.series import Deviation, LineSeries, Severity, Slowdown, added
+from common.analysis.changes.statistics import FEWEST_PARTS
+from common.analysis.changes.terms import query_of
+from common.query.dimensions import RECORD_KIND
+from common.query.kinds import keys
+from common.query.syntax.conditions import QUERY_CHARACTERS
+
+MOST_SUSPECTS = 10  # for each field
+SUSPECTS_IN_SERVICE = 5
+STEPS_IN_MEAN = 5  # A mean needs more lines than a count, so its steps are longer.
+FEWEST_LINES = 3  # in a step whose mean can be a peak
+LEAST_FACTOR = 2  # The limit is this multiple of the usual peak.
+NOTICEABLE_S = 0.1
+HUNG_FACTOR = 10  # If a line exceeds the limit this far, two lines above it are a finding.
+
+_DIMENSIONS = f"@service, {RECORD_KIND}"
+
+
+class _Spread(NamedTuple):
+    """The durations of a kind in some steps: the median and the highest of the steps' means, and the longest."""
+
+    median: float
+    high: float | None
+    worst: float
+
+
+def slowdowns(reader: LogReader, totals: Iterable[LineSeries], timeline: Timeline) -> RequestGenerator[list[Deviation]]:
+    """The findings in some services, given all lines of each."""
+    findings: dict[tuple[str | None, str | None], Deviation] = {}
+    measures = yield from measures_of(reader, totals, timeline.range)
+    for measure, services in measures.items():
+        within = f"({' OR '.join(sorted(map(query_of, services)))}) "
+        suspects = yield from _suspects(
+            reader, timeline, measure, within if len(within) < QUERY_CHARACTERS // 2 else ""
+        )
+        suspects = {group: slowdown for group, slowdown in suspects.items() if group not in findings}
+        for finding in (yield from _confirmed(reader, timeline, measure, suspects)):
+            findings[finding.series.service, finding.series.key] = finding
+    return list(findings.values())
+
+
+_Suspects = dict[tuple[str | None, str], Slowdown]  # by service and key
+
+
+def _suspects(
+    reader: LogReader, timeline: Timeline, measure: DurationSource, query: str
+) -> RequestGenerator[_Suspects]:
+    now = yield from _spreads(reader, timeline.range, measure, query)
+    before = yield from _spreads(reader, timeline.before, measure, query)
+    suspects = {}
+    excess = {}
+    for group in reader.paced(group for group in now if group in before):
+        usual = median_low(part.median for part in before[group])
+        usual_worst = median_low(part.worst for part in before[group])
+        usual_high = median_low(part.high or part.worst for part in before[group])
+        high = max(part.high or part.median / LEAST_FACTOR for part in now[group])
+        worst = max(part.worst for part in now[group])
+        # Either a few requests have hung, or many are slower.
+        have_hung = worst >= HUNG_FACTOR * LEAST_FACTOR * usual_worst
+        peak, usual_peak = (worst, usual_worst) if have_hung else (high, max(usual_high, LEAST_FACTOR * usual))
+        least = NOTICEABLE_S / measure.unit_s if measure.unit_s else HUNG_FACTOR * usual
+        limit = float(f"{max(LEAST_FACTOR * usual_peak, least):.2g}")
+        if 0 < limit < peak:
+            suspects[group] = Slowdown(limit, worst, usual, measure.unit_s)
+            excess[group] = peak / limit
+    chosen: _Suspects = {}
+    for service, key in sorted(excess, key=excess.__getitem__, reverse=True):
+        if len(chosen) < MOST_SUSPECTS and sum(other == service for other, _ in chosen) < SUSPECTS_IN_SERVICE:
+            chosen[service, key] = suspects[service, key]
+    return chosen
+
+
+def _spreads(
+    reader: LogReader, period: SteppedPeriod, measure: DurationSource, query: str
+) -> RequestGenerator[dict[tuple[str | None, str], list[_Spread]]]:
+    """The durations of each service and key in equal parts of a period."""
+    value = f"seconds({measure.field})" if measure.has_unit else measure.field
+    table = (
+        f"| stats count({value}) as n, min(@time) as oldest, mean({value}) as average,"
+        f" max({value}) as worst by {_DIMENSIONS}, @time | where worst=*"
+        f" | math floor((oldest - {period.start_ms}) * {FEWEST_PARTS} / {period.length_ms}) as part"
+        " | math (average * n - worst) / (n - 1) as trimmed"  # One outlier makes no slow step.
+        f" | stats p50(average), max(trimmed) if (n>={FEWEST_LINES}), max(worst), sum(n) as lines"
+        f" by {_DIMENSIONS}, part | sort lines desc | limit {MOST_GROUPS}"
+    )
+    in_long_steps = replace(period, step_ms=STEPS_IN_MEAN * period.step_ms)
+    spreads = defaultdict(list)
+    for service, key, _, *spread, _ in (
+        yield from reader.rows(in_long_steps, f"{query}{measure.stage}{measure.field}=*", table)
+    ):
+        spreads[service, keys.listed(key or "")].append(_Spread(*spread))
+    return spreads
+
+
+def _confirmed(
+    reader: LogReader, timeline: Timeline, measure: DurationSource, suspects: _Suspects
+) -> RequestGenerator[list[Deviation]]:
+    findings = []
+    for (service, key), slowdown in suspects.items():
+        series = LineSeries(service, {}, key, Severity.TROUBLE, condition=measure.stage + measure.above(slowdown.limit))
+        counts: CountsByGroup = {}
+        days = (day for _, day in reader.affordable(timeline.days))
+        for period in itertools.chain((timeline.range, timeline.before), days):
+            yield from reader.count(counts, period, "@service", query_of(series))
+            series.steps = added(counts.values())
+            if not _finding(series, slowdown, timeline):
+                break  # Further history could only make it more usual.
+        if finding := _finding(series, slowdown, timeline):
+            findings.append(finding)
+    return findings
+
+
+def _finding(slow: LineSeries, slowdown: Slowdown, timeline: Timeline) -> Deviation | None:
+    rise = rise_of(slow, timeline)
+    have_hung = slowdown.worst >= HUNG_FACTOR * slowdown.limit and slow.total(timeline.range) > 1
+    if not rise and have_hung and not slow.total(*timeline.history):
+        rise = all_lines_of(slow, timeline.range)
+    if not rise:
+        return None
+    # A request is logged when it ends, so one that hung began much earlier.
+    worst_ms = int(slowdown.worst * (slowdown.unit_s or 0) * SECOND_MS)
+    began_ms = min(rise.began_ms, max(slow.last_ms_before(rise.end_ms) - worst_ms, timeline.range.start_ms))
+    uncertainty_ms = rise.uncertainty_ms + rise.began_ms - began_ms
+    return replace(rise, type="slower", slowdown=slowdown, began_ms=began_ms, uncertainty_ms=uncertainty_ms)

@@ -1,0 +1,165 @@
+"""Finds the steady series that `fell` or `stopped`."""
+
+import itertools
+import math
+import operator
+from collections.abc import Iterator, Mapping, Sequence
+from statistics import fmean, median_low
+
+from common.analysis.changes.periods import MINUTE_MS, SECOND_MS, SteppedPeriod, Timeline
+from common.analysis.changes.series import Deviation, LineSeries
+from common.analysis.changes.statistics import best_span, dispersion, parts_of, surprise, window_sums
+
+LEAST_FACTOR = 2.5  # A fall is below the usual low by this factor.
+LEAST_SURPRISE = 13.0
+# Over hours, the number of visitors varies by itself, and the lines of each visit come together.
+LONG_STEP_MS = 10 * MINUTE_MS
+LONG_SURPRISE = 20
+CHANCE_FACTOR = 1.5  # Chance puts a low this far below the typical number. Only bursts make it deeper.
+LOW_SHARE = 0.45  # A step with less than this share of its usual lines may belong to a fall.
+# A *heartbeat* has at least so many pauses, of which this share differ from their median by at most the jitter.
+FEWEST_PAUSES = 5
+REGULAR_SHARE = 0.8
+JITTER = 0.1
+SHORTEST_PAUSE_MS = 1.5 * SECOND_MS  # Times in whole seconds make any busy log look regular.
+MISSED_BEATS = 2.5
+
+
+def fall_of(series: LineSeries, timeline: Timeline) -> Deviation | None:
+    """The clearest fall in the range. `timeline` must have only the days on which the service existed."""
+    if series.total(*timeline.history) <= FEWEST_PAUSES:
+        return None
+    wanted = timeline.range
+    counts = series.counts(wanted)
+    settled_edges_ms = [*(edge for edge in wanted.edges_ms if edge < timeline.settled_ms), timeline.settled_ms]
+    lengths = [(end - start) / wanted.step_ms for start, end in itertools.pairwise(settled_edges_ms)]
+    earlier = series.counts_before(timeline)
+    parts = parts_of(earlier[:-1] or earlier, len(counts))  # The last step may be short.
+
+    falls = []
+    for expected in _expectations(series, timeline, parts):
+        gains = (
+            LOW_SHARE * usual * length - count for usual, length, count in zip(expected, lengths, counts, strict=False)
+        )
+        span = best_span(gains)
+        typical = sum(expected[step] * lengths[step] for step in span)
+        if span and (fall := _confirmed(series, timeline, span, typical, parts)):
+            _refine_bounds(fall, wanted, counts, span)
+            falls.append(fall)
+    return max(falls, key=lambda fall: fall.strength, default=None)
+
+
+def pause_ms_of(series: LineSeries, period: SteppedPeriod) -> int | None:
+    """The time between the lines of a heartbeat; None for any other series."""
+    pauses = _pauses_ms(series, period)
+    if len(pauses) < FEWEST_PAUSES:
+        return None
+    usual = median_low(pauses)
+    regular = sum(abs(pause - usual) <= JITTER * usual for pause in pauses)
+    return usual if usual >= SHORTEST_PAUSE_MS and regular >= max(FEWEST_PAUSES, REGULAR_SHARE * len(pauses)) else None
+
+
+def _pauses_ms(series: LineSeries, period: SteppedPeriod) -> list[int]:
+    active = series.within(period)
+    return list(map(operator.sub, active.firsts_ms[1:], active.lasts_ms))
+
+
+def _expectations(series: LineSeries, timeline: Timeline, parts: Sequence[Sequence[int]]) -> Iterator[list[float]]:
+    """Guesses at the lines in each step of the range: as a week or a day ago, and as just before it."""
+    wanted = timeline.range
+    starts_ms = wanted.edges_ms[:-1]
+    if day := timeline.days.get(7) or timeline.days.get(1):
+        counts = series.counts(day)
+        steady = [median_low(counts[max(0, step - 1) : step + 2]) for step in range(len(counts))]
+        steps = (min(day.step_at(start_ms - day.shift_ms), len(counts) - 1) for start_ms in starts_ms)
+        yield [steady[step] * wanted.step_ms / day.step_ms for step in steps]
+    yield [median_low(map(fmean, parts))] * len(starts_ms)
+
+
+def _confirmed(
+    series: LineSeries, timeline: Timeline, span: range, typical: float, parts: Sequence[Sequence[int]]
+) -> Deviation | None:
+    """The fall in some steps that have a `typical` number of lines, unless the history has such lows too."""
+    wanted = timeline.range
+    start_ms, end_ms = wanted.edges_ms[span.start], min(wanted.edges_ms[span.stop], timeline.settled_ms)
+    if sum(2 * pause >= end_ms - start_ms for pause in _pauses_ms(series, timeline.before)) >= FEWEST_PAUSES:
+        return None  # It often pauses half as long.
+    lines = sum(series.counts(wanted)[span.start : span.stop])
+    covered = (end_ms - start_ms) / (len(span) * wanted.step_ms)
+    low_before = covered * median_low(min(window_sums(part, len(span))) for part in parts)
+    pause_ms = None if lines else pause_ms_of(series, timeline.before)
+    has_missed_beats = pause_ms is not None and end_ms - start_ms >= MISSED_BEATS * pause_ms
+    least_surprise = LEAST_SURPRISE
+    if wanted.step_ms >= LONG_STEP_MS:
+        least_surprise = LONG_SURPRISE * dispersion(series.counts(timeline.before))
+
+    def is_below(low: float) -> bool:
+        expected = max(low, min(typical, CHANCE_FACTOR * low))
+        return LEAST_FACTOR * lines < low and (has_missed_beats or surprise(lines, expected) >= least_surprise)
+
+    # The long steps of earlier days hide a pause that is shorter than two of them.
+    is_short = any(end_ms - start_ms < 2 * day.step_ms for day in timeline.days.values())
+    if is_short and not is_below(low_before):
+        return None
+    lows = {back: _low(series, day, start_ms, end_ms, timeline.margin_ms) for back, day in timeline.days.items()}
+    is_old_news = LEAST_FACTOR * lows.get(1, math.inf) < lows.get(8, 0) and not is_below(low_before)
+    low = _usual_low(lows, low_before)
+    if is_old_news or not is_below(low):
+        return None
+    counted_until_ms = wanted.edges_ms[span.stop]
+    return Deviation(
+        "fell" if lines else "stopped",
+        series,
+        start_ms,
+        counted_until_ms,
+        lines,
+        usual=max(low, typical) * (counted_until_ms - start_ms) / (end_ms - start_ms),
+        began_ms=start_ms,
+        example_ms=series.last_ms_before(start_ms),
+        strength=surprise(lines, low),
+    )
+
+
+def _low(series: LineSeries, day: SteppedPeriod, start_ms: int, end_ms: int, margin_ms: int) -> float:
+    """The fewest steady lines that an earlier day had in the same span, or a little earlier or later."""
+    counts = series.counts(day)
+    rates = []
+    for moved_ms in (-margin_ms // 2, 0, margin_ms // 2):
+        first, last = (day.step_at(time_ms + moved_ms - day.shift_ms) for time_ms in (start_ms, end_ms - 1))
+        if steps := counts[max(0, first) : last + 1]:
+            rates.append(min(fmean(steps), median_low(steps)))  # The median leaves out bursts.
+    return min(rates, default=0) * (end_ms - start_ms) / day.step_ms
+
+
+def _usual_low(lows: Mapping[int, float], low_before: float) -> float:
+    """The same weekday knows best, or else yesterday. That day may have been unusual, so another period must agree."""
+    baseline = next((back for back in (7, 1) if back in lows), None)
+    if baseline is None:
+        return low_before
+    others = [low for back, low in lows.items() if back != baseline]
+    return min(lows[baseline], max(low_before, lows.get(14, 0), median_low(others or [0])))
+
+
+def _refine_bounds(fall: Deviation, wanted: SteppedPeriod, counts: Sequence[int], span: range) -> None:
+    """Tell a stop from a fall, and estimate the beginning within the two steps around the start of the span."""
+    usual_rate = fall.usual / (fall.end_ms - fall.start_ms)
+    later = counts[span.start + 1 : span.stop - 1]
+    if not fall.lines or (later and not any(later)):  # At most the steps at its ends have lines.
+        silent_ms = wanted.edges_ms[span.start + bool(counts[span.start])]
+        fall.type = "stopped"
+        fall.lines = 0
+        fall.example_ms = fall.series.last_ms_before(silent_ms)
+        fall.start_ms = max(wanted.start_ms, fall.example_ms + 1)
+        fall.end_ms = next(
+            (first for first in fall.series.within(wanted).firsts_ms if first > silent_ms), wanted.end_ms
+        )
+        fall.usual = usual_rate * (fall.end_ms - fall.start_ms)
+        # It began when the next line was due.
+        fall.began_ms = max(wanted.start_ms, fall.example_ms + int(1 / usual_rate))
+        fall.uncertainty_ms = max(int(3 / usual_rate), min(wanted.step_ms, 10 * SECOND_MS))
+    elif span.start:
+        low_rate = fall.lines / (fall.end_ms - fall.start_ms)
+        from_ms, to_ms = wanted.edges_ms[span.start - 1], wanted.edges_ms[span.start + 1]
+        surplus = counts[span.start - 1] + counts[span.start] - low_rate * (to_ms - from_ms)
+        fall.began_ms = min(from_ms + max(0, int(surplus / (usual_rate - low_rate))), to_ms)
+        fall.uncertainty_ms = to_ms - fall.began_ms

@@ -1,0 +1,34 @@
+"""Finds the hosts on which a service `fell` or `stopped`."""
+
+from collections import Counter
+
+from common.analysis.changes.falls import fall_of
+from common.analysis.changes.periods import Timeline
+from common.analysis.changes.reading import CountsByGroup, LogReader, RequestGenerator
+from common.analysis.changes.series import Deviation, LineSeries
+
+_DIMENSIONS = "@service, @host"
+
+
+def falls_of_hosts(reader: LogReader, timeline: Timeline) -> RequestGenerator[list[Deviation]]:
+    counts: CountsByGroup = {}
+    for period in (timeline.range, timeline.before):
+        yield from reader.count(counts, period, _DIMENSIONS)
+    hosts = [LineSeries(service, steps, host=host) for (service, host), steps in counts.items() if host is not None]
+    if len({series.host for series in hosts}) <= 1 or timeline.range in reader.truncated:
+        return []
+
+    # Earlier days are read only if the time before leaves a suspicion.
+    recent = timeline._replace(days={})
+    suspected = [fall for series in reader.paced(hosts) if (fall := fall_of(series, recent))]
+    missing = Counter[str | None]()
+    for fall in suspected:
+        missing[fall.series.service] += int(fall.usual) - fall.lines
+    for series in hosts:
+        if timeline.before not in series.steps:  # New pods replace old ones if they make up for half of their lines.
+            missing[series.service] -= 2 * series.total(timeline.range)
+    suspects = [fall.series for fall in suspected if missing[fall.series.service] > 0]
+    if suspects:
+        timeline = yield from reader.count_days(counts, timeline, _DIMENSIONS)  # That adds to the steps of each series.
+    falls = (fall_of(series, timeline.since(series.first_ms())) for series in reader.paced(suspects))
+    return list(filter(None, falls))

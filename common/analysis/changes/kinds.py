@@ -1,0 +1,144 @@
+"""Makes the series of one service from its counts by key and level. Users' names and scanners' paths vanish here."""
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping
+from statistics import median_low
+from typing import NamedTuple
+
+from common.analysis.changes.periods import SteppedPeriod
+from common.analysis.changes.reading import CountsByGroup
+from common.analysis.changes.series import LineSeries, Severity, StepsByPeriod, added
+from common.query.dimensions import RECORD_KIND
+from common.query.kinds import keys, paths
+from common.query.kinds.requests import Request
+from common.query.kinds.terms import ANY, ANY_PATH
+from common.query.levels import LEVELS, WARN
+from common.query.reducers import templates
+from common.query.reducers.templates import Paced
+
+DIMENSIONS = f"@service, {RECORD_KIND}, level"
+# Patterns do not merge short texts, such as "login ann". With so many different words, they are merged here anyway.
+MANY_NAMES = 20
+SHORT_FIXED_SHARE = 0.3
+
+_LEVEL_TERMS = {Severity.HARMLESS: "-level>=warn", Severity.TROUBLE: "level=warn", Severity.ERROR: "level>=error"}
+
+_ByLevel = list[tuple[Severity, StepsByPeriod]]
+
+
+class ServiceSeries(NamedTuple):
+    """All lines of a service, their kinds, and `failures`: all its errors together, and all requests of each 5xx."""
+
+    total: LineSeries
+    kinds: list[LineSeries]
+    failures: list[LineSeries]
+
+    @property
+    def errors(self) -> LineSeries:
+        return self.failures[0]
+
+
+def by_service(counts: CountsByGroup, wanted: SteppedPeriod, paced: Paced) -> Iterator[ServiceSeries]:
+    """The series of each service, given the counts by DIMENSIONS."""
+    services = defaultdict[str | None, dict[str, _ByLevel]](dict)
+    for (service, key, level), steps in paced(counts.items()):
+        services[service].setdefault(keys.listed(key or ""), []).append((_severity_of(level), steps))
+
+    for service, by_key in services.items():
+        requests = {}
+        others = {}
+        for key, by_level in paced(by_key.items()):
+            if request := keys.request_of(key):
+                requests[request] = LineSeries(service, added(steps for _, steps in by_level), key)
+            else:
+                others[key] = by_level
+        kinds = [*_of_requests(service, requests, wanted), *_of_texts(service, others, paced)]
+
+        everything = [entry for by_level in by_key.values() for entry in by_level]
+        errors = added(steps for level, steps in everything if level is Severity.ERROR)
+        failures = [LineSeries(service, errors, None, Severity.ERROR, condition=_LEVEL_TERMS[Severity.ERROR])]
+        for status in sorted({request.status for request in requests if request.status.startswith("5")}):
+            steps = added(series.steps for request, series in requests.items() if request.status == status)
+            failures.append(LineSeries(service, steps, keys.exact(Request(ANY, ANY_PATH, status).kind), Severity.ERROR))
+        yield ServiceSeries(LineSeries(service, added(steps for _, steps in everything)), kinds, failures)
+
+
+def _severity_of(level: str | None) -> Severity:
+    if level == WARN:
+        return Severity.TROUBLE
+    return Severity.ERROR if level in LEVELS[LEVELS.index(WARN) :] else Severity.HARMLESS
+
+
+def _of_requests(
+    service: str | None, requests: Mapping[Request, LineSeries], wanted: SteppedPeriod
+) -> Iterator[LineSeries]:
+    working_paths = {request.path for request in requests if not _is_turned_away(request)}
+    unknown = {
+        request: series.total(wanted) for request, series in requests.items() if request.path not in working_paths
+    }
+    guessed = _guessed({request: lines for request, lines in unknown.items() if lines})
+    for template, members in paths.by_values(request for request in requests if request not in guessed).items():
+        severity = Severity.HARMLESS
+        if template.status.startswith("5"):
+            severity = Severity.ERROR
+        elif template.status.startswith("4") and any(member.path in working_paths for member in members):
+            severity = Severity.TROUBLE
+        yield LineSeries(
+            service, added(requests[member].steps for member in members), keys.exact(template.kind), severity
+        )
+
+
+def _is_turned_away(request: Request) -> bool:
+    """True for an answer that a made-up path gets. After a POST, a redirect means success."""
+    if request.status.startswith("3") and request.method not in ("GET", "HEAD"):
+        return False
+    return request.status.startswith("4") or request.status in paths.SCANNER_STATUSES
+
+
+def _guessed(unknown: Mapping[Request, int]) -> set[Request]:
+    """Those requests for paths that never worked which look like a scanner's, given their numbers."""
+    usual = median_low(unknown.values()) if len(unknown) >= paths.FLOOD_PATHS else 0
+    return {row for row, lines in unknown.items() if lines < paths.RECURRING * usual or paths.is_noise(row, lines)}
+
+
+def _of_texts(service: str | None, by_key: Mapping[str, _ByLevel], paced: Paced) -> Iterator[LineSeries]:
+    """A series for each exception or pattern, and for each of its levels."""
+    for template, members in paced(_templates(by_key, paced)):
+        levels = sorted({level for member in members for level, _ in by_key[member]})
+        for level in levels:
+            condition = _LEVEL_TERMS[level] if len(levels) > 1 else ""
+            kinds = {}
+            for key in members:
+                if steps := added(steps for its_level, steps in by_key[key] if its_level is level):
+                    kinds[key] = LineSeries(service, steps, key, _with_wording(level, key), condition=condition)
+            if len(kinds) == 1:
+                yield from kinds.values()
+                continue
+            # A few different words may name jobs or databases. Many are users' names.
+            has_few = len(members) < templates.OPEN_VALUES
+            variants = [kind for key, kind in kinds.items() if has_few or templates.adds_trouble(key, template)]
+            steps = added(kind.steps for kind in kinds.values())
+            severity = _with_wording(level, template)
+            yield LineSeries(service, steps, template, severity, condition=condition, variants=variants)
+
+
+def _templates(all_keys: Iterable[str], paced: Paced) -> Iterator[tuple[str, list[str]]]:
+    forms = []
+    for key in all_keys:
+        if keys.category_of(key) == "pattern":
+            forms.append(key)
+        else:
+            yield key, [key]
+    unmerged = []
+    for template, members in templates.merged(forms, paced, fewest=MANY_NAMES, fixed_share=SHORT_FIXED_SHARE):
+        if len(members) > 1:
+            yield template, members
+        else:
+            unmerged += members
+    yield from templates.merged(unmerged, paced)
+
+
+def _with_wording(level: Severity, key: str) -> Severity:
+    if keys.category_of(key) == "exception":
+        return Severity.ERROR
+    return max(level, Severity.TROUBLE) if templates.names_trouble(key) else level

@@ -1,0 +1,100 @@
+"""Finds the `rare` lines shortly before the other findings."""
+
+import math
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+
+from common.analysis.changes.falls import pause_ms_of
+from common.analysis.changes.periods import MINUTE_MS, SECOND_MS, Timeline
+from common.analysis.changes.series import Deviation, LineSeries
+from common.query.kinds import keys
+from common.regex import lazy_regex
+
+LEAD_MS = 5 * MINUTE_MS  # how long before a finding such a line may be
+BEFORE_RANGE_MS = MINUTE_MS  # and how long before the range
+SKEW_MS = 2 * SECOND_MS  # It may be this much after a finding: a program logs what it has done.
+SHORTEST_LEAD_MS = 5 * SECOND_MS  # Being closer than this says no more.
+MOST_RARE_STEPS = 4  # A rare kind has lines in at most so many steps of the range.
+MOST_BY_CHANCE = 0.1  # the chance that a known kind comes as close to a finding
+UNSEEN_STEPS = 0.7  # An unseen kind counts as if it had occurred this often.
+# The strength of a line grows with the logarithms of its rarity and its closeness. It gains if it sounds like an action
+# and if its finding is important, and loses if it came after the estimated beginning.
+CLOSENESS_WEIGHT = 0.4  # Many effects take minutes, such as those of a leak or of a cached password.
+LATENESS_WEIGHT = 1.0
+ACTION_WEIGHT = 1.5
+IMPORTANCE_WEIGHT = 1.5
+MOST_WEAKER = 2.5  # A line is dropped if another one before the same finding is stronger by more.
+
+_ACTION = lazy_regex(
+    r"(?<!, 0 )"  # In "2 added, 0 removed", the word only names a number.
+    r"\b(?:deploy|releas|roll|migrat|upgrad|install|re(?:load|start|config|nam|vok|mov)|config|chang|alter|drop|grant"
+    r"|delet|truncat|lock|flush|disabl|enabl|paus|stop|shut|kill|terminat|signal|sig[a-z]{3,4}\b|rotat|ch(?:mod|own)"
+    r"|maintenance|drain|permission|password|flag|set\b|updat|sudo|command|listening|started|manual|import)"
+)
+
+
+def rare_lines(kinds: Iterable[LineSeries], findings: Sequence[Deviation], timeline: Timeline) -> list[Deviation]:
+    """The rare lines that stand out most before each finding. `kinds` must lack those that are listed already."""
+    history_ms = sum(period.length_ms for period in timeline.history)
+    candidates = defaultdict[Deviation, list[Deviation]](list)  # by the finding that follows them
+    for series, first_ms, last_ms, lines in _steps_of_infrequent(kinds, timeline):
+        followers = [row for row in findings if -SKEW_MS - row.uncertainty_ms <= row.began_ms - first_ms <= LEAD_MS]
+        if not followers or _is_routine(series, first_ms, timeline):
+            continue
+        earlier = _occurrences_before(series, first_ms, lines)
+        for finding in followers:
+            lead_ms = finding.began_ms - first_ms
+            closeness = max(lead_ms, SHORTEST_LEAD_MS) / history_ms
+            if (earlier - 1) * closeness <= MOST_BY_CHANCE:  # A restart repeats the lines of the first start.
+                strength = -math.log(earlier + UNSEEN_STEPS) - CLOSENESS_WEIGHT * math.log(closeness)
+                strength -= LATENESS_WEIGHT * (lead_ms < -SKEW_MS)
+                strength += ACTION_WEIGHT * _is_action(series) + IMPORTANCE_WEIGHT * finding.is_important
+                rare = Deviation("rare", series, first_ms, last_ms + 1, lines, 0, first_ms, first_ms, strength)
+                candidates[finding].append(rare)
+
+    best: dict[LineSeries, Deviation] = {}
+    for rivals in candidates.values():
+        strongest = max(rivals, key=lambda rare: rare.strength)
+        least = strongest.strength - MOST_WEAKER
+        strongest.strength += MOST_WEAKER  # The first choice of one finding beats the second choice of another.
+        for rare in rivals:
+            if rare.strength >= max(least, best.get(rare.series, rare).strength):
+                best[rare.series] = rare
+    return list(best.values())
+
+
+def _steps_of_infrequent(kinds: Iterable[LineSeries], timeline: Timeline) -> Iterator[tuple[LineSeries, int, int, int]]:
+    """Each active step of the kinds that have few in the range. A trigger may also lie just before the range."""
+    earliest_ms = timeline.range.start_ms - BEFORE_RANGE_MS
+    for series in kinds:
+        request = keys.request_of(series.key or "")
+        if request and request.status.startswith(("4", "5")):  # A failed request has changed nothing.
+            continue
+        if len(series.within(timeline.range).lines) <= MOST_RARE_STEPS and not pause_ms_of(series, timeline.before):
+            for period in (timeline.before, timeline.range):
+                steps = zip(*series.within(period), strict=True)
+                yield from ((series, first, last, lines) for first, last, lines in steps if first >= earliest_ms)
+
+
+def _is_routine(series: LineSeries, time_ms: int, timeline: Timeline) -> bool:
+    """True if several earlier days had such a line at about the same time."""
+    days = timeline.days.values()
+    return (
+        sum(
+            any(abs(first + day.shift_ms - time_ms) <= LEAD_MS for first in series.within(day).firsts_ms)
+            for day in days
+        )
+        > 1
+    )
+
+
+def _occurrences_before(series: LineSeries, time_ms: int, lines_at_once: int) -> float:
+    steps = (step for active in series.steps.values() for step in zip(active.firsts_ms, active.lines, strict=True))
+    return sum(max(1, lines / lines_at_once) for first_ms, lines in steps if first_ms < time_ms)
+
+
+def _is_action(series: LineSeries) -> bool:
+    """True if a kind sounds as if somebody has changed something."""
+    if request := keys.request_of(series.key or ""):
+        return request.method in ("POST", "PUT", "PATCH", "DELETE") and request.status.startswith(("2", "3"))
+    return bool(_ACTION.search(series.key or ""))

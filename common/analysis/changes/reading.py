@@ -1,0 +1,129 @@
+"""The requests to the log. They are yielded, so that a facade and a messages node can each send them in their way."""
+
+from collections.abc import Callable, Generator, Iterator, Mapping
+from typing import Any, TypeVar, cast
+
+import msgspec
+from msgspec.structs import replace
+
+from common import ids
+from common.analysis.changes.periods import SteppedPeriod, Timeline
+from common.analysis.changes.series import ActiveSteps, StepsByPeriod
+from common.protocol.content import Message
+from common.protocol.messages import Page, Read
+from common.protocol.search import Search
+from common.query import parser
+from common.query.dimensions import RECORD_KEY, RECORD_KIND
+from common.query.expressions import Dimension, Value
+from common.query.plan import combined
+from common.query.protocol.search import encoded_search, staged_of
+from common.query.protocol.tables import Answer, Tabulate, encoded_plan
+from common.query.reducers.templates import Paced
+from common.query.stages.stats import Stats
+
+ResultT = TypeVar("ResultT")
+
+LogRequest = Tabulate | Read
+# The caller sends back the whole `Answer` for a Tabulate, and one `Page` for a Read.
+RequestGenerator = Generator[LogRequest, Any, ResultT]
+CountsByGroup = dict[tuple[Any, ...], StepsByPeriod]
+
+MOST_GROUPS = 20_000  # in one period
+MOST_ACTIVE_STEPS = 1_500_000  # of all groups and periods; each takes 24 bytes
+_PACKING_BASE = 10**12  # A step and its count travel as one number: step * _PACKING_BASE + count.
+
+
+class LogReader:
+    """Asks about the messages that match a search.
+
+    Attributes:
+        truncated: the periods that had over MOST_GROUPS groups.
+        skipped: the earlier days for which time or memory ran out.
+    """
+
+    def __init__(self, search: Search, paced: Paced, is_late: Callable[[], bool]) -> None:
+        self.paced = paced
+        self.truncated = set[SteppedPeriod]()
+        self.skipped = set[SteppedPeriod]()
+        self._search = search
+        self._is_late = is_late
+        self._active_steps = 0
+
+    def affordable(self, days: Mapping[int, SteppedPeriod]) -> Iterator[tuple[int, SteppedPeriod]]:
+        """Yield earlier days to count, as long as there is time and memory."""
+        for back, day in days.items():
+            if self._is_late() or self._active_steps > MOST_ACTIVE_STEPS:
+                self.skipped.add(day)
+            else:
+                yield back, day
+
+    def oldest_ms(self) -> RequestGenerator[int | None]:
+        """The time of the oldest message, whether it matches or not."""
+        messages = yield from _read(Read(after="", limit=1))
+        return ids.time_ms(messages[0].id) if messages else None
+
+    def messages(self, start_ms: int, end_ms: int, query: str, limit: int) -> RequestGenerator[list[Message]]:
+        after, before = _bounds(start_ms, end_ms)
+        return (yield from _read(Read(after=after, before=before, limit=limit, search=self._narrowed(query))))
+
+    def message_at(self, time_ms: int, query: str) -> RequestGenerator[Message | None]:
+        messages = yield from self.messages(time_ms, time_ms + 1, query, 1)
+        return messages[0] if messages else None
+
+    def rows(self, period: SteppedPeriod, query: str, table: str) -> RequestGenerator[Iterator[list[Any]]]:
+        """The rows of a table that begins with `stats`, about the matches of `query`. Kinds come as their keys."""
+        plan = parser.parse_table(table, step_ms=period.step_ms).plan
+        stats = cast("Stats", plan.stages[0])
+        by = tuple(Dimension(by.name, Value(RECORD_KEY)) if by.name == RECORD_KIND else by for by in stats.by)
+        plan = replace(plan, stages=(replace(stats, by=by), *plan.stages[1:]))
+        after, before = _bounds(period.start_ms, period.end_ms)
+        answer: Answer = yield Tabulate(
+            after=after, before=before, search=self._narrowed(query), plan=encoded_plan(plan)
+        )
+        return iter(self.paced(answer.rows()))
+
+    def count(self, counts: CountsByGroup, period: SteppedPeriod, by: str, query: str = "") -> RequestGenerator[None]:
+        """Add the steps of a period to `counts`, for each group of some dimensions."""
+        # The second `stats` leaves one row for each group. `values` sorts, so its three lists are in the same order.
+        step = f"floor(oldest / {period.step_ms}) - {period.start_ms // period.step_ms}"
+        table = (
+            f"| stats count() as n, min(@time) as oldest, max(@time) as newest by {by}, @time"
+            f" | math ({step}) * {_PACKING_BASE} + n as packed"
+            f" | stats values(oldest), values(newest), values(packed), sum(n) as lines by {by}"
+            f" | sort lines desc | limit {MOST_GROUPS}"
+        )
+        rows = yield from self.rows(period, query, table)
+        for number, (*group, firsts, lasts, packed, _) in enumerate(rows, 1):
+            lines = (cell % _PACKING_BASE for cell in msgspec.json.decode(packed))
+            active = ActiveSteps.of(msgspec.json.decode(firsts), msgspec.json.decode(lasts), lines)
+            counts.setdefault(tuple(group), {})[period] = active
+            self._active_steps += len(active.lines)
+            if number == MOST_GROUPS:
+                self.truncated.add(period)
+
+    def count_days(self, counts: CountsByGroup, timeline: Timeline, by: str) -> RequestGenerator[Timeline]:
+        """`count` the earlier days, and return the timeline without the skipped ones."""
+        days = {}
+        for back, day in self.affordable(timeline.days):
+            yield from self.count(counts, day, by)
+            days[back] = day
+        return timeline._replace(days=days)
+
+    def _narrowed(self, query: str) -> Search:
+        if not query:
+            return self._search
+        return encoded_search(combined([staged_of(self._search), parser.parse(query)]))
+
+
+def _read(request: Read) -> RequestGenerator[list[Message]]:
+    messages: list[Message] = []
+    while True:
+        page: Page = yield request
+        messages += page.entries
+        if len(page.entries) >= request.limit or page.next is None:
+            return messages
+        request = replace(request, after=page.next, limit=request.limit - len(page.entries))
+
+
+def _bounds(start_ms: int, end_ms: int) -> tuple[str, str]:
+    return ids.last_id(start_ms - 1) if start_ms else "", ids.first_id(end_ms)

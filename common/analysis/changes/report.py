@@ -1,0 +1,160 @@
+"""The answer as every door shows it, and the wording of its rows."""
+
+from typing import Annotated
+
+from msgspec import Meta, Struct, field
+
+from common import ids
+from common.analysis.changes.periods import DAY_MS, HOUR_MS, MINUTE_MS, SECOND_MS
+from common.analysis.changes.series import ChangeType, Deviation, Severity
+from common.analysis.changes.terms import query_of
+from common.formats import causes
+from common.formats.colours import without_colours
+from common.formats.wrappers import unwrapped
+from common.protocol.content import Message, fields_of
+from common.query import masking
+from common.query.kinds import keys
+from common.query.kinds.terms import ANY
+from common.regex import lazy_regex
+
+EXAMPLE_CHARACTERS = 2_000
+TITLE_CHARACTERS = 200
+LISTED_OTHERS = 10
+
+# The time, the process id and the level at the start of a line or a pattern
+_PREFIX = lazy_regex(
+    r"^(?:\[(?:<\*>|\d)[^\]]*+\]:? ++"  # [14:52:55 INFO/main]
+    r"|(?:[<\d]|[A-Z][a-z]{2} \d)[^\[]{0,30}?\d:\d\d:\d\d\S*+ ++|<<\*>><\*> "  # the headers of Redis and syslog
+    r"|(?:<\*>:? )?(?:\[?(?:UTC|LOG|INFO|NOTICE|WARN(?:ING)?|ERROR)\]?:?|[|:*#-]) ++"
+    r"|(?:<\*> )?\[(?:info|notice|warn|error)\] (?:\d++#\d++: |<\*>:? )?){1,8}+"  # as nginx writes it
+)
+_RATE_UNITS = {"a second": SECOND_MS, "a minute": MINUTE_MS, "an hour": HOUR_MS, "a day": DAY_MS}
+
+
+class ChangeExample(Struct, frozen=True):
+    """One of the first lines of a change. For a fall, it is the last line before it."""
+
+    id: Annotated[str, Meta(description="The id of the message")]
+    time: Annotated[str, Meta(description="Its time")]
+    msg: Annotated[str, Meta(description="Its text, up to 2,000 characters")]
+
+
+class ChangeFinding(Struct, frozen=True, kw_only=True):
+    """Something that is not as usual."""
+
+    began: Annotated[str, Meta(description="When it began; an estimate, unless the lines are new or rare")]
+    finding: Annotated[ChangeType, Meta(description="How it differs")]
+    service: Annotated[str | None, Meta(description="The `@service` of its lines")]
+    host: Annotated[str | None, Meta(description="Their `@host`, if it concerns only one")]
+    title: Annotated[str, Meta(description="Which lines these are, for people")]
+    summary: Annotated[str, Meta(description="Its numbers, for people")]
+    messages: Annotated[int, Meta(description="Number of its lines between `from` and `to`")]
+    usual: Annotated[float, Meta(description="The usual number in such a span")]
+    since: Annotated[str, Meta(description="The start of the span that its numbers cover")] = field(name="from")
+    until: Annotated[str, Meta(description="The exclusive end")] = field(name="to")
+    important: Annotated[bool, Meta(description="It is a failure, a warning, a fall or a slowdown")]
+    query: Annotated[str, Meta(description="Selects its lines, at any time")]
+
+
+class ChangeRow(ChangeFinding, frozen=True, kw_only=True):
+    """The weightiest of some findings that begin together and say the same."""
+
+    example: Annotated[ChangeExample | None, Meta(description="Null if it has just been removed")]
+    also: Annotated[list[ChangeFinding], Meta(description="Up to 10 of the other findings")]
+    more_also: Annotated[int, Meta(description="Number of the remaining ones")]
+
+
+class ChangeReport(Struct, frozen=True, kw_only=True):
+    """What has changed in a range of time."""
+
+    changes: Annotated[list[ChangeRow], Meta(description="At most 15, in the order in which they began")]
+    left_out: Annotated[int, Meta(description="Number of less important rows")]
+    since: Annotated[str, Meta(description="Later than asked, if the log is too young")] = field(name="from")
+    until: Annotated[str, Meta(description="The exclusive end")] = field(name="to")
+    messages: Annotated[int, Meta(description="Number of matching messages in the range")]
+    earlier_days: Annotated[int, Meta(description="Number of earlier days whose same hours were compared")]
+    approximate: Annotated[bool, Meta(description="A limit has left out some history or some kinds")] = False
+    notes: Annotated[list[str], Meta(description="What limits the answer, in sentences for people")]
+
+
+def finding_of(finding: Deviation, example: Message | None, query_prefix: str) -> ChangeFinding:
+    title = _title(finding, example)
+    return ChangeFinding(
+        began=ids.text_of_ms(finding.began_ms),
+        finding=finding.type,
+        service=finding.series.service,
+        host=finding.series.host,
+        title=title if len(title) <= TITLE_CHARACTERS else f"{title[: TITLE_CHARACTERS - 1]}…",
+        summary=_summary(finding),
+        messages=finding.lines,
+        usual=round(finding.usual, 2),
+        since=ids.text_of_ms(finding.start_ms),
+        until=ids.text_of_ms(finding.end_ms),
+        important=finding.is_important,
+        query=query_prefix + query_of(finding.series),
+    )
+
+
+def example_of(message: Message) -> ChangeExample:
+    return ChangeExample(message.id, ids.time_text(message.id), message.msg[:EXAMPLE_CHARACTERS])
+
+
+def _title(finding: Deviation, example: Message | None) -> str:
+    series = finding.series
+    if series.key is None:
+        lines = "all errors" if series.severity is Severity.ERROR else "all lines"
+        return lines if series.host is None else f"{lines} on {series.host}"
+    if request := keys.request_of(series.key):
+        return f"requests with status {request.status}" if request.method == ANY else request.kind
+    if not example:
+        return _without_prefix(keys.shown(series.key))
+
+    fields = fields_of(example.fields)
+    if keys.category_of(series.key) == "exception" and (cause := causes.root_cause(example.msg, fields)):
+        return keys.with_code(cause.line, series.key)
+    text = without_colours(unwrapped(example.msg)[0][:EXAMPLE_CHARACTERS])
+    if (error := masking.error_of(fields)[:TITLE_CHARACTERS]) not in text:
+        text += f": {error}"
+    # The values of a single line matter, such as the version of a deployment.
+    is_single = finding.type == "rare" or (finding.type == "new" and finding.lines == 1)
+    return _without_prefix(" ".join(text.split()) if is_single else keys.shown(series.key, text))
+
+
+def _without_prefix(text: str) -> str:
+    return _PREFIX.sub("", text) or text
+
+
+def _summary(finding: Deviation) -> str:
+    times = "once" if finding.lines == 1 else f"{finding.lines:,} times"
+    length_ms = finding.end_ms - finding.start_ms
+    if slowdown := finding.slowdown:
+        limit, worst, usual = (_duration(value, slowdown.unit_s) for value in slowdown[:3])
+        return f"{times} over {limit}, up to {worst}, usually {usual}"
+    if finding.is_missed_run:
+        return f"did not run; last run {_duration(finding.began_ms - finding.example_ms, 0.001)} earlier"
+    if finding.type in ("new", "rare"):
+        return times
+    if finding.type == "rose" and finding.usual < 1:
+        return f"{times} in {_duration(length_ms, 0.001)}, usually none"
+
+    lower = min(finding.lines or finding.usual, finding.usual)
+    unit = next((name for name, unit_ms in _RATE_UNITS.items() if lower * unit_ms >= 0.95 * length_ms), "a day")
+    rate, usual = (_number(lines * _RATE_UNITS[unit] / length_ms) for lines in (finding.lines, finding.usual))
+    if finding.type == "stopped":
+        return f"none for {_duration(length_ms, 0.001)}, usually {usual} {unit}"
+    return f"{rate} {unit}, usually {usual}"
+
+
+def _duration(value: float, unit_s: float | None) -> str:
+    if unit_s is None:
+        return _number(value)
+    duration_ms = value * unit_s * SECOND_MS
+    for name, unit_ms in (("days", DAY_MS), ("h", HOUR_MS), ("min", MINUTE_MS), ("s", SECOND_MS)):
+        if duration_ms >= 2 * unit_ms:
+            return f"{_number(duration_ms / unit_ms)} {name}"
+    return f"{_number(duration_ms)} ms"
+
+
+def _number(value: float) -> str:
+    """A whole number, or two significant digits of a small one."""
+    return f"{value:,.0f}" if value >= 10 else f"{value:.2g}"  # noqa: PLR2004

@@ -1,0 +1,190 @@
+"""Finds the kinds that are `new`, or that `rose`."""
+
+import bisect
+import math
+from collections.abc import Iterator, Sequence
+from statistics import median_high, median_low
+
+from common.analysis.changes.kinds import ServiceSeries
+from common.analysis.changes.periods import SECOND_MS, SteppedPeriod, Timeline
+from common.analysis.changes.series import Deviation, LineSeries, Severity
+from common.analysis.changes.statistics import best_span, parts_of, surprise, window_sums
+from common.query.kinds import keys
+from common.query.reducers.templates import Paced
+
+# A rise exceeds the usual peak by this factor, and twice that peak by this `surprise`.
+LEAST_FACTOR = {Severity.HARMLESS: 4, Severity.TROUBLE: 3, Severity.ERROR: 3}
+LEAST_SURPRISE = {Severity.HARMLESS: 15, Severity.TROUBLE: 9, Severity.ERROR: 8}
+SCATTERED_LINES = 3  # Up to so many lines in a step are no burst.
+LEAST_PEAK = 0.15  # stands for a usual peak of no lines
+# An unseen kind is new if chance would bring at most so many like it into a range.
+MOST_BY_CHANCE = {Severity.HARMLESS: 0.0001, Severity.TROUBLE: 0.001, Severity.ERROR: 0.01}
+FEWEST_NEW_LINES = {Severity.HARMLESS: 4, Severity.TROUBLE: 2, Severity.ERROR: 1}
+INFREQUENT_STEPS = 3  # A kind with lines in no more earlier steps could as well have been unseen.
+# If a service has infrequent kinds in so many steps, and for this share of its lines, much of it is still unseen.
+UNEXPLORED_STEPS = 5
+UNEXPLORED_SHARE = 0.001
+FEW_PATHS = 3  # With more failing paths, the row is about their status.
+
+
+def of_service(service: ServiceSeries, timeline: Timeline, paced: Paced) -> Iterator[Deviation]:
+    infrequent = _infrequent_moments(service, timeline)
+
+    def judged(series: LineSeries) -> Deviation | None:
+        if timeline.range not in series.steps:
+            return None
+        return (
+            _new(series, timeline, infrequent[series.severity]) if len(series.steps) == 1 else rise_of(series, timeline)
+        )
+
+    rises = []
+    for series in paced(service.kinds):
+        if rise := judged(series):
+            rises.append(rise)
+        else:
+            worrying = (
+                kind for kind in series.variants if kind.severity is Severity.ERROR or kind.severity > series.severity
+            )
+            rises += filter(None, (judged(kind) for kind in worrying if len(kind.steps) == 1))
+    harmless = [rise for rise in rises if not rise.is_important]
+    if len(harmless) > 1 and not service.total.total(*timeline.history):  # The service itself is new.
+        rises = [all_lines_of(service.total, timeline.range), *(rise for rise in rises if rise.is_important)]
+    yield from rises
+
+    # Failures may be spread over so many kinds that none stands out.
+    for series in service.failures:
+        if total := rise_of(series, timeline):
+            parts = [rise for rise in rises if rise.overlaps(total) and _is_part(rise.series, series)]
+            is_explained = 2 * sum(part.lines for part in parts) >= total.lines
+            if not is_explained or (series.key and len(parts) > FEW_PATHS):
+                yield total
+
+
+def rise_of(series: LineSeries, timeline: Timeline) -> Deviation | None:
+    """Compare the peaks of the range with the usual ones, in windows of 1, 2, 4 and more steps."""
+    wanted = timeline.range
+    if wanted not in series.steps:
+        return None
+    counts = series.counts(wanted)
+    parts = parts_of(series.counts_before(timeline), len(counts))
+    best = (0.0, 0.0)  # the surprise of the clearest peak, and its lines in a step
+    for width in {min(2**power, len(counts)) for power in range(len(counts).bit_length() + 1)}:
+        peak = int(max(window_sums(counts, width)))
+        usual = LEAST_PEAK
+        for usual_peak in _usual_peaks(series, timeline, parts, width):
+            usual = max(usual, usual_peak)
+            if (
+                peak < LEAST_FACTOR[series.severity] * usual
+                or surprise(peak, 2 * usual) < LEAST_SURPRISE[series.severity]
+            ):
+                break
+        else:
+            best = max(best, (surprise(peak, 2 * usual), peak / width))
+    strength, high = best
+    if not strength:
+        return None
+
+    # A step belongs to the rise if it is likelier at the high rate than at the low one.
+    usual_in_step = _usual_in_step(series, timeline, parts)
+    low = min(max(usual_in_step, high / 100), high / 2)
+    between = (high - low) / math.log(high / low)
+    span = best_span(count - between for count in counts)
+    start = span.start
+    while start and counts[start - 1] > max(low, 1) and surprise(counts[start - 1], low) > 3:  # noqa: PLR2004 (a chance of 5 %)
+        start -= 1  # It began more weakly.
+
+    start_ms, end_ms = wanted.edges_ms[start], wanted.edges_ms[span.stop]
+    active = series.within(wanted)
+    first = bisect.bisect_left(active.firsts_ms, start_ms)
+    began_ms, last_ms = active.firsts_ms[first], active.lasts_ms[first]
+    if low >= 1:  # The first lines of that step are the usual ones.
+        began_ms = int(last_ms - (last_ms - began_ms) * min(1, (counts[start] - low) / (high - low)))
+    return Deviation(
+        "rose" if len(series.steps) > 1 else "new",
+        series,
+        start_ms,
+        end_ms,
+        lines=sum(counts[start : span.stop]),
+        usual=usual_in_step * (end_ms - start_ms) / wanted.step_ms,
+        began_ms=began_ms,
+        uncertainty_ms=wanted.edges_ms[min(span.start + 2, span.stop)] - began_ms,  # A stray line may have preceded it.
+        example_ms=last_ms,
+    )
+
+
+def all_lines_of(series: LineSeries, period: SteppedPeriod) -> Deviation:
+    """The finding that all lines of a series in a period are new."""
+    active = series.within(period)
+    first_ms, lines = active.firsts_ms[0], sum(active.lines)
+    return Deviation("new", series, first_ms, active.lasts_ms[-1] + 1, lines, 0, began_ms=first_ms, example_ms=first_ms)
+
+
+def _usual_peaks(series: LineSeries, timeline: Timeline, parts: Sequence[Sequence[int]], width: int) -> Iterator[float]:
+    """What each sort of history explains in a window; the cheapest first. One earlier incident excuses no failure."""
+    is_harmless = series.severity is Severity.HARMLESS
+    peaks = [max(window_sums(part, width)) for part in parts]
+    yield max(peaks) if is_harmless else median_low(peaks)
+    # Most parts may have no line by chance, and a short history may just have missed a further one.
+    yield (
+        width
+        * (sum(min(lines, SCATTERED_LINES) for lines in series.within(timeline.before).lines) + 1)
+        / sum(map(len, parts))
+    )
+
+    width_ms = width * timeline.range.step_ms
+    if timeline.older and is_harmless:
+        yield _peak(series, timeline.older, width_ms)
+    days = {back: _peak(series, period, width_ms) for back, period in timeline.days.items()}
+    if days:
+        highest = sorted(days.values())[-2:]
+        yield highest[0] if series.severity is Severity.ERROR else highest[-1]
+    if weeks := [peak for back, peak in days.items() if back % 7 == 0]:
+        yield median_low(weeks)
+
+
+def _peak(series: LineSeries, period: SteppedPeriod, width_ms: int) -> float:
+    counts = series.counts(period)
+    width = math.ceil(width_ms / period.step_ms)
+    # Whole steps are longer than the window. A burst may lie within it, but the steady lines are spread evenly.
+    return max(window_sums(counts, width)) - median_low(counts) * (width - width_ms / period.step_ms)
+
+
+def _usual_in_step(series: LineSeries, timeline: Timeline, parts: Sequence[Sequence[int]]) -> float:
+    days = [series.total(day) * timeline.range.step_ms / day.length_ms for day in timeline.days.values()]
+    return max(median_low(sum(part) / len(part) for part in parts), median_high(days or [0]))
+
+
+def _new(series: LineSeries, timeline: Timeline, infrequent_moments: int) -> Deviation | None:
+    """The finding for an unseen kind, unless its service often has such kinds."""
+    new = all_lines_of(series, timeline.range)
+    # This is the chance that lines at random times all lie in the range, and as close together as these.
+    all_ms = sum(period.length_ms for period in (timeline.range, *timeline.history))
+    closeness = min(max(new.end_ms - new.start_ms, SECOND_MS) / all_ms, 1)
+    chance = timeline.range.length_ms / all_ms * new.lines * closeness ** (new.lines - 1)
+    is_chance = infrequent_moments * chance > MOST_BY_CHANCE[series.severity]
+    return None if is_chance or new.lines < FEWEST_NEW_LINES[series.severity] else new
+
+
+def _infrequent_moments(service: ServiceSeries, timeline: Timeline) -> dict[Severity, int]:
+    """How often the history had an infrequent kind of each severity. The lines of one second count once."""
+    seconds = {severity: set[int]() for severity in Severity}
+    variants = (kind for series in service.kinds for kind in series.variants if kind.severity is Severity.ERROR)
+    for series in (*service.kinds, *variants):
+        if sum(len(series.within(period).lines) for period in timeline.history) <= INFREQUENT_STEPS:
+            for period in timeline.history:
+                seconds[series.severity].update(first // SECOND_MS for first in series.within(period).firsts_ms)
+    of_all = len(set().union(*seconds.values()))
+    if of_all >= max(UNEXPLORED_STEPS, UNEXPLORED_SHARE * service.total.total(*timeline.history)):
+        return dict.fromkeys(Severity, of_all)
+    return {
+        Severity.HARMLESS: 1 + of_all,
+        Severity.TROUBLE: len(seconds[Severity.TROUBLE] | seconds[Severity.ERROR]),
+        Severity.ERROR: max(0, len(seconds[Severity.ERROR]) - INFREQUENT_STEPS),  # One earlier incident is no habit.
+    }
+
+
+def _is_part(kind: LineSeries, failures: LineSeries) -> bool:
+    if failures.key is None:
+        return kind.severity is Severity.ERROR
+    request = keys.request_of(kind.key or "")
+    return request is not None and failures.key.endswith(request.status)

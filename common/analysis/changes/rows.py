@@ -1,0 +1,124 @@
+"""Joins the findings that begin together and say the same, and chooses the rows of an answer."""
+
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from functools import lru_cache
+
+from common.analysis.changes.periods import SECOND_MS
+from common.analysis.changes.series import Deviation, Severity
+from common.query.kinds import keys
+from common.query.reducers.templates import Paced
+
+MOST_ROWS = 15
+RESERVED_RARE_ROWS = 5
+MOST_RARE_ROWS = 8  # if the other findings leave room
+COMPARED_ROWS = 200  # A finding can join only so many of the weightiest rows, which keeps the work linear.
+OUTAGE_SERVICES = 5
+AT_ONCE_MS = 2 * SECOND_MS
+
+_request_of = lru_cache(4 * COMPARED_ROWS)(keys.request_of)
+
+
+def joined(findings: Iterable[Deviation], step_ms: int, paced: Paced) -> list[Deviation]:
+    """The rows, the weightiest first. The weightiest finding of each has the rest as its `others`."""
+    rows: list[Deviation] = []
+    for finding in paced(sorted(findings, key=_weight, reverse=True)):
+        row = next((row for row in rows[:COMPARED_ROWS] if _says_the_same(row, finding, step_ms)), None)
+        if not row:
+            rows.append(finding)
+            continue
+        row.others.append(finding)
+    return _with_outages_joined(rows, step_ms)
+
+
+def _with_outages_joined(rows: list[Deviation], step_ms: int) -> list[Deviation]:
+    """Many services that stop at once are one row, as after a shutdown."""
+    stops = [row for row in rows if row.type == "stopped" and row.series.key is None][:COMPARED_ROWS]
+    absorbed = set[Deviation]()
+    for row in stops:
+        others = [
+            stop
+            for stop in stops
+            if stop is not row and stop not in absorbed and abs(stop.began_ms - row.began_ms) <= step_ms
+        ]
+        if row not in absorbed and 1 + len(others) >= OUTAGE_SERVICES:
+            row.others[:0] = others
+            absorbed.update(others)
+    return [row for row in rows if row not in absorbed]
+
+
+def fairly_ordered(rows: Sequence[Deviation]) -> list[Deviation]:
+    """The earliest important row comes first. Then the services take turns, so that none hides another."""
+    earliest = min((row for row in rows if row.is_important), key=lambda row: row.began_ms, default=None)
+    seen = Counter[tuple[str | None, bool]]()
+    turns = {}
+    for row in rows:
+        turns[row] = seen[row.series.service, row.is_fall]
+        seen[row.series.service, row.is_fall] += 1
+    return sorted(rows, key=lambda row: (row is not earliest, turns[row] + (0 if row.is_important else 2)))
+
+
+def chosen(rows: Sequence[Deviation], rare_rows: Sequence[Deviation]) -> tuple[list[Deviation], int]:
+    """The rows of an answer in the order of time, and the number of those left out. Both lists have the best first."""
+    listed = [*rare_rows[:RESERVED_RARE_ROWS], *rows, *rare_rows[RESERVED_RARE_ROWS:MOST_RARE_ROWS]][:MOST_ROWS]
+    listed.sort(key=lambda row: row.began_ms)
+    return listed, len(rows) + len(rare_rows) - len(listed)
+
+
+def _weight(finding: Deviation) -> tuple[float, ...]:
+    series = finding.series
+    if finding.type == "rare":
+        return (finding.strength, -finding.began_ms)
+    if finding.slowdown:
+        return (series.severity, True, finding.slowdown.worst / finding.slowdown.limit)
+    if finding.is_fall:
+        return (Severity.TROUBLE if series.key is None else Severity.TROUBLE / 2, series.host is None, finding.usual)
+    return (series.severity, True, finding.lines - finding.usual, -finding.began_ms)
+
+
+def _says_the_same(row: Deviation, finding: Deviation, step_ms: int) -> bool:
+    apart_ms = abs(row.began_ms - finding.began_ms)
+    is_same_service = row.series.service == finding.series.service
+    if finding.type == "rare":
+        return apart_ms <= AT_ONCE_MS and (is_same_service or row.series.key == finding.series.key)
+    if apart_ms > step_ms and not row.overlaps(finding):
+        return False
+    if finding.is_fall:
+        return _explains_fall(row, finding, step_ms)
+    began_earlier = finding.began_ms < row.began_ms - 2 * step_ms
+    if began_earlier or row.is_fall or (row.type == "slower") != (finding.type == "slower"):
+        return False
+    if finding.type == "slower":
+        return is_same_service or any(other.series.key == finding.series.key for other in (row, *row.others))
+    return _is_same_rise(row, finding, step_ms)
+
+
+def _is_same_rise(row: Deviation, finding: Deviation, step_ms: int) -> bool:
+    apart_ms = abs(row.began_ms - finding.began_ms)
+    is_same_service = row.series.service == finding.series.service
+    request, its_request = _request_of(row.series.key or ""), _request_of(finding.series.key or "")
+    if request and its_request:  # A proxy logs the requests of its backend too.
+        is_logged_twice = any(other.series.key == finding.series.key for other in (row, *row.others[:MOST_ROWS]))
+        return request.status == its_request.status and (is_same_service or is_logged_twice)
+    # One event may write several lines, which then come equally often.
+    is_one_event = apart_ms <= AT_ONCE_MS and abs(row.lines - finding.lines) <= row.lines / 10
+    is_alike = row.series.severity is finding.series.severity and not (request or its_request)
+    is_chatter = row.series.severity is Severity.HARMLESS and apart_ms <= step_ms
+    return is_same_service and is_alike and (is_one_event or is_chatter)
+
+
+def _explains_fall(row: Deviation, fall: Deviation, step_ms: int) -> bool:
+    request, its_request = _request_of(row.series.key or ""), _request_of(fall.series.key or "")
+    if row.is_fall:
+        is_same_host = row.series.host is not None and row.series.host == fall.series.host
+        is_logged_twice = request is not None and request == its_request
+        is_covered = row.series.host is None and row.series.service == fall.series.service
+        lead_ms = row.began_ms - fall.began_ms
+        # Whatever stops during the silence of its whole service says nothing new.
+        is_together = (lead_ms if row.series.key is None else abs(lead_ms)) <= 2 * step_ms + fall.uncertainty_ms
+        return is_together and (is_same_host or is_logged_twice or is_covered)
+    # Requests that fail now no longer succeed.
+    if not (request and its_request and row.is_important):
+        return False
+    failed = (_request_of(other.series.key or "") for other in (row, *row.others[:COMPARED_ROWS]))
+    return any(other and other.path == its_request.path for other in failed)

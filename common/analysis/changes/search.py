@@ -1,0 +1,180 @@
+"""The steps from a question to its answer."""
+
+from collections.abc import Callable, Iterator, Sequence
+from datetime import UTC, tzinfo
+from functools import partial
+from typing import NamedTuple
+
+from msgspec.structs import asdict
+
+from common import ids
+from common.analysis.changes import durations, falls, hosts, jobs, kinds, rare, report, rises, rows
+from common.analysis.changes.kinds import ServiceSeries
+from common.analysis.changes.periods import DAY_MS, MINUTE_MS, SECOND_MS, Timeline, timeline_of
+from common.analysis.changes.reading import MOST_GROUPS, CountsByGroup, LogReader, RequestGenerator
+from common.analysis.changes.report import ChangeReport, ChangeRow
+from common.analysis.changes.series import Deviation, Severity
+from common.analysis.changes.terms import query_of
+from common.protocol.search import NO_SEARCH, Search
+from common.query.reducers.templates import Paced
+from common.wording import counted
+
+# A log is young if services that began recently have so many lines, and this many times those of the others.
+YOUNG_LOG_LINES = 200
+YOUNG_LOG_FACTOR = 3
+
+
+class ChangeQuestion(NamedTuple):
+    """Which changes are wanted.
+
+    Attributes:
+        zone: its clocks define the same hours of earlier days.
+        query_prefix: `search` as a query that further terms may follow. It begins the query of each row.
+    """
+
+    since_ms: int
+    until_ms: int
+    now_ms: int
+    search: Search = NO_SEARCH
+    zone: tzinfo = UTC
+    query_prefix: str = ""
+
+
+def find_changes(
+    question: ChangeQuestion, paced: Paced = iter, is_late: Callable[[], bool] = lambda: False
+) -> RequestGenerator[ChangeReport]:
+    """Yield requests to the log, and return the answer; see `RequestGenerator`.
+
+    Args:
+        question: the caller applies any limit on topics to each request.
+        paced: wraps each long loop, so that other work can run.
+        is_late: once it is true, no further earlier day is counted.
+    """
+    reader = LogReader(question.search, paced, is_late)
+    until_ms = min(question.until_ms, question.now_ms)
+    oldest_ms = yield from reader.oldest_ms()
+    if oldest_ms is None or until_ms < oldest_ms + SECOND_MS or until_ms <= question.since_ms:
+        since, until = map(ids.text_of_ms, (question.since_ms, question.until_ms))
+        note = "There is nothing to compare: the log has no lines that old, or the range is in the future."
+        return ChangeReport(changes=[], left_out=0, since=since, until=until, messages=0, earlier_days=0, notes=[note])
+    plan = partial(timeline_of, question.since_ms, until_ms, now_ms=question.now_ms, zone=question.zone)
+    planned = plan(oldest_ms=oldest_ms)
+    timeline, services = yield from _count_kinds(reader, planned)
+    if not question.search and (real_start_ms := _start_after_strays(services, timeline)):
+        planned = plan(oldest_ms=real_start_ms)
+        timeline, services = yield from _count_kinds(reader, planned)
+
+    findings: list[Deviation] = []
+    for service in services:
+        its_timeline = timeline.since(service.total.first_ms())
+        findings += rises.of_service(service, its_timeline, paced)
+        findings += filter(None, _falls(service, its_timeline, reader))
+    findings += yield from hosts.falls_of_hosts(reader, timeline)
+    findings += yield from durations.slowdowns(reader, [service.total for service in services], timeline)
+
+    step_ms = timeline.range.step_ms
+    symptoms = rows.fairly_ordered(rows.joined(findings, step_ms, paced))
+    reported = {finding.series for finding in findings}
+    unreported = (series for service in services for series in service.kinds if series not in reported)
+    rare_lines = rare.rare_lines(paced(unreported), symptoms[: rows.MOST_ROWS - rows.RESERVED_RARE_ROWS], timeline)
+    chosen, left_out = rows.chosen(symptoms, rows.joined(rare_lines, step_ms, paced))
+
+    listed = []
+    for row in chosen:
+        listed.append((yield from _listed(row, reader, question.query_prefix)))  # noqa: PERF401 (it yields)
+    limits = list(_limits(reader))
+    # A stray old line does not make a long history. With a search, however, days without a match are history.
+    first_ms = 0 if question.search else min((service.total.first_ms() for service in services), default=0)
+    return ChangeReport(
+        changes=listed,
+        left_out=left_out,
+        since=ids.text_of_ms(timeline.range.start_ms),
+        until=ids.text_of_ms(until_ms),
+        messages=sum(service.total.total(timeline.range) for service in services),
+        earlier_days=len(timeline.since(first_ms).days),
+        approximate=bool(limits),
+        notes=[*_lack_of_history(question, planned.since(first_ms)), *limits],
+    )
+
+
+def _count_kinds(reader: LogReader, planned: Timeline) -> RequestGenerator[tuple[Timeline, list[ServiceSeries]]]:
+    """The periods that could be counted, and the series of each service."""
+    counts: CountsByGroup = {}
+    for period in filter(None, (planned.range, planned.before, planned.older)):
+        yield from reader.count(counts, period, kinds.DIMENSIONS)
+    timeline = yield from reader.count_days(counts, planned, kinds.DIMENSIONS)
+    return timeline, list(kinds.by_service(counts, timeline.range, reader.paced))
+
+
+def _start_after_strays(services: Sequence[ServiceSeries], timeline: Timeline) -> int | None:
+    """When a young log really began, if only a few services have older lines, such as those of a package manager."""
+    # A service that begins with errors is an incident, and no beginning.
+    totals = [
+        service.total
+        for service in services
+        if 2 * service.errors.total(timeline.range) <= service.total.total(timeline.range)
+    ]
+    old = [total for total in totals if total.first_ms() < timeline.before.edges_ms[1]]
+    young = [total for total in totals if total not in old]
+    old_lines, young_lines = (
+        sum(total.total(timeline.before, timeline.range) for total in part) for part in (old, young)
+    )
+    is_any_steady = any(2 * len(total.within(timeline.before).lines) >= len(timeline.before.edges_ms) for total in old)
+    if is_any_steady or young_lines < max(YOUNG_LOG_LINES, YOUNG_LOG_FACTOR * old_lines):
+        return None
+    start_ms = max(young, key=lambda total: total.total(timeline.range)).first_ms()
+    return start_ms if start_ms + MINUTE_MS < timeline.range.end_ms else None
+
+
+def _falls(service: ServiceSeries, timeline: Timeline, reader: LogReader) -> Iterator[Deviation | None]:
+    if timeline.range in reader.truncated:  # Missing lines may just not have been counted.
+        return
+    yield falls.fall_of(service.total, timeline)
+    for series in reader.paced(service.kinds):
+        if series.severity is Severity.ERROR:  # Fewer errors need no attention.
+            continue
+        # A job may report "0 failed", so its wording does not matter.
+        fall = falls.fall_of(series, timeline) if series.severity is Severity.HARMLESS else None
+        if finding := fall or jobs.missed_run_of(series, timeline):
+            yield finding
+        else:
+            yield from (jobs.missed_run_of(variant, timeline) for variant in series.variants)
+
+
+def _listed(row: Deviation, reader: LogReader, query_prefix: str) -> RequestGenerator[ChangeRow]:
+    example = yield from reader.message_at(row.example_ms, query_of(row.series))
+    also = []
+    for other in row.others[: report.LISTED_OTHERS]:
+        line = None
+        if other.type == "rare":  # Its title is the line itself.
+            line = yield from reader.message_at(other.example_ms, query_of(other.series))
+        also.append(report.finding_of(other, line, query_prefix))
+    return ChangeRow(
+        **asdict(report.finding_of(row, example, query_prefix)),
+        example=report.example_of(example) if example else None,
+        also=also,
+        more_also=len(row.others) - len(also),
+    )
+
+
+def _lack_of_history(question: ChangeQuestion, timeline: Timeline) -> Iterator[str]:
+    if timeline.range.start_ms > question.since_ms:
+        start = ids.text_of_ms(timeline.range.start_ms)
+        yield (
+            f"There is little history: the lines until {start} count as usual, and only later changes are listed. "
+            "Some may be missed; a range that starts later has more history."
+        )
+    elif timeline.range.length_ms > 7 * DAY_MS:
+        return  # The time before has every weekday.
+    elif not timeline.days:
+        yield "There is little history: only the time before was compared, so daily events may be listed too."
+    elif all(back % 7 for back in timeline.days):
+        yield "There is less than a week of history, so weekends and weekly jobs may be listed too."
+
+
+def _limits(reader: LogReader) -> Iterator[str]:
+    if reader.skipped:
+        days = counted(len(reader.skipped), "earlier day")
+        yield f"Time or memory ran out for {days}; ask again, or narrow the query."
+    if reader.truncated:
+        yield f"With over {MOST_GROUPS:,} kinds or hosts, falls may be missing, and old kinds new; narrow the query."

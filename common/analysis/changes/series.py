@@ -1,0 +1,157 @@
+"""Counts of lines over time, and what is found in them."""
+
+import enum
+from array import array
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, field
+from typing import Literal, NamedTuple
+
+from common.analysis.changes.periods import SteppedPeriod, Timeline
+
+ChangeType = Literal["new", "rose", "fell", "stopped", "slower", "rare"]
+
+
+class Severity(enum.IntEnum):
+    """How worrying some lines are."""
+
+    HARMLESS = 0
+    TROUBLE = 1  # a warning, a text such as "refused", or a 4xx for a path that otherwise works
+    ERROR = 2  # an error, an exception or a 5xx
+
+
+class ActiveSteps(NamedTuple):
+    """The steps of a period that have lines, in order: the times of the first and the last line, and their number."""
+
+    firsts_ms: Sequence[int] = ()
+    lasts_ms: Sequence[int] = ()
+    lines: Sequence[int] = ()
+
+    @classmethod
+    def of(cls, *columns: Iterable[float]) -> "ActiveSteps":
+        """The three attributes as arrays, which take a fifth of the memory of lists."""
+        return cls(*(array("q", map(int, column)) for column in columns))
+
+
+_NO_STEPS = ActiveSteps()
+
+StepsByPeriod = dict[SteppedPeriod, ActiveSteps]
+
+
+@dataclass(slots=True, eq=False)
+class LineSeries:
+    """Some lines of one service over time.
+
+    Attributes:
+        service: None for the lines that have none.
+        key: the key or template of their kind (`common.query.kinds`); None for all kinds.
+        host: None for all hosts.
+        condition: further terms or stages that select them, such as `level>=error`.
+        variants: for a template, those of its kinds that are also judged by themselves.
+    """
+
+    service: str | None
+    steps: StepsByPeriod
+    key: str | None = None
+    severity: Severity = Severity.HARMLESS
+    host: str | None = None
+    condition: str = ""
+    variants: Sequence["LineSeries"] = ()
+
+    def within(self, period: SteppedPeriod) -> ActiveSteps:
+        return self.steps.get(period, _NO_STEPS)
+
+    def total(self, *periods: SteppedPeriod) -> int:
+        return sum(sum(self.within(period).lines) for period in periods)
+
+    def counts(self, period: SteppedPeriod) -> list[int]:
+        """The number of lines in each step."""
+        counts = [0] * (len(period.edges_ms) - 1)
+        active = self.within(period)
+        for first_ms, lines in zip(active.firsts_ms, active.lines, strict=True):
+            counts[period.step_at(first_ms)] = lines
+        return counts
+
+    def counts_before(self, timeline: Timeline) -> list[int]:
+        """The counts before the range since the service began, but for at least half the length of the range."""
+        start_ms = min(timeline.born_ms, timeline.before.end_ms - 1 - timeline.range.length_ms // 2)
+        return self.counts(timeline.before)[max(0, timeline.before.step_at(start_ms)) :]
+
+    def first_ms(self) -> int:
+        """The time of the oldest line in any period."""
+        return min(active.firsts_ms[0] for active in self.steps.values())
+
+    def last_ms_before(self, time_ms: int) -> int:
+        """The time of the newest line that is known to be earlier; 0 if there is none."""
+        return max((last for active in self.steps.values() for last in active.lasts_ms if last < time_ms), default=0)
+
+
+class Slowdown(NamedTuple):
+    """The durations of a `slower` finding. Its lines are those above `limit`. `unit_s` is None for an unknown unit."""
+
+    limit: float
+    worst: float
+    usual: float
+    unit_s: float | None
+
+
+@dataclass(slots=True, eq=False)
+class Deviation:
+    """A finding about a series.
+
+    Attributes:
+        start_ms, end_ms: the span in which it has `lines`, where `usual` were expected.
+        began_ms, uncertainty_ms: when it began, and by how much that may have been later.
+        example_ms: the time of one of its lines.
+        strength: how much a fall or a rare line stands out.
+        is_missed_run: the lines are those of a job that has not run.
+        others: the findings that share its row.
+    """
+
+    type: ChangeType
+    series: LineSeries
+    start_ms: int
+    end_ms: int
+    lines: int
+    usual: float
+    began_ms: int
+    example_ms: int
+    strength: float = 0
+    uncertainty_ms: int = 0
+    is_missed_run: bool = False
+    slowdown: Slowdown | None = None
+    others: list["Deviation"] = field(default_factory=list)
+
+    @property
+    def is_fall(self) -> bool:
+        return self.type in ("fell", "stopped")
+
+    @property
+    def is_important(self) -> bool:
+        """True if something may be broken."""
+        return self.is_fall or (self.type != "rare" and self.series.severity > Severity.HARMLESS)
+
+    def overlaps(self, other: "Deviation") -> bool:
+        return self.start_ms <= other.end_ms and other.start_ms <= self.end_ms
+
+
+def added(members: Iterable[StepsByPeriod]) -> StepsByPeriod:
+    """The steps of several series together."""
+    by_period = defaultdict[SteppedPeriod, list[ActiveSteps]](list)
+    for member in members:
+        for period, active in member.items():
+            by_period[period].append(active)
+    return {period: _added_steps(actives, period.step_ms) for period, actives in by_period.items()}
+
+
+def _added_steps(actives: Sequence[ActiveSteps], step_ms: int) -> ActiveSteps:
+    if len(actives) == 1:
+        return actives[0]
+    by_step = defaultdict[int, list[tuple[int, ...]]](list)
+    for active in actives:
+        for step in zip(*active, strict=True):
+            by_step[step[0] // step_ms].append(step)
+    columns = (zip(*by_step[number], strict=True) for number in sorted(by_step))
+    return ActiveSteps.of(
+        *zip(*((min(firsts), max(lasts), sum(lines)) for firsts, lasts, lines in columns), strict=True)
+    )

@@ -1,0 +1,23 @@
+"""The query for the lines of a series."""
+
+from common.analysis.changes.series import LineSeries
+from common.query.dimensions import RECORD_KIND
+from common.query.kinds import keys
+from common.query.syntax.quoting import quoted
+
+NAME_CHARACTERS = 200  # A longer service or host is selected by its beginning.
+
+
+def query_of(series: LineSeries) -> str:
+    terms = ["-@service=*" if series.service is None else _equality("@service", series.service)]
+    if series.host is not None:
+        terms.append(_equality("@host", series.host))
+    if series.key is not None:
+        terms.append(f"{RECORD_KIND} = {quoted(keys.spelled(series.key))}")
+    if series.condition:
+        terms.append(series.condition)
+    return " ".join(terms)
+
+
+def _equality(name: str, value: str) -> str:
+    return f"{name}={quoted(value[:NAME_CHARACTERS])}{'*' if len(value) > NAME_CHARACTERS else ''}"

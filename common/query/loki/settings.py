@@ -1,0 +1,26 @@
+"""The keys of Loki's API in the table `[facade]` of config.toml."""
+
+from typing import Annotated
+
+from msgspec import Meta
+
+LabelName = Annotated[
+    str, Meta(pattern=r"^[A-Za-z_][A-Za-z0-9_]{0,127}\Z", title="the name of a label", examples=["k8s_pod_name"])
+]
+LOKI_LABELS = (
+    *("service_name", "job", "instance", "app", "host", "namespace"),
+    *("container", "container_name", "env", "unit", "filename"),
+)
+
+LokiLabels = Annotated[
+    tuple[LabelName, ...],
+    Meta(
+        min_length=1,
+        max_length=16,
+        description="fields that Grafana shows as labels, for records that were not pushed to Loki's API",
+    ),
+]
+LokiPreferCollector = Annotated[
+    bool,
+    Meta(description="true: in LogQL, the collector's `host` wins over a line's, and JSON lines are shown whole"),
+]

@@ -1,0 +1,1 @@
+"""The wire messages of queries: searches, counts, samples and tables."""

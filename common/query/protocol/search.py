@@ -1,0 +1,183 @@
+"""Converts between a parsed query and the `Search` that carries it to a node."""
+
+import functools
+from collections.abc import Callable
+from typing import Annotated
+
+import msgspec
+from msgspec import Meta, Struct
+
+from common.errors import InvalidMessageError
+from common.protocol.content import Content
+from common.protocol.search import FieldName, Search
+from common.query import membership, numbers
+from common.query.cost import cost_of
+from common.query.dimensions import RECORD_KIND
+from common.query.message import DecodedMessage
+from common.query.message_row import is_found
+from common.query.plan import SEARCH_STAGES, StagedQuery
+from common.query.stages.base import RowStage
+from common.query.stages.extract import Extract
+from common.query.stages.where import Where
+from common.query.text import composed, folded
+from common.query.tree import (
+    EVERYTHING,
+    And,
+    Builtin,
+    Condition,
+    Contains,
+    Equals,
+    Expression,
+    HasElement,
+    InNetwork,
+    IsNumber,
+    Not,
+    Or,
+    Subject,
+    Wildcard,
+    terms,
+)
+
+
+class _Extraction(Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+    """The attributes of an Extract, and the condition after it."""
+
+    source: Subject
+    pattern: str
+    names: Annotated[tuple[FieldName, ...], Meta(min_length=1)]
+    condition: Condition = EVERYTHING
+
+
+class _Extractions(Expression, frozen=True, tag="stagedquery"):
+    """The encoding of a StagedQuery that only extracts and filters. Stored rules and earlier releases have it."""
+
+    condition: Condition
+    stages: Annotated[tuple[_Extraction, ...], Meta(max_length=SEARCH_STAGES)]
+
+
+class _LogqlQuery(StagedQuery, frozen=True, tag="logql"):
+    """The encoding in which facades of 0.6.0 send LogQL. Nothing stores it."""
+
+
+class _KindQuery(StagedQuery, frozen=True, tag="pipeline with kinds"):
+    """The encoding of a search that names RECORD_KIND in a stage, as in `math len(@record(kind))`. Rules store it.
+
+    Nodes of 0.6.0 refuse this tag. They would take the name for a missing field.
+    """
+
+
+_decode_tree = msgspec.json.Decoder(Condition | StagedQuery | _KindQuery | _LogqlQuery | _Extractions).decode
+
+
+def encoded_search(query: Condition | StagedQuery) -> Search:
+    if isinstance(query, StagedQuery) and any(RECORD_KIND in stage.reads() for stage in query.stages):
+        query = _KindQuery(query.condition, query.stages)
+    return Search(tree=msgspec.json.encode(_as_extractions(query) or query).decode())
+
+
+def decoded_tree(tree: str) -> Condition | StagedQuery:
+    """The inverse of `encoded_search`; raises ValueError or RecursionError."""
+    decoded: Condition | StagedQuery | _Extractions = _decode_tree(tree)
+    if not isinstance(decoded, _Extractions):
+        return decoded
+    stages: list[RowStage] = []
+    for stage in decoded.stages:
+        stages.append(Extract(stage.source, stage.pattern, stage.names))
+        if stage.condition != EVERYTHING:
+            stages.append(Where(stage.condition))
+    return StagedQuery(decoded.condition, tuple(stages))
+
+
+def _as_extractions(query: Condition | StagedQuery) -> _Extractions | None:
+    """The earlier encoding of a query with stages; None if it has none."""
+    if not isinstance(query, StagedQuery):
+        return None
+    extractions: list[_Extraction] = []
+    for stage in query.stages:
+        if type(stage) is Extract:
+            extractions.append(_Extraction(stage.source, stage.pattern, stage.names))
+        elif isinstance(stage, Where) and extractions:
+            earlier = extractions[-1].condition
+            condition = stage.condition if earlier == EVERYTHING else And((earlier, stage.condition))
+            extractions[-1] = msgspec.structs.replace(extractions[-1], condition=condition)
+        else:
+            return None
+    return _Extractions(query.condition, tuple(extractions))
+
+
+@functools.lru_cache(maxsize=256)
+def staged_of(search: Search) -> StagedQuery:
+    """All conditions and stages of a search; raises InvalidMessageError if its `tree` is not valid."""
+    operands: list[Condition] = [Equals(composed(name), folded(value)) for name, value in search.fields]
+    if search.contains:
+        operands.append(Contains(Builtin.TEXT, folded(search.contains)))
+    if search.tree:
+        try:
+            decoded = rewritten(decoded_tree(search.tree), membership.from_regexes)
+        except (msgspec.DecodeError, ValueError, RecursionError) as error:
+            raise InvalidMessageError(f"the tree of a search is not valid: {error}") from error
+        if isinstance(decoded, StagedQuery):
+            return StagedQuery(And((*operands, decoded.condition)), decoded.stages)
+        operands.append(decoded)
+    return StagedQuery(And(tuple(operands)), ())
+
+
+@functools.lru_cache(maxsize=1_024)
+def upgraded_search(search: Search) -> Search:
+    """The search of an alert rule as this release would have stored it.
+
+    Up to 0.3.0, a word found no numbers, and `=` no elements or addresses. Raises InvalidMessageError like `staged_of`.
+    """
+    used = terms(staged_of(search).conditions)
+    if not search.tree or any(isinstance(term, IsNumber | HasElement | InNetwork) for term, _ in used):
+        return search
+    stored = decoded_tree(search.tree)
+    current = rewritten(stored, _with_numbers)
+    return search if current == stored else search._replace(tree=encoded_search(current).tree)
+
+
+def rewritten(query: Condition | StagedQuery, rewrite: Callable[[Condition], Condition]) -> Condition | StagedQuery:
+    """A query in which `rewrite` has replaced the conditions before and after each stage."""
+    return query.with_conditions(rewrite) if isinstance(query, StagedQuery) else rewrite(query)
+
+
+def _with_numbers(condition: Condition) -> Condition:
+    match condition:
+        case And(operands) | Or(operands):
+            return type(condition)(tuple(map(_with_numbers, operands)))
+        case Not(operand):
+            return Not(_with_numbers(operand))
+        case Contains(Builtin.ANY_TEXT, text):
+            return numbers.word(text)
+        case Equals(subject, text):
+            return membership.widened(numbers.equality(subject, text))
+        case Wildcard():
+            return membership.widened(condition)
+    return condition
+
+
+def condition_of(search: Search) -> Condition:
+    """The conditions of a search before its stages. They are about stored messages, so indexes may answer them."""
+    return staged_of(search).condition
+
+
+def stages_of(search: Search) -> tuple[RowStage, ...]:
+    """The stages of a search, including its later filters."""
+    return staged_of(search).stages
+
+
+@functools.lru_cache(maxsize=256)
+def search_cost(search: Search) -> int:
+    """The worst-case work for one byte of a message; see `common.query.cost`."""
+    return cost_of(staged_of(search).conditions) + sum(stage.cost() for stage in stages_of(search))
+
+
+class Matcher:
+    """Tests single messages against a search, without pyarrow."""
+
+    def __init__(self, search: Search) -> None:
+        self._staged = staged_of(search)
+
+    def matches(self, content: Content) -> bool:
+        message = DecodedMessage(content.msg, content.fields, getattr(content, "topic", ""), getattr(content, "id", ""))
+        return is_found(message, self._staged)

@@ -1,0 +1,186 @@
+"""The messages of table queries. One node computes a whole table, and sends its rows in pages."""
+
+import functools
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+from typing import Annotated, Any, ClassVar, NamedTuple
+
+import cramjam
+import msgspec
+from msgspec import Meta
+from msgspec.structs import replace
+
+from common.errors import InvalidMessageError
+from common.protocol import codec
+from common.protocol.content import Vector
+from common.protocol.messages import REASON_CHARACTERS, REPLY_BYTES, BaseScan, Ticket, WireReply
+from common.query.caveats import EXAMPLE_CHARACTERS, Caveats, UnreadableValue
+from common.query.plan import Plan, WindowPlan
+from common.query.protocol.grouping import GroupingRequest
+from common.query.schema import COLUMNS, Name
+from common.query.tree import Unreadable, ValueKind
+
+PLAN_CHARACTERS = 131_072  # limit on a plan as JSON
+SKIPPED_COLUMNS = 1_000  # limit on the columns whose skipped values are reported
+PLAIN_BYTES = 65_536  # longer pages are compressed, because a node and a facade each hold a whole answer
+
+Amount = Annotated[int, Meta(ge=0)]
+
+_decode_plan: Callable[[str], Plan] = msgspec.json.Decoder(Plan | WindowPlan).decode
+
+
+class Tabulate(GroupingRequest, BaseScan, frozen=True, kw_only=True):
+    """Asks a logging node for a table about the whole range. Answered by Tabulated.
+
+    Attributes:
+        plan: see `encoded_plan`.
+        job: a random number that all requests for one table share. A node that does not know it starts to compute.
+        ticket: if it equals `job`, a node answers PENDING while it computes. Otherwise it answers without pages.
+        run, page: the `run` of the last reply, and the page wanted of it. Another computation sends its first page.
+        now_ms: the result of `now()`; 0 for the node's time.
+        errors, kinds: as in Count.
+    """
+
+    ADDED = (*BaseScan.ADDED, "now_ms", "errors", "kinds")
+    newest_first: ClassVar[bool] = False
+
+    plan: Annotated[str, Meta(max_length=PLAN_CHARACTERS)]
+    job: Ticket = 0
+    run: Ticket = 0
+    page: Amount = 0
+    now_ms: Amount = 0
+    errors: bool = False
+    kinds: bool = False
+
+    def dimensions_json(self) -> str:
+        return self.plan
+
+
+class Skipped(NamedTuple):
+    """The values that could not be read as numbers for the columns of one name, and one of them or ""."""
+
+    column: Name
+    values: Amount
+    example: Annotated[str, Meta(max_length=EXAMPLE_CHARACTERS)] = ""
+
+
+class UnreadableCell(NamedTuple):
+    """A cell that a comparison on a column could not read."""
+
+    column: Name
+    kind: ValueKind
+    example: Annotated[str, Meta(max_length=EXAMPLE_CHARACTERS)]
+
+
+class Tabulated(WireReply, frozen=True, kw_only=True):
+    """One page of a table. The plan gives its columns.
+
+    Attributes:
+        rows: a JSON array of rows, each an array of cells, or a Zstandard frame of it.
+        run: a random number that names this computation. Pages of different ones do not fit together.
+        refusal: the limit that the table exceeds, or "".
+        pages: the page count; 0 while the node is computing. Only the first page has the attributes below.
+        messages: the number of messages that the search has selected.
+        skipped, approximate, unmatched, unreadable, hint: its Caveats.
+        is_readable, omits_nothing, node, vector: as in BaseScanReply.
+    """
+
+    rows: bytes
+    run: Ticket = 0
+    refusal: Annotated[str, Meta(max_length=REASON_CHARACTERS)] = ""
+    pages: Amount = 1
+    messages: Amount = 0
+    skipped: Annotated[tuple[Skipped, ...], Meta(max_length=SKIPPED_COLUMNS)] = ()
+    approximate: Annotated[tuple[Name, ...], Meta(max_length=COLUMNS)] = ()
+    unmatched: Amount = 0
+    unreadable: UnreadableCell | None = None
+    hint: Annotated[str, Meta(max_length=REASON_CHARACTERS)] = ""
+    is_readable: bool | None = None
+    omits_nothing: bool | None = None
+    node: Annotated[str, Meta(max_length=64)] = ""
+    vector: Vector = ()
+
+    @property
+    def caveats(self) -> Caveats:
+        cell = self.unreadable
+        return Caveats(
+            skipped=Counter({skipped.column: skipped.values for skipped in self.skipped}),
+            examples={skipped.column: skipped.example for skipped in self.skipped},
+            approximate=set(self.approximate),
+            unmatched=self.unmatched,
+            unreadable=UnreadableValue(Unreadable(cell.column, cell.kind), cell.example) if cell else None,
+            hint=self.hint,
+        )
+
+    def with_caveats(self, caveats: Caveats, columns: Sequence[str]) -> "Tabulated":
+        """The first page of a table with some columns."""
+        skipped = [Skipped(name, values, caveats.examples[name]) for name, values in caveats.skipped.items()]
+        value = caveats.unreadable
+        return replace(
+            self,
+            skipped=tuple(skipped[:SKIPPED_COLUMNS]),
+            approximate=tuple(name for name in columns if name in caveats.approximate),
+            unmatched=caveats.unmatched,
+            unreadable=UnreadableCell(str(value.term.subject), value.term.kind, value.example) if value else None,
+            hint=caveats.hint[:REASON_CHARACTERS],
+        )
+
+    def json_rows(self) -> bytes:
+        if self.rows.startswith(b"["):
+            return self.rows
+        return bytes(cramjam.zstd.decompress(self.rows, max_output_size=REPLY_BYTES))
+
+
+class Answer(NamedTuple):
+    """A whole table. Whoever shows its rows, or anything computed from them, must also pass on its `caveats`."""
+
+    pages: Sequence[Tabulated]
+
+    @property
+    def messages(self) -> int:
+        """The number of messages that the search has selected."""
+        return self.pages[0].messages
+
+    @property
+    def caveats(self) -> Caveats:
+        return self.pages[0].caveats
+
+    @property
+    def is_readable(self) -> bool | None:
+        """As in BaseScanReply."""
+        return self.pages[0].is_readable
+
+    @property
+    def omits_nothing(self) -> bool | None:
+        """As in BaseScanReply."""
+        return self.pages[0].omits_nothing
+
+    @property
+    def node(self) -> str:
+        return self.pages[0].node
+
+    def rows(self) -> Iterator[list[Any]]:
+        """The cells of each row. Only one page is decoded at a time."""
+        for page in self.pages:
+            yield from msgspec.json.decode(page.json_rows())
+
+
+def packed_rows(json_rows: bytes) -> bytes:
+    """The attribute `rows` of a page."""
+    return json_rows if len(json_rows) <= PLAIN_BYTES else bytes(cramjam.zstd.compress(json_rows, level=1))
+
+
+def encoded_plan(plan: Plan) -> str:
+    return msgspec.json.encode(plan).decode()
+
+
+@functools.lru_cache(maxsize=256)
+def decoded_plan(encoded: str) -> Plan:
+    """The plan of a request; raises InvalidMessageError if it is not valid."""
+    try:
+        return _decode_plan(encoded)
+    except (msgspec.DecodeError, RecursionError) as error:
+        raise InvalidMessageError(f"the plan of a table is not valid: {error}") from error
+
+
+codec.register(Tabulate, Tabulated)

@@ -1,0 +1,31 @@
+"""Saved searches, as they are stored."""
+
+from msgspec import Struct
+
+from common.client.objects import ObjectKind
+from common.topics import Topics
+
+TOPIC = "_searches"
+
+
+class StoredSearch(Struct, frozen=True, kw_only=True):
+    """A query as it was typed. `view` has the parameters of the page's URL, which only the page interprets."""
+
+    query: str
+    topics: Topics
+    view: dict[str, str | list[str]]
+    pinned: bool
+    owner: str | None = None  # who first saved it, such as `user ada`; None without authentication
+    # The fingerprints of the tokens that `owner` means; empty if they were gone. None for a user, and from 0.4.0.
+    owner_tokens: tuple[str, ...] | None = None
+
+
+class SearchEntry(Struct, frozen=True, tag="search"):
+    """One version of a saved search. `search` is None if it was removed."""
+
+    name: str
+    version: str
+    search: StoredSearch | None
+
+
+SEARCHES = ObjectKind(TOPIC, SearchEntry, is_tombstone=lambda entry: entry.search is None)
