@@ -19,16 +19,16 @@ from facade.api import topics as request_topics
 from facade.api.documents import REVALIDATE
 from facade.api.responses import Document, MakeDocument, StreamSemaphore
 from facade.api.route import Operation
-from facade.api.routes import ROUTES
 from facade.api.running import RunningQueries
 from facade.api.services import Services
 from facade.auth.access import Access
 from facade.auth.cluster_tokens import ClusterTokens
 from facade.auth.origins import Origins
 from facade.client.client import Client
-from facade.client.subscriptions import Subscriptions
 from facade.ingest.encoding.maker import MessageMaker
 from facade.ingest.sink import Sink
+from facade.query.client.subscriptions import Subscriptions
+from facade.routes import ROUTES
 from facade.status.metrics import FacadeMetrics
 
 

@@ -29,13 +29,13 @@ from facade.app import create_app
 from facade.auth.access import Access
 from facade.auth.cluster_tokens import POLL_S, ClusterTokens
 from facade.auth.origins import Origins
-from facade.auth.owners import OwnerBinder
 from facade.auth.sso import SingleSignOn
 from facade.client.client import Client
-from facade.client.subscriptions import Subscriptions
 from facade.ingest.encoding.maker import MessageMaker
 from facade.ingest.filters.topic import Filters
 from facade.ingest.sink import Sink
+from facade.query.client.subscriptions import Subscriptions
+from facade.query.saved.owners import OwnerBinder
 from facade.scheduler import Event, Scheduler
 from facade.status.collector import INTERVAL_S, StatusCollector
 from facade.status.metrics import FacadeMetrics

@@ -17,8 +17,8 @@ from common.errors import FatalError
 from common.files import version_of
 from common.telemetry import logs, tracing
 from facade import problem
-from facade.api.routes import error_response
 from facade.assembly import Assembly
+from facade.routes import error_response
 from facade.scheduler import Scheduler
 from facade.server.bridge import Bridge
 from facade.server.waitress_host import WaitressHost

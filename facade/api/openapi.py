@@ -11,9 +11,9 @@ from common import VERSION
 from common.security.tokens import Scope
 from facade import problem
 from facade.api.route import Named, Operation
-from facade.api.routes import IN_PATHS, ROUTES
 from facade.api.schema import Problem
 from facade.coding import JSON
+from facade.routes import IN_PATHS, ROUTES
 
 # A page of another site, a slow request, an unknown host, too large headers, a defect.
 OF_EVERY_PATH = (403, 408, 421, 431, 500)

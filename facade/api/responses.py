@@ -12,10 +12,10 @@ import structlog
 from common.errors import CostlyQueryError, OverloadError, ServiceError
 from common.protocol.content import Message, content_bytes
 from common.protocol.messages import PAGE_BYTES, Page
-from facade.api.read.presenter import Presenter
 from facade.client.client import Client
-from facade.client.scans import DividedScan, Merger
 from facade.coding import JSON
+from facade.query.client.scans import DividedScan, Merger
+from facade.query.presenter import Presenter
 from facade.scheduler import connection_closed
 
 log = structlog.get_logger()

@@ -1,4 +1,4 @@
-"""The types of the route table in `facade.api.routes`."""
+"""The types of the route table in `facade.routes`."""
 
 from collections.abc import Callable, Mapping
 from dataclasses import KW_ONLY, dataclass, field

@@ -11,15 +11,15 @@ from common.formats.lines.catalog import FormatCatalog
 from common.query.loki.origins import Origin
 from common.query.loki.settings import LOKI_LABELS
 from common.topics import DEFAULT, Topics
-from facade.api.advisor.findings import Findings
 from facade.api.responses import MakeDocument, StreamSemaphore
 from facade.api.running import RunningQueries
 from facade.auth.access import Access
 from facade.auth.cluster_tokens import ClusterTokens
 from facade.client.client import Client
-from facade.client.subscriptions import Subscriptions, TopicSubscriptions
 from facade.ingest.encoding.maker import MessageMaker
 from facade.ingest.sink import Sink
+from facade.query.advisor.findings import Findings
+from facade.query.client.subscriptions import Subscriptions, TopicSubscriptions
 from facade.status.metrics import FacadeMetrics
 
 

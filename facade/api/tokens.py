@@ -14,13 +14,14 @@ from common.errors import MissingError, RequestError
 from common.files import CHECK_INTERVAL_S
 from common.security.tokens import KEY_BYTES, MOST_TOKENS, NAME, Digest, Scope, Scopes, Token, TokenEntry
 from common.topics import MOST_TOPICS, shown_name
-from facade.api import json_body, query
+from facade.api import json_body
 from facade.api.route import Named, Operation, Route
 from facade.api.services import Services
-from facade.auth import owners
 from facade.auth.cluster_tokens import MAX_AGE_S, ClusterTokens
 from facade.client.client import Client
 from facade.coding import JSON
+from facade.query import selection as query
+from facade.query.saved import owners
 from facade.status.agreement import missed_revocations
 
 log = structlog.get_logger()

@@ -8,9 +8,9 @@ import msgspec
 from common.errors import RequestError
 from common.topics import Topics, shown_name, stored_name
 from facade.api.documents import NO_STORE
-from facade.api.query import topic_names
 from facade.api.schema import TopicEntry, TopicList
 from facade.api.services import Services
+from facade.query.selection import topic_names
 
 
 def list_topics(services: Services, request: falcon.Request, response: falcon.Response) -> None:

@@ -51,7 +51,7 @@ ONE_ROUND = RetryPolicy(attempt_timeout_s=0.5, deadline_s=2.0, rounds=1, is_opti
 
 @dataclass(slots=True)
 class ScanLoad:
-    """What the scans of a facade occupy; see `facade.client.scans`.
+    """What the scans of a facade occupy; see `facade.query.client.scans`.
 
     Attributes:
         running: the number of unanswered requests by the address of their node.

@@ -23,9 +23,9 @@ from common.settings import Limits
 from common.telemetry import logs, request_context
 from facade import problem
 from facade.api.responses import Stream
-from facade.api.routes import error_response, route_of
 from facade.api.websocket import UPGRADE
 from facade.peer import PEER, HttpPeer
+from facade.routes import error_response, route_of
 from facade.scheduler import CONNECTION_CLOSED, Scheduler
 from facade.server.parser import Parser, Rejection
 

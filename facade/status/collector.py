@@ -20,11 +20,11 @@ from common.protocol.admin import HEALTH, Health, Inspect, LeaseInfo, Leases, Li
 from common.protocol.identity import Profile
 from common.protocol.messages import Lookup, LookupResult
 from common.telemetry.metrics import quantile
+from facade.alerts.status import AlertInquiry, AlertStatus, alert_warnings, why_unevaluated
 from facade.client.client import Client
 from facade.scheduler import SingleFlight
 from facade.status import recovery, topics
 from facade.status.agreement import agreement_warnings, disagreements, filter_warnings, listed_elsewhere, token_warnings
-from facade.status.alerts import AlertInquiry, AlertStatus, alert_warnings, why_unevaluated
 from facade.status.inquiry import Inquiry, TimedReply
 from facade.status.judgement import (
     DOWN,

@@ -10,8 +10,8 @@ from prometheus_client.registry import Collector
 
 from common.cluster.topic_metrics import topic_metrics
 from common.telemetry.metrics import RequestMetrics, gauges, new_registry
+from facade.alerts.status import alert_metrics
 from facade.client.client import Client
-from facade.status.alerts import alert_metrics
 from facade.status.collector import StatusCollector
 
 # These are the buckets of the histogram of durations. The last one is the default deadline.

@@ -17,7 +17,7 @@ from common.protocol.packed import topic_counts_of
 from common.protocol.search import Search
 from common.query.protocol.scans import Count, Counted
 from common.topics import includes, key_prefix
-from facade.client.scans import rest_of
+from facade.query.client.scans import rest_of
 from nodes.storage.values import HOUR_MS
 from tests.chaos.checker import WriteOutcome
 from tests.simulation.cluster import AUDIT, DEBUG, EPOCH_MS, NEVER, SHORT_LIVED

@@ -27,8 +27,8 @@ from common.protocol.messages import (
 )
 from common.query.parser import parse
 from common.query.protocol.search import encoded_search
-from facade.api.alerts import entries, validation
-from facade.api.alerts.schema import AlertRequest
+from facade.alerts import entries, validation
+from facade.alerts.schema import AlertRequest
 from nodes.alerts.service import AlertService
 from nodes.messages import MessagesNode
 from tests.support.alert_log import ModelLog, completed

@@ -17,9 +17,9 @@ from facade.api.responses import StreamSemaphore
 from facade.api.running import RunningQueries
 from facade.app import create_app
 from facade.client.client import Client
-from facade.client.subscriptions import Subscriptions
 from facade.ingest.encoding.maker import MessageMaker
 from facade.ingest.sink import Sink
+from facade.query.client.subscriptions import Subscriptions
 from facade.scheduler import Scheduler
 from facade.status.collector import StatusCollector
 from facade.status.metrics import FacadeMetrics

@@ -3,11 +3,11 @@
 import random
 
 from common.query.schema import TIME
-from facade.compare.counting import SAMPLE_MESSAGES
-from facade.compare.model import Against, Model, Shares
-from facade.compare.ranking import Ranking
-from facade.compare.sample import MessageSample
-from facade.compare.statistics import MatchCounts
+from facade.analysis.compare.counting import SAMPLE_MESSAGES
+from facade.analysis.compare.model import Against, Model, Shares
+from facade.analysis.compare.ranking import Ranking
+from facade.analysis.compare.sample import MessageSample
+from facade.analysis.compare.statistics import MatchCounts
 
 CUSTOMERS = [f"c{number:02}" for number in range(24)]
 VICTIM, NOISY, VERSION = "c08", "c05", "2.1"

@@ -22,7 +22,7 @@ PACKAGES = ("common", "facade", "nodes", "registry", "scripts")
 CLIENT = "scripts/client/"  # programs import it as `threefold`, so it knows nothing of the project, by relative imports
 HOME_OF = {  # the one subpackage that imports each of these libraries
     "zmq": ("common/rpc/",),
-    "falcon": ("facade/api/", "facade/app.py"),
+    "falcon": ("facade/",),
     "hazelcast": ("nodes/hazelcast/",),
     "pyiceberg": ("scripts/iceberg/",),
     "waitress": ("facade/server/",),
@@ -35,7 +35,7 @@ MAY_IMPORT_LOKI = {  # who may import each of Loki's packages
         "facade/ingest/filters/masking.py",  # a secret must not survive in the pushed line
     ),
     "common.query.loki": (
-        *("facade/ingest/loki/", "facade/api/loki/", "facade/logql/", "nodes/query/"),
+        *("facade/ingest/loki/", "facade/loki/", "facade/loki/logql/", "nodes/query/"),
         *("common/query/labels.py", "common/query/message.py", "common/query/tree.py"),
         *("facade/api/services.py", "facade/app.py", "common/config/schema.py"),
         "facade/ingest/sending/batch.py",  # a repeat must not change the time from which a line is restored

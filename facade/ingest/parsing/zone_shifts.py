@@ -1,4 +1,4 @@
-"""Notices live lines whose times were read in the wrong zone, and gives them a note for `facade.sources`.
+"""Notices live lines whose times were read in the wrong zone, and gives them a note for `facade.analysis.sources`.
 
 A stored record does not say when it was written, so only ingestion can tell such a line from a backlog. It compares
 with the file's last change and not with the arrival, which an outage delays. No time is changed, as this is a guess.

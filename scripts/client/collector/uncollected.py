@@ -1,7 +1,7 @@
 """--discover: repeats the search of `threefold setup`, and stores a report of the live logs that no source covers.
 
 Each report replaces the previous one of its host, so it bypasses the delivery, as a heartbeat does.
-`facade.api.read.uncollected` reads the reports.
+`facade.analysis.sources.uncollected` reads the reports.
 """
 
 import glob

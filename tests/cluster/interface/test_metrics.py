@@ -9,7 +9,7 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from common.alerts.protocol import RuleReport
-from facade.status.alerts import AlertStatus, alert_metrics
+from facade.alerts.status import AlertStatus, alert_metrics
 from scripts.launcher.processes import ROOT
 from tests.support.servers import metric_values, scrape
 from tests.support.waiting import eventually

@@ -4,7 +4,7 @@ from contextlib import closing
 
 import pytest
 
-from facade.client.subscriptions import Subscriptions
+from facade.query.client.subscriptions import Subscriptions
 from facade.scheduler import Scheduler
 from tests.support.facade import MemorySystem
 from tests.support.virtual_time import VirtualLoop

@@ -11,12 +11,12 @@ from common import durations, ids
 from common.errors import RequestError
 from common.protocol.content import Message
 from common.query import parser
-from facade.api import query
-from facade.api.alerts import validation
-from facade.api.alerts.schema import AlertRequest
-from facade.api.loki.parameters import Parameters, TimeRange
-from facade.api.read import counts, feed, table
-from facade.logql import literals
+from facade.alerts import validation
+from facade.alerts.schema import AlertRequest
+from facade.loki.logql import literals
+from facade.loki.parameters import Parameters, TimeRange
+from facade.query import counts, feed, table
+from facade.query import selection as query
 from scripts import cli
 from tests.support.javascript import results_in_page
 from tests.support.selection.cases import quick_only

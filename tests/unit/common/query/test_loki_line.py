@@ -6,7 +6,7 @@ import pytest
 
 from common.query.loki import filters
 from common.query.loki.line import ERROR, ERROR_DETAILS, LabelledLine
-from facade.logql.parser import parse_log
+from facade.loki.logql.parser import parse_log
 
 
 def after(stages, text):

@@ -9,7 +9,7 @@ from common.query.loki.notes import PushedEntry
 from common.query.loki.readings import YES, Asked, PushReading
 from common.query.loki.stages import LineFilter
 from common.query.tree import EVERYTHING, Builtin, Contains, OneOf
-from facade.logql.parser import parse_log
+from facade.loki.logql.parser import parse_log
 
 ENTRY = PushedEntry("took=2ms size=1KiB n=many empty=", {"job": "web", "app": "shop"}, {"trace": "t"})
 

@@ -24,7 +24,7 @@ from common.telemetry import request_context, tracing
 from facade.api.responses import StreamSemaphore
 from facade.app import create_app
 from facade.client.client import Client
-from facade.client.subscriptions import Subscriptions
+from facade.query.client.subscriptions import Subscriptions
 from facade.scheduler import Scheduler
 from facade.status.collector import StatusCollector
 from facade.status.metrics import FacadeMetrics

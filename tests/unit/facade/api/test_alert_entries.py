@@ -1,4 +1,4 @@
-"""Tests of facade.api.alerts.entries and views: what a change of a rule keeps, and what a response shows of it."""
+"""Tests of facade.alerts.entries and views: what a change of a rule keeps, and what a response shows of it."""
 
 from types import SimpleNamespace
 
@@ -11,7 +11,7 @@ from common.alerts.notifications import Notification, Occasion
 from common.alerts.protocol import AlertReport, Notified, RuleReport
 from common.alerts.rules import GroupMute, Retirement, Rule, RuleKind
 from common.protocol.search import NO_SEARCH
-from facade.api.alerts import entries, views
+from facade.alerts import entries, views
 
 RULE = Rule(name="r", query="", search=NO_SEARCH, notify=("ops",), by=("host",), absent_ms=60_000)
 MADE, CHANGED = ids.first_id(1_000), ids.first_id(2_000)

@@ -1,10 +1,10 @@
-"""Tests of facade.api.alerts.firings and bounded: when a preview says that a rule would have fired."""
+"""Tests of facade.alerts.firings and bounded: when a preview says that a rule would have fired."""
 
 from common.alerts.rules import Rule
 from common.protocol.search import NO_SEARCH
-from facade.api.alerts import firings
-from facade.api.alerts.bounded import ranges
-from facade.api.alerts.firings import Firing, StepMatches
+from facade.alerts import firings
+from facade.alerts.bounded import ranges
+from facade.alerts.firings import Firing, StepMatches
 
 
 def rule(**options):

@@ -12,9 +12,9 @@ from common.errors import UnavailableError
 from common.protocol.content import Message
 from common.query.protocol.tables import decoded_plan
 from common.telemetry.metrics import Timing
-from facade.api.alerts import new_kinds, preview, senders
-from facade.api.alerts.bounded import BoundedTables, ExhaustedError
-from facade.api.alerts.senders import Senders, WatchFacts
+from facade.alerts import new_kinds, preview, senders
+from facade.alerts.bounded import BoundedTables, ExhaustedError
+from facade.alerts.senders import Senders, WatchFacts
 from tests.support.facade import NODES
 from tests.unit.facade.api.test_alert_validation import rule
 

@@ -1,11 +1,11 @@
-"""Tests of facade.api.alerts.validation: the limits of a rule, and the form in which it is stored."""
+"""Tests of facade.alerts.validation: the limits of a rule, and the form in which it is stored."""
 
 import pytest
 
 from common.errors import RequestError
 from common.protocol.content import NAME_CHARACTERS
-from facade.api.alerts import validation
-from facade.api.alerts.schema import AlertRequest
+from facade.alerts import validation
+from facade.alerts.schema import AlertRequest
 
 WINDOW = {"above": 0, "window": "5m"}
 

@@ -19,11 +19,12 @@ from common.protocol.search import NO_SEARCH, Search
 from common.query.protocol.search import staged_of
 from common.security.tokens import Scope, Token, Tokens, digest_of
 from common.telemetry.metrics import Timing
-from facade.api.advisor import rules as advisor
-from facade.api.alerts import bounded, handlers, new_kinds, preview, senders
-from facade.api.alerts.senders import WatchFacts
+from facade.alerts import advice as advisor
+from facade.alerts import bounded, handlers, new_kinds, preview, senders
+from facade.alerts import evaluator as alerts
+from facade.alerts.senders import WatchFacts
 from facade.auth.access import Access
-from facade.client import alerts, objects
+from facade.client import objects
 from scripts import tokens
 from tests.support.alert_api import DESTINATIONS, ScriptedEvaluator
 from tests.support.facade import MESSAGES, MemorySystem
@@ -959,7 +960,7 @@ def test_a_rule_is_shown_although_the_search_for_its_warnings_fails(api, monkeyp
     ],
 )
 def test_a_mistaken_rule_has_a_warning_everywhere_until_it_matches(api, monkeypatch, typed, meant):
-    monkeypatch.setattr("facade.api.advisor.lookups.CHECK_S", float("inf"))
+    monkeypatch.setattr("facade.query.advisor.lookups.CHECK_S", float("inf"))
 
     def shown():
         rule = RULE | {"query": typed}

@@ -14,10 +14,12 @@ from common.errors import Cause, UnavailableError
 from common.protocol.content import Message, canonical
 from common.protocol.messages import NOT_ERASABLE, Code, Failure, failure
 from common.security.tokens import Scope, Token, TokenEntry, Tokens, digest_of
-from facade.api import erasures, json_body, matched_fields
+from facade.api import json_body
 from facade.api.responses import StreamSemaphore
 from facade.auth.access import Access
 from facade.client.client import Client
+from facade.query.erasure import handlers as erasures
+from facade.query.erasure import matched_fields
 from facade.scheduler import CONNECTION_CLOSED
 from scripts import tokens
 from tests.support.facade import MemorySystem

@@ -13,9 +13,9 @@ from common import ids
 from common.protocol.content import Message
 from facade import offload
 from facade.api import websocket
-from facade.api.loki import context
-from facade.api.loki.parameters import CATEGORIZE, FLAGS_HEADER, FORM_BYTES
-from facade.logql import label_lists, lines, volumes
+from facade.loki import context
+from facade.loki.logql import label_lists, lines, volumes
+from facade.loki.parameters import CATEGORIZE, FLAGS_HEADER, FORM_BYTES
 from facade.memory import LogqlMemory, MemoryPool, ServerMemory
 from facade.scheduler import connection_closed
 from tests.support.facade import NODES

@@ -9,11 +9,11 @@ from falcon.testing import create_req
 from common import ids
 from common.errors import RequestError
 from common.query.loki.line import LabelledLine
-from facade.api.loki import encoding
-from facade.api.loki.parameters import FLAGS_HEADER, FORM_BYTES, Parameters, TimeRange, wants_categories
-from facade.api.read.table import FORM
-from facade.logql.lines import StreamEntry
-from facade.logql.metrics.evaluation import Series
+from facade.loki import encoding
+from facade.loki.logql.lines import StreamEntry
+from facade.loki.logql.metrics.evaluation import Series
+from facade.loki.parameters import FLAGS_HEADER, FORM_BYTES, Parameters, TimeRange, wants_categories
+from facade.query.table import FORM
 
 NOW_S = 1_700_000_000
 SECOND_NS = 10**9

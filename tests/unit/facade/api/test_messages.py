@@ -9,7 +9,7 @@ from common import ids
 from common.protocol.content import Message
 from common.protocol.messages import PAGE_MESSAGES, Read
 from facade.api.responses import StreamSemaphore
-from facade.api.write.messages import FAILURES
+from facade.ingest.api.messages import FAILURES
 from tests.support.facade import MESSAGES, NODES, MemorySystem
 from tests.support.memory_node import MemoryNode
 

@@ -1,4 +1,4 @@
-"""Tests of facade.api.query: the parameters of a read."""
+"""Tests of facade.query.selection: the parameters of a read."""
 
 import pytest
 
@@ -8,7 +8,7 @@ from common.protocol.content import NAME_CHARACTERS, Message, canonical
 from common.protocol.search import CONTAINS_CHARACTERS, FIELDS, Search
 from common.query.protocol.search import Matcher
 from common.query.syntax.conditions import TERMS
-from facade.api import query
+from facade.query import selection as query
 
 ID = "01a20d87-7b0a-70c1-9ffa-9ccb986e879e"
 HIGHER_ID = "01a20d88-7b0a-70c1-9ffa-9ccb986e879e"

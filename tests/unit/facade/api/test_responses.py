@@ -17,12 +17,12 @@ from common.protocol.messages import PAGE_BYTES, PAGE_MESSAGES, Page
 from common.protocol.search import NO_SEARCH, Search
 from common.telemetry.metrics import Timing
 from facade.api import responses
-from facade.api.query import Query
-from facade.api.read import events
-from facade.api.read.feed import Feed
-from facade.api.read.presenter import Presenter, message_body
 from facade.api.responses import Stream, StreamSemaphore
-from facade.client.scans import DividedScan
+from facade.query import events
+from facade.query.client.scans import DividedScan
+from facade.query.feed import Feed
+from facade.query.presenter import Presenter, message_body
+from facade.query.selection import Query
 from facade.scheduler import connection_closed
 from tests.support.facade import MemorySystem
 from tests.support.memory_node import MemoryNode

@@ -1,12 +1,12 @@
-"""Tests of facade.api.routes: the scope of each route, and what holds for all that store messages."""
+"""Tests of facade.routes: the scope of each route, and what holds for all that store messages."""
 
 import re
 
 import pytest
 
 from common.security.tokens import Scope, Token, Tokens, digest_of
-from facade.api.routes import ROUTES
 from facade.auth.access import Access
+from facade.routes import ROUTES
 from scripts import tokens
 from tests.support import route_walk
 from tests.support.facade import NODES

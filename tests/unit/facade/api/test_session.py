@@ -12,12 +12,12 @@ from common.cluster.settings import differences
 from common.errors import ConfigError
 from common.security.tokens import Scope, Token, Tokens, digest_of
 from facade.api.page import PAGES, page_documents
-from facade.api.routes import ROUTES
 from facade.auth import cookie
 from facade.auth.access import SIGNED_IN_STREAM_S, Access
 from facade.auth.origins import Origins
 from facade.auth.sso import SingleSignOn
-from facade.client.subscriptions import Subscriptions
+from facade.query.client.subscriptions import Subscriptions
+from facade.routes import ROUTES
 from scripts import tokens
 from tests.support.manual import blocks
 from tests.support.waiting import ManualClock

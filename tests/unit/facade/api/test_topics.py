@@ -16,10 +16,10 @@ from common.protocol.search import NO_SEARCH
 from common.security.tokens import Scope, Token, Tokens, digest_of
 from common.settings import RoleSettings, SsoSettings
 from common.telemetry.metrics import Timing
-from facade.api.read.feed import Feed
 from facade.auth.access import Access
 from facade.auth.sso import SingleSignOn
-from facade.client.subscriptions import Subscriptions
+from facade.query.client.subscriptions import Subscriptions
+from facade.query.feed import Feed
 from scripts import tokens
 from tests.support import route_walk
 from tests.support.alert_api import DESTINATIONS, ScriptedEvaluator

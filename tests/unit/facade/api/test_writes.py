@@ -1,4 +1,4 @@
-"""Tests of facade.api.write: the parameters of each route, and what its response tells a shipper."""
+"""Tests of facade.ingest.api: the parameters of each route, and what its response tells a shipper."""
 
 import json
 
@@ -6,7 +6,7 @@ import pytest
 
 from common.errors import UnavailableError
 from common.topics import FilterSettings
-from facade.api.write.messages import FAILURES, RESULTS_THAT_FIT
+from facade.ingest.api.messages import FAILURES, RESULTS_THAT_FIT
 from facade.ingest.filters.topic import Filters
 from facade.peer import PEER
 from tests.support.facade import NODES

@@ -8,12 +8,12 @@ import pytest
 from common.errors import CrossSiteError, ForbiddenError, MisdirectedError, RateError, UnauthenticatedError
 from common.security.tokens import Scope, Token, Tokens, digest_of
 from common.settings import SsoSettings
-from facade.api.routes import ROUTES
 from facade.auth import cookie
 from facade.auth.access import SIGNED_IN_STREAM_S, Access, has_credentials
 from facade.auth.origins import Origins
 from facade.auth.principal import Principal
 from facade.auth.sso import SingleSignOn
+from facade.routes import ROUTES
 from scripts import tokens
 from tests.support.waiting import ManualClock
 

@@ -13,7 +13,7 @@ from common.query.saved_searches import TOPIC
 from common.security.tokens import Scope, Token, Tokens, digest_of
 from facade.auth.access import Access
 from facade.auth.cluster_tokens import ClusterTokens
-from facade.auth.owners import OwnerBinder
+from facade.query.saved.owners import OwnerBinder
 from scripts import tokens
 
 
@@ -131,7 +131,7 @@ def test_searches_of_0_4_0_are_bound_at_the_next_poll_after_an_outage(server, mo
     server.ask("first", "DELETE", "/v1/searches/removed")
     with monkeypatch.context() as patched:
         patched.setattr(
-            "facade.auth.owners.objects.read", Mock(side_effect=UnavailableError("logging-service", "down"))
+            "facade.query.saved.owners.objects.read", Mock(side_effect=UnavailableError("logging-service", "down"))
         )
         server.binder.poll()
     server.binder.poll()

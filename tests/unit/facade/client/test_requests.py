@@ -25,10 +25,11 @@ from common.protocol.search import NO_SEARCH
 from common.query.protocol.scans import Count, Counted
 from common.query.protocol.tables import Tabulate, Tabulated
 from common.telemetry.metrics import Timing
-from facade.client import alerts, connection, objects
+from facade.alerts import evaluator as alerts
+from facade.client import connection, objects
 from facade.client.client import COMPARISONS, FEED_READS, WAITING_COMPARISONS, Client
 from facade.client.posts import BATCH_SHARE
-from facade.client.tables import fetch_table
+from facade.query.client.tables import fetch_table
 from tests.support.facade import MESSAGES, NODES, REGISTRY
 from tests.unit.facade.client.test_client import POLICY
 

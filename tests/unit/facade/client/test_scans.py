@@ -1,4 +1,4 @@
-"""Tests of facade.client.scans and tables: the splits of a scan, and the choice of nodes."""
+"""Tests of facade.query.client.scans and tables: the splits of a scan, and the choice of nodes."""
 
 import math
 
@@ -11,11 +11,11 @@ from common.protocol.content import Message
 from common.protocol.messages import Page, Read
 from common.query.protocol.tables import Tabulate, Tabulated
 from common.telemetry.metrics import Timing
-from facade.api import query
-from facade.client import scans
 from facade.client.client import ScanLoad
-from facade.client.scans import DividedScan, Merger, rest_of
-from facade.client.tables import fetch_table
+from facade.query import selection as query
+from facade.query.client import scans
+from facade.query.client.scans import DividedScan, Merger, rest_of
+from facade.query.client.tables import fetch_table
 
 IDS = [ids.first_id(time_ms) for time_ms in range(1, 10)]
 

@@ -14,9 +14,9 @@ from common.protocol.content import Message
 from common.protocol.position import Position
 from common.protocol.search import NO_SEARCH, Search
 from common.telemetry.metrics import Timing
-from facade.api.read import events
-from facade.api.read.feed import Feed
-from facade.client.subscriptions import BACKLOG_MESSAGES, FeedDelivery, Subscription
+from facade.query import events
+from facade.query.client.subscriptions import BACKLOG_MESSAGES, FeedDelivery, Subscription
+from facade.query.feed import Feed
 from nodes.storage.values import Range
 from tests.support.facade import NODES, MemorySystem
 from tests.support.memory_node import MemoryNode

@@ -1,1 +1,1 @@
-"""Tests of `facade.compare`."""
+"""Tests of `facade.analysis.compare`."""

@@ -4,9 +4,9 @@ import itertools
 
 import pytest
 
-from facade.compare import ranking
-from facade.compare.model import Against, Expected, FindingKind, Trait
-from facade.compare.statistics import MatchCounts
+from facade.analysis.compare import ranking
+from facade.analysis.compare.model import Against, Expected, FindingKind, Trait
+from facade.analysis.compare.statistics import MatchCounts
 from tests.support.traffic import findings
 
 CUSTOMERS = "abcdefgh"

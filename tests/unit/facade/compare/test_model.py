@@ -2,8 +2,8 @@
 
 import pytest
 
-from facade.compare.model import Against, Expected, FindingKind, Model, Shares
-from facade.compare.statistics import MatchCounts
+from facade.analysis.compare.model import Against, Expected, FindingKind, Model, Shares
+from facade.analysis.compare.statistics import MatchCounts
 
 TOTAL = MatchCounts(1_000, 100_000, 1_000, 100_000)
 

@@ -1,10 +1,10 @@
 """A sample is counted for any group of values."""
 
 from common.query.schema import TIME
-from facade.compare import sample as sample_module
-from facade.compare.model import FEWEST_MATCHES, Trait
-from facade.compare.sample import MessageSample
-from facade.compare.statistics import MatchCounts
+from facade.analysis.compare import sample as sample_module
+from facade.analysis.compare.model import FEWEST_MATCHES, Trait
+from facade.analysis.compare.sample import MessageSample
+from facade.analysis.compare.statistics import MatchCounts
 
 HOST_A, VERSION_2 = Trait("host", "a"), Trait("version", "2")
 CELLS = [

@@ -6,9 +6,9 @@ import random
 
 import pytest
 
-from facade.compare import statistics
-from facade.compare.model import Against, Expected, FindingKind, Model
-from facade.compare.statistics import MatchCounts
+from facade.analysis.compare import statistics
+from facade.analysis.compare.model import Against, Expected, FindingKind, Model
+from facade.analysis.compare.statistics import MatchCounts
 
 
 def test_a_score_is_the_square_of_a_z_value():

@@ -2,8 +2,8 @@
 
 import pytest
 
-from facade.compare import terms
-from facade.compare.model import Trait
+from facade.analysis.compare import terms
+from facade.analysis.compare.model import Trait
 
 
 @pytest.mark.parametrize(

@@ -11,8 +11,8 @@ from common.query.expressions import Value
 from common.query.loki import required
 from common.query.loki.line import LabelledLine
 from common.query.loki.readings import Asked, PushReading
-from facade.logql.parser import parse_log
-from facade.logql.translation import WHOLE_LINE, Translation, either
+from facade.loki.logql.parser import parse_log
+from facade.loki.logql.translation import WHOLE_LINE, Translation, either
 from nodes.query.evaluation.filters import Evaluator
 from nodes.query.evaluation.pushed import pipeline, records
 from nodes.query.evaluation.rows import BatchRows

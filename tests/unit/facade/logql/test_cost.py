@@ -3,8 +3,8 @@
 import pytest
 
 from common.query.protocol.search import search_cost
-from facade.logql.parser import parse
-from facade.logql.translation import Translation
+from facade.loki.logql.parser import parse
+from facade.loki.logql.translation import Translation
 from nodes.query.resources.limits import UNLIMITED_COST
 
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from facade.logql.detection import DetectedField, label_cardinalities
+from facade.loki.logql.detection import DetectedField, label_cardinalities
 
 
 @pytest.mark.parametrize(

@@ -6,8 +6,8 @@ from types import SimpleNamespace
 
 import lark
 
-from facade.api.loki import handlers
-from facade.logql import parser
+from facade.loki import handlers
+from facade.loki.logql import parser
 
 
 def test_the_loop_serves_others_while_the_parser_is_built(system, http, monkeypatch):

@@ -3,7 +3,7 @@
 import pytest
 
 from common.errors import RequestError
-from facade.logql import literals
+from facade.loki.logql import literals
 
 
 @pytest.mark.parametrize(

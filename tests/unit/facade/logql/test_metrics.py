@@ -15,10 +15,10 @@ from common.errors import RequestError, UnavailableError
 from common.protocol.content import Message
 from common.query.steps import ALL_MS
 from common.telemetry.metrics import Timing
-from facade.logql import lines, source
-from facade.logql.metrics import evaluation, ranges, relabelling, sliding
-from facade.logql.metrics.grid import Grid, millisecond_of
-from facade.logql.parser import parse
+from facade.loki.logql import lines, source
+from facade.loki.logql.metrics import evaluation, ranges, relabelling, sliding
+from facade.loki.logql.metrics.grid import Grid, millisecond_of
+from facade.loki.logql.parser import parse
 from facade.memory import LogqlMemory
 from nodes.query.reducers.table import reducer
 from nodes.storage.index import Cube

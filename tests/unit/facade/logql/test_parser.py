@@ -7,9 +7,9 @@ import pytest
 from common.errors import RequestError
 from common.query.loki.stages import LabelMatcher, LineFilter, LogQuery, NumberFilter
 from facade import problem
-from facade.logql import parser, syntax
-from facade.logql.parser import parse
-from facade.logql.pipeline import LogPipeline
+from facade.loki.logql import parser, syntax
+from facade.loki.logql.parser import parse
+from facade.loki.logql.pipeline import LogPipeline
 
 
 @pytest.mark.parametrize(

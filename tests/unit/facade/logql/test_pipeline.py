@@ -11,8 +11,8 @@ from common.errors import CostlyQueryError, RequestError
 from common.protocol.content import Message
 from common.query.plan import SEARCH_STAGES
 from common.query.protocol.search import Matcher
-from facade.logql.parser import parse_log
-from facade.logql.pipeline import LogPipeline
+from facade.loki.logql.parser import parse_log
+from facade.loki.logql.pipeline import LogPipeline
 from nodes.query.evaluation.searching import matching
 from nodes.storage.batch import MessageBatch
 from tests.support.selection.cases import quick_only
@@ -208,14 +208,14 @@ def test_an_empty_template_removes_a_label():
 
 
 def test_a_line_that_takes_too_long_is_refused(monkeypatch):
-    monkeypatch.setattr("facade.logql.pipeline.LINE_S", -1)
+    monkeypatch.setattr("facade.loki.logql.pipeline.LINE_S", -1)
 
     with pytest.raises(CostlyQueryError, match="for one line"):
         lines("{} | json")
 
 
 def test_filters_that_are_too_long_for_the_nodes_are_refused(monkeypatch):
-    monkeypatch.setattr("facade.logql.translation.TREE_CHARACTERS", 10)
+    monkeypatch.setattr("facade.loki.logql.translation.TREE_CHARACTERS", 10)
 
     with pytest.raises(RequestError, match="too long together"):
         lines('{app="web"}')

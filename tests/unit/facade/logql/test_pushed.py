@@ -21,8 +21,8 @@ from common.query.message import DecodedMessage
 from common.query.protocol.search import Matcher, condition_of
 from common.query.spellings import as_sent
 from facade.ingest.encoding.maker import MessageMaker
-from facade.logql.parser import parse_log
-from facade.logql.pipeline import LogPipeline
+from facade.loki.logql.parser import parse_log
+from facade.loki.logql.pipeline import LogPipeline
 from nodes.query.evaluation.pushed import pipeline, records
 from nodes.query.evaluation.searching import matching
 from nodes.query.shortcuts import line_sizes, pruning

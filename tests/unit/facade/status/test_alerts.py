@@ -1,4 +1,4 @@
-"""Tests of facade.status.alerts: the warnings and metrics about alert rules."""
+"""Tests of facade.alerts.status: the warnings and metrics about alert rules."""
 
 from unittest.mock import Mock
 
@@ -13,7 +13,7 @@ from common.errors import UnavailableError
 from common.protocol.content import Message
 from common.protocol.messages import LookupResult, Page, Read
 from common.protocol.search import NO_SEARCH
-from facade.status.alerts import (
+from facade.alerts.status import (
     LAG_S,
     MISSED_MS,
     RECOUNT_S,
@@ -298,7 +298,7 @@ def test_a_late_evaluator_that_is_listed_still_counts(cluster):
 
 
 def test_known_rules_are_counted_again_in_the_background_only_now_and_then_and_a_failure_changes_nothing(monkeypatch):
-    monkeypatch.setattr("facade.status.alerts.objects.read", Mock(side_effect=UnavailableError("logging-service", "")))
+    monkeypatch.setattr("facade.alerts.status.objects.read", Mock(side_effect=UnavailableError("logging-service", "")))
     clock, scheduler, asking = Mock(return_value=0.0), Mock(), Mock()
     inquiry = AlertInquiry(Mock(scheduler=scheduler), asking, answer_s=0.2, clock=clock)
 

@@ -10,8 +10,8 @@ from common.client.log import LogClient
 from common.protocol.content import Message
 from common.protocol.messages import LookupResult
 from common.query.protocol.tables import Tabulate
-from facade.api.alerts import validation
-from facade.api.alerts.schema import AlertRequest
+from facade.alerts import validation
+from facade.alerts.schema import AlertRequest
 from nodes.alerts.conditions import ConditionState
 from nodes.alerts.conditions.notifier import RuleNotifier
 from nodes.alerts.conditions.tables import Tables

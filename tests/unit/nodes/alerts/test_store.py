@@ -7,7 +7,7 @@ import pytest
 
 from common.client.objects import KEEP_MS
 from common.errors import UnavailableError
-from facade.api.alerts import entries
+from facade.alerts import entries
 from nodes.alerts.conditions import ConditionState
 from nodes.alerts.conditions.state import GroupState
 from nodes.alerts.restore_notice import announce_restore

@@ -13,7 +13,7 @@ from common.errors import TableLimitError
 from common.memory import ROOMY
 from common.protocol.content import canonical
 from common.protocol.replication import Record
-from facade.api.read.table import parse
+from facade.query.table import parse
 from nodes.query.reducers import shards
 from nodes.query.resources import spill
 from nodes.query.scanner import Scanner

@@ -8,9 +8,9 @@ import pytest
 from common.config import Limits
 from common.errors import RequestError
 from facade import coding
-from facade.api import query
 from facade.api.openapi import IN_PATHS, OPERATIONS
 from facade.ingest.protocols import native
+from facade.query import selection as query
 
 MESSAGES = OPERATIONS["/v1/messages"]
 

@@ -1,1 +1,1 @@
-"""Tests of facade.api.read."""
+"""Tests of facade.query."""

@@ -8,7 +8,7 @@ from unittest.mock import ANY
 import pytest
 
 from common.analysis.changes import reading
-from facade.api.read import changes as route
+from facade.analysis import changes as route
 from tests.support.changes import DAY, HOUR, MINUTE, START, lines, moment, ndjson, requests, scattered
 
 BEFORE, END = -20 * MINUTE, 10 * MINUTE  # The usual range is from 0 to END.

@@ -7,10 +7,10 @@ import pytest
 from common import ids
 from common.protocol.content import Message
 from common.query.protocol.search import Matcher
-from facade.api import query
-from facade.compare import counting
-from facade.compare.model import Trait
-from facade.compare.terms import Terms
+from facade.analysis.compare import counting
+from facade.analysis.compare.model import Trait
+from facade.analysis.compare.terms import Terms
+from facade.query import selection as query
 from nodes.query.reducers import samples
 from tests.unit.facade.api.read.conftest import BEGIN_MS
 
@@ -356,7 +356,7 @@ def test_without_a_query_and_a_start_the_range_is_at_most_an_hour(store, get):
 
 @pytest.mark.slow
 def test_candidates_that_were_not_examined_are_announced(store, get, monkeypatch):
-    monkeypatch.setattr("facade.compare.ranking.CANDIDATES", 1)
+    monkeypatch.setattr("facade.analysis.compare.ranking.CANDIDATES", 1)
     store([{"level": "error", "host": "bad", "zone": "z"}, *stretch(3, 0)] * 30)
 
     answer = get("compare", q="level>=error")

@@ -10,11 +10,11 @@ from common.errors import UnavailableError
 from common.query.protocol.scans import Sampled
 from common.query.text import NOTES
 from common.telemetry.metrics import Timing
-from facade.api import query
-from facade.compare import counting
-from facade.compare.counting import ClusterSource, Period
-from facade.compare.model import Against
-from facade.compare.statistics import MatchCounts
+from facade.analysis.compare import counting
+from facade.analysis.compare.counting import ClusterSource, Period
+from facade.analysis.compare.model import Against
+from facade.analysis.compare.statistics import MatchCounts
+from facade.query import selection as query
 from tests.unit.facade.api.read.scripted import ScriptedNode, surveyed, values
 
 RANGE = Period(1_000, 4_000)

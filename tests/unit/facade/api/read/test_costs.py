@@ -8,7 +8,7 @@ from common.errors import CostlyQueryError
 from common.protocol.messages import Code, failure
 from common.query.parser import parse
 from common.query.tree import compiled
-from facade.api import query
+from facade.query import selection as query
 from facade.scheduler import CONNECTION_CLOSED
 from tests.support.costly import COSTLY_QUERY, long_text
 from tests.support.facade import MemorySystem

@@ -11,7 +11,7 @@ from common.errors import RequestError
 from common.query.protocol.scans import Counted, StepCount, Surveyed
 from common.query.protocol.summaries import SentSummary
 from common.telemetry.metrics import Timing
-from facade.api.read import counts, fields
+from facade.query import counts, fields
 from tests.unit.facade.api.read.conftest import BEGIN_MS
 from tests.unit.facade.api.read.scripted import ScriptedNode
 

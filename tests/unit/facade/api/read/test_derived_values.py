@@ -5,7 +5,7 @@ import pytest
 from common.alerts.destinations.links import group_query
 from common.query import numbers, tree
 from common.query.protocol.search import upgraded_search
-from facade.api import query
+from facade.query import selection as query
 
 SHIPPED = [
     {"resource.service.name": "shop", "resource.host.name": "web-1", "host": "shop.example"},

@@ -19,9 +19,10 @@ from common.protocol.messages import Code, Page, Read
 from common.protocol.search import Search
 from common.query.protocol.scans import Count, Counted, ScanRequest
 from common.telemetry.metrics import Timing
-from facade.api.read import counts, patterns
-from facade.client import scans
-from facade.client.scans import DividedScan
+from facade.analysis import patterns
+from facade.query import counts
+from facade.query.client import scans
+from facade.query.client.scans import DividedScan
 from nodes.query.resources.memory import DEFAULT_MEMORY, QueryMemory
 from nodes.storage.values import SegmentLimits
 from tests.support.facade import NODES
@@ -314,7 +315,7 @@ def test_counts_end_at_the_same_step(system, network, journal_of):
 @pytest.mark.parametrize("options", [{}, {"by": "user", "top": 2}, {"by": "user"}])
 def test_steps_that_are_cut_anywhere_are_listed_once_and_whole(get, network, journal_of, monkeypatch, options):
     """Segments overlap, some seconds are empty, and replies and responses are full after seven steps."""
-    for module in ("nodes.query.reducers", "facade.api.read"):
+    for module in ("nodes.query.reducers", "facade.query"):
         monkeypatch.setattr(f"{module}.counts.PAGE_MESSAGES", 7)
     monkeypatch.setattr("nodes.storage.log.windows.MOST_GROUPS", 1)
     rng, messages, expected = random.Random(1), [], defaultdict(Counter)

@@ -13,8 +13,8 @@ from common.query.dimensions import KIND, KIND_PER_FRAME
 from common.query.dropping import parse_drop
 from common.query.protocol.scans import Count
 from common.query.protocol.search import Matcher
-from facade.api import query
 from facade.ingest.filters.dropping import Dropper
+from facade.query import selection as query
 from nodes.storage.values import SegmentLimits
 from tests.support.exceptions import EXCEPTIONS, python
 

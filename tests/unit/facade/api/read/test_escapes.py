@@ -5,7 +5,7 @@ import math
 
 import pytest
 
-from facade.api.advisor import escapes, lookups
+from facade.query.advisor import escapes, lookups
 
 
 @pytest.fixture

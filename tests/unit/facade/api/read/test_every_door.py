@@ -10,7 +10,7 @@ import pytest
 from common import ids
 from common.protocol.content import Message, canonical
 from common.query.protocol.search import Matcher
-from facade.api import query
+from facade.query import selection as query
 from tests.support.alert_world import START_MS, AlertWorld, new_id
 from tests.support.selection.cases import quick_only
 from tests.support.virtual_time import in_virtual_time

@@ -11,7 +11,7 @@ from common.protocol.content import Message
 from common.query.cost import TimeBudget
 from common.query.parser import parse
 from common.query.protocol.search import Matcher, encoded_search
-from facade.api.advisor import omissions
+from facade.query.advisor import omissions
 from nodes.query.shortcuts.prefilter import SharedFilter, prefilter_of
 from nodes.query.watches.matching import matches_of
 from nodes.storage.batch import MessageBatch

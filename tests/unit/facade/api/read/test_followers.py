@@ -12,8 +12,8 @@ from common.protocol.position import NOW, Position
 from common.protocol.search import NO_SEARCH, Search
 from common.query.cost import INLINE_WORK
 from common.telemetry.metrics import Timing
-from facade.api.read import feed
-from facade.client.subscriptions import BACKLOG_BYTES, Subscriptions
+from facade.query import feed
+from facade.query.client.subscriptions import BACKLOG_BYTES, Subscriptions
 
 ORIGIN = 2
 

@@ -12,9 +12,9 @@ from common.protocol.content import Message
 from common.protocol.messages import Arrived
 from common.protocol.search import NO_SEARCH, Search
 from common.telemetry.metrics import Timing
-from facade.api.read import events, feed
-from facade.api.read.feed import Feed
-from facade.client.subscriptions import FeedDelivery
+from facade.query import events, feed
+from facade.query.client.subscriptions import FeedDelivery
+from facade.query.feed import Feed
 
 
 def page(*texts, more=True, truncated=False):

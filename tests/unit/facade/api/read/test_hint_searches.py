@@ -13,12 +13,12 @@ from common.protocol.content import Message, canonical
 from common.protocol.messages import Page
 from common.query.protocol.scans import Surveyed
 from common.query.protocol.summaries import SentSummary
-from facade.api import query
-from facade.api.advisor import answers, lookups, omissions, screening, unreadable
-from facade.api.advisor.findings import FieldUse, hint_of
-from facade.api.advisor.missing import field as missing_field
-from facade.api.advisor.missing import field_of_groups, field_of_plan
-from facade.api.read import table
+from facade.query import selection as query
+from facade.query import table
+from facade.query.advisor import answers, lookups, omissions, screening, unreadable
+from facade.query.advisor.findings import FieldUse, hint_of
+from facade.query.advisor.missing import field as missing_field
+from facade.query.advisor.missing import field_of_groups, field_of_plan
 from tests.unit.facade.api.read.conftest import BEGIN_MS
 from tests.unit.facade.api.read.scripted import ScriptedNode
 

@@ -7,7 +7,7 @@ import pytest
 
 from common.formats.lines.catalog import FormatCatalog
 from common.formats.lines.description import FormatDescription
-from facade.api.advisor import late_formats, lookups
+from facade.query.advisor import late_formats, lookups
 
 SLOW = "2025-11-04 08:00:00.000 UTC [147] LOG:  duration: {} ms  statement: SELECT 1"
 DB = {"service": "db", "log.file.path": "/var/log/postgresql/postgresql-15-main.log"}

@@ -7,8 +7,8 @@ from common.errors import RequestError
 from common.query.dimensions import VALUE_CHARACTERS, key_of
 from common.query.protocol.summaries import SentSummary
 from common.query.reducers.summaries import Summary
-from facade.api.read import counts
-from facade.api.read.groups import Listing, merge_similar, plain_step_of, step_of
+from facade.query import counts
+from facade.query.groups import Listing, merge_similar, plain_step_of, step_of
 
 
 def step(values, *, messages, top=2, is_partial=False):

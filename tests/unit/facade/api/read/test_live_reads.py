@@ -11,11 +11,11 @@ from common.errors import CostlyQueryError
 from common.protocol.content import Message
 from common.protocol.messages import PAGE_MESSAGES
 from facade.api import websocket
-from facade.api.read import events
-from facade.api.read.feed import Feed
 from facade.api.responses import StreamSemaphore, aborting
 from facade.auth.access import Access
-from facade.client.subscriptions import FeedDelivery
+from facade.query import events
+from facade.query.client.subscriptions import FeedDelivery
+from facade.query.feed import Feed
 from tests.unit.facade.api.test_websocket import HEADERS
 
 EVENTS = {"Accept": "text/event-stream"}

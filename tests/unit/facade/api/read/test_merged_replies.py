@@ -15,8 +15,9 @@ from common.query.protocol.scans import Classified, Counted, StepCount
 from common.query.protocol.summaries import FormCount, SentCaveats, SentNumbers, SentSummary
 from common.query.text import NOTES
 from common.telemetry.metrics import Timing
-from facade.api import query
-from facade.api.read import counts, fields, patterns
+from facade.analysis import patterns
+from facade.query import counts, fields
+from facade.query import selection as query
 from tests.unit.facade.api.read.conftest import BEGIN_MS
 from tests.unit.facade.api.read.scripted import ScriptedNode, surveyed, values
 

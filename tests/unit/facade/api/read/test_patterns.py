@@ -15,8 +15,8 @@ from common.query import masking
 from common.query.protocol.scans import Classify
 from common.query.protocol.search import Matcher
 from common.telemetry.metrics import Timing
-from facade.api import query
-from facade.api.read import patterns
+from facade.analysis import patterns
+from facade.query import selection as query
 from nodes.query.evaluation import masking as column_forms
 from nodes.query.scanner import Scanner
 from nodes.storage.values import SegmentLimits

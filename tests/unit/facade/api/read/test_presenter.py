@@ -7,9 +7,9 @@ import pytest
 
 from common import ids
 from common.protocol.content import Message
-from facade.api import query
-from facade.api.read import presenter
-from facade.api.read.presenter import Presenter, message_body
+from facade.query import presenter
+from facade.query import selection as query
+from facade.query.presenter import Presenter, message_body
 
 ID = ids.first_id(1)
 ALWAYS = {"id", "time", "msg"}

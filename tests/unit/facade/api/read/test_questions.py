@@ -5,7 +5,7 @@ import random
 import pytest
 
 from common import ids
-from facade.api.read import table
+from facade.query import table
 from nodes.query.reducers.table.listing import MessageList
 from tests.unit.facade.api.read.conftest import BEGIN_MS
 

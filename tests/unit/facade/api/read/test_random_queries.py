@@ -16,7 +16,7 @@ import pytest
 from common import ids
 from common.protocol.content import Message, canonical
 from common.query.protocol.search import Matcher
-from facade.api import query
+from facade.query import selection as query
 from tests.support.nodes.journals import commit_own, opened, range_of
 
 WORDS = ("disk", "DISK", "isk", "Straße", "STRASSE", "café", "cafe\u0301", "cafe", "İzmir", "izmir", "ΟΔΟΣ", "οδος")

@@ -16,7 +16,7 @@ from common.query.kinds import keys, listing
 from common.query.protocol.scans import Classify, Count
 from common.query.protocol.search import Matcher
 from common.query.reducers.templates import Seen
-from facade.api import query
+from facade.query import selection as query
 from nodes.storage.values import SegmentLimits
 
 CART = {"method": "POST", "path": "/cart/17", "status": 500}

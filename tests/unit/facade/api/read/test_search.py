@@ -9,10 +9,10 @@ import pytest
 from common import ids
 from common.protocol.content import Message
 from common.telemetry.metrics import Timing
-from facade.api import query
-from facade.api.read import events, presenter
-from facade.api.read.feed import Feed
-from facade.client.subscriptions import Subscriptions
+from facade.query import events, presenter
+from facade.query import selection as query
+from facade.query.client.subscriptions import Subscriptions
+from facade.query.feed import Feed
 from facade.scheduler import CONNECTION_CLOSED
 from scripts.launcher.processes import ROOT
 from tests.support.facade import MemorySystem

@@ -6,8 +6,8 @@ import shlex
 import pytest
 
 from common.formats.lines.catalog import builtins
-from facade.api.read import sources as route
-from facade.sources.remedies import SETTING
+from facade.analysis.sources import handler as route
+from facade.analysis.sources.remedies import SETTING
 from tests.support.filtering import collect_body
 from tests.support.sources import collect, listed, restarted
 

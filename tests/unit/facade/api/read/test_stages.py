@@ -6,10 +6,10 @@ from contextlib import closing
 import pytest
 
 from common.telemetry.metrics import Timing
-from facade.api import query
-from facade.api.read import events
-from facade.api.read.feed import Feed
-from facade.client.subscriptions import Subscriptions
+from facade.query import events
+from facade.query import selection as query
+from facade.query.client.subscriptions import Subscriptions
+from facade.query.feed import Feed
 from tests.support.facade import MemorySystem
 from tests.support.memory_node import MemoryNode
 from tests.unit.facade.api.read.test_search import RECORDS, numbers, table

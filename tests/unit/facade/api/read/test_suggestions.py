@@ -5,8 +5,8 @@ import re
 
 import pytest
 
-from facade.api.advisor import lookups, suggestions
-from facade.api.advisor.guesses import doubts, names, rewrites
+from facade.query.advisor import lookups, suggestions
+from facade.query.advisor.guesses import doubts, names, rewrites
 from scripts.launcher.processes import ROOT
 
 RECORDS = [

@@ -4,9 +4,9 @@ import re
 
 import pytest
 
-from facade.api.advisor import guesses
-from facade.api.advisor.guesses import doubts
-from facade.api.advisor.guesses.draft import LogFacts
+from facade.query.advisor import guesses
+from facade.query.advisor.guesses import doubts
+from facade.query.advisor.guesses.draft import LogFacts
 
 # A translation after ⇒ surely keeps the meaning, and one after ≈ may not.
 TRANSLATIONS = r"""

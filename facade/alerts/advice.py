@@ -1,0 +1,124 @@
+"""Warns of a likely mistake in the query of a rule, until the rule shows by a match that it works.
+
+The check searches the log, so a facade remembers its result for the list of all rules. Nothing is stored with a rule,
+because the result changes with the log: a rule may be made before its first sender.
+"""
+
+import math
+import time
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+
+from common import ids
+from common.alerts.rules import MOST_RULES, Rule
+from common.errors import CostlyQueryError, ServiceError
+from common.protocol.messages import Page
+from common.query.protocol.search import upgraded_search
+from common.query.protocol.tables import Answer, Tabulated, decoded_plan
+from facade.alerts.schema import Alert
+from facade.api.services import Services
+from facade.query import selection as query
+from facade.query import table
+from facade.query.advisor import answers, missing, omissions, suggestions, unreadable
+from facade.query.advisor.findings import Correction, Findings, RecentFinding, UnreadableExample
+from facade.query.advisor.guesses import quotes
+from facade.query.advisor.lookups import StoredLog
+from facade.query.client.scans import DividedScan
+
+REMEMBERED_S = 60.0
+LIST_S = 1.0  # After this time, a list begins no further check. The next list goes on with the other rules.
+RECENT_MS = 3_600_000  # `recent` looks back this far, or over the rule's window if that is longer.
+
+_UNCHECKED = (-math.inf, ())
+
+
+def is_unproven(alert: Alert) -> bool:
+    """True until a rule has matched. A table must have had a row, because the mistake may be in its stages."""
+    return not alert.last_matched or (alert.computed and not alert.last_fired)
+
+
+def check(services: Services, rule: Rule, must_end: Callable[[], bool]) -> Findings:
+    """The correction of a rule, or else a field that no message has."""
+    findings = _mistakes(services.within(rule.topics), rule, must_end)
+    if len(services.rule_advice) >= 2 * MOST_RULES:  # previews and edits leave outdated entries
+        services.rule_advice.clear()
+    services.rule_advice[rule] = time.monotonic(), findings
+    return findings
+
+
+def check_all(services: Services, rules: Sequence[Rule], must_end: Callable[[], bool]) -> dict[str, Findings]:
+    """The findings of `check` for some rules by name. Those that were checked longest ago are checked again."""
+    known = services.rule_advice
+    began_s = time.monotonic()
+    checked_s = {rule: known.get(rule, _UNCHECKED)[0] for rule in rules}
+    for rule in services.client.scheduler.paced(sorted(rules, key=checked_s.__getitem__)):
+        if began_s - checked_s[rule] < REMEMBERED_S or time.monotonic() - began_s > LIST_S or must_end():
+            break
+        check(services, rule, must_end)
+    return {rule.name: known.get(rule, _UNCHECKED)[1] for rule in rules}
+
+
+def for_preview(services: Services, rule: Rule, matches: int, must_end: Callable[[], bool]) -> Findings:
+    """The findings that the query of a rule would get as a table or as a search."""
+    within = services.within(rule.topics)
+    if rule.plan:
+        question = table.parse({"q": rule.query}, has_topics=services.has_topics, formats=services.formats)
+        counted = Answer([Tabulated(rows=b"[]", messages=matches)])
+        findings = answers.for_plan(within, question.messages, question.table.plan, counted, must_end)
+    else:
+        wanted = query.Query(search=rule.search, given={"q": rule.query})
+        findings = answers.for_search(within, wanted, answers.SearchOutcome(matches > 0), must_end)
+        findings = findings or missing.field_of_groups(within, rule.search, rule.by, must_end)
+    return findings or omitted(services, rule, must_end)
+
+
+def omitted(services: Services, rule: Rule, must_end: Callable[[], bool]) -> Findings:
+    return omissions.for_rule(services.within(rule.topics).client, rule.search, must_end)
+
+
+def recent(services: Services, rule: Rule, must_end: Callable[[], bool]) -> Findings:
+    """What keeps a rule quiet without its evaluator knowing: an unreadable value, or a missing field of its table.
+
+    A rule with neither comparisons nor `stats` costs no request.
+    """
+    search = upgraded_search(rule.search)
+    plan = decoded_plan(rule.plan) if rule.plan else None
+    if plan:
+        search = answers.with_conditions_of(plan, search)
+    from_ms = ids.now_ms() - max(rule.window_ms, RECENT_MS)
+    wanted = query.Query(after=ids.last_id(from_ms - 1), search=search, given={"from": ids.text_of_ms(from_ms)})
+    findings = unreadable.for_comparisons(services.client, wanted, must_end)
+    findings = [finding for finding in findings if isinstance(finding, UnreadableExample)]
+    if findings or not plan:
+        return findings
+    if _has_match(services, wanted):  # in an empty range, every field is missing
+        findings = missing.field_of_plan(services, wanted, plan, must_end)
+    return [RecentFinding(from_ms, finding) for finding in findings] or answers.for_stages(plan)
+
+
+def _mistakes(services: Services, rule: Rule, must_end: Callable[[], bool]) -> Findings:
+    log = StoredLog(services, query.Query(), must_end)
+    is_empty = log.finds("*") is False  # every field is missing then
+    by = () if is_empty else rule.by
+    suggestion = suggestions.for_rule(services, rule.query, must_end, by=by, is_table=bool(rule.plan))
+    if suggestion and not suggestion.only_narrows:
+        if not suggestion.parameters and log.finds(quotes.phrase(rule.query)) and log.finds(rule.query):
+            return []  # it is a piece of a real line, such as `user:ann`
+        return [Correction(suggestion)]
+    if is_empty:
+        return []
+    search = upgraded_search(rule.search)
+    if rule.plan:
+        return missing.field_of_plan(services, query.Query(search=search), decoded_plan(rule.plan), must_end)
+    wanted = query.Query(search=search, given={"q": rule.query})
+    return answers.for_text(wanted) or answers.for_names(services, wanted, must_end, has_matches=False)
+
+
+def _has_match(services: Services, wanted: query.Query) -> bool:
+    """True if the first reply to a search has a match. The rest of the range is not searched."""
+    with (
+        suppress(ServiceError, CostlyQueryError),
+        DividedScan(services.client, wanted.request(1), Page, wanted=1) as scan,
+    ):
+        return bool(next(scan).entries)
+    return False

@@ -1,0 +1,87 @@
+"""Tables about the matches of a rule that share a limit on time and rows, so that a big log gives a quick answer."""
+
+import time
+from collections.abc import Callable, Iterator
+from typing import Any
+
+from msgspec.structs import replace
+
+from common import ids
+from common.alerts.rules import Rule
+from common.errors import UnavailableError
+from common.query.caveats import Caveats
+from common.query.plan import STAGES, Plan
+from common.query.protocol.tables import Tabulate, encoded_plan
+from common.query.stages.limit import Limit
+from common.telemetry.metrics import Timing
+from facade.client.client import Client
+from facade.query.client.tables import tabulate
+
+GROWTH = 4  # each range is this many times as long as the one before
+
+
+class ExhaustedError(Exception):
+    """Raised when the tables have used up their time or their rows."""
+
+
+class BoundedTables:
+    """Computes tables until `limit_s` have passed, or they have more than `most_rows` together."""
+
+    def __init__(
+        self,
+        client: Client,
+        rule: Rule,
+        timing: Timing,
+        must_end: Callable[[], bool],
+        *,
+        limit_s: float,
+        most_rows: int,
+    ) -> None:
+        self.paced = client.scheduler.paced
+        self.caveats = Caveats()
+        self._client = client
+        self._rule = rule
+        self._timing = timing
+        self._must_end = must_end
+        self._deadline_s = time.monotonic() + limit_s
+        self._rows_left = most_rows
+
+    def rows(self, plan: Plan, from_ms: int, to_ms: int) -> list[list[Any]]:
+        """The rows for a range, its end excluded; raises ExhaustedError."""
+        if self._is_over():
+            raise ExhaustedError
+        # One row more than is left shows that the limit is exceeded. A plan with the most stages has no room for that.
+        limited_stages = (*plan.stages, Limit(self._rows_left + 1))[:STAGES]
+        request = Tabulate(
+            after=ids.last_id(from_ms - 1),
+            before=ids.first_id(to_ms),
+            search=self._rule.search,
+            topics=self._rule.topics,
+            plan=encoded_plan(replace(plan, stages=limited_stages)),
+            now_ms=to_ms if plan.reads_clock else 0,
+        )
+        try:
+            with tabulate(self._client, request, self._timing, self._is_over) as answer:
+                rows = list(self.paced(answer.rows()))
+                self.caveats.add(answer.caveats.without_internal())
+        except UnavailableError as error:
+            if self._is_over():  # The table was ended on purpose, so no node has failed.
+                raise ExhaustedError from error
+            raise
+        self._rows_left -= len(rows)
+        if self._rows_left < 0:
+            raise ExhaustedError
+        return rows
+
+    def _is_over(self) -> bool:
+        return time.monotonic() > self._deadline_s or self._must_end()
+
+
+def ranges(from_ms: int, to_ms: int, step_ms: int) -> Iterator[tuple[int, int]]:
+    """Divide a range at multiples of a step, the newest and shortest part first."""
+    length_ms = step_ms
+    while to_ms > from_ms:
+        begin_ms = max((to_ms - length_ms) // step_ms * step_ms, from_ms)
+        yield begin_ms, to_ms
+        to_ms = begin_ms
+        length_ms *= GROWTH

@@ -1,0 +1,348 @@
+"""The handlers of `/v1/alerts`.
+
+A request sees only the rules that lie wholly within its topics; any other one looks missing.
+"""
+
+from typing import NamedTuple
+
+import falcon
+import msgspec
+import structlog
+from msgspec.structs import replace
+
+from common import ids
+from common.alerts.groups import GroupTable
+from common.alerts.protocol import AlertReport
+from common.alerts.rule_table import RuleTable
+from common.alerts.rules import MOST_RULES, Group, GroupMute, Retirement, Rule, RuleEntry, RuleKind
+from common.alerts.stored_rules import RULES
+from common.client.objects import new_version
+from common.errors import ForbiddenError, MissingError, RequestError
+from common.protocol.content import MESSAGE_BYTES
+from common.protocol.position import NOW
+from common.protocol.search import NO_SEARCH, Search
+from common.query.protocol.search import staged_of, upgraded_search
+from common.telemetry.metrics import Timing
+from common.topics import is_within
+from facade.alerts import advice as advisor
+from facade.alerts import digest, entries, preview, previous_release, validation, views
+from facade.alerts import evaluator as alerts
+from facade.alerts.schema import (
+    Alert,
+    AlertDestination,
+    AlertList,
+    AlertRequest,
+    AlertSenders,
+    AlertTest,
+    Change,
+    MuteRequest,
+    RetireRequest,
+)
+from facade.alerts.senders import Senders, WatchFacts
+from facade.api import json_body, topics
+from facade.api.services import Services
+from facade.client import objects
+from facade.client.client import Client
+from facade.query import selection as query
+from facade.query.advisor import suggestions
+from facade.query.advisor.findings import Correction, Findings, hint_of
+
+log = structlog.get_logger()
+
+RULE_BYTES = MESSAGE_BYTES // 2  # A rule has at most this size. The rest of its message is for its positions.
+MOST_MUTES = 10_000  # A rule has at most this many muted groups.
+MINIMAL = "return=minimal"  # RFC 7240
+_RULE_EXAMPLE = '{"query": "level>=error", "notify": ["ops"]}'
+
+
+class _StoredRules(NamedTuple):
+    """What users have stored in the topic of the rules."""
+
+    entries: dict[str, RuleEntry]
+    mutes: GroupTable[GroupMute]
+    retirements: GroupTable[Retirement]
+
+
+def list_all(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+    query.refuse_unknown(request.params, ("topic",))
+    stored = _read(services.client, request.context.timing)
+    address, report = alerts.evaluator(services.client) or (None, None)  # None if no node evaluates the rules
+    states = {state.name: state for state in report.rules} if report else {}
+    listed = [
+        views.alert(request, entry, entry.rule, stored.mutes.of(entry), report, known=states.get(name))
+        for name, entry in services.client.scheduler.paced(sorted(stored.entries.items()))
+        if entry.rule and is_within(entry.rule.topics, services.client.topics)
+    ]
+    if request.get_header("Prefer") != MINIMAL:
+        unproven = [stored.entries[alert.name].rule for alert in listed if advisor.is_unproven(alert)]
+        advice = advisor.check_all(services, [*filter(None, unproven)], request.context.must_end)
+        listed = [_with_advice(alert, advice.get(alert.name, ())) for alert in listed]
+    destinations = [AlertDestination(name, kind) for name, kind in services.destinations.items()]
+    json_body.answer(response, AlertList(listed, destinations, address))
+
+
+def get(services: Services, request: falcon.Request, response: falcon.Response, name: str) -> None:
+    """Answer with one rule, its state, its firing groups and its history."""
+    entry, rule, stored = _find(services, request, name)
+    report = alerts.report(services.client, name)
+    alert = views.alert_in_detail(request, entry, rule, stored.mutes.of(entry), report)
+    retired = views.retired_groups(request, rule, stored.retirements.of(entry))
+    alert = replace(alert, retired_groups=retired or msgspec.UNSET)
+    if request.get_header("Prefer") != MINIMAL:  # The following warnings cost searches of the log.
+        recent = advisor.recent(services.within(rule.topics), rule, request.context.must_end)
+        alert = _checked(services, request, alert, rule, recent)
+        if rule.kind is RuleKind.ABSENT:
+            senders = _senders(services, request, entry, rule, stored, report=report)
+            stopped = senders.stopped()
+            listed = senders.listed(stopped.last_ms) if stopped.last_ms else msgspec.UNSET
+            alert = _with_warning(replace(alert, stopped=listed), stopped.warning)
+    json_body.answer(response, alert)
+
+
+def put(services: Services, request: falcon.Request, response: falcon.Response, name: str) -> None:
+    """Make or change a rule. Both take effect at the end of the log, so for every post after the response."""
+    query.refuse_unknown(request.params, ("dry_run", "topic"))
+    dry_run = request.params.get("dry_run", "false")
+    if dry_run not in ("true", "false"):
+        raise RequestError("dry_run must be true or false")
+    is_dry_run = dry_run == "true"
+    client = services.client
+    timing = request.context.timing
+    rule = _rule(services, request, name)
+    validation.check_destinations(rule.notify, services.destinations)
+
+    stored = _read(client, timing)
+    old = stored.entries.get(name)
+    rule = _spelled_as_stored(rule, old)
+    change: Change
+    if old is None or old.rule is None:  # An entry without a rule marks a removed one.
+        if sum(entry.rule is not None for entry in stored.entries.values()) >= MOST_RULES:
+            raise RequestError(f"there are {MOST_RULES:,} rules, which is the limit; remove one first")
+        change = "created"
+        response.status = falcon.HTTP_201
+    elif not is_within(old.rule.topics, request.context.topics):
+        raise ForbiddenError(f"the {request.context.principal} may not use the name {name}; choose another one")
+    else:
+        change = "unchanged" if old.rule == rule else "changed"
+
+    end_of_log = client.since(NOW, 1, NO_SEARCH, each=False, timing=timing).next
+    entry = entries.with_rule(old, rule, new_version(old), end_of_log, ids.now_ms())
+    if change != "unchanged":
+        previous_release.check_evaluators(client, rule)
+        entry = entries.with_author(entry, request.context.client, ids.now_ms())
+        if not is_dry_run:
+            objects.write(client, RULES, entry, timing)
+            log.info("alert rule stored", rule=name, change=change, client=request.context.client)
+
+    report = None if change == "created" or (is_dry_run and change == "changed") else alerts.report(client, name)
+    alert = views.alert(request, entry, rule, stored.mutes.of(entry), report, known=views.state_of(report, name))
+    alert = _checked(services, request, alert, rule)
+    if rule.kind is RuleKind.ABSENT and change != "unchanged":
+        # Warn of senders that have already stopped. That needs the state of the old rule, even in a dry run.
+        old_report = report
+        if change == "changed" and not old_report:
+            old_report = alerts.report(client, name)
+        stopped = _senders(services, request, entry, rule, stored, report=old_report).stopped()
+        alert = _with_warning(alert, stopped.warning)
+    # Without a report, `views.alert` claims that no node evaluates the rules, although none may have been asked.
+    json_body.answer(response, replace(alert, change=change, error=alert.error if report else None))
+
+
+def delete(services: Services, request: falcon.Request, response: falcon.Response, name: str) -> None:
+    """Remove a rule. A later rule of this name starts anew."""
+    entry, rule, _ = _find(services, request, name)
+    removal = RuleEntry(name=name, version=new_version(entry), rule=None, removed_topics=rule.topics)
+    removal = entries.with_author(removal, request.context.client, ids.now_ms())
+    objects.write(services.client, RULES, removal, request.context.timing)
+    log.info("alert rule removed", rule=name, client=request.context.client)
+    response.status = falcon.HTTP_204
+
+
+def mute(services: Services, request: falcon.Request, response: falcon.Response, name: str) -> None:
+    """Hold back the notifications of a rule or of one group for some time, or end that."""
+    body = json_body.decode(request, MuteRequest, '{"for": "2h"}')
+    duration_ms = validation.duration_ms(body.duration, "a mute")
+    entry, rule, stored = _find(services, request, name)
+    now_ms = ids.now_ms()
+    if body.group is None:
+        entry = replace(entries.with_mute(entry, duration_ms, now_ms), muted_by=request.context.client)
+        alert = _amend(services, request, entry, expected_to_fire=None)
+    else:
+        group = validation.group(body.group, rule)
+        mutes = stored.mutes.of(entry)
+        others = sum(muted.until_ms > now_ms for muted in mutes.values() if muted.group != group)
+        if duration_ms and others >= MOST_MUTES:
+            raise RequestError(f"{MOST_MUTES:,} groups are muted, which is the limit; mute the whole rule instead")
+        muted = entries.group_mute(entry, group, mutes.get(group), duration_ms, now_ms)
+        muted = replace(muted, author=request.context.client)
+        # Muting a group that does not fire may be a typo, and gets a hint. Ending a mute (duration 0) gets none.
+        alert = _amend(services, request, muted, expected_to_fire=group if duration_ms else None)
+    json_body.answer(response, alert)
+    log.info("alert rule muted", rule=name, seconds=duration_ms / 1_000, client=request.context.client)
+
+
+def retire(services: Services, request: falcon.Request, response: falcon.Response, name: str) -> None:
+    """Stop watching one group until it has a new match."""
+    body = json_body.decode(request, RetireRequest, '{"group": {"host": "web-1"}}')
+    entry, rule, stored = _find(services, request, name)
+    if rule.kind is RuleKind.CHANGES:
+        raise RequestError("a digest has no groups; leave a service out with its query, such as -@service=backup")
+    if not rule.kind.has_state:
+        raise RequestError(
+            "a rule for any match or new kinds watches no groups between matches; mute the group, or change the query"
+        )
+    group = validation.group(body.group, rule)
+    retirement = entries.retirement(entry, group, stored.retirements.of(entry).get(group), ids.now_ms())
+    retirement = replace(retirement, author=request.context.client, topics=rule.topics)
+    alert = _amend(services, request, retirement, expected_to_fire=group)
+    if alert.hint and rule.kind is RuleKind.ABSENT:
+        stopped = _senders(services, request, entry, rule, stored, report=None).stopped()
+        if group in stopped.last_ms:
+            alert = replace(alert, hint=msgspec.UNSET)  # it does not fire, but it is no typo
+    json_body.answer(response, alert)
+    log.info("alert group retired", rule=name, client=request.context.client)
+
+
+def send_test(services: Services, request: falcon.Request, response: falcon.Response, name: str) -> None:
+    """Have a test notification sent to each destination of a rule."""
+    _find(services, request, name)
+    json_body.answer(response, AlertTest([*map(views.delivery, alerts.send_test(services.client, name))]))
+
+
+def show_preview(services: Services, request: falcon.Request, response: falcon.Response, name: str) -> None:
+    """Answer with when the rule in the body would have fired. It needs no destination yet."""
+    query.refuse_unknown(request.params, ("topic",))
+    rule = _rule(services, request, name)
+    if rule.notify:
+        validation.check_destinations(rule.notify, services.destinations)
+    if rule.kind is RuleKind.CHANGES:
+        client = services.within(rule.topics).client
+        answer = digest.preview(client, rule, request.context.timing, request.context.must_end)
+    else:
+        answer = preview.preview(services.client, rule, request.context.timing, request.context.must_end)
+    if rule.kind is RuleKind.ABSENT:
+        answer = replace(answer, senders=_survey(services, request, rule))
+
+    must_end = request.context.must_end
+    findings = advisor.check(services, rule, must_end)
+    suggestion = _suggestion_in(findings)
+    if not suggestion:
+        findings = advisor.for_preview(services, rule, answer.matches, must_end)
+    json_body.answer(response, replace(answer, suggestion=suggestion, hint=hint_of(findings) or msgspec.UNSET))
+
+
+def _survey(services: Services, request: falcon.Request, rule: Rule) -> AlertSenders:
+    """The groups that an absence rule would watch if it were stored now, in place of any rule with its name."""
+    stored = _read(services.client, request.context.timing)
+    old = stored.entries.get(rule.name)
+    if not (old and old.rule and is_within(old.rule.topics, services.client.topics)):
+        old = None
+    entry = entries.with_rule(old, _spelled_as_stored(rule, old), new_version(old), "", ids.now_ms())
+    report = alerts.report(services.client, rule.name) if old else None
+    return _senders(services, request, entry, rule, stored, report=report).survey()
+
+
+def _senders(
+    services: Services,
+    request: falcon.Request,
+    entry: RuleEntry,
+    rule: Rule,
+    stored: _StoredRules,
+    *,
+    report: AlertReport | None,
+) -> Senders:
+    watch = WatchFacts.of(entry, views.state_of(report, rule.name), stored.retirements.of(entry))
+    return Senders(services.client, rule, watch, request.context.timing, request.context.must_end)
+
+
+def _checked(services: Services, request: falcon.Request, alert: Alert, rule: Rule, recent: Findings = ()) -> Alert:
+    """A rule with its suggestion, or else with the `recent` findings, or else with any other about its query."""
+    must_end = request.context.must_end
+    findings = advisor.check(services, rule, must_end) if advisor.is_unproven(alert) else ()
+    if not _suggestion_in(findings):
+        findings = recent or findings or advisor.omitted(services, rule, must_end)
+    return _with_advice(alert, findings)
+
+
+def _with_advice(alert: Alert, findings: Findings) -> Alert:
+    return _with_warning(replace(alert, suggestion=_suggestion_in(findings)), hint_of(findings))
+
+
+def _suggestion_in(findings: Findings) -> str | msgspec.UnsetType:
+    return next((finding.meant.query for finding in findings if isinstance(finding, Correction)), msgspec.UNSET)
+
+
+def _with_warning(alert: Alert, warning: str) -> Alert:
+    return replace(alert, warning=f"{alert.warning or ''} {warning}".strip() or msgspec.UNSET)
+
+
+def _rule(services: Services, request: falcon.Request, name: str) -> Rule:
+    """The rule in the body, which reads no other topics than the request may."""
+    body = json_body.decode(request, AlertRequest, _RULE_EXAMPLE)
+    rule_topics = services.client.topics
+    if body.topic is not None:
+        rule_topics = topics.named_in_body(services, request, validation.names(body.topic) or [""])
+    with suggestions.correcting(services.within(rule_topics), {"q": body.query or ""}, request.context.must_end):
+        rule = validation.rule(name, body, rule_topics, has_topics=services.has_topics, formats=services.formats)
+    validation.check_pagers(rule, services.destinations)
+    if len(msgspec.json.encode(rule)) > RULE_BYTES:
+        raise RequestError(f"the rule takes over {RULE_BYTES:,} bytes, which is the limit; shorten the query")
+    return rule
+
+
+def _spelled_as_stored(rule: Rule, old: RuleEntry | None) -> Rule:
+    """The rule with the stored search, if its query is the same. An upgrade is no change, which would restart it."""
+    if old and old.rule and old.rule.query == rule.query and _mean_the_same(old.rule.search, rule.search):
+        return replace(rule, search=old.rule.search)
+    return rule
+
+
+def _mean_the_same(stored: Search, new: Search) -> bool:
+    """True if a stored search has the conditions of a new one. An earlier release may have spelled it differently."""
+    return staged_of(upgraded_search(stored)) == staged_of(new)
+
+
+def _read(client: Client, timing: Timing) -> _StoredRules:
+    texts = objects.read_texts(client, RULES.topic, timing)
+    paced = client.scheduler.paced
+    rules = RuleTable(paced(texts))
+    return _StoredRules(rules.entries, GroupTable(GroupMute, paced(texts)), GroupTable(Retirement, paced(texts)))
+
+
+def _find(services: Services, request: falcon.Request, name: str) -> tuple[RuleEntry, Rule, _StoredRules]:
+    """The rule with a name, its entry, and all that is stored; raises MissingError unless the request may see it."""
+    query.refuse_unknown(request.params, ("topic",))
+    stored = _read(services.client, request.context.timing)
+    entry = stored.entries.get(validation.rule_name(name))
+    if entry and entry.rule is None and entry.author and is_within(entry.removed_topics, services.client.topics):
+        removed = ids.text_of_ms(entry.edited_ms)
+        raise MissingError(f"there is no alert rule {name}: {entry.author} removed it at {removed}")
+    if entry is None or entry.rule is None or not is_within(entry.rule.topics, services.client.topics):
+        raise MissingError(f"there is no alert rule {name}")
+    return entry, entry.rule, stored
+
+
+def _amend(
+    services: Services,
+    request: falcon.Request,
+    amendment: RuleEntry | GroupMute | Retirement,
+    *,
+    expected_to_fire: Group | None,
+) -> Alert:
+    """Store a mute or a retirement. Returns the rule as it is then, with a hint if the expected group did not fire."""
+    client = services.client
+    name = amendment.name
+    report = alerts.report(client, name)
+    if isinstance(amendment, RuleEntry):
+        objects.write(client, RULES, amendment, request.context.timing)
+    else:
+        objects.append(client, RULES.topic, amendment, request.context.timing)
+    entry, rule, stored = _find(services, request, name)
+    state = views.state_of(report, name)
+    alert = views.alert(request, entry, rule, stored.mutes.of(entry), report, known=state)
+    # A report may list only some of the firing groups. Only a complete list shows that this one is not among them.
+    if not expected_to_fire or not state or state.firing != len(state.groups):
+        return alert
+    if all(firing.group != expected_to_fire for firing in state.groups):
+        return replace(alert, hint="Done. This group does not fire now; if it should, check its spelling and case.")
+    return alert

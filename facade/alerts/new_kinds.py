@@ -1,0 +1,93 @@
+"""The preview of a rule for new kinds of messages: replays the last day with what the evaluator would have known."""
+
+import contextlib
+import time
+from collections import defaultdict
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from common import ids
+from common.alerts.notifications import CAUSE, FLOOD_KINDS, PATTERN
+from common.alerts.rules import Group, Rule
+from common.query import masking
+from common.query.kinds import keys
+from common.query.kinds.new_requests import NewRequests, with_stand_in
+from common.query.reducers.known_kinds import FormRow, KnownKinds, MessageKind, forms_plan
+from facade.alerts.bounded import BoundedTables, ExhaustedError, ranges
+from facade.alerts.firings import Firing
+
+TOGETHER_MS = 10_000  # forms that first occur within this time count as one arrival
+COMPARING_S = 3.0  # After the tables are read, the replay takes at most this long.
+FIRST_RANGE_MS = 3_600_000
+STEPS = 96  # The day is divided into at most this many steps, each of which has a row for each form.
+
+
+class NewKindsReplay(NamedTuple):
+    """The firings of each group and the number of matches. `warning` says which limit made them inexact."""
+
+    firings: dict[Group, list[Firing]]
+    matches: int
+    warning: str
+
+
+def replay(tables: BoundedTables, rule: Rule, from_ms: int, to_ms: int) -> NewKindsReplay:
+    """When the rule would have fired in a range.
+
+    The nodes list the forms of messages, which are their texts with the variable parts masked. The forms from before
+    the range make the known kinds. Those of the range are then fed to them in the order of their arrival.
+    """
+    # Read the range in steps, then the past, the newest first. A row has only the first and the last time of a form in
+    # its step, so a kind can be seen to stay away for `new_ms` only between two steps.
+    step_ms = max(rule.new_ms, (to_ms - from_ms) // STEPS)
+    steps = [(begin_ms, min(begin_ms + step_ms, to_ms)) for begin_ms in range(from_ms, to_ms, step_ms)]
+    past_ms = max(from_ms - rule.new_ms, 0)
+    plan = forms_plan(rule.by, per_frame=rule.per_frame, per_kind=rule.per_kind)
+    rows: list[FormRow] = []
+    read_ms = to_ms  # Everything from this time on has been read.
+    with contextlib.suppress(ExhaustedError):
+        for begin_ms, end_ms in (*reversed(steps), *ranges(past_ms, from_ms, FIRST_RANGE_MS)):
+            rows += map(FormRow.of, tables.rows(plan, begin_ms, end_ms))
+            read_ms = begin_ms
+    warnings = []
+    if read_ms > past_ms:
+        warnings.append(f"The preview has read back only to {ids.text_of_ms(read_ms)}, so some kinds may not be new.")
+
+    known = KnownKinds(rule.new_ms)
+    requests = NewRequests(known)
+    arrivals = defaultdict[int, list[FormRow]](list)  # by the start of their interval of TOGETHER_MS
+    for row in tables.paced(rows):
+        if row.first_ms < from_ms:
+            known.add(with_stand_in(row).key, row.last_ms)
+        else:
+            arrivals[row.first_ms // TOGETHER_MS * TOGETHER_MS].append(row)
+
+    firings = defaultdict[Group, list[Firing]](list)
+    deadline_s = time.monotonic() + COMPARING_S
+    for arrival_ms in tables.paced(sorted(arrivals)):
+        if time.monotonic() > deadline_s:
+            warnings.append(f"The preview had no time for the kinds since {ids.text_of_ms(arrival_ms)}.")
+            break
+        first_ms_by_key = {row.key: row.first_ms for row in arrivals[arrival_ms]}
+        for row in arrivals[arrival_ms]:
+            if not known.has(row.key, row.first_ms):
+                requests.count(row.key, row.messages, arrival_ms)
+        _add_firings(firings, requests.new_kinds(first_ms_by_key), min(first_ms_by_key.values()))
+        for row in arrivals[arrival_ms]:
+            requests.make_known(row.key, row.last_ms)
+
+    matches = sum(row.messages for row in rows if row.first_ms >= from_ms)
+    return NewKindsReplay(firings, matches, " ".join(warnings))
+
+
+def _add_firings(firings: dict[Group, list[Firing]], kinds: Sequence[MessageKind], time_ms: int) -> None:
+    """Add a firing for each new kind, or a single one with their number if there is a flood of them."""
+    if len(kinds) > FLOOD_KINDS:
+        firings[()].append(Firing(time_ms, time_ms, {"new_kinds": len(kinds)}))
+        return
+    for kind in kinds:
+        pattern, cause = map(keys.shown, masking.split_cause(kind.template))
+        if not pattern:  # only its exception counts
+            pattern = cause or keys.shown(keys.exact(kind.forms[0].signature))
+            cause = ""
+        firing = Firing(time_ms, time_ms, {PATTERN: pattern, CAUSE: cause} if cause else {PATTERN: pattern})
+        firings[kind.group].append(firing)

@@ -1,0 +1,250 @@
+"""Finds when a rule would have fired in the last day.
+
+It asks for tables about ever longer ranges, the newest first. So a preview that reaches a limit covers the latest part.
+"""
+
+import contextlib
+import heapq
+import math
+from bisect import bisect_left
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Sequence
+from typing import NamedTuple
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from common import ids
+from common.alerts.rules import Group, Rule, RuleKind
+from common.query.expressions import Aggregate, Arithmetic, Constant, Dimension, Value
+from common.query.plan import STAGES, Plan
+from common.query.protocol.tables import decoded_plan
+from common.query.schema import INTERNAL, TIME, Cell
+from common.query.stages.base import RowStage, Stage, TableStage
+from common.query.stages.math import Math
+from common.query.stages.stats import Stats
+from common.telemetry.metrics import Timing
+from facade.alerts import firings, new_kinds
+from facade.alerts.bounded import BoundedTables, ExhaustedError, ranges
+from facade.alerts.firings import Firing, StepMatches
+from facade.alerts.schema import AlertFiring, AlertPreview
+from facade.alerts.validation import DAY_MS
+from facade.alerts.views import group_values
+from facade.client.client import Client
+
+PREVIEW_S = 10.0
+MOST_ROWS = 300_000  # A preview keeps at most this many rows in memory, one for each group and step.
+LISTED_FIRINGS = 100
+
+_WINDOW = f"{INTERNAL}window"  # the column that tells apart the windows of one table
+
+
+class _Replay(NamedTuple):
+    """The firings of each group and the number of matches, from a time on."""
+
+    from_ms: int
+    groups: dict[Group, Iterator[Firing]]
+    matches: int
+    warning: str = ""
+
+
+def preview(client: Client, rule: Rule, timing: Timing, must_end: Callable[[], bool]) -> AlertPreview:
+    """Apply the rule's condition to the last day; raises ServiceError and TableLimitError."""
+    step_ms = rule.step_ms or _step_ms(rule)
+    to_ms = ids.now_ms() + 1
+    from_ms = (to_ms - DAY_MS) // step_ms * step_ms  # rounded down to the start of a step
+    tables = _Tables(client, rule, timing, must_end, limit_s=PREVIEW_S, most_rows=MOST_ROWS)
+    if rule.plan:
+        replay = _replay_table(tables, rule, from_ms, to_ms)
+    elif rule.new_ms:
+        replay = _replay_kinds(tables, rule, from_ms, to_ms)
+    else:
+        replay = _replay_counts(tables, rule, from_ms, to_ms)
+
+    fired: list[tuple[Group, Firing]] = []
+    for group, firings_of_group in client.scheduler.paced(replay.groups.items()):
+        notified = firings.after_cooldown(firings_of_group, rule.cooldown_ms)
+        fired += [(group, firing) for firing in notified if firing.from_ms < to_ms and firing.to_ms >= replay.from_ms]
+
+    latest = heapq.nlargest(LISTED_FIRINGS, client.scheduler.paced(fired), key=_start_ms)
+    extremes = firings.extremes_of(rule)
+    listed = [
+        AlertFiring(
+            since=ids.text_of_ms(firing.from_ms),
+            until=ids.text_of_ms(firing.to_ms) if firing.to_ms < to_ms else None,  # None: it is still firing.
+            group=group_values(rule.by, group),
+            values=firing.values,
+            worst=firings.worst_values(firing, extremes),
+        )
+        for group, firing in client.scheduler.paced(reversed(latest))
+    ]
+
+    # The replay knows matches only by step, so firings that depend on the time of each match are estimates.
+    is_estimate = bool(fired) and (rule.kind in (RuleKind.ANY, RuleKind.NEW) or rule.cooldown_ms > 0)
+    is_shortened = replay.from_ms > from_ms
+    is_approximate = is_estimate or is_shortened or bool(replay.warning)
+    since = ids.text_of_ms(replay.from_ms)
+    until = ids.text_of_ms(to_ms)
+    warning = " ".join([*tables.caveats.sentences(), replay.warning]).strip()
+    return AlertPreview(len(fired), replay.matches, since, until, is_approximate, listed, warning=warning or UNSET)
+
+
+def _start_ms(fired: tuple[Group, Firing]) -> int:
+    _group, firing = fired
+    return firing.from_ms
+
+
+class _Tables(BoundedTables):
+    """The tables of one preview."""
+
+    def matches(self, by: Sequence[str], from_ms: int, to_ms: int) -> Iterator[tuple[Group, StepMatches]]:
+        """The matches of each group and step, the oldest step first; raises ExhaustedError."""
+        dimensions = (Dimension(f"by{index}", Value(name)) for index, name in enumerate(by))
+        columns = Aggregate("first", "min", Value(TIME)), Aggregate("last", "max", Value(TIME)), Aggregate("n", "count")
+        stats = Stats(columns, (Dimension(TIME, Value(TIME)), *dimensions))
+        as_numbers = Math("first", Value("first")), Math("last", Value("last"))
+        rows = self.rows(Plan((stats, *as_numbers), _step_ms(self._rule)), from_ms, to_ms)
+        # A row has the time of its step, then the values of the group, and last the three aggregates.
+        return ((tuple(row[1:-3]), StepMatches(*row[-3:])) for row in self.paced(rows))
+
+
+def _step_ms(rule: Rule) -> int:
+    """The length of the steps in which matches are counted."""
+    if rule.window_ms:
+        return math.gcd(rule.window_ms, rule.step_ms)  # no window begins or ends within a step
+    if rule.absent_ms:
+        return min(rule.absent_ms, 600_000)  # no gap fits into a step
+    return 1_000 * min(max(rule.cooldown_ms // 10_000, 5), 60)  # a tenth of the cooldown
+
+
+def _replay_counts(tables: _Tables, rule: Rule, from_ms: int, to_ms: int) -> _Replay:
+    """Replay a rule that fires on any match, on a number of matches, or on their absence."""
+    # To decide at `from_ms`, the rule needs the matches of this much time before it.
+    lookback_ms = rule.absent_ms + rule.delay_ms if rule.absent_ms else rule.window_ms - rule.step_ms
+    read_ms = to_ms  # Everything from this time on has been read. It moves back until a limit is exhausted.
+    groups: dict[Group, list[StepMatches]] = defaultdict(list)
+    with contextlib.suppress(ExhaustedError):
+        for begin_ms, end_ms in ranges(from_ms - lookback_ms, to_ms, _step_ms(rule)):
+            for group, step in tables.matches(rule.by, begin_ms, end_ms):
+                groups[group].append(step)
+            read_ms = begin_ms
+
+    from_ms = min(read_ms + lookback_ms, to_ms)
+    fired = {}
+    matches = 0
+    # Without any match there is still one group, so that a rule about absence can fire.
+    for group, steps in tables.paced((groups or {(): []}).items()):
+        steps.sort()
+        matches += sum(step.messages for step in steps if step.first_ms >= from_ms)
+        match rule.kind:
+            case RuleKind.ABSENT:
+                fired[group] = firings.of_absence(rule, steps, from_ms, to_ms)
+            case RuleKind.ABOVE:
+                fired[group] = firings.of_threshold(rule, steps)
+            case _:
+                fired[group] = firings.of_matches(steps)
+    return _Replay(from_ms, fired, matches)
+
+
+def _replay_kinds(tables: _Tables, rule: Rule, from_ms: int, to_ms: int) -> _Replay:
+    """Replay a rule that fires on a new kind of message."""
+    fired, matches, warning = new_kinds.replay(tables, rule, from_ms, to_ms)
+    return _Replay(from_ms, {group: iter(of_group) for group, of_group in fired.items()}, matches, warning)
+
+
+def _replay_table(tables: _Tables, rule: Rule, from_ms: int, to_ms: int) -> _Replay:
+    """Replay a rule whose query computes a table for each window. A group fires while the table has a row for it."""
+    names = list(decoded_plan(rule.plan).schema().shown)
+    groups: dict[Group, dict[int, dict[str, Cell]]] = defaultdict(dict)  # each group's row, by the end of the window
+    read_ms = to_ms  # Everything from this time on has been read. It moves back until a limit is exhausted.
+    matches = 0
+    with contextlib.suppress(ExhaustedError):
+        for begin_ms, end_ms in ranges(from_ms, to_ms, rule.step_ms):
+            steps = [step for _, step in tables.matches((), begin_ms - rule.window_ms, end_ms)]
+            windows = _rows_by_window(tables, rule, range(begin_ms, end_ms, rule.step_ms), steps)
+            for window_end_ms, row in tables.paced(windows):
+                values = dict(zip(names, row, strict=True))
+                # The columns of `by` are taken out of the row and become its group.
+                group = tuple(None if cell is None else str(cell) for cell in map(values.pop, rule.by))
+                groups[group][window_end_ms] = values
+            matches += sum(step.messages for step in steps if step.first_ms >= begin_ms)
+            read_ms = begin_ms
+    fired = {group: firings.of_rows(rule, rows) for group, rows in tables.paced(groups.items())}
+    return _Replay(read_ms, fired, matches)
+
+
+def _rows_by_window(
+    tables: _Tables, rule: Rule, ends_ms: range, steps: Sequence[StepMatches]
+) -> list[tuple[int, list[Cell]]]:
+    """The rows that the rule's plan computes for each window, each with the end of its window.
+
+    The windows end at `ends_ms`, and may overlap. `steps` are those with matches, the oldest first; they tell which
+    windows need no scan.
+    """
+    plan = decoded_plan(rule.plan)
+    window_ms = rule.window_ms
+    match_times_ms = [step.first_ms for step in steps]
+
+    # Windows whose ends are a multiple of their length apart do not overlap, so they can share one scan.
+    empty_ends_ms: list[int] = []
+    ends_by_offset = defaultdict[int, list[int]](list)
+    for end_ms in tables.paced(ends_ms):
+        has_matches = bisect_left(match_times_ms, end_ms - window_ms) < bisect_left(match_times_ms, end_ms)
+        if has_matches:
+            ends_by_offset[end_ms % window_ms].append(end_ms)
+        else:
+            empty_ends_ms.append(end_ms)
+
+    # A window without matches may still have rows, such as a count of 0. They are computed once for all such windows.
+    rows: list[tuple[int, list[Cell]]] = []
+    if empty_ends_ms:
+        rows_without_matches = tables.rows(plan, empty_ends_ms[0] - window_ms, empty_ends_ms[0])
+        rows = [(end_ms, row) for end_ms in empty_ends_ms for row in rows_without_matches]
+
+    for disjoint_ends_ms in ends_by_offset.values():
+        first_end_ms = disjoint_ends_ms[0]
+        start_ms = first_end_ms - window_ms
+        shared_plan = _by_window(plan, start_ms, window_ms)
+        if shared_plan:
+            table = tables.rows(shared_plan, start_ms, disjoint_ends_ms[-1])
+            window_column = list(shared_plan.schema().shown).index(_WINDOW)
+            for row in tables.paced(table):
+                window_number = row.pop(window_column)
+                rows.append((first_end_ms + window_number * window_ms, row))
+        else:
+            for end_ms in disjoint_ends_ms:
+                rows.extend((end_ms, row) for row in tables.rows(plan, end_ms - window_ms, end_ms))
+
+    # A shared scan also has the windows that lie between the wanted ones.
+    return [(end_ms, row) for end_ms, row in rows if end_ms in ends_ms]
+
+
+def _by_window(plan: Plan, start_ms: int, window_ms: int) -> Plan | None:
+    """A plan that computes consecutive windows at once, with their numbers in the column _WINDOW.
+
+    None if that would change the rows: a stage such as `limit` would span the windows, and a Stats without dimensions
+    would lack its row for a window that a filter has emptied.
+    """
+    if plan.reads_clock or any(stage.uses_range() for stage in plan.stages):
+        return None
+    # The number of a message's window is floor((its time - start_ms) / window_ms).
+    elapsed = Arithmetic("-", (Value(TIME), Constant(start_ms)))
+    number = Math(_WINDOW, Arithmetic("floor", (Arithmetic("/", (elapsed, Constant(window_ms))),)))
+    window = Dimension(_WINDOW, Value(_WINDOW))
+    stages: list[Stage] = []
+    is_filtered = False
+    for stage in plan.stages:
+        if isinstance(stage, Stats):
+            if is_filtered and not stage.by:
+                return None
+            stages.append(replace(stage, by=(window, *stage.by)))
+        elif isinstance(stage, TableStage) and not stage.only_orders:
+            return None
+        else:
+            stages.append(stage)
+            if isinstance(stage, RowStage) and not stage.writes():  # A row stage that writes no column is a filter.
+                is_filtered = True
+    try:
+        return Plan((number, *stages)) if len(stages) < STAGES else None
+    except ValueError:  # there is no room for the column
+        return None

@@ -1,0 +1,336 @@
+"""Turns the body of a request into a valid rule. Pure; every function raises RequestError."""
+
+import re
+from collections.abc import Collection, Mapping
+from typing import cast, get_args
+
+import msgspec
+
+from common import durations
+from common.alerts.destinations import catalog
+from common.alerts.rules import LATE_MS, RULE_NAME, Group, Rule, Severity, pager_refusal
+from common.errors import CostlyQueryError, RequestError
+from common.formats.lines.catalog import FormatCatalog
+from common.protocol.content import MESSAGE_BYTES, NAME_CHARACTERS
+from common.protocol.search import TOO_LONG, TREE_CHARACTERS, Search
+from common.query import dimensions
+from common.query.cost import STEP_WORK
+from common.query.outline import is_stored_table
+from common.query.plan import Plan, StagedQuery
+from common.query.protocol.search import encoded_search, search_cost, staged_of
+from common.query.sources import SUBJECTS
+from common.query.stages.stats import Stats
+from common.query.tree import EVERYTHING, And, Builtin, Contains, Or
+from common.topics import Topics
+from facade.alerts.schema import AlertRequest, Scalar
+from facade.query import selection as query
+from facade.query import table
+
+DAY_MS = 86_400_000
+LONGEST_MS = 366 * DAY_MS  # A cooldown, an absence, `new` and a mute last at most this long.
+HIGHEST_THRESHOLD = 10**12
+MOST_DESTINATIONS = 10  # One rule notifies at most this many.
+MOST_COST = STEP_WORK // MESSAGE_BYTES  # At this cost, even the longest message fits one step of a scan.
+MOST_OVERLAP = 1_440  # A record is in at most this many windows, and is read once for each: a day, every minute.
+MOST_LABELS = 20
+LABEL_CHARACTERS = 200
+RUNBOOK_CHARACTERS = 500
+
+_LABEL_NAME = "[A-Za-z][A-Za-z0-9_]{0,63}"  # valid in Alertmanager
+_TABLE_EXAMPLE = "| stats p99(took_ms) as p99 by host | where p99>500"
+
+
+def rule(
+    name: str, body: AlertRequest, topics: Topics, *, has_topics: bool, formats: FormatCatalog | None = None
+) -> Rule:
+    """The rule that a body describes, which reads `topics`. Its destinations are left to `check_destinations`."""
+    if body.query is msgspec.UNSET and body.changes is None:
+        raise RequestError('a rule needs a query, such as "level>=error"; only a digest of changes does without')
+    text = body.query or ""
+    needs_table = body.window is not None and body.above is None  # then the parser explains a mistyped stats
+    is_computed = is_stored_table(text, is_expected=needs_table, has_topics=has_topics)
+    if body.changes is not None:
+        _check_digest(body, is_computed=is_computed)
+    elif body.tz is not None:
+        raise RequestError("tz is the zone of a digest, so it needs changes, such as changes 08:00")
+    if body.new is not None:
+        _check_new(body, is_computed=is_computed)
+    elif body.per_frame or body.per_kind:
+        option = "per_kind" if body.per_kind else "per_frame"
+        raise RequestError(f"{option} says what a new kind is, so it needs new, such as level>=error with new 30d")
+    _check_condition(body, is_computed=is_computed)
+    _check_options(body)
+    if is_computed:
+        question = table.parse({"q": text}, has_topics=has_topics, formats=formats)
+        if question.table.plan.step_ms != 1:
+            raise RequestError("a rule computes one table for each window; instead of bin(5m), give it the window 5m")
+        by = _table_dimensions(question.table.plan, names(body.by))
+        plan = question.request.plan
+        search = question.request.search
+    else:
+        by = _dimensions(names(body.by))
+        plan = ""
+        search = query.search({"q": text}, has_topics=has_topics, formats=formats)
+    if search_cost(search) > MOST_COST:
+        raise CostlyQueryError("the query is too costly for a rule, which tests every new message")
+    window_ms = duration_ms(body.window, "window", 1_000, LATE_MS)
+    return Rule(
+        name=rule_name(name),
+        query=text,
+        search=_stored_search(search, by, is_computed=is_computed),
+        notify=names(body.notify),
+        topics=None if topics is None else tuple(sorted(topics)),
+        by=by,
+        cooldown_ms=duration_ms(body.cooldown, "cooldown"),
+        above=body.above,
+        window_ms=window_ms,
+        absent_ms=duration_ms(body.absent, "absent", 1_000),
+        every_ms=_every_ms(body.every, window_ms),
+        plan=plan,
+        remind_ms=duration_ms(body.remind, "remind", 1_000),
+        severity=_severity(body.severity),
+        labels=_labels(body.labels or {}, by),
+        runbook=_runbook(body.runbook or ""),
+        delay_ms=duration_ms(body.delay, "delay", 0, LATE_MS),
+        for_ms=duration_ms(body.lasting, "for", 0, LATE_MS),
+        new_ms=duration_ms(body.new, "new", 1_000),
+        per_frame=bool(body.per_frame),
+        per_kind=bool(body.per_kind),
+        changes_at="" if body.changes is None else _time_of_day(body.changes),
+        tz="" if body.changes is None else query.time_zone({"tz": body.tz or "UTC"}),
+    )
+
+
+def group(given: Mapping[str, Scalar | None], rule: Rule) -> Group:
+    """The group of a rule with these values. Long values are truncated, as the evaluator does."""
+    if not rule.by:
+        raise RequestError("this rule has no by, and so no groups; mute or remove the whole rule")
+    if given.keys() != set(rule.by):
+        example = " and ".join(f"{name}=VALUE" for name in rule.by)
+        raise RequestError(f"group needs one value for each dimension of the rule, and no others: {example}")
+    values = []
+    for name in rule.by:
+        value = given[name]
+        length = dimensions.COMPUTED_CHARACTERS if rule.plan else dimensions.characters_of(name)
+        values.append(None if value is None else _text(value)[:length])
+    return tuple(values)
+
+
+def rule_name(name: str) -> str:
+    """The same name, if a rule may have it."""
+    if not re.fullmatch(RULE_NAME, name):
+        raise RequestError(
+            "the name of a rule has 1 to 64 letters, digits, `.`, `-` and `_`, and begins with a letter or a digit, "
+            f"such as many-5xx, not {name[:80]!r}"
+        )
+    return name
+
+
+def check_destinations(notify: Collection[str], configured: Collection[str]) -> None:
+    """Refuse a rule that names no destination, or one that is not configured."""
+    known = f"known: {', '.join(configured)}" if configured else "none is configured, add [notify.NAME] to config.toml"
+    if not 0 < len(notify) <= MOST_DESTINATIONS:
+        raise RequestError(f"notify needs the names of 1 to {MOST_DESTINATIONS} destinations; {known}")
+    for name in notify:
+        if name in configured:
+            continue
+        if re.fullmatch(r"[\w.-]{1,64}", name):
+            raise RequestError(f"there is no destination {name!r}; {known}")
+        # It is not quoted, because errors are logged, and the URL of a webhook is a secret.
+        raise RequestError(f"notify takes names from [notify] in the configuration, never a URL or an address; {known}")
+
+
+def check_pagers(rule: Rule, kinds: Mapping[str, str]) -> None:
+    """Refuse a digest for a pager. `kinds` has the kind of each configured destination."""
+    for name in rule.notify:
+        if rule.changes_at and name in kinds and catalog.services()[kinds[name]].limits.is_pager:
+            raise RequestError(pager_refusal(name))
+
+
+def names(given: str | list[str] | None) -> tuple[str, ...]:
+    """The distinct names in a list, or in a text with commas."""
+    if not given:
+        return ()
+    return tuple(dict.fromkeys(name.strip() for text in query.as_list(given) for name in text.split(",")))
+
+
+def duration_ms(given: str | float | None, member: str, least_ms: int = 0, most_ms: int = LONGEST_MS) -> int:
+    """The milliseconds of a text such as 1h30m, or of a number of seconds; 0 for None."""
+    if given is None:
+        return 0
+    nanoseconds = durations.typed_ns(str(given), bare_seconds=True)
+    if nanoseconds is None or not least_ms * durations.NS_PER_MS <= nanoseconds <= most_ms * durations.NS_PER_MS:
+        raise RequestError(
+            f"{member} must be a duration from {durations.text_of_ms(least_ms)} to {durations.text_of_ms(most_ms)}, "
+            f"such as 30s, 5m or 1h30m, not {str(given)[:40]!r}"
+        )
+    return round(nanoseconds / durations.NS_PER_MS)
+
+
+def _check_condition(body: AlertRequest, *, is_computed: bool) -> None:
+    """Refuse members that do not make exactly one condition."""
+    has_above = body.above is not None
+    has_window = body.window is not None
+    has_absent = body.absent is not None
+    if is_computed and (has_above or has_absent):
+        raise RequestError(f"a query with stats takes no above or absent; use where, as in {_TABLE_EXAMPLE}")
+    if is_computed and not has_window:
+        raise RequestError("a query with stats needs a window over which it is computed, such as window 10m")
+    if has_absent and (has_above or has_window):
+        raise RequestError("a rule has either absent, such as 26h, or above and window; make two rules for both")
+    if has_above and not has_window:
+        raise RequestError("above needs a window in which matches are counted, such as above 100 and window 5m")
+    if has_window and not (has_above or is_computed):
+        raise RequestError(
+            f"window needs above, the number of matches to exceed, such as above 100, or a query like {_TABLE_EXAMPLE}"
+        )
+    if not 0 <= (body.above or 0) <= HIGHEST_THRESHOLD:
+        raise RequestError(f"above must be a number from 0 to {HIGHEST_THRESHOLD:,}, such as 100")
+
+
+def _check_options(body: AlertRequest) -> None:
+    """Refuse the options that would have no effect on the condition."""
+    has_window = body.window is not None
+    has_absent = body.absent is not None
+    if body.every is not None and not has_window:
+        raise RequestError("every needs a window that slides, such as above 100, window 5m and every 1m")
+    if body.remind is not None and not (has_window or has_absent):
+        raise RequestError("remind needs a condition that lasts: above, absent or stats; any match is reported anyway")
+    if body.delay is not None and not (has_window or has_absent):
+        raise RequestError(
+            "delay needs a window or absent, such as above 100, window 5m and delay 10m; "
+            "any match is reported however late it arrives"
+        )
+    if body.lasting is not None and has_absent:
+        raise RequestError("absent takes no for, because it already is a duration; lengthen it, such as absent 10m")
+    if body.lasting is not None and not has_window:
+        raise RequestError("for needs a window whose condition can last, such as above 0, window 1m and for 5m")
+
+
+def _check_new(body: AlertRequest, *, is_computed: bool) -> None:
+    """Refuse what does not go with `new`."""
+    example = "such as level>=error with new 30d and by @service"
+    if is_computed:
+        raise RequestError(f"new compares messages, so it needs a search without stats, {example}")
+    conditions = {"above": body.above, "window": body.window, "every": body.every, "absent": body.absent}
+    for member, value in conditions.items():
+        if value is not None:
+            raise RequestError(f"a rule has either new or {member}; make two rules for both, one {example}")
+    for member, value in {"for": body.lasting, "delay": body.delay, "remind": body.remind}.items():
+        if value is not None:
+            raise RequestError(f"new reports each kind once, when it arrives; write it without {member}, {example}")
+    if body.per_kind and body.per_frame:
+        raise RequestError("per_kind already tells exceptions apart by their frame; leave per_frame out")
+    if dimensions.RECORD_KIND in names(body.by):
+        raise RequestError(f"leave {dimensions.RECORD_KIND} out of by, and give per_kind instead")
+    if "@pattern" in names(body.by):
+        raise RequestError(f"new already tells the kinds of messages apart; leave @pattern out of by, {example}")
+    if len(names(body.by)) >= dimensions.DIMENSIONS:  # the kind is the last dimension
+        raise RequestError(f"with new, by takes up to {dimensions.DIMENSIONS - 1} names, {example}")
+
+
+def _check_digest(body: AlertRequest, *, is_computed: bool) -> None:
+    """Refuse what does not go with `changes`."""
+    if is_computed:
+        raise RequestError("changes compares messages, so it takes a search without stats, such as env=prod, or none")
+    conditions = {"above": body.above, "window": body.window, "absent": body.absent, "new": body.new}
+    timing = {"every": body.every, "for": body.lasting, "delay": body.delay, "remind": body.remind}
+    for member, value in {**conditions, **timing, "cooldown": body.cooldown, "by": body.by or None}.items():
+        if value is not None:
+            raise RequestError(f"changes sends one digest a day about all services; write it without {member}")
+
+
+def _time_of_day(given: str) -> str:
+    """A time as HH:MM. It may have seconds, as a time in TOML always does."""
+    match = re.fullmatch("([01]?[0-9]|2[0-3])(:[0-5][0-9])(?::00|(:[0-5][0-9]))?", given)
+    if not match:
+        raise RequestError(f"changes must be a time of day from 00:00 to 23:59, such as 08:00, not {given[:40]!r}")
+    hours, minutes, seconds = match.groups("")
+    return f"{hours.zfill(2)}{minutes}{seconds}"
+
+
+def _every_ms(given: str | float | None, window_ms: int) -> int:
+    """How often a sliding window is evaluated; 0 if the windows do not overlap."""
+    every_ms = duration_ms(given, "every", max(window_ms // MOST_OVERLAP, 1_000), window_ms)
+    return 0 if every_ms == window_ms else every_ms
+
+
+def _table_dimensions(plan: Plan, given: tuple[str, ...]) -> tuple[str, ...]:
+    """The columns that tell the rows of a table apart."""
+    schema = plan.schema()
+    if not schema.is_grouped:  # the evaluator follows groups, and a row for each message has none
+        raise RequestError(
+            f"a rule on a table needs stats, as in {_TABLE_EXAMPLE}; to be told of each match, leave out sort and limit"
+        )
+    by = tuple(schema.dimension_names())
+    if given and given != by:
+        raise RequestError(f"a query with stats has its by in the query, as in {_TABLE_EXAMPLE}")
+    if len(by) < schema.dimensions:  # A stage after the last stats has dropped a dimension. Find it for the error.
+        stats = next(stage for stage in reversed(plan.stages) if isinstance(stage, Stats))
+        kept = {column.dimension for column in schema.columns.values()}
+        lost = next(dimension.name for place, dimension in enumerate(stats.by) if place not in kept)
+        raise RequestError(f"no stage may replace or remove {lost}, which names the group; choose another name")
+    return by
+
+
+def _dimensions(by: tuple[str, ...]) -> tuple[str, ...]:
+    if len(by) > dimensions.DIMENSIONS or not all(0 < len(name) <= NAME_CHARACTERS and '"' not in name for name in by):
+        raise RequestError(f"by must be the name of a field, or up to {dimensions.DIMENSIONS}, such as host,@level")
+    if any(name.startswith("@shape(") and dimensions.is_field(name) for name in by):
+        raise RequestError("@shape needs the name of one field, such as @shape(path)")
+    return by
+
+
+def _severity(given: str | None) -> Severity | None:
+    if given and given.lower() not in get_args(Severity):
+        raise RequestError(f"severity must be one of {', '.join(get_args(Severity))}, not {given[:40]!r}")
+    return cast("Severity", given.lower()) if given else None
+
+
+def _labels(given: Mapping[str, Scalar], by: tuple[str, ...]) -> tuple[tuple[str, str], ...]:
+    if len(given) > MOST_LABELS:
+        raise RequestError(f"a rule has at most {MOST_LABELS} labels")
+    labels = tuple(sorted((name, _text(value)) for name, value in given.items()))
+    for name, value in labels:
+        if not re.fullmatch(_LABEL_NAME, name):
+            raise RequestError(
+                "the name of a label has 1 to 64 letters, digits and `_`, and begins with a letter, "
+                f"such as team, not {name[:80]!r}"
+            )
+        if name in ("alertname", "severity", *by):
+            raise RequestError(
+                f"the label {name} comes from the rule's name, severity or by; use another, such as team"
+            )
+        if not (0 < len(value) <= LABEL_CHARACTERS and value.isprintable()):
+            raise RequestError(
+                f"the label {name} needs one line of 1 to {LABEL_CHARACTERS} characters, such as payments"
+            )
+    return labels
+
+
+def _runbook(url: str) -> str:
+    is_link = re.fullmatch(r'https?://(?!/)[^\s<>"|]+', url) and url.isprintable()
+    if url and not (is_link and len(url) <= RUNBOOK_CHARACTERS):
+        raise RequestError(
+            f"runbook must be a URL of up to {RUNBOOK_CHARACTERS} characters, such as https://wiki.example.com/disk-full"
+        )
+    return url
+
+
+def _text(value: Scalar) -> str:
+    return value if isinstance(value, str) else msgspec.json.encode(value).decode()
+
+
+def _stored_search(search: Search, by: tuple[str, ...], *, is_computed: bool) -> Search:
+    """A search as rules store it: with a term that is always true, and mentions `@service` or `@host`.
+
+    The term changes no result. But stored rules have it, so without it a rule that is saved again would restart.
+    """
+    subjects = [Builtin.HOST] if is_computed else [SUBJECTS[name] for name in by if name in SUBJECTS]
+    if subjects:
+        staged = staged_of(Search(tree=search.tree))
+        always = Or((EVERYTHING, *(Contains(subject, "") for subject in subjects)))
+        search = search._replace(tree=encoded_search(StagedQuery(And((staged.condition, always)), staged.stages)).tree)
+    if len(search.tree) > TREE_CHARACTERS:
+        raise RequestError(TOO_LONG)
+    return search

@@ -1,0 +1,191 @@
+"""Turns stored rules and the evaluator's reports into responses, without what a limited token may not see."""
+
+from collections.abc import Mapping
+from typing import Literal
+
+import falcon
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from common import durations, ids
+from common.alerts.digests import rows_of
+from common.alerts.protocol import AlertReport, Delivery, Notified, RuleCaveats, RuleReport
+from common.alerts.rules import Group, GroupMute, Retirement, Rule, RuleEntry, RuleKind
+from common.client.objects import KEEP_MS
+from common.topics import is_within, shown_name
+from facade.alerts import evaluator as alerts
+from facade.alerts.schema import Alert, AlertDelivery, AlertGroup, AlertMute, AlertNotification, AlertRetirement
+
+# Other rules fire for "any" row or new kind of message, because clients of 0.3.0 fail on a list with a fourth kind.
+_KINDS: dict[RuleKind, Literal["any", "above", "absent"]] = {RuleKind.ABOVE: "above", RuleKind.ABSENT: "absent"}
+
+
+def state_of(report: AlertReport | None, name: str) -> RuleReport | None:
+    return next((state for state in report.rules if state.name == name), None) if report else None
+
+
+def alert(
+    request: falcon.Request,
+    entry: RuleEntry,
+    rule: Rule,
+    mutes: Mapping[Group, GroupMute],
+    report: AlertReport | None,
+    *,
+    known: RuleReport | None,
+) -> Alert:
+    """A rule with its state. `known` is its part of `report`, if the evaluator has read the rule."""
+    state = known or RuleReport(name=rule.name)
+    if request.context.topics is not None:
+        state = _for_limited_token(state)
+    caveats = state.caveats or RuleCaveats()
+
+    is_muted = entry.muted_until_ms > ids.now_ms()
+    shown_state: Literal["muted", "unknown", "firing", "ok"]
+    if is_muted:
+        shown_state = "muted"
+    elif known is None:
+        shown_state = "unknown"
+    elif state.firing:
+        shown_state = "firing"
+    else:
+        shown_state = "ok"
+
+    error: str | None = alerts.NO_EVALUATOR
+    if report:
+        error = state.error or report.problem or None
+
+    muted_groups = [
+        AlertMute(group_values(rule.by, mute.group), ids.text_of_ms(mute.until_ms), mute.author or UNSET)
+        for mute in mutes.values()
+        if mute.until_ms > ids.now_ms()
+    ]
+    # None is sent as null, while UNSET leaves the key out of the JSON.
+    return Alert(
+        name=rule.name,
+        kind=_KINDS.get(rule.kind, "any"),
+        computed=rule.kind is RuleKind.COMPUTED,
+        query=rule.query,
+        notify=list(rule.notify),
+        by=list(rule.by),
+        cooldown=_duration(rule.cooldown_ms),
+        above=rule.above,
+        window=_duration(rule.window_ms),
+        absent=_duration(rule.absent_ms),
+        topic=None if rule.topics is None else [*map(shown_name, rule.topics)],
+        every=_duration(rule.every_ms),
+        remind=_duration(rule.remind_ms),
+        severity=rule.severity,
+        labels=dict(rule.labels),
+        runbook=rule.runbook or None,
+        delay=_duration(rule.delay_ms),
+        lasting=_duration(rule.for_ms),
+        new=_duration(rule.new_ms),
+        per_frame=rule.per_frame,
+        per_kind=rule.per_kind,
+        changes=rule.changes_at or UNSET,
+        tz=rule.tz or UNSET,
+        state=shown_state,
+        muted_until=_time(entry.muted_until_ms) if is_muted else None,
+        muted_groups=muted_groups,
+        firing=state.firing,
+        last_fired=_time(state.last_fired_ms),
+        last_matched=_time(state.last_matched_ms) if state.revision == entry.revision else None,
+        lag_s=state.lag_s,
+        behind=state.behind,
+        pending=state.pending,
+        failed=state.failed,
+        missed=_time(state.missed_ms),
+        error=error,
+        warning=caveats.warning or UNSET,
+        skipped=caveats.skipped or UNSET,
+        approximate=list(caveats.approximate) or UNSET,
+        unmatched=caveats.unmatched or UNSET,
+        changed_by=entry.author or UNSET,
+        changed=ids.text_of_ms(entry.edited_ms) if entry.author else UNSET,
+        muted_by=entry.muted_by if is_muted and entry.muted_by else UNSET,
+    )
+
+
+def alert_in_detail(
+    request: falcon.Request, entry: RuleEntry, rule: Rule, mutes: Mapping[Group, GroupMute], report: AlertReport | None
+) -> Alert:
+    """A rule with its history and its firing groups."""
+    state = state_of(report, rule.name)
+    history = []
+    groups = []
+    if state:
+        history = [
+            _notification(notified)
+            for notified in state.history
+            if is_within(notified.notification.topics, request.context.topics)
+        ]
+        # Until the evaluator has read the latest edit, its groups are those of an earlier version of the rule.
+        if state.revision == entry.revision:
+            groups = [
+                AlertGroup(group_values(rule.by, firing.group), _time(firing.since_ms), dict(firing.values))
+                for firing in state.groups
+            ]
+    return replace(alert(request, entry, rule, mutes, report, known=state), history=history, groups=groups)
+
+
+def retired_groups(request: falcon.Request, rule: Rule, entries: Mapping[Group, Retirement]) -> list[AlertRetirement]:
+    """The recent retirements. They are stored for a year, in which thousands of hosts may come and go."""
+    oldest_ms = ids.now_ms() - KEEP_MS
+    return [
+        AlertRetirement(group_values(rule.by, group), ids.text_of_ms(entry.at_ms), entry.author or UNSET)
+        for group, entry in entries.items()
+        if entry.at_ms > oldest_ms and is_within(entry.topics, request.context.topics)
+    ]
+
+
+def delivery(reported: Delivery) -> AlertDelivery:
+    return AlertDelivery(reported.destination, reported.state, reported.attempts, reported.error or None)
+
+
+def group_values(by: tuple[str, ...], group: Group) -> dict[str, str | None]:
+    """The values of a group by dimension; empty if they were erased."""
+    return dict(zip(by, group, strict=False))
+
+
+def _for_limited_token(state: RuleReport) -> RuleReport:
+    """A report without the deliveries about a rule's earlier topics, and without `behind`, which counts all topics."""
+    # The error is hidden too if all the deliveries that it can be about are hidden. A broken rule's error is its own.
+    if state.pending:
+        are_all_hidden = state.hidden_pending == state.pending
+    else:
+        are_all_hidden = state.failed > 0 and state.hidden_failed == state.failed
+    is_error_hidden = are_all_hidden and not state.is_broken
+    return replace(
+        state,
+        behind=0,
+        pending=state.pending - state.hidden_pending,
+        failed=state.failed - state.hidden_failed,
+        error="" if is_error_hidden else state.error,
+    )
+
+
+def _notification(notified: Notified) -> AlertNotification:
+    notification = notified.notification
+    values = dict(notification.values)
+    if notification.is_digest:
+        values = {str(number): f"{row.finding}: {row.title}" for number, row in enumerate(rows_of(notification), 1)}
+    return AlertNotification(
+        id=notification.id,
+        time=ids.text_of_ms(notification.made_ms),
+        occasion=notification.occasion,
+        group=group_values(notified.by, notification.group),
+        values=values,
+        count=notification.count,
+        ids=list(notification.ids),
+        since=ids.text_of_ms(notification.from_ms or notification.made_ms),
+        until=ids.text_of_ms(notification.to_ms or notification.made_ms),
+        deliveries=[*map(delivery, notified.deliveries)],
+    )
+
+
+def _duration(ms: int) -> str | None:
+    return durations.text_of_ms(ms) if ms else None
+
+
+def _time(ms: int) -> str | None:
+    return ids.text_of_ms(ms) if ms else None

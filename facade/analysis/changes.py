@@ -1,0 +1,88 @@
+"""`GET /v1/changes`: what has changed in a range of time. `common.analysis.changes` finds it; this asks the nodes."""
+
+import time
+from collections.abc import Callable
+from contextlib import ExitStack
+from datetime import UTC
+
+import falcon
+import msgspec
+from msgspec.structs import asdict
+
+from common import times
+from common.analysis.changes.periods import HOUR_MS
+from common.analysis.changes.report import ChangeReport
+from common.analysis.changes.search import ChangeQuestion, find_changes
+from common.client.discovery import LOGGING
+from common.errors import RequestError
+from common.protocol.messages import Page
+from common.query.protocol.tables import Tabulate
+from common.telemetry.metrics import Timing
+from facade.analysis.patterns import as_one_query
+from facade.api.schema import Advised
+from facade.api.services import Services
+from facade.client.client import Client
+from facade.query import selection as query
+from facade.query.advisor import answers, suggestions
+from facade.query.advisor.answers import SearchOutcome
+from facade.query.advisor.findings import members_of
+from facade.query.client.tables import tabulate
+
+PARAMETERS = ("from", "to", "tz", *query.SEARCH)
+HISTORY_S = 30.0  # No further earlier day is begun after this time, because proxies close a connection after 60 s.
+
+# A struct cannot inherit fields from two others.
+ChangeList = msgspec.defstruct(
+    "ChangeList",
+    [(field.name, field.type, field.default) for field in msgspec.structs.fields(Advised)],
+    bases=(ChangeReport,),
+    namespace={"__doc__": ChangeReport.__doc__},
+    kw_only=True,
+)
+
+
+@suggestions.corrects_errors
+def list_changes(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+    context = request.context
+    query.refuse_unknown(request.params, PARAMETERS)
+    given = query.options(request.params)
+    now_ns = time.time_ns()
+    now_ms = now_ns // 1_000_000
+    until_ms = query.ms_of(given["to"], "to", now_ns) if "to" in given else now_ms
+    since_ms = query.ms_of(given["from"], "from", now_ns) if "from" in given else max(1, until_ms - HOUR_MS)
+    if since_ms >= until_ms:
+        raise RequestError("`from` must be earlier than `to` (default: now), as in from=2h&to=1h")
+    tz = query.time_zone(given)
+
+    selection = {name: value for name, value in request.params.items() if name != "tz"}
+    if not services.has_topics:
+        selection.pop(query.TOPIC, None)  # A row's query cannot name it, because `@topic` is a field.
+    wanted = query.parse(selection, now_ns, has_topics=services.has_topics, formats=services.formats)
+    prefix = as_one_query(wanted.given)
+    question = ChangeQuestion(since_ms, until_ms, now_ms, wanted.search, times.zone_of(tz) if tz else UTC, prefix or "")
+    report = changes_of(services.client, question, context.timing, context.must_end)
+    if prefix is None:
+        report.notes.append("The search is too long to be part of each query; give it as a second q.")
+
+    outcome = SearchOutcome(bool(report.messages or report.changes))
+    advice = members_of(answers.for_search(services, wanted, outcome, context.must_end))
+    response.data = msgspec.json.encode(ChangeList(**asdict(report), **advice))
+
+
+def changes_of(client: Client, question: ChangeQuestion, timing: Timing, must_end: Callable[[], bool]) -> ChangeReport:
+    """Send the requests of `find_changes`; raises UnavailableError, TableLimitError and CostlyQueryError."""
+    late_s = time.monotonic() + HISTORY_S
+    asking = find_changes(question, client.scheduler.paced, lambda: time.monotonic() > late_s)
+    request = next(asking)
+    while True:
+        with ExitStack() as held:  # A table's memory stays reserved while it is read.
+            reply: object
+            if isinstance(request, Tabulate):
+                reply = held.enter_context(tabulate(client, request, timing, must_end))
+            else:
+                reply = client.ask(LOGGING, request, Page, timing=timing, must_end=must_end)
+            try:
+                request = asking.send(reply)
+            except StopIteration as end:
+                report: ChangeReport = end.value
+                return report

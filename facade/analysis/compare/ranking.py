@@ -1,0 +1,713 @@
+"""Ranks the values that stand out in a sample of messages. Pure; DESIGN.md has the reasons.
+
+A *candidate* is a group of messages under test: a *single* value of a field, or a *pair* of values. Its *odds* are its
+matches divided by its other messages, and a *score* is the evidence that these are unusually high. Testing thousands of
+groups would raise false alarms, so each p-value is multiplied by a number of *trials*.
+
+`Ranking.findings` screens every value, breaks the most promising ones (the *suspects*) down into pairs, verifies the
+best candidates over time, drops those that only *echo* a better one, and merges those that have the same messages.
+"""
+
+import itertools
+import math
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from common.query.dimensions import PATTERN
+from common.query.reducers.templates import Paced
+from facade.analysis.compare import statistics
+from facade.analysis.compare.model import (
+    FAR_MORE,
+    FEWEST_MATCHES,
+    LEAST_RATIO,
+    Against,
+    Expected,
+    FindingKind,
+    Group,
+    Model,
+    Trait,
+)
+from facade.analysis.compare.sample import FEW_VALUES, FieldCounts, MessageSample
+from facade.analysis.compare.statistics import (
+    CLEAR,
+    NOTABLE,
+    MatchCounts,
+    Split,
+    excess_score,
+    odds,
+    p_value,
+    rise_score,
+)
+from facade.analysis.compare.terms import is_measurement, naming_rank
+
+FALSE_ALARMS = 0.01  # This is the chance that a comparison of unchanged data names anything.
+CANDIDATES = 24  # At most this many single values are examined closely, and as many pairs.
+CANDIDATES_OF_FIELD = 8  # At most this many of them belong to one field.
+SUSPECTS = 16  # This many values are combined with those of other fields, even if chance explains them alone.
+BREAKDOWNS = 16  # Suspects are broken down by at most this many fields, and as many more may explain a mix.
+SUSPECTS_OF_FIELD = 6  # At most this many suspects belong to one field.
+# The trials of an outlier depend on its number of values, because few pairs always differ from both of their values.
+OUTLIER_TRIALS = {1: 1.0, 2: 0.25}
+OBVIOUS = 60.0  # A group with this standing cannot have looked ordinary before by chance.
+NEW_TRIALS = 4  # Each new value counts as only this many trials. They are few, and likelier causes than others.
+NESTED = 0.9  # A value lies within another if this share of its messages has both.
+NARROW = 0.3  # A value can tell where a new one has appeared only if it has at most this share of all messages.
+LINES_OF_FAILURE = 5  # One failure is assumed to log at most this many matches in one service.
+OUTCOME_GROWTH = 1.5  # A value can be an outcome of failures if they have raised its share of messages by this factor.
+SAME = 0.95  # Two findings are merged if they share this much of the matches, and of all messages, of each.
+RIVAL = 0.8  # A value with this share of the evidence of a finding may as well be the cause.
+
+
+@dataclass(slots=True)
+class Candidate:
+    """A group that may stand out.
+
+    Attributes:
+        counts: what is tested. Until a new pair is verified, its earlier counts are the rest of its first value.
+        score: the evidence that it stands out, from `Model.score`.
+        dispersion: how much more its counts vary than those of independent messages. The score is divided by it.
+        trials: the number of groups that had as good a chance, by which its p-value is multiplied.
+        contrast, standing: the scores of its odds against those of the rest: in the range, and in both periods.
+        support: evidence beyond `score`, which only affects the order.
+        describes: it says what the matches look like, not where they come from. A status code is an example.
+        is_new_pair: its two values have not occurred together before.
+        aliases: the groups of the findings that were merged into it.
+    """
+
+    group: Group
+    kind: FindingKind
+    counts: MatchCounts
+    expected: Expected
+    score: float
+    trials: float
+    dispersion: float = 1.0
+    contrast: float = 0.0
+    standing: float = 0.0
+    support: float = 0.0
+    describes: bool = False
+    is_new_pair: bool = False
+    aliases: tuple[Group, ...] = ()
+
+    @property
+    def first_value(self) -> Trait:
+        return self.group[0]
+
+    @property
+    def chance(self) -> float:
+        """An estimate of the probability that unchanged data has such a finding."""
+        return min(p_value(self.score / self.dispersion) * self.trials, 1.0)
+
+    @property
+    def is_significant(self) -> bool:
+        return self.chance <= FALSE_ALARMS
+
+    @property
+    def evidence(self) -> float:
+        return self.score + self.support
+
+    def rescore(self, score: float) -> None:
+        """Replace the score. If it falls, the support falls in proportion."""
+        self.support *= min(score / self.score, 1)
+        self.score = score
+
+
+class Ranking:
+    """One comparison. `has_more` becomes true if there are too many candidates to examine."""
+
+    def __init__(self, model: Model, sample: MessageSample, paced: Paced = iter) -> None:
+        self._model = model
+        self._sample = sample
+        self._fields = sample.fields
+        self._paced = paced
+        self._singles: dict[Trait, Candidate] = {}
+        # Only fields with few values can divide a group into strata.
+        self._small_fields = [
+            name for name, field in sample.fields.items() if field.size <= FEW_VALUES and name != PATTERN
+        ]
+        self._examined: list[Candidate] = []  # the suspects and their pairs, even if chance explains them
+        self._origins: set[Group] = set()  # the values that `_favour_origins` has found
+        self._new_values = 0
+        self.has_more = False
+
+    def findings(self) -> list[Candidate]:
+        """The groups that chance does not explain. The likeliest cause is the first."""
+        singles = [candidate for name in self._fields for candidate in self._screen(name)]
+        self._singles = {single.first_value: single for single in singles}
+
+        # Three kinds of values are likelier causes than the rest, so they are charged fewer trials.
+        new = [single for single in singles if single.kind is FindingKind.NEW]
+        self._new_values = len(new)
+        for single in new:
+            if self._field_size(single) <= FEW_VALUES:
+                single.trials = min(single.trials, NEW_TRIALS * len(new))
+        self._favour_outliers(singles)
+        if self._model.against is Against.BOTH:
+            self._favour_origins(singles)
+
+        candidates = self._shortlist(singles)
+        if self._model.against is not Against.BEFORE:
+            candidates = self._broken_down(candidates)
+        if not candidates:
+            return []
+        return self._merged(self._without_echoes(self._verified(candidates)))
+
+    def _screen(self, name: str) -> Iterator[Candidate]:
+        """Make a candidate of each value of a field that has enough matches."""
+        values, size = self._fields[name]
+        model = self._model
+        total = model.total
+
+        # Each value is expected to follow the trend of its siblings, the other values of its field. That trend is a
+        # ratio of two sums, so sum over all values once, and subtract each value's own terms below.
+        weights = {text: statistics.rise_weights(counts) for text, counts in self._paced(values.items())}
+        without_field = total - sum(self._paced(values.values()), MatchCounts())
+        rises, falls = map(sum, zip(statistics.rise_weights(without_field), *weights.values(), strict=True))
+
+        # A large value that has always had high odds would make all others look ordinary.
+        extreme = {
+            text: counts
+            for text, counts in self._paced(values.items())
+            if excess_score(counts.earlier, (total - counts).earlier, 2) > CLEAR
+        }
+        ordinary = total - sum(extreme.values(), MatchCounts())
+
+        # Errors change durations, sizes and texts, so these are outcomes rather than causes.
+        is_outcome = is_measurement(name, size) or (name == PATTERN and model.against is not Against.BEFORE)
+        lasting_dispersion, new_dispersion = self._noise(model, values)
+        for text, counts in self._paced(values.items()):
+            if counts.matches < FEWEST_MATCHES:
+                continue
+            own_rise, own_fall = weights[text]
+            sibling_rises = rises - own_rise
+            sibling_falls = falls - own_fall
+            expected = Expected()
+            if min(sibling_rises, sibling_falls) >= FEWEST_MATCHES:
+                expected = Expected(trend=sibling_rises / sibling_falls)
+            kind = model.kind_of(counts)
+            rest = ordinary if text in extreme else ordinary - counts
+            yield Candidate(
+                (Trait(name, text),),
+                kind,
+                counts,
+                expected,
+                model.score(kind, counts, expected),
+                trials=2 * len(self._fields) * size,  # The factor 2 leaves half of the false alarms to the pairs.
+                dispersion=max(lasting_dispersion, new_dispersion if model.is_new(counts) else 1),
+                contrast=excess_score(counts.recent, rest.recent),
+                standing=excess_score(counts.pooled, rest.pooled),
+                describes=kind is FindingKind.SYMPTOM or is_outcome,
+            )
+
+    def _noise(self, model: Model, values: Mapping[str, MatchCounts]) -> tuple[float, float]:
+        """How much the values of a field vary without a cause: one dispersion for lasting values, and one for new ones.
+
+        Lasting values occur in both periods. How far a new value may stand out by chance is judged by the values that
+        have vanished: in a field such as a session id, they come and go all the time.
+        """
+        if model.against is Against.OTHERS:
+            return 1.0, 1.0
+
+        # With the two periods exchanged, a vanished value looks new, and can be scored like one.
+        mirror = model.mirrored()
+        lasting: list[MatchCounts] = []
+        vanished_scores: list[float] = []
+        for counts in self._paced(values.values()):
+            mirrored = counts.mirrored()
+            if mirror.is_new(mirrored):
+                vanished_scores.append(mirror.score(mirror.kind_of(mirrored), mirrored, Expected()))
+            elif counts.matches + counts.earlier_matches >= 2 * FEWEST_MATCHES and not model.is_new(counts):
+                lasting.append(counts)
+
+        # Score how far each lasting value's change deviates, in either direction, from the median change of its kind.
+        deviations = []
+        for kind in FindingKind:
+            similar = [counts for counts in lasting[:FEW_VALUES] if model.kind_of(counts) is kind]
+            if kind is not FindingKind.RISEN:
+                # Only their matches can be compared. Equal, huge numbers of others take those out of the test.
+                similar = [replace(counts, others=1e9, earlier_others=1e9) for counts in similar]
+            changes = sorted(odds(counts.recent) / odds(counts.earlier) for counts in similar)
+            for counts in self._paced(similar):
+                median_change = changes[len(changes) // 2]
+                fall = excess_score(counts.earlier, counts.recent, 1 / median_change)
+                rise = excess_score(counts.recent, counts.earlier, median_change)
+                deviations.append(fall + rise)
+
+        # One or two values may vanish for a reason. A value surprises more if it occurs only in the shorter period.
+        third_highest = sorted([*vanished_scores, 0, 0, 0])[-3]
+        imbalance = max(sum(model.total.earlier) / max(sum(model.total.recent), 1), 1)
+        return statistics.dispersion_among(deviations), third_highest * imbalance / 2
+
+    def _shortlist(self, candidates: Sequence[Candidate]) -> list[Candidate]:
+        """The best significant candidates. No field may crowd out the others, and causes leave room for symptoms."""
+        significant = sorted((candidate for candidate in candidates if candidate.is_significant), key=self._order)
+        varied = _varied(significant, CANDIDATES_OF_FIELD)
+        causes = [candidate for candidate in varied if not candidate.describes][: CANDIDATES - CANDIDATES_OF_FIELD]
+        symptoms = [candidate for candidate in varied if candidate.describes]
+        chosen = (causes + symptoms)[:CANDIDATES]
+        if len(chosen) < len(significant):
+            self.has_more = True
+        return chosen
+
+    def _broken_down(self, candidates: list[Candidate]) -> list[Candidate]:
+        """The candidates plus the pairs that are better than their values, each with what the traffic mix explains."""
+        # The suspects are the most promising values, whether or not they are significant alone.
+        promise_by_value: dict[Trait, float] = {}
+        for value, single in self._paced(self._singles.items()):
+            if promise := self._promise(single):
+                promise_by_value[value] = promise
+        best_first = sorted(promise_by_value, key=promise_by_value.__getitem__, reverse=True)
+        suspects = _varied([self._singles[value] for value in best_first], SUSPECTS_OF_FIELD)[:SUSPECTS]
+
+        # They are broken down by fields with few values, first by those that have a promising value themselves.
+        likely_fields = dict.fromkeys([*(value.field for value in best_first), *self._small_fields])
+        names = [name for name in likely_fields if name in self._small_fields][:BREAKDOWNS]
+        pairs: dict[Group, Candidate] = {}  # A pair may be reached from both of its values, and is kept once.
+        for suspect in suspects:
+            for name in self._paced(names):
+                for text, counts in self._sample.strata(suspect.group, name).items():
+                    if text is not None and (pair := self._pair(suspect, Trait(name, text), counts)):
+                        pairs[pair.group] = pair
+
+        self._favour_outliers(list(pairs.values()))
+        better_pairs = [pair for pair in pairs.values() if self._is_better_than_its_values(pair)]
+        self._examined = suspects + better_pairs
+        candidates = candidates + self._shortlist(better_pairs)
+
+        if self._model.against is Against.BOTH:
+            # A rise may come from a changed mix in any of these fields, or in those whose traffic has shifted most.
+            total = self._model.total
+            shifted = sorted(self._paced(self._small_fields), key=lambda name: -_shift(self._fields[name], total))
+            names = list(dict.fromkeys(names + shifted[:BREAKDOWNS]))
+            for candidate in candidates:
+                candidate.expected = candidate.expected._replace(mix=self._mix(candidate, names))
+        return candidates
+
+    def _promise(self, single: Candidate) -> float | None:
+        """How promising the pairs of a value are, if at all. A small rise of a value may be a large one of a pair."""
+        if single.describes or (self._field_size(single) > FEW_VALUES and single.score <= CLEAR):
+            return None
+        score = self._model.score(single.kind, single.counts, single.expected, least_ratio=1) / single.dispersion
+        if single.kind is FindingKind.NEW:
+            score += NOTABLE
+        else:
+            score += min(single.contrast, NOTABLE) / 2
+        if not score:
+            return None
+        # The more values a field has, the higher its best score is by chance.
+        return score - math.log(self._field_size(single))
+
+    def _pair(self, suspect: Candidate, value: Trait, counts: MatchCounts) -> Candidate | None:
+        """The candidate for a suspect together with a value of another field; None unless both may be causes.
+
+        `counts` are those of the messages that have both values.
+        """
+        model = self._model
+        partner = self._singles.get(value)
+        if counts.matches < FEWEST_MATCHES or not partner or partner.describes:
+            return None
+        if value.field == suspect.first_value.field:
+            return None
+
+        first, second = sorted((suspect, partner), key=self._specificity, reverse=True)
+        trials = 1
+        for single in (first, second):
+            if single.group not in self._origins:
+                trials *= len(self._fields) * self._field_size(single)
+        # The pair inherits the kind and the expected trend of its first value.
+        pair = replace(
+            first,
+            group=first.group + second.group,
+            counts=counts,
+            trials=trials,
+            dispersion=max(first.dispersion, second.dispersion),
+        )
+        pair.contrast, pair.standing = _pair_scores(counts, first.counts, second.counts, model.total)
+        if first.kind is FindingKind.RISEN and model.is_new(counts):
+            return self._new_pair(pair, first, second)
+
+        if first.kind is second.kind and sum(counts.pooled) >= NESTED * sum(second.counts.pooled):
+            # It is only another name for the second value, such as a country within the one service that logs any.
+            pair.expected = second.expected
+        pair.score = model.score(pair.kind, counts, pair.expected)
+        # A pair ranks higher if it stands out more sharply than either value, but by no more than its own score.
+        added_contrast = pair.contrast - max(first.contrast, second.contrast)
+        pair.support = max(min(added_contrast / 2, pair.score), 0.0)
+        return pair
+
+    def _is_better_than_its_values(self, pair: Candidate) -> bool:
+        first, second = (self._singles[value] for value in pair.group)
+        if pair.kind is not first.kind:  # it tells where a new value has appeared
+            return True
+        return pair.evidence >= max(first.score, second.score) + NOTABLE
+
+    def _favour_outliers(self, candidates: Sequence[Candidate]) -> None:
+        """Charge fewer trials to the groups that were ordinary before, and now stand out against the rest.
+
+        Such a group is a false alarm only if it has always stood out, and looked ordinary before by chance. So its
+        trials are only the groups for which that is possible.
+        """
+        small_fields = set(self._small_fields)
+        risen = [
+            candidate
+            for candidate in candidates
+            if candidate.kind is FindingKind.RISEN and all(value.field in small_fields for value in candidate.group)
+        ]
+        doubtful = sum(CLEAR < candidate.standing < OBVIOUS for candidate in risen)
+        for candidate in self._paced(risen):
+            rest = self._model.total - candidate.counts
+            is_outlier = p_value(candidate.contrast / candidate.dispersion) * candidate.trials <= 2 * FALSE_ALARMS
+            if is_outlier and excess_score(candidate.counts.earlier, rest.earlier) < NOTABLE:
+                candidate.trials = min(candidate.trials, max(doubtful, 1) * OUTLIER_TRIALS[len(candidate.group)])
+
+    def _favour_origins(self, singles: Sequence[Candidate]) -> None:
+        """Charge a single trial to each origin: a narrow value that has nearly all matches of a verified symptom.
+
+        If a new error occurs at only one host, the error has already singled that host out.
+        """
+        # The symptoms are copied, because verifying changes a candidate.
+        symptoms = self._shortlist([replace(single) for single in singles if single.describes])
+        for symptom, name in itertools.product(self._verified(symptoms[:SUSPECTS_OF_FIELD]), self._small_fields):
+            for text, counts in self._sample.strata(symptom.group, name).items():
+                origin = self._singles.get(Trait(name, text)) if text else None
+                if not origin or origin.describes:
+                    continue
+                is_narrow = origin.counts.others <= NARROW * self._model.total.others
+                if is_narrow and counts.matches >= NESTED * symptom.counts.matches:
+                    origin.trials = min(origin.trials, 1)
+                    self._origins.add(origin.group)
+
+    def _new_pair(self, pair: Candidate, first: Candidate, second: Candidate) -> Candidate | None:
+        """Finish a pair of values that have not occurred together before, such as a customer and a new version.
+
+        `first` has a history. Returns None if the pair tells no more than its values do.
+        """
+        model = self._model
+        if self._field_size(second) > FEW_VALUES:  # Among so many values, some are always new.
+            return None
+
+        pair_messages = sum(pair.counts.recent)
+        if second.kind is FindingKind.NEW and pair_messages >= NESTED * sum(second.counts.recent):
+            # The narrowest value that contains a new one tells where it has appeared. That is no further trial.
+            first_messages = sum(first.counts.recent)
+            if first_messages > NARROW * sum(model.total.recent):
+                return None
+            support = second.score * pair_messages / first_messages
+            return replace(second, group=pair.group, support=support, trials=second.trials / 2)
+
+        only_first = first.counts - pair.counts
+        only_second = second.counts - pair.counts
+        neither = model.total - first.counts - only_second
+        if excess_score(only_second.recent, neither.recent, LEAST_RATIO) > NOTABLE:
+            return None  # The second value has high odds everywhere.
+        if odds(first.counts.earlier) > FAR_MORE * odds(model.total.earlier):
+            return None  # The first value is probably a consequence of matching.
+
+        # The pair has no past. In its place, use the past of the first value, plus that value's recent messages outside
+        # the pair, without the general trend.
+        usual = first.counts + MatchCounts(
+            earlier_matches=only_first.matches / (first.expected.trend or 1), earlier_others=only_first.others
+        )
+        pair.counts = MatchCounts(*pair.counts.recent, *usual.earlier)
+        pair.is_new_pair = True
+        pair.score = model.score(pair.kind, pair.counts, pair.expected)
+        if second.kind is FindingKind.NEW:
+            pair.trials = min(pair.trials, 2 * len(self._fields) * self._field_size(first) * self._new_values)
+        pair.support = second.score
+        return pair if pair.score >= first.score else None
+
+    def _mix(self, candidate: Candidate, names: Sequence[str]) -> float:
+        """The highest factor by which the mix of the values of any one field in `names` raises a candidate's odds.
+
+        If a customer with many errors grows, the odds of its region rise although nothing has happened to the region.
+        """
+        # A new pair is compared with its first value, and any other candidate with all messages.
+        surroundings = (candidate.first_value,) if candidate.is_new_pair else ()
+        factor = 1.0
+        for name in self._paced(names):
+            strata = self._sample.strata(candidate.group, name)
+            wholes = self._sample.strata(surroundings, name)
+            # For each value of the field: the candidate's messages with that value, and all messages with it.
+            parts = [(strata.get(text, MatchCounts()), whole) for text, whole in wholes.items()]
+            if candidate.kind is FindingKind.SYMPTOM:
+                # A symptom has hardly any other messages, so its matches are set against the whole traffic.
+                symptoms = [replace(whole, earlier_matches=part.earlier_matches) for part, whole in parts]
+                factor = max(factor, statistics.mix_factor(symptoms))
+            elif candidate.kind is FindingKind.NEW or candidate.is_new_pair:
+                # A new value, such as a restarted pod, inherits the odds that its service had.
+                total = sum(wholes.values(), MatchCounts())
+                inherited = statistics.inherited_odds(((part.others, whole) for part, whole in parts), total)
+                rest = statistics.inherited_odds((((whole - part).others, whole) for part, whole in parts), total)
+                margin = LEAST_RATIO if inherited > LEAST_RATIO * rest else 1  # The earlier odds are estimates.
+                factor = max(factor, margin * inherited / rest)
+            else:
+                mix = statistics.mix_factor(list(strata.values()))
+                if mix > 1:
+                    # The general trend comes on top, except for the part of it that the mix elsewhere explains.
+                    mix_elsewhere = statistics.mix_factor([whole - part for part, whole in parts])
+                    factor = max(factor, mix * max(candidate.expected.trend / mix_elsewhere, 1))
+        if candidate.is_new_pair:
+            factor *= max(candidate.expected.trend, self._mix(self._singles[candidate.first_value], names))
+        return factor
+
+    def _verified(self, candidates: Sequence[Candidate]) -> list[Candidate]:
+        """Score the candidates again, allowing for matches that come in bursts; return those that stay significant.
+
+        A hundred errors within one second may be a single event, and so are less evidence than a hundred spread out.
+        """
+        model = self._model
+        whole = self._sample.series(())
+        usual_burst = statistics.largest_burst([matches for matches, _ in whole.earlier or whole.recent])
+        for candidate in self._paced(candidates):
+            kind = candidate.kind
+            counts = self._sample.counts(candidate.group)
+            series = self._sample.series(candidate.group)
+            # A new pair keeps the substitute for its past that `_new_pair` has made.
+            tested = MatchCounts(*counts.recent, *candidate.counts.earlier) if candidate.is_new_pair else counts
+            recent = _exposed(kind, series.recent, whole.recent)
+            earlier = _exposed(kind, series.earlier, whole.earlier)
+
+            # The first test leaves out the matches in bursts.
+            levelled = statistics.without_bursts(recent)
+            in_bursts = MatchCounts(matches=counts.matches - sum(matches for matches, _ in levelled))
+            calm_model = replace(model, total=model.total - in_bursts)
+            score_without_bursts = calm_model.score(kind, tested - in_bursts, candidate.expected)
+            dispersion = max(
+                statistics.dispersion_in_time(levelled),
+                statistics.dispersion_in_time(statistics.without_bursts(earlier)),
+            )
+
+            # The second test counts them, but takes all the messages of a usual burst as a single observation.
+            burst = max(usual_burst, statistics.dispersion_in_time(earlier), CLEAR)
+            score_with_bursts = model.score(kind, tested, candidate.expected)
+
+            candidate.rescore(max(score_without_bursts / dispersion, score_with_bursts / burst))
+            candidate.dispersion = max(candidate.dispersion / dispersion, 1)  # The score has the other part already.
+            candidate.counts = counts
+        return sorted((candidate for candidate in candidates if candidate.is_significant), key=self._order)
+
+    def _without_echoes(self, candidates: list[Candidate]) -> list[Candidate]:
+        """Drop the candidates that stand out only by the messages of a better one, such as the region of a customer."""
+        if self._model.against is Against.BEFORE:
+            return candidates
+        symptoms = [candidate for candidate in candidates if candidate.describes]
+        pending = [candidate for candidate in candidates if not candidate.describes]
+        findings: list[Candidate] = []
+        while pending:
+            # Accept the best candidate, its source or the part in which its rise lies, and any equally good ones.
+            first, *others = pending
+            best = self._source(first, others) or self._detail(first, others) or self._overlapping(first, others)
+            if not best:
+                best = self._narrowed(first, findings)
+                pending = others
+            pending = [candidate for candidate in pending if candidate is not best]
+            rivals = [rival for rival in pending if _is_rival(rival, best) and not self._overlapping(rival, [best])]
+            findings += [best, *rivals]
+            pending = [candidate for candidate in pending if candidate not in rivals]
+
+            # Score the others again as if the messages of the findings did not exist. The empty group gives the total.
+            groups = [(), *(candidate.group for candidate in pending)]
+            total, *remainders = self._sample.counts_without(groups, [finding.group for finding in findings])
+            model = replace(self._model, total=total)
+            for candidate, remainder in zip(pending, remainders, strict=True):
+                remaining_score = model.score(model.kind_of(remainder), remainder, candidate.expected)
+                candidate.rescore(min(candidate.score, remaining_score))
+            pending = [candidate for candidate in pending if candidate.score >= CLEAR * candidate.dispersion]
+            pending.sort(key=self._order)
+        return findings + symptoms
+
+    def _merged(self, findings: Sequence[Candidate]) -> list[Candidate]:
+        """One finding for each set of messages, in the place of its best finding and under its most telling name."""
+        sets: list[list[Candidate]] = []
+        for finding in self._paced(findings):
+            for members in sets:
+                if self._have_same_messages(members[0].group, finding.group):
+                    members.append(finding)
+                    break
+            else:
+                sets.append([finding])
+        merged = []
+        for members in sets:
+            first, *others = sorted(members, key=lambda member: (member.describes, naming_rank(member.group)))
+            merged.append(replace(first, aliases=tuple(other.group for other in others)))
+        return merged
+
+    def _have_same_messages(self, first: Group, second: Group) -> bool:
+        """The time before counts too, which keeps a provider that now always fails apart from the text of its error."""
+        messages = self._model.messages
+        smaller, larger = sorted(map(self._sample.counts, (first, second)), key=lambda counts: counts.matches)
+        if smaller.matches < SAME * larger.matches:
+            return False  # This spares most pairs a pass over their rows.
+        shared = self._sample.counts(first + second)
+        return all(
+            shared.matches >= SAME * counts.matches and messages(shared.pooled) >= SAME * messages(counts.pooled)
+            for counts in (smaller, larger)
+        )
+
+    def _source(self, outcome: Candidate, others: Sequence[Candidate]) -> Candidate | None:
+        """The group whose failures have produced the matches of a candidate, such as a region behind `attempts=3`.
+
+        Such an outcome may have more evidence than its source, if the range begins before the incident. But the source
+        has lost healthy messages, while the outcome has as many as before, and its matches come on top of them.
+        """
+        if not any(map(self._has_only_gained_matches, outcome.group)):
+            return None
+        for source in others:
+            if any(map(self._has_only_gained_matches, source.group)):
+                continue
+            shared = self._sample.counts(source.group + outcome.group)
+            if shared.matches < NESTED * outcome.counts.matches:
+                continue
+            recent, earlier = self._among_others(source.counts - shared)
+            if excess_score(earlier, recent, LEAST_RATIO) > NOTABLE:
+                return source
+        return None
+
+    def _has_only_gained_matches(self, value: Trait) -> bool:
+        """True if a value's share of all messages has grown, and its share of the other messages is as before."""
+        model = self._model
+        counts = self._singles[value].counts
+        if min(counts.others, counts.earlier_others) < FEWEST_MATCHES:
+            return False
+        recent_share = model.messages(counts.recent) / model.messages(model.total.recent)
+        earlier_share = model.messages(counts.earlier) / model.messages(model.total.earlier)
+        recent, earlier = self._among_others(counts)
+        change = excess_score(recent, earlier, LEAST_RATIO) + excess_score(earlier, recent, LEAST_RATIO)
+        return recent_share >= OUTCOME_GROWTH * earlier_share and change < NOTABLE
+
+    def _among_others(self, counts: MatchCounts) -> tuple[Split, Split]:
+        """A group's other messages against those of the rest: in the range, and before it."""
+        rest = self._model.total - counts
+        return (counts.others, rest.others), (counts.earlier_others, rest.earlier_others)
+
+    def _detail(self, wide: Candidate, others: Sequence[Candidate]) -> Candidate | None:
+        """A part of a group that has less evidence only because some of the group's matches lack its field.
+
+        A failed payment logs a line with the provider, and a stack trace without it. The provider is still a better
+        answer than the service, if the service is healthy with all other providers.
+        """
+        for part in others:
+            name = part.first_value.field
+            if name not in self._small_fields or part.counts.matches * LINES_OF_FAILURE < wide.counts.matches:
+                continue
+            without_field = self._sample.strata(wide.group, name).get(None, MatchCounts())
+            if without_field.matches < FEWEST_MATCHES:
+                continue
+            shared = self._sample.counts(wide.group + part.group)
+            siblings = wide.counts - without_field - shared
+            is_nested = shared.matches >= NESTED * part.counts.matches
+            if is_nested and excess_score(shared.recent, siblings.recent, FAR_MORE) > NOTABLE:
+                return part
+        return None
+
+    def _overlapping(self, pair: Candidate, others: Sequence[Candidate]) -> Candidate | None:
+        """Another pair that contains nearly all matches of `pair`, and has more matches and far higher odds.
+
+        If an incident began before the range, its group varies much in the time before, and so loses evidence.
+        """
+        for other in others:
+            if len(pair.group) == 1 or len(other.group) == 1 or any(map(self._has_only_gained_matches, other.group)):
+                continue
+            is_sharper = excess_score(other.counts.recent, pair.counts.recent, FAR_MORE) > CLEAR
+            if is_sharper and other.counts.matches > pair.counts.matches:
+                shared = self._sample.counts(pair.group + other.group)
+                if shared.matches >= NESTED * pair.counts.matches:
+                    return other
+        return None
+
+    def _narrowed(self, wide: Candidate, listed: Sequence[Candidate]) -> Candidate:
+        """The part of a group in which its rise lies, such as one customer of a region; or else the group."""
+        if wide.kind is not FindingKind.RISEN:
+            return wide
+        parts = [part for part in self._examined if part.counts.matches <= wide.counts.matches and part not in listed]
+        parts.sort(key=lambda part: -part.score - part.contrast)
+        for part in parts[:CANDIDATES]:
+            if part.kind is not wide.kind or part.score < wide.score / 2:
+                continue
+            shared = self._sample.counts(wide.group + part.group)
+            rest = wide.counts - shared
+            is_nested = shared.matches >= NESTED * part.counts.matches
+            is_rest_calm = self._model.score(wide.kind, rest, wide.expected) < min(CLEAR, part.score)
+            if not (is_nested and is_rest_calm):
+                continue
+            # The part wins if it names the same messages with fewer values, or has clearly higher odds than the rest.
+            has_same_messages = shared.others >= NESTED * max(wide.counts.others, part.counts.others)
+            is_simpler = has_same_messages and len(part.group) < len(wide.group)
+            if is_simpler or excess_score(shared.recent, rest.recent) > CLEAR:
+                return part
+        return wide
+
+    def _order(self, candidate: Candidate) -> tuple[bool, float, int, Group]:
+        """The sort key: causes before symptoms, then the most evidence, then the field with the most values."""
+        return candidate.describes, -round(candidate.evidence, 3), -self._field_size(candidate), candidate.group
+
+    def _specificity(self, single: Candidate) -> tuple[bool, int, Group]:
+        """A pair begins with the value that has a history, or else with that of the field with more values."""
+        return single.kind is not FindingKind.NEW, self._field_size(single), single.group
+
+    def _field_size(self, candidate: Candidate) -> int:
+        """The number of distinct values in the field of a candidate's first value."""
+        return self._fields[candidate.first_value.field].size
+
+
+def _is_rival(candidate: Candidate, best: Candidate) -> bool:
+    """True for an equally good explanation, such as the name of a customer beside its id."""
+    shared_values = set(candidate.group) & set(best.group)
+    differs_in_one_value = len(candidate.group) == len(best.group) == len(shared_values) + 1
+    locates_less_precisely = candidate.kind is FindingKind.NEW and candidate.support < best.support
+    is_wider = locates_less_precisely or candidate.counts.matches > best.counts.matches
+    return differs_in_one_value and not is_wider and candidate.evidence >= RIVAL * best.evidence
+
+
+def _pair_scores(both: MatchCounts, first: MatchCounts, second: MatchCounts, total: MatchCounts) -> tuple[float, float]:
+    """The contrast and the standing of a pair, given the counts of the pair, of each value, and of all messages."""
+    only_first = first - both
+    only_second = second - both
+    neither = total - first - only_second
+    # If one value hardly occurs without the other, the pair is only another name for it.
+    if min(sum(only_first.recent), sum(only_second.recent)) <= (1 - NESTED) * sum(both.recent):
+        return 0.0, 0.0
+    # If each value is ordinary without the other, the pair is simply compared with the messages that have neither.
+    if all(statistics.difference_score(part.pooled, neither.pooled) < NOTABLE for part in (only_first, only_second)):
+        return excess_score(both.recent, neither.recent), excess_score(both.pooled, neither.pooled)
+    # Otherwise the second value must raise the odds by more with the first one than without it. That is the test of
+    # `rise_score`, with "has the second value" in the place of "is recent".
+    contrast = rise_score(
+        MatchCounts(*both.recent, *only_first.recent), MatchCounts(*only_second.recent, *neither.recent)
+    )
+    standing = rise_score(
+        MatchCounts(*both.pooled, *only_first.pooled), MatchCounts(*only_second.pooled, *neither.pooled)
+    )
+    return contrast, standing
+
+
+def _shift(field: FieldCounts, total: MatchCounts) -> float:
+    """The largest change in a value's share of the other messages."""
+    recent = total.others or 1
+    earlier = total.earlier_others or 1
+    return max(abs(counts.others / recent - counts.earlier_others / earlier) for counts in field.values.values())
+
+
+def _varied(candidates: Sequence[Candidate], limit: int) -> list[Candidate]:
+    """The first `limit` candidates of each field, in their order. A pair counts for the field of its second value."""
+    chosen = []
+    seen = Counter[str]()
+    for candidate in candidates:
+        name = candidate.group[-1].field
+        seen[name] += 1
+        if seen[name] <= limit:
+            chosen.append(candidate)
+    return chosen
+
+
+def _exposed(kind: FindingKind, steps: Sequence[Split], totals: Sequence[Split]) -> list[Split]:
+    """A group's matches in each step of time, each with the number of messages against which it is measured.
+
+    Those are the group's own other messages. For a symptom, a grown value, or a group without other messages, they are
+    all the remaining messages of the step.
+    """
+    has_rate = kind not in (FindingKind.SYMPTOM, FindingKind.GROWN) and any(others for _, others in steps)
+    return [
+        (matches, others if has_rate else max(sum(total) - matches, 0))
+        for (matches, others), total in zip(steps, totals, strict=True)
+    ]

@@ -1,0 +1,288 @@
+"""`GET /v1/sources`: each service with its files or containers, how their lines are read, and what would be better.
+
+One table counts the lines. The newest ones of each listed source are then read again by `facade.analysis.sources`.
+"""
+
+import time
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Annotated, Any, Literal, NamedTuple
+
+import falcon
+import msgspec
+from msgspec import Meta, Struct
+from msgspec.structs import replace
+
+from common import ids, times
+from common.formats.lines.description import FORMAT_FIELD
+from common.protocol.content import Message
+from common.protocol.messages import Page
+from common.query import parser
+from common.query.plan import combined
+from common.query.protocol.search import encoded_search, staged_of
+from common.query.protocol.tables import Tabulate, encoded_plan
+from common.query.syntax.quoting import quoted
+from common.telemetry.metrics import Timing
+from facade.analysis.compare.model import Trait
+from facade.analysis.compare.terms import Terms
+from facade.analysis.sources.remedies import (
+    Remedy,
+    RemedyFinder,
+    SourceSample,
+    again_command,
+    format_query,
+    has_wrong_boundaries,
+    lacking_parts,
+)
+from facade.analysis.sources.sample import CONTAINER_FIELDS, FILE_FIELDS, SampledLine, sampled_lines
+from facade.analysis.sources.senders import misdated_lines, service_remedy, zone_remedy
+from facade.analysis.sources.uncollected import UncollectedLog, find_uncollected
+from facade.api import responses
+from facade.api.schema import Advised
+from facade.api.services import Services
+from facade.ingest.turns import Turns
+from facade.query import selection as query
+from facade.query.advisor import answers, suggestions
+from facade.query.advisor.answers import SearchOutcome
+from facade.query.advisor.findings import members_of
+from facade.query.client.scans import DividedScan
+from facade.query.client.tables import tabulate
+
+PARAMETERS = ("top", "from", "to", *query.SEARCH)
+TOP = 100  # A response lists this many sources by default.
+SAMPLE_LINES = 50
+SAMPLES_AT_ONCE = 4
+SAMPLES_S = 20.0  # No further sample is read after this time.
+USUAL_SHARE = 0.8  # of the share in a sample; chance explains more
+MOST_ROWS = 10_000  # A row of the table is a source and a stored format.
+
+_ORIGIN_FIELDS = (*FILE_FIELDS, *CONTAINER_FIELDS)  # The first one that a line has names its source.
+_TABLE = (
+    "| stats count() as lines, count() if (level=*) as with_level, max(@time) as newest"
+    f" by @service, {FORMAT_FIELD}, {', '.join(_ORIGIN_FIELDS)}"
+    f" | sort lines desc | limit {MOST_ROWS // 5} by @service | limit {MOST_ROWS}"
+)
+_Share = Annotated[float, Meta(ge=0, le=1)]
+
+
+class ListedSource(Struct, frozen=True):
+    """The lines of one service from one file or container, or those of it that name neither."""
+
+    service: Annotated[str | None, Meta(description="Its `@service`")]
+    file: Annotated[str | None, Meta(description="The path of its file")]
+    container: Annotated[str | None, Meta(description="The name of its container, if it has no file")]
+    query: Annotated[str, Meta(description="The terms that select its lines")]
+    lines: Annotated[int, Meta(description="Number of its stored records")]
+    last_seen: Annotated[str, Meta(description="The time of the newest one")]
+    level_share: Annotated[_Share, Meta(description="The share of them that is stored with a level")]
+    sampled: Annotated[int, Meta(description="Number of its newest records that were read again")]
+    time_share: Annotated[_Share | None, Meta(description="The share of these that is stored with a time of its own")]
+    format: Annotated[str | None, Meta(description="What reads most of these now; `auto` for the usual rules")]
+    remedy: Annotated[Remedy | None, Meta(description="Null if nothing would read the sample better")]
+    older_query: Annotated[str, Meta(description="If older lines lack `format`: a query that applies it")]
+    older_command: Annotated[str, Meta(description="For wrong times or boundaries: the command that reads them again")]
+    lacks: Annotated[list[Literal["level", "time"]], Meta(description="What is not found in many sampled lines")]
+
+
+class SourceList(Advised, frozen=True):
+    """The sources of the matching messages."""
+
+    sources: Annotated[list[ListedSource], Meta(description="At most `top`, by service, the largest of each first")]
+    messages: Annotated[int, Meta(description="Number of matching messages")]
+    more_sources: Annotated[bool, Meta(description="Smaller sources were left out")]
+    notes: Annotated[list[str], Meta(description="What was left out, in sentences for people")]
+    uncollected: Annotated[list[UncollectedLog], Meta(description="By host; of the parameters, only `topic` applies")]
+
+
+class _SourceKey(NamedTuple):
+    """A service, and the field that names the file or the container. Each is "" if the lines have none."""
+
+    service: str
+    field: str
+    value: str
+
+
+@dataclass(slots=True)
+class _SourceCounts:
+    lines: int = 0
+    with_level: int = 0
+    newest_ms: int = 0
+    formats: Counter[str | None] = field(default_factory=Counter)
+
+
+@suggestions.corrects_errors
+def list_sources(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+    context = request.context
+    query.refuse_unknown(request.params, PARAMETERS)
+    top = query.number(query.options(request.params), "top", TOP)
+    selection = {name: value for name, value in request.params.items() if name != "top"}
+    wanted = query.parse(selection, has_topics=services.has_topics, formats=services.formats)
+    answer = SourceSurvey(services, wanted, context.timing, context.must_end).answer(top)
+    findings = answers.for_search(services, wanted, SearchOutcome(answer.messages > 0), context.must_end)
+    response.data = msgspec.json.encode(replace(answer, **members_of(findings)))
+
+
+class SourceSurvey:
+    """Answers one request; raises UnavailableError and RequestError."""
+
+    def __init__(self, services: Services, wanted: query.Query, timing: Timing, must_end: Callable[[], bool]) -> None:
+        self._services = services
+        self._client = services.client
+        self._catalog = services.formats
+        self._terms = Terms(has_topics=services.has_topics)
+        self._wanted = wanted
+        self._timing = timing
+        self._must_end = must_end
+        self._counts = defaultdict[_SourceKey, _SourceCounts](_SourceCounts)
+        self._origin_fields = defaultdict[str, set[str]](set)  # by service
+
+    def answer(self, top: int) -> SourceList:
+        messages = self._count()
+        uncollected, notes = find_uncollected(self._services, self._wanted, self._timing, self._must_end)
+        chosen = _fair_choice(self._counts, top)
+        samples = dict(self._samples(chosen))
+        keys = sorted(chosen, key=lambda key: (not key.service, key.service.lower(), -self._counts[key].lines))
+        finder = RemedyFinder(self._catalog)
+        listed = []
+        for key in keys:
+            with self._turns():
+                source = SourceSample(key.service, self._query(key), samples.get(key, ()))
+                finder.add(source)
+                listed.append(self._listed(key, source))
+
+        if left_out := len(self._counts) - len(keys):
+            notes.append(f"Smaller sources that are not listed: {left_out}. Ask for more, or narrow the query.")
+        if uncounted := messages - sum(counts.lines for counts in self._counts.values()):
+            notes.append(f"There are too many sources, so {uncounted} lines of the smallest ones are not counted.")
+        if unsampled := sum(not source.sampled for source in listed):
+            notes.append(f"Sources that were not sampled in time, and may need a remedy: {unsampled}.")
+        return SourceList(
+            sources=[_with_remedy(source, remedy) for source, remedy in zip(listed, finder.remedies(), strict=True)],
+            messages=messages,
+            more_sources=bool(left_out or uncounted),
+            notes=notes,
+            uncollected=uncollected,
+        )
+
+    def _count(self) -> int:
+        """Count the lines of each source, and return the number of all."""
+        wanted = self._wanted
+        plan = encoded_plan(parser.parse_table(_TABLE).plan)
+        request = Tabulate(after=wanted.after, before=wanted.before, search=wanted.search, plan=plan)
+        with tabulate(self._client, request, self._timing, self._must_end) as answer:
+            rows = self._client.scheduler.paced(answer.rows())
+            for service, stored_format, *origins, lines, with_level, newest in rows:
+                key = _key_of(service, origins)
+                self._origin_fields[key.service].add(key.field)
+                counts = self._counts[key]
+                counts.lines += lines
+                counts.with_level += with_level
+                counts.newest_ms = max(counts.newest_ms, times.ns_of_text(newest) // 1_000_000)
+                counts.formats[stored_format] += lines
+            return answer.messages
+
+    def _samples(self, keys: Sequence[_SourceKey]) -> Iterator[tuple[_SourceKey, list[SampledLine]]]:
+        """The sample of each source, as far as there is time."""
+        ends_s = time.monotonic() + SAMPLES_S
+        for start in range(0, len(keys), SAMPLES_AT_ONCE):
+            if time.monotonic() >= ends_s or self._must_end():
+                return
+            group = keys[start : start + SAMPLES_AT_ONCE]
+            pages = self._client.scheduler.all(partial(self._newest, key) for key in group)
+            for key, messages in zip(group, pages, strict=True):
+                with self._turns():
+                    lines = sampled_lines(messages, self._catalog)
+                yield key, lines
+
+    def _newest(self, key: _SourceKey) -> Sequence[Message]:
+        wanted = self._wanted
+        condition = parser.parse(self._query(key), has_topics=self._terms.has_topics)
+        staged = staged_of(wanted.search)
+        search = encoded_search(combined([staged if staged.stages else staged.condition, condition]))
+        before = ids.first_id(self._counts[key].newest_ms + 1)
+        newest = query.Query(wanted.after, min(before, wanted.before or before), newest_first=True, search=search)
+        with DividedScan(self._client, newest.request(SAMPLE_LINES), Page, self._timing, wanted=SAMPLE_LINES) as scan:
+            return responses.fill_page(scan, SAMPLE_LINES, self._must_end).entries
+
+    def _query(self, key: _SourceKey) -> str:
+        """The terms that tell a source from the others that were counted."""
+        terms = [self._terms.query((Trait("@service", key.service),)) if key.service else "-@service=*"]
+        in_use = self._origin_fields[key.service]
+        for name in _ORIGIN_FIELDS:
+            if name == key.field:
+                terms.append(self._terms.query((Trait(name, key.value),)))
+                break
+            if name in in_use:
+                terms.append(f"-{name}={quoted('/')}*" if name in FILE_FIELDS[1:] else f"-{name}=*")
+        return " ".join(terms)
+
+    def _listed(self, key: _SourceKey, source: SourceSample) -> ListedSource:
+        counts = self._counts[key]
+        lines = source.lines
+        name = _most_common(line.reading.format for line in lines)
+        read = [line for line in lines if line.reading.fields.get(FORMAT_FIELD) == name]
+        # Before the sample, the format has not applied if it has read a clearly smaller share of all lines.
+        is_rarer = counts.formats[name] * len(lines) < USUAL_SHARE * len(read) * counts.lines
+        is_late = is_rarer or any(line.stored_fields.get(FORMAT_FIELD) != name for line in read)
+        misread = [line for line in read if line.reading.has_time and not line.was_dated]
+        if name and read and not misread:
+            older = [line for line in lines if FORMAT_FIELD not in line.stored_fields]
+            misread = older if has_wrong_boundaries(self._catalog.named(name), older) else []
+        dated = sum(line.was_dated for line in lines) - sum(line.was_dated for line in misdated_lines(lines))
+        return ListedSource(
+            service=key.service or None,
+            file=key.value if key.field in FILE_FIELDS else None,
+            container=key.value if key.field in CONTAINER_FIELDS else None,
+            query=source.query,
+            lines=counts.lines,
+            last_seen=ids.text_of_ms(counts.newest_ms),
+            level_share=counts.with_level / counts.lines,
+            sampled=len(lines),
+            time_share=dated / len(lines) if lines else None,
+            format=name,
+            remedy=zone_remedy(source) or self._service_remedy(key, source),
+            older_query=format_query(source.query, name) if name and is_late else "",
+            older_command=again_command(misread[0]) if is_late and misread else "",
+            lacks=[] if key.service.startswith("threefold-") else lacking_parts(lines),  # Our reports need no format.
+        )
+
+    def _service_remedy(self, key: _SourceKey, source: SourceSample) -> Remedy | None:
+        """Of the sources of one file, only that with the newest line gets it, so it goes away once it is applied."""
+        if not key.field:
+            return None
+        siblings = [other for other in self._counts if other.value == key.value]
+        newest = max(siblings, key=lambda other: (self._counts[other].newest_ms, other))
+        return service_remedy(source, {other.service for other in siblings}) if key == newest else None
+
+    def _turns(self) -> Turns:
+        """Lets other requests run while lines are read."""
+        return Turns(self._client.scheduler, lambda: False)
+
+
+def _with_remedy(source: ListedSource, of_format: Remedy | None) -> ListedSource:
+    """An important remedy at the sender comes before one by a format."""
+    is_kept = not of_format or (source.remedy and source.remedy.is_important)
+    return source if is_kept else replace(source, remedy=of_format)
+
+
+def _key_of(service: str | None, origins: Sequence[Any]) -> _SourceKey:
+    for name, value in zip(_ORIGIN_FIELDS, origins, strict=True):
+        if value and (name not in FILE_FIELDS[1:] or value.startswith("/")):
+            return _SourceKey(service or "", name, value)
+    return _SourceKey(service or "", "", "")
+
+
+def _fair_choice(counts: dict[_SourceKey, _SourceCounts], top: int) -> list[_SourceKey]:
+    """The largest source of each service, then the second largest, and so on. Many files thus hide no service."""
+    seen = Counter[str]()
+    ranks = {}
+    for key in sorted(counts, key=lambda key: -counts[key].lines):
+        ranks[key] = seen[key.service]
+        seen[key.service] += 1
+    return sorted(ranks, key=ranks.__getitem__)[:top]
+
+
+def _most_common(names: Iterable[str]) -> str | None:
+    return next((name for name, _ in Counter(names).most_common(1)), None)

@@ -1,0 +1,365 @@
+"""Finds what would read a source better. Each remedy has been tried on the source's sample."""
+
+import glob
+import itertools
+import re
+import shlex
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from typing import Annotated, Literal, NamedTuple
+
+import msgspec
+from msgspec import Meta, Struct
+
+from common.formats.colours import without_colours
+from common.formats.lines.catalog import SERVICE_CHARACTERS, FormatCatalog, builtins
+from common.formats.lines.description import FORMAT_FIELD, FormatDescription
+from common.formats.lines.matching import CompiledFormat
+from common.formats.plain import LINE_CHARACTERS
+from common.formats.timestamps import Timestamps
+from common.formats.wrappers import unwrapped
+from common.query.level_fields import ERROR, FATAL, LEVELS, WARN
+from common.query.sources import COLLECTOR_HOST
+from common.query.stages.format import format_stage
+from facade.analysis.sources.drafts import drafts
+from facade.analysis.sources.sample import FILE_FIELDS, SampledLine
+from facade.ingest.parsing.choice import FormatChoice
+from facade.ingest.parsing.reading import FIELDS_PER_LEVEL, PLAIN_TEXT, Gain, LineReading, fitting_formats
+from facade.ingest.turns import checkpoint
+
+SETTING = "[storage]\ndetect_formats = true\n"
+TRIED_LINES = 4  # All formats are tried on so many lines of a sample, and only the best ones on all.
+TRIED_FORMATS = 3
+LEAST_SHARE = 0.3  # A format must improve this share of a sample. Fewer lines are rather a banner or a crash.
+EXAMPLE_CHARACTERS = 300
+PROBLEM_LEVELS = (WARN, ERROR, FATAL)
+
+
+class Remedy(Struct, frozen=True):
+    """What would read a source better."""
+
+    kind: Annotated[Literal["setting", "format", "description", "zone", "service"], Meta(description="What it changes")]
+    advice: Annotated[str, Meta(description="What is missing and what to do, in sentences for people")]
+    config: Annotated[str, Meta(description="TOML for the configuration of each host; empty if it needs no change")]
+    format: Annotated[str, Meta(description="The format that then reads the lines")]
+    example: Annotated[str, Meta(description="The start of a stored line that it reads better")]
+    query: Annotated[str, Meta(description="A table query that reads the stored lines with that format")]
+    command: Annotated[str, Meta(description="If times or boundaries are wrong: the command that reads a file again")]
+    is_important: Annotated[bool, Meta(description="Without it, searches by level, time or service miss lines")]
+    levels: Annotated[dict[str, int], Meta(description="If it changes levels: the sampled lines that then have each")]
+    collector_config: Annotated[str, Meta(description="TOML for the collector's file of sources; usually empty")] = ""
+
+
+@dataclass(frozen=True, slots=True)
+class SourceSample:
+    """A source with its newest lines. `query` selects all its lines, and `service` is "" if it has none."""
+
+    service: str
+    query: str
+    lines: Sequence[SampledLine]
+
+
+class _Improvement(NamedTuple):
+    """A line that a format reads better, and what it gains."""
+
+    line: SampledLine
+    reading: LineReading
+    gain: Gain
+
+    @property
+    def is_important(self) -> bool:
+        """More fields are not, and neither is a time alone: without it, a live line has that of its arrival."""
+        reveals_problem = self.reading.level in PROBLEM_LEVELS and self.line.level not in PROBLEM_LEVELS
+        return self.gain.level or reveals_problem
+
+    @property
+    def is_trivial(self) -> bool:
+        """True if it adds only a few fields to a line that has its time and its level."""
+        is_complete = self.line.has_time and self.line.has_level
+        return is_complete and not self.gain.states_level and len(self.gain.fields) < FIELDS_PER_LEVEL
+
+
+class RemedyFinder:
+    """Finds remedies that can all be pasted into one configuration: no table and no service stands twice in them.
+
+    Call `add` for each source, and then `remedies`.
+    """
+
+    def __init__(self, catalog: FormatCatalog) -> None:
+        self._catalog = catalog
+        self._detecting = None if catalog.detects else FormatChoice(FormatCatalog(catalog.configured, detects=True))
+        self._tables: dict[str, FormatDescription] = {}  # the proposed ones by name, without their services
+        self._owners: dict[str, str] = {}  # by service, the name of its proposed table
+        self._found: list[tuple[Remedy | None, str]] = []  # each with the name of its table
+
+    def add(self, source: SourceSample) -> None:
+        self._found.append(self._setting(source) or self._format(source) or self._description(source) or (None, ""))
+
+    def remedies(self) -> Iterator[Remedy | None]:
+        """The remedy of each added source. Those that share a table have the same `config`."""
+        for remedy, table in self._found:
+            if remedy and table:
+                services = tuple(glob.escape(service) for service, owner in self._owners.items() if owner == table)
+                description = msgspec.structs.replace(self._tables[table], services=services)
+                yield msgspec.structs.replace(remedy, config=_toml(table, description))
+            else:
+                yield remedy
+
+    def _setting(self, source: SourceSample) -> tuple[Remedy, str] | None:
+        improvements = _improvements(source.lines, self._detecting) if self._detecting else []
+        if not self._detecting or not improvements:
+            return None
+        ((name, _),) = Counter(improved.reading.format for improved in improvements).most_common(1)
+        advice = f"With detect_formats, the format {name} {_summary(improvements, source)}."
+        return _remedy("setting", advice, SETTING, self._detecting.catalog.named(name), source, improvements), ""
+
+    def _format(self, source: SourceSample) -> tuple[Remedy, str] | None:
+        """A built-in or configured format that needs only to be named."""
+        unread = [line for line in source.lines if FORMAT_FIELD not in line.reading.fields]
+        tried = unread[:: max(1, len(unread) // TRIED_LINES)][:TRIED_LINES]
+        scores = Counter[CompiledFormat]()
+        for line in tried:
+            for candidate in fitting_formats(self._catalog, line.text):
+                scores[candidate] += _score(self._evidence(candidate, [line]))
+        results = [(each, self._evidence(each, unread)) for each, _ in (+scores).most_common(TRIED_FORMATS)]
+        results = [result for result in results if len(result[1]) >= LEAST_SHARE * len(source.lines)]
+        results = results or list(self._joining_formats(source))
+        if not results:
+            return None
+        best, improvements = max(results, key=lambda result: _score(result[1]))
+
+        advice = f"The format {best.name} {_summary(improvements, source)}."
+        table = ""
+        if best.name in self._catalog.configured:
+            if self._is_free(source.service, best.name):
+                advice += f" Add {toml_string(glob.escape(source.service))} to `services` in its table."
+            else:
+                advice += self._naming_advice(source, best.name)
+        elif self._is_free(source.service, best.name):
+            table = best.name
+            self._tables[table] = FormatDescription(base=table if builtins()[table].needs_detection else "")
+            self._owners[source.service] = table
+        else:
+            advice += self._naming_advice(source, best.name)
+        return _remedy("format", advice, "", best, source, improvements), table
+
+    def _evidence(self, candidate: CompiledFormat, lines: Sequence[SampledLine]) -> list[_Improvement]:
+        """The improvements that show a format to be the right one."""
+        improvements = _improvements(lines, FormatChoice(self._catalog, candidate))
+        return [each for each in improvements if each.gain.identifies_format and not each.is_trivial]
+
+    def _joining_formats(self, source: SourceSample) -> Iterator[tuple[CompiledFormat, list[_Improvement]]]:
+        """The built-in formats that find more in records of several lines, which were stored line by line."""
+        lines = source.lines
+        if all(line.reading.has_time or line.has_level or line.reading.format != PLAIN_TEXT for line in lines):
+            return
+        present = FormatChoice(self._catalog).within(lines[0].source_fields)
+        if present.chosen or any(FORMAT_FIELD in line.reading.fields for line in lines):
+            return
+        for candidate in (self._catalog.named(name) for name, each in builtins().items() if each.start):
+            checkpoint()
+            if candidate in present.detected:
+                continue
+            entries: list[SampledLine] = []
+            for line in reversed(lines):
+                if candidate.starts_record(line.text, entries[-1].text if entries else ""):
+                    entries.append(line)
+                elif entries:
+                    entries[-1] = entries[-1]._replace(text=f"{entries[-1].text}\n{line.text}"[:LINE_CHARACTERS])
+            formats = FormatChoice(self._catalog, candidate)
+            first_lines = [entry._replace(text=entry.text.partition("\n")[0]) for entry in entries]
+            improvements = _improvements(entries, formats)
+            if _score(improvements) > _score(_improvements(first_lines, formats)):
+                yield candidate, improvements
+
+    def _description(self, source: SourceSample) -> tuple[Remedy, str] | None:
+        plain = [line for line in source.lines if line.reading.format == PLAIN_TEXT]
+        lacking = [line for line in plain if not (line.has_level and line.has_time)]
+        least = max(LEAST_SHARE * len(source.lines), 1)
+        if len(lacking) < least:
+            return None
+        results = []
+        for draft in drafts([line.text for line in lacking], [line.text for line in plain]):
+            try:
+                candidate = CompiledFormat(self._name_for(source.service, draft), draft)
+            except ValueError:  # The signs between the words of a line may be no valid template.
+                continue
+            formats = FormatChoice(self._catalog, candidate)
+            if any(_hides_problem(line, formats) for line in plain):
+                continue
+            improvements = _improvements(lacking, formats)
+            if len(improvements) >= least and 2 * len(improvements) > len(lacking):
+                results.append((candidate, improvements))
+        if not results:
+            return None
+        most = max(len(improvements) for _, improvements in results)
+        results = [result for result in results if len(result[1]) == most]
+        best, improvements = min(results, key=lambda result: _distance_ms(*result))
+
+        advice = f"This start of a description {_summary(improvements, source)}."
+        if not best.description.time and not any(line.has_time for line in lacking):
+            advice += " It finds no time. If the lines show one, put <time> into `pattern`, and its layout into `time`."
+        if len(results) > 1:
+            advice += " Check the order of day, month and year in `time`, which these lines do not show."
+        self._tables[best.name] = best.description
+        if self._is_free(source.service, best.name):
+            self._owners[source.service] = best.name
+        else:
+            advice += self._naming_advice(source, best.name)
+        return _remedy("description", advice, "", best, source, improvements), best.name
+
+    def _is_free(self, service: str, table: str) -> bool:
+        """True if a table can list a service, because no other one applies to it."""
+        is_valid = service and len(glob.escape(service)) <= SERVICE_CHARACTERS
+        return bool(is_valid) and not self._catalog.of_service(service) and self._owners.get(service, table) == table
+
+    def _naming_advice(self, source: SourceSample, name: str) -> str:
+        configured = self._catalog.of_service(source.service)
+        other = configured.name if configured else self._owners.get(source.service)
+        reason = f"The service has the format {other}" if other else "No service can select these lines"
+        return f" {reason}, so name this one where they are sent: --format {shlex.quote(name)}, or ?parse={name}."
+
+    def _name_for(self, service: str, draft: FormatDescription) -> str:
+        """A name for a table that no other format has."""
+        stem = "-".join(re.findall("[a-z0-9]+", service.lower()))[:40].lstrip("0123456789-") or "mine"
+        taken = {"auto", "none", *builtins(), *self._catalog.configured}
+        names = itertools.chain([stem], (f"{stem}-{number}" for number in itertools.count(2)))
+        return next(name for name in names if name not in taken and self._tables.get(name, draft) == draft)
+
+
+def format_query(query: str, name: str) -> str:
+    """The table query that applies a format to the stored lines of a source."""
+    return f"{query} | {format_stage(name)}".lstrip()
+
+
+def lacking_parts(lines: Sequence[SampledLine]) -> list[Literal["level", "time"]]:
+    """What many lines of a sample lack. Those of a known format, such as access lines, have all that there is."""
+    plain = [line for line in lines if line.reading.format == PLAIN_TEXT]
+    counts: dict[Literal["level", "time"], int] = {
+        "level": sum(not line.has_level for line in plain),
+        "time": sum(not line.has_time and not line.shift for line in plain),  # A shifted time was found.
+    }
+    return [part for part, count in counts.items() if count > LEAST_SHARE * len(lines)]
+
+
+def example_of(line: SampledLine) -> str:
+    return without_colours(line.text).partition("\n")[0][:EXAMPLE_CHARACTERS]
+
+
+def collected_path(line: SampledLine) -> str:
+    """The path of a line's file; "" unless our collector has read it."""
+    path = line.stored_fields.get(FILE_FIELDS[0])
+    return path if COLLECTOR_HOST in line.stored_fields and isinstance(path, str) and path.startswith("/") else ""
+
+
+def again_command(line: SampledLine) -> str:
+    """The command that reads a line's file and its rotated copies again; "" unless it is from a collected file."""
+    path = collected_path(line)
+    if not path:
+        return ""
+    # Without the field, no query could tell the first reading from the second, to erase it.
+    return f"threefold collect --once --again {shlex.quote(glob.escape(path) + '*')} --field reading=2"
+
+
+def has_wrong_boundaries(line_format: CompiledFormat, lines: Sequence[SampledLine]) -> bool:
+    """True if a format would have joined one of some stored lines to the record before it."""
+    if not line_format.description.start:
+        return False
+    return not all(line_format.starts_record(unwrapped(line.text)[0]) for line in lines)
+
+
+def _improvements(lines: Sequence[SampledLine], formats: FormatChoice) -> list[_Improvement]:
+    """The lines in which some formats find more than the present configuration, without losing anything."""
+    improvements = []
+    for line in lines:
+        before, after = line.reading, line.read_by(formats)
+        is_worse = (before.has_time and not after.has_time) or (before.level and not after.level)
+        if FORMAT_FIELD not in after.fields or is_worse:
+            continue
+        gain = after.gain({*before.fields, *line.stored_fields}, has_level=line.has_level, has_time=line.has_time)
+        if gain.score:
+            improvements.append(_Improvement(line, after, gain))
+    return improvements
+
+
+def _hides_problem(line: SampledLine, formats: FormatChoice) -> bool:
+    return line.reading.level in PROBLEM_LEVELS and line.read_by(formats).level not in PROBLEM_LEVELS
+
+
+def _levels_with(line_format: CompiledFormat, lines: Sequence[SampledLine]) -> dict[str, int]:
+    """How many lines have each level with a format, the most severe first; empty if it changes none."""
+    formats = FormatChoice(FormatCatalog(), line_format)
+    levels = [line.read_by(formats).level or line.level for line in lines]
+    if levels == [line.level for line in lines]:
+        return {}
+    return {level: levels.count(level) for level in reversed(LEVELS) if level in levels}
+
+
+def _score(improvements: Sequence[_Improvement]) -> int:
+    return sum(improved.gain.score for improved in improvements)
+
+
+def _distance_ms(line_format: CompiledFormat, improvements: Sequence[_Improvement]) -> float:
+    """How far the time that a format finds in the newest line is from its stored one, usually that of its arrival."""
+    line = improvements[0].line
+    fit = line_format.fit(unwrapped(line.text)[0], Timestamps())
+    return abs((fit.time_ns or 0) / 1e6 - line.time_ms) if fit else 0.0
+
+
+def _summary(improvements: Sequence[_Improvement], source: SourceSample) -> str:
+    """The end of a sentence, such as `finds the level and the field pid in 90 of 100 sampled lines`."""
+    gains = []
+    if any(improved.gain.time for improved in improvements):
+        gains.append("the time")
+    if any(improved.gain.level for improved in improvements):
+        gains.append("the level")
+    fields = Counter(name[:40] for improved in improvements for name in improved.gain.fields)
+    if fields:
+        gains.append(f"fields ({', '.join(name for name, _ in fields.most_common(6))})")
+    return f"finds {' and '.join(gains)} in {len(improvements)} of {len(source.lines)} sampled lines"
+
+
+def _remedy(  # noqa: PLR0917 (the parts of one answer)
+    kind: Literal["setting", "format", "description"],
+    advice: str,
+    config: str,
+    line_format: CompiledFormat,
+    source: SourceSample,
+    improvements: Sequence[_Improvement],
+) -> Remedy:
+    example = max(improvements, key=lambda improved: improved.gain.score).line
+    has_wrong_times = any(improved.gain.time for improved in improvements)
+    return Remedy(
+        kind=kind,
+        advice=advice,
+        config=config,
+        format=line_format.name,
+        example=example_of(example),
+        query=format_query(source.query, line_format.name),
+        command=again_command(example) if has_wrong_times or has_wrong_boundaries(line_format, source.lines) else "",
+        is_important=any(improved.is_important for improved in improvements),
+        levels=_levels_with(line_format, source.lines),
+    )
+
+
+def _toml(name: str, description: FormatDescription) -> str:
+    lines = [f"[formats.{name}]"]
+    if description.base:
+        lines.append(f"base = {toml_string(description.base)}")
+    if description.services:
+        lines.append(f"services = [{', '.join(map(toml_string, description.services))}]")
+    if description.pattern:
+        lines.append(f"pattern = {toml_string(description.pattern[0])}")
+    if description.time:
+        lines.append(f"time = {toml_string(description.time)}")
+    if description.levels:
+        pairs = ", ".join(f"{word} = {toml_string(level)}" for word, level in description.levels.items())
+        lines.append(f"levels = {{ {pairs} }}")
+    return "".join(f"{line}\n" for line in lines)
+
+
+def toml_string(text: str) -> str:
+    """A string of TOML in which all unprintable characters are escaped, so that it can be copied from a terminal."""
+    escaped = text.replace("\\", "\\\\").replace('"', '\\"')
+    return '"' + "".join(sign if sign.isprintable() else f"\\U{ord(sign):08x}" for sign in escaped) + '"'

@@ -1,0 +1,115 @@
+"""Finds the remedies that belong to the sender of a source: the zone of its times, and the name of its service.
+
+They are no tables of `[formats]`, because those apply to all files of a service, on all machines.
+"""
+
+import glob
+import re
+from collections import defaultdict
+from collections.abc import Collection, Sequence
+from typing import Literal
+
+from common.formats.lines.description import FORMAT_FIELD
+from common.query.sources import COLLECTOR_HOST, source_of
+from common.query.tree import Builtin
+from facade.analysis.sources.remedies import (
+    Remedy,
+    SourceSample,
+    again_command,
+    collected_path,
+    example_of,
+    toml_string,
+)
+from facade.analysis.sources.sample import SampledLine
+
+LEAST_SHIFTED = 2  # A single line may be late by chance, such as that of a query which took an hour.
+SOURCES_FILE = "/etc/threefold/sources.toml"  # as `threefold setup` writes it
+APP_FIELD = "app"
+FORMATS_WITH_PARTS = ("nextcloud",)  # In their lines, `app` is known to name a part of the program.
+
+_DATE_IN_PATH = re.compile(r"(?<!\d)20\d\d(?:[-_./]?\d\d){1,5}(?!\d)")
+
+
+def misdated_lines(lines: Sequence[SampledLine]) -> list[SampledLine]:
+    """The dated lines of a machine whose newest ones are off by a zone's offset. One right line ends that."""
+    by_host = defaultdict[object, list[SampledLine]](list)
+    for line in lines:
+        if line.has_time or line.shift:
+            by_host[line.stored_fields.get(COLLECTOR_HOST)].append(line)
+    for dated in by_host.values():
+        shifts = [line.shift for line in dated[:LEAST_SHIFTED]]  # A sample has the newest line first.
+        if shifts[0] and shifts.count(shifts[0]) == LEAST_SHIFTED:
+            return dated
+    return []
+
+
+def zone_remedy(source: SourceSample) -> Remedy | None:
+    line = next(iter(misdated_lines(source.lines)), None)
+    if not line or not line.shift:
+        return None
+    ahead_minutes, offset_minutes = line.shift
+    hours, minutes = divmod(abs(offset_minutes), 60)
+    zone = f"{'-' if offset_minutes < 0 else '+'}{hours:02}:{minutes:02}" if offset_minutes else "UTC"
+    distance = f"{abs(ahead_minutes) / 60:g} h"
+    if ahead_minutes < 0:
+        advice = f"New lines are dated {distance} before they were written, so searches of recent times miss them."
+    else:
+        advice = f"New lines show a time {distance} in the future, so they get the time of their arrival instead."
+    advice += f" Their times seem to be in {zone}. If the program follows summer time, name its zone instead."
+    advice += _instruction(line, f"--tz={zone}", f"tz={zone}")
+    command = again_command(line)
+    return _remedy("zone", advice, source, line, key=f'tz = "{zone}"', command=command and f"{command} --tz={zone}")
+
+
+def service_remedy(source: SourceSample, services: Collection[str]) -> Remedy | None:
+    """The remedy for a log whose parts count as services. `services` are all those of its file or container."""
+    if not source.lines:
+        return None
+    line = source.lines[0]
+    fields = line.stored_fields
+    is_known = fields.get(FORMAT_FIELD) in FORMATS_WITH_PARTS
+    name = str(fields[FORMAT_FIELD] if is_known else fields.get("collector.service", ""))
+    is_divided = APP_FIELD in source_of(Builtin.SERVICE, "", fields) and (is_known or len(services) > 1)
+    if not is_divided or not re.fullmatch(r"[\w.-]+", name) or name.lower() in map(str.lower, services):
+        return None
+    names = ", ".join(service[:40] for service in sorted(services)[:5])
+    advice = f"The field {APP_FIELD} names the service of each line ({names}), so @service={name} misses them."
+    advice += f" If these are parts of one program, give its new lines one service. They keep {APP_FIELD}."
+    advice += _instruction(line, f"--field service={name}", f"field.service={name}")
+    return _remedy("service", advice, source, line, key=f'fields = {{ service = "{name}" }}', is_important=is_known)
+
+
+def _instruction(line: SampledLine, flag: str, parameter: str) -> str:
+    if not collected_path(line):
+        return f" Set that where the lines are sent: {flag}, or ?{parameter}."
+    return (
+        f" On {line.stored_fields[COLLECTOR_HOST]}, put this source before the first [[source]] of {SOURCES_FILE},"
+        " with any options that the file's present source has, and run `sudo systemctl restart threefold-collect`."
+        f" If you start the collector yourself, use its --sources file, or {flag} if that suits all its logs."
+    )
+
+
+def _remedy(
+    kind: Literal["zone", "service"],
+    advice: str,
+    source: SourceSample,
+    line: SampledLine,
+    *,
+    key: str,
+    command: str = "",
+    is_important: bool = True,
+) -> Remedy:
+    # The pattern must also match tomorrow's file.
+    pattern = _DATE_IN_PATH.sub(lambda date: re.sub(r"\d", "?", date[0]), glob.escape(collected_path(line)))
+    return Remedy(
+        kind=kind,
+        advice=advice,
+        config="",
+        format=line.reading.format,
+        example=example_of(line),
+        query=source.query,
+        command=command,
+        is_important=is_important,
+        collector_config=f"[[source]]\npatterns = [{toml_string(pattern)}]\n{key}\n" if pattern else "",
+        levels={},
+    )

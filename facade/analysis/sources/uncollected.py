@@ -1,0 +1,75 @@
+"""The logs that no source covers, for `GET /v1/sources`. Collectors with --discover store reports of them."""
+
+import shlex
+from collections.abc import Callable
+from typing import Annotated
+
+import msgspec
+from msgspec import Meta, Struct
+
+from common.query import parser
+from common.query.protocol.tables import Tabulate, encoded_plan
+from common.telemetry.metrics import Timing
+from facade.api.services import Services
+from facade.query import selection as query
+from facade.query.client.tables import tabulate
+
+MOST_HOSTS = 10_000
+MOST_LOGS = 2_000
+
+# A collector reports at least once a day. The list of one that has stopped expires.
+_REPORTS = {"q": "@service=threefold-discovery", "from": "25h"}
+_TABLE = f"| stats last(uncollected) as report by @host | sort @host | limit {MOST_HOSTS}"
+
+
+class UncollectedLog(Struct, frozen=True):
+    """A text log that was written in the last seven days, and that no source of its host's collector covers."""
+
+    host: Annotated[str, Meta(description="The collector's `@host`")]
+    file: Annotated[str, Meta(description="Its path on that host")]
+    pattern: Annotated[str, Meta(description="Matches it, and the later files of its program")]
+    command: Annotated[
+        str, Meta(description="Adds the pattern on that host; empty if `setup` has not made its collector")
+    ]
+
+
+class _ReportedLog(Struct):
+    file: str
+    pattern: Annotated[str, Meta(pattern="^/")]  # Any writer can store a report, so this must not become an option.
+
+
+class _DiscoveryReport(Struct):
+    logs: list[_ReportedLog]
+    more: int
+    is_set_up: bool
+
+
+def find_uncollected(
+    services: Services, wanted: query.Query, timing: Timing, must_end: Callable[[], bool]
+) -> tuple[list[UncollectedLog], list[str]]:
+    """The logs in each host's latest report, and notes about what is left out. Only the topics of `wanted` apply."""
+    topics = {name: value for name, value in wanted.sent.items() if name == "topic"}
+    reports = query.parse({**topics, **_REPORTS}, has_topics=services.has_topics)
+    request = Tabulate(after=reports.after, search=reports.search, plan=encoded_plan(parser.parse_table(_TABLE).plan))
+    logs: list[UncollectedLog] = []
+    unlisted = 0
+    unreadable = 0
+    with tabulate(services.client, request, timing, must_end) as answer:
+        for host, text in services.client.scheduler.paced(answer.rows()):
+            try:
+                report = msgspec.json.decode(str(text), type=_DiscoveryReport)
+            except ValueError:
+                unreadable += 1
+                continue
+            listed = sorted(report.logs[: MOST_LOGS - len(logs)], key=lambda log: log.file)
+            unlisted += report.more + len(report.logs) - len(listed)
+            for log in listed:
+                pattern = "".join(sign if sign.isprintable() else "?" for sign in log.pattern)
+                command = f"sudo threefold setup --yes --add {shlex.quote(pattern)}" if report.is_set_up else ""
+                logs.append(UncollectedLog(str(host or ""), log.file, pattern, command))
+    notes = []
+    if unlisted:
+        notes.append(f"Further logs that are not collected: {unlisted}. Add or exclude the listed ones to see them.")
+    if unreadable:
+        notes.append(f"Hosts whose list of logs that are not collected cannot be read: {unreadable}.")
+    return logs, notes

@@ -1,1 +1,0 @@
-"""Loki's read API: requests and responses. The language is in `facade.logql`."""

@@ -1,0 +1,60 @@
+"""`/v1/collect`: the keyed chunks of `threefold collect`."""
+
+from typing import Annotated
+
+import falcon
+import msgspec
+from msgspec import UNSET, Meta, Struct, UnsetType
+
+from common.durations import NS_PER_MS
+from common.errors import KeyConflictError
+from facade.api.schema import DroppedCount
+from facade.api.services import Services
+from facade.ingest.api.ingest import added_fields, timestamps_of
+from facade.ingest.api.upload import drop_conditions, open_upload_with_random_keys, other_parameters, set_dropped_header
+from facade.ingest.protocols.chunks import ChunkReader, ChunkResult
+from facade.ingest.protocols.table import Format, FormatOptions
+from facade.query import selection as query
+
+
+class CollectResult(Struct, frozen=True):
+    """The response to `POST /v1/collect`."""
+
+    stored: Annotated[int, Meta(description="Number of records that this attempt or an earlier one has stored")]
+    chunks: list[ChunkResult]
+    differing: Annotated[int, Meta(description="Those that were stored in another form")] | UnsetType = UNSET
+    dropped: DroppedCount | UnsetType = UNSET
+
+
+def post(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+    """Store the complete entries of each chunk. After a 503, the same request stores the rest."""
+    params = other_parameters(services.topics, request, repeatable="drop")
+    query.refuse_unknown(params, ("field.NAME", "tz", "drop", "since", "parse"))
+    since_ns = query.ms_of(params["since"], "since", None) * NS_PER_MS if "since" in params else 0
+    options = FormatOptions(
+        default_fields=added_fields(request),
+        timestamps=timestamps_of(params),
+        drop=drop_conditions(services, request),
+    )
+    chunks = Format(
+        lambda body, given, _: ChunkReader(body, given.timestamps, given.default_fields, since_ns, given.formats)
+    )
+    earlier_records = 0  # in the batches before the current one
+    stored = 0
+    differing = 0
+    with open_upload_with_random_keys(services, request, chunks, options) as (upload, reader):
+        for batch in upload.store_keyed(upload.pipeline.collected_parts(reader)):
+            for index, reason in batch.refused.items():
+                if isinstance(batch.outcomes[index], KeyConflictError):
+                    # The keys are random, so an earlier attempt has stored this same record. It came out differently
+                    # then, for example because its time was still in the future. But another release may have
+                    # numbered the records differently, so the collector reports a possible loss.
+                    differing += 1
+                else:
+                    reader.reject(earlier_records + index, reason)
+            earlier_records += batch.count
+            stored += batch.stored
+    dropped = upload.pipeline.dropped
+    set_dropped_header(response, dropped)
+    result = CollectResult(stored + differing, reader.results, differing or UNSET, dropped or UNSET)
+    response.data = msgspec.json.encode(result)

@@ -1,0 +1,239 @@
+"""The part of Elasticsearch's API that shippers use: bulk requests, single documents, and the checks before them.
+
+Most clients read the result of each action, and send the unconfirmed ones again. Four differ, so the response to a
+bulk request depends on its User-Agent:
+
+- Fluent Bit sends everything again if the response exceeds 512,000 bytes or has no successful item, and otherwise
+  nothing. It gets one item of each status, and a 503 if anything is unconfirmed.
+- Vector by default sends nothing again after a 200. It gets a 503 if anything is unconfirmed.
+- rsyslog, which has no User-Agent, ignores the HTTP status and retries only items. Its 503 has them, too.
+- Fluentd repeats an `index` for ever after any error but 400. It gets that status for a conflict.
+"""
+
+import io
+import json
+import re
+import time
+from collections.abc import Iterable, Iterator
+from http import HTTPStatus
+from typing import Annotated, Any
+
+import falcon
+import msgspec
+from msgspec import Meta, Struct
+
+from common.errors import KeyConflictError, MissingError, RequestError, ServiceError
+from facade.api import middleware
+from facade.api.services import Services
+from facade.client.posts import Acknowledgement, Outcome
+from facade.coding import JSON
+from facade.ingest.api.upload import open_upload, reads_lines, set_headers
+from facade.ingest.filters.dropping import Dropped
+from facade.ingest.protocols import table
+from facade.ingest.protocols.elastic import BulkAction, action_of
+from facade.ingest.protocols.table import FormatOptions
+from facade.ingest.sending.batch import BatchOutcome
+from facade.ingest.turns import checkpoint
+
+VERSION = "8.19.0"  # clients choose their request format by it
+INGESTION_ONLY = "Threefold supports only ingestion by Elasticsearch's API, such as POST /elastic/_bulk"
+
+_CHECKS = {  # what shippers request before they send, by path
+    "": {
+        "name": "threefold",
+        "cluster_name": "threefold",
+        "cluster_uuid": "threefold",
+        "version": {"number": VERSION, "build_flavor": "default"},
+        "tagline": "You Know, for Search",  # older clients compare it
+    },
+    "_license": {"license": {"uid": "threefold", "type": "basic", "status": "active"}},
+    "_xpack": {"features": {"ilm": {"available": False, "enabled": False}}},
+    "_nodes/ingest": {"nodes": {}},  # Filebeat looks for a node that lacks a processor of its modules
+}
+# What shippers install before they send, and do not start without. The last is the first index of a rollover alias.
+_SETUP = re.compile(
+    r"(?:_ingest/pipeline|_ilm/policy|_(?:index_|component_)?template|_data_stream|_alias)/(?P<name>[^/]+)|<[^<>]+>"
+)
+_IGNORED = '299 threefold "Threefold ignores templates, lifecycle policies and ingest pipelines"'
+_HEALTH = ("_cluster/health", "_cat/health")
+_ERROR_TYPES = {
+    401: "security_exception",
+    403: "security_exception",
+    404: "resource_not_found_exception",
+    409: "version_conflict_engine_exception",
+    429: "circuit_breaking_exception",  # Fluentd gives up on all items after one es_rejected_execution_exception
+    503: "unavailable_shards_exception",
+}
+_FLUENTD = re.compile("fluent(d|-plugin)|ruby|faraday|excon|typhoeus")  # it has the User-Agent of its Ruby library
+_SHARDS = {"total": 1, "successful": 1, "failed": 0}  # typed clients require it
+# Before version 7 the name of a type stood in the place of `_doc`, and rsyslog still sends one.
+_OTHER_API = "_(?:m?search|count|mappings?|mget|(?:delete|update)_by_query)$"  # other ids may start with an underscore
+_BELOW_INDEX = re.compile(rf"(?P<type>_doc|_create|[^_/][^/]*)(?:/(?P<id>(?!{_OTHER_API})[^/]+))?")
+
+
+class BulkResponse(Struct, frozen=True):
+    """The response to a bulk request of Elasticsearch."""
+
+    errors: Annotated[bool, Meta(description="True if any item has an error")]
+    took: Annotated[int, Meta(description="Duration in milliseconds")]
+    items: Annotated[list[Any], Meta(description="For each action, in order: its `status`, and `_id` or `error`")]
+
+
+def handshake(_services: Services, _request: falcon.Request, response: falcon.Response) -> None:
+    """Answer with the version of Elasticsearch whose protocol is spoken."""
+    _respond(response, _CHECKS[""])
+
+
+def bulk(services: Services, request: falcon.Request, response: falcon.Response, index: str = "") -> None:
+    """Store the documents, and answer with a result for each action. The module's docstring explains the shippers."""
+    began_s = time.monotonic()
+    options = FormatOptions(reads_lines=reads_lines(request), index=index)
+    with open_upload(services, request, table.ELASTIC_BULK, options) as (upload, documents):
+        batch = upload.store_indexed(documents)
+        set_headers(response, batch)
+        agent = (request.user_agent or "").lower()
+        is_fluent_bit = agent.startswith("fluent-bit")
+
+        # If some documents are unconfirmed, the whole request fails when nothing is stored, or when the client would
+        # not retry single items.
+        error = batch.error
+        retries_only_requests = is_fluent_bit or agent.startswith("vector/")
+        fails = isinstance(error, ServiceError) and (not batch.stored or retries_only_requests)
+        if error and fails and agent:
+            raise error
+
+        results = _samples(documents.actions, batch) if is_fluent_bit else _results(documents.actions, batch, agent)
+        has_errors, items = _items(results)
+        body = {"errors": has_errors, "took": round(1_000 * (time.monotonic() - began_s)), "items": items}
+        if error and fails:  # there is no User-Agent, so it may be rsyslog, which needs the items even in a 503
+            middleware.set_error(request, response, error)
+            body |= _failure(response.status_code, str(error))
+        _respond(response, body)
+
+
+def other(services: Services, request: falcon.Request, response: falcon.Response, index: str, rest: str = "") -> None:
+    """Store a single document, answer a shipper's check or setup, or explain that the rest of the API does not exist.
+
+    `index` is the first segment of the path below /elastic, and `rest` is what follows it.
+    """
+    path = f"{index}/{rest}".rstrip("/")
+    is_read = request.method in ("GET", "HEAD")
+    setup = _SETUP.fullmatch(path)
+    may_be_document = request.method in ("POST", "PUT") and not index.startswith("_")
+    document = _BELOW_INDEX.fullmatch(rest) if may_be_document else None
+
+    if is_read and path in _CHECKS:
+        _respond(response, _CHECKS[path])
+    elif is_read and path in _HEALTH:
+        status = services.documents["/readyz"]({}).status
+        response.status = status
+        _respond(response, {"cluster_name": "threefold", "status": "green" if status == HTTPStatus.OK else "red"})
+    elif is_read and path == "_nodes/http":
+        _respond(response, _nodes(request))
+    elif setup and request.method != "DELETE":  # pretend that the template or policy exists, or has been installed
+        response.set_header("Warning", _IGNORED)  # the official clients log it
+        if is_read:
+            _respond(response, {setup["name"] or path: {}})
+        else:
+            _respond(response, {"acknowledged": True})
+    elif not document:
+        raise MissingError(f"there is no {request.method} {request.path[:100]}: {INGESTION_ONLY}; read at /v1/messages")
+    elif document["id"] == "_bulk":  # INDEX/TYPE/_bulk, as before version 7
+        bulk(services, request, response, index)
+    else:
+        creates = document["type"] == "_create" or request.params.get("op_type") == "create"
+        _store_one(services, request, response, action_of("create" if creates else "index", index, document["id"]))
+
+
+def failure(_content_type: str | None, status: int, reason: str) -> tuple[str, bytes]:
+    """The media type and the body of an error, from which clients take the text of their exception."""
+    return JSON, json.dumps(_failure(status, reason)).encode()
+
+
+def _failure(status: int, reason: str) -> dict[str, Any]:
+    cause = _cause(status, reason)
+    return {"error": {"root_cause": [cause], **cause}, "status": status}
+
+
+def _nodes(request: falcon.Request) -> dict[str, Any]:
+    """One node, at the address that the client used, and without `attributes`.
+
+    Fluentd asks after every 10,000 requests. It forgets the path `/elastic` if the node differs from the one it has.
+    """
+    address = request.netloc
+    if not re.search(r":\d+$", address):
+        address += ":443" if request.forwarded_scheme == "https" else ":80"
+    node = {"name": "threefold", "version": VERSION, "roles": ["data", "ingest"], "http": {"publish_address": address}}
+    return {"cluster_name": "threefold", "nodes": {"threefold": node}}
+
+
+def _store_one(services: Services, request: falcon.Request, response: falcon.Response, action: BulkAction) -> None:
+    options = FormatOptions(reads_lines=reads_lines(request), index=action.target, document_id=action.id)
+    with open_upload(services, request, table.ELASTIC_DOCUMENT, options) as (upload, documents):
+        batch = upload.store_indexed(documents)
+    set_headers(response, batch)
+    if isinstance(error := batch.error, ServiceError):
+        raise error
+    result = _result(action, batch.outcomes[0])
+    response.status = result["status"]
+    _respond(response, result)
+
+
+def _items(results: Iterable[tuple[str, dict[str, Any]]]) -> tuple[bool, msgspec.Raw]:
+    """Whether any result is an error, and the JSON array of all. It takes far less memory than the objects would."""
+    items = io.BytesIO()
+    has_errors = False
+    for name, result in results:
+        if "error" in result:
+            has_errors = True
+        items.write((b"," if items.tell() else b"[") + msgspec.json.encode({name: result}))
+    items.write(b"]")
+    return has_errors, msgspec.Raw(items.getbuffer())
+
+
+def _results(actions: Iterable[BulkAction], batch: BatchOutcome, agent: str) -> Iterator[tuple[str, dict[str, Any]]]:
+    is_fluentd = _FLUENTD.search(agent)
+    for action, outcome in zip(actions, batch.outcomes, strict=True):
+        checkpoint()
+        result = _result(action, outcome)
+        if is_fluentd and action.name == "index" and isinstance(outcome, KeyConflictError):
+            result["status"] = 400
+        yield action.name, result
+
+
+def _samples(actions: Iterable[BulkAction], batch: BatchOutcome) -> Iterable[tuple[str, dict[str, Any]]]:
+    """The first result of each status. A repeated `create` is a success, or Fluent Bit would repeat it for ever."""
+    samples: dict[int, tuple[str, dict[str, Any]]] = {}
+    for action, outcome in zip(actions, batch.outcomes, strict=True):
+        checkpoint()
+        result = _result(action, None if isinstance(outcome, Acknowledgement) and outcome.replayed else outcome)
+        samples.setdefault(result["status"], (action.name, result))
+    return samples.values()
+
+
+def _result(action: BulkAction, outcome: Outcome | Dropped | None) -> dict[str, Any]:
+    """The result of an action. An unconfirmed one is 429, the status of an item that clients retry."""
+    result = {"_index": action.target, "_id": action.id}
+    match outcome:
+        case Acknowledgement(replayed=False):
+            created = {"_version": 1, "_shards": _SHARDS, "result": "created", "status": 201}
+            return {**result, "_id": action.id or outcome.id, **created}
+        case Acknowledgement() if action.name == "create":
+            status, reason = 409, "the document already exists"
+        case Acknowledgement() | Dropped() | None:  # a repetition, a dropped record, or a blank line
+            return {**result, "_version": 1, "_shards": _SHARDS, "result": "noop", "status": 200}
+        case KeyConflictError():
+            status, reason = 409, "another document has this _id, and stored messages cannot be changed"
+        case _:
+            status = 400 if isinstance(outcome, RequestError) else 429
+            reason = str(outcome)
+    return {**result, "status": status, "error": _cause(status, reason)}
+
+
+def _cause(status: int, reason: str) -> dict[str, str]:
+    return {"type": _ERROR_TYPES.get(status, "illegal_argument_exception"), "reason": reason}
+
+
+def _respond(response: falcon.Response, body: object) -> None:
+    response.set_header("X-Elastic-Product", "Elasticsearch")  # the official clients refuse a server without it
+    response.data = msgspec.json.encode(body)

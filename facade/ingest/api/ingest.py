@@ -1,0 +1,142 @@
+"""`/v1/ingest`: log files, JSON records and forms, whose format is detected."""
+
+from datetime import UTC
+from typing import Annotated, cast
+
+import falcon
+import msgspec
+from falcon.uri import parse_query_string
+from msgspec import UNSET, Meta, Struct, UnsetType
+
+from common.errors import CrossSiteError, RequestError, ServiceError, TooLargeError
+from common.formats.timestamps import Timestamps
+from common.times import zone_of
+from facade import problem
+from facade.api import middleware
+from facade.api.schema import DroppedCount
+from facade.api.services import Services
+from facade.auth.origins import is_of_browser
+from facade.ingest.api.upload import SYSLOG_NG, drop_conditions, other_parameters, reads_lines, store_batch
+from facade.ingest.protocols import table, urlencoded
+from facade.ingest.protocols.inference import Inference
+from facade.ingest.protocols.logfile import LineCounts
+from facade.ingest.protocols.table import Format, FormatOptions
+from facade.ingest.records import MemberNames
+from facade.ingest.sending.batch import BatchOutcome
+from facade.query import selection as query
+
+PARAMETERS = ("field.NAME", "tz", "msg_field", "time_field", "parse", "drop")
+
+
+class IngestCount(Struct, frozen=True):
+    """The response to `POST /v1/ingest`."""
+
+    stored: Annotated[int, Meta(description="Number of stored messages")]
+    rejected: Annotated[int, Meta(description="Number of rejected records, if any")] | UnsetType = UNSET
+    message: Annotated[str, Meta(description="Why the first of them was rejected")] | UnsetType = UNSET
+    undated: Annotated[int, Meta(description="Number of lines that got the time of arrival")] | UnsetType = UNSET
+    broken_json: Annotated[int, Meta(description="Number of invalid JSON lines, stored as text")] | UnsetType = UNSET
+    dropped: DroppedCount | UnsetType = UNSET
+    unmatched: Annotated[int, Meta(description="Number of records that do not fit their format")] | UnsetType = UNSET
+
+
+def post(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+    """Store the records of the body, and answer with their number."""
+    params = other_parameters(services.topics, request, repeatable="drop")
+    query.refuse_unknown(params, PARAMETERS)
+    if request.get_header("Idempotency-Key") is not None:
+        raise RequestError(
+            "/v1/ingest has no Idempotency-Key; use /v1/messages or `threefold send --parse --retry 60s`"
+        )
+    timestamps = timestamps_of(params)
+    member_names = MemberNames(query.field_name(params, "msg_field"), query.field_name(params, "time_field"))
+    counts = LineCounts()
+    options = FormatOptions(
+        request.content_type,
+        reads_lines(request),
+        added_fields(request),
+        timestamps,
+        member_names,
+        counts=counts,
+        drop=drop_conditions(services, request),
+    )
+    _respond(request, response, store_batch(services, request, response, table.DETECTED, options), counts)
+
+
+def get(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+    """Store the record that Python's HTTPHandler puts into the query, unless it is told to use POST."""
+    if request.method != "GET" or not urlencoded.is_of_handler(request.params):
+        raise falcon.HTTPMethodNotAllowed(["POST"])
+    if is_of_browser(request.get_header):  # any page can cause a GET, without revealing its origin
+        raise CrossSiteError("a browser must use POST to store messages")
+    params = _without_topic(request) if any(services.topics) else request.params
+    form = {name: value for name, value in query.single(params).items() if not name.startswith("field.")}
+    record = Inference().of_object(urlencoded.record_in(form))
+    options = FormatOptions(default_fields=added_fields(request), reads_lines=reads_lines(request))
+    batch = store_batch(services, request, response, Format(lambda *_: [record]), options)
+    _respond(request, response, batch, LineCounts())
+
+
+def _without_topic(request: falcon.Request) -> query.Parameters:
+    """Separate the `topic` of the URL from a record's attribute `topic`, in the query of Python's HTTPHandler.
+
+    The handler appends the attributes of a record to its URL, beginning with `name`. This returns the parameters with
+    only the record's `topic`, and changes `request.params` so that it has only that of the URL.
+    """
+    of_url, _, of_record = f"&{request.query_string}".partition("&name=")
+    record_params = {name: value for name, value in request.params.items() if name != "topic"}
+    request_params = cast("dict[str, str | list[str]]", request.params)
+    request_params.pop("topic", None)
+    for params, query_string in ((request_params, of_url), (record_params, of_record)):
+        topic = parse_query_string(query_string, keep_blank=True).get("topic")
+        if topic is not None:
+            params["topic"] = topic
+    return record_params
+
+
+def timestamps_of(params: dict[str, str]) -> Timestamps:
+    """Reads times in the zone of the parameter `tz`; raises RequestError."""
+    try:
+        return Timestamps(zone_of(params["tz"]) if "tz" in params else UTC)
+    except ValueError as error:
+        raise RequestError(f"tz must be a time zone like Europe/Berlin or -05:00, not {params['tz'][:40]!r}") from error
+
+
+def added_fields(request: falcon.Request) -> dict[str, object]:
+    """The fields that the query and the headers give to each record that lacks them."""
+    fields: dict[str, object] = {name: value for name in SYSLOG_NG if (value := request.get_header(f"X-Syslog-{name}"))}
+    if "field." in request.params:
+        raise RequestError("a field needs a name, such as field.service=web")
+    return fields | {
+        name.removeprefix("field."): value for name, value in request.params.items() if name.startswith("field.")
+    }
+
+
+def _respond(request: falcon.Request, response: falcon.Response, batch: BatchOutcome, lines: LineCounts) -> None:
+    """Answer with the numbers of stored, rejected and dropped records, or with an error.
+
+    A batch that is only partly valid gets a 200 that says so, because after an error a shipper would send the stored
+    records again.
+    """
+    error = batch.error
+    if isinstance(error, ServiceError):
+        if not batch.stored:
+            raise error
+        message = f"{batch.stored} records are stored, but {len(batch.unconfirmed)} are not confirmed: {error}"
+        middleware.set_problem(request, response, 503, message, kind=problem.type_of(error), stored=batch.stored)
+        return
+    count = IngestCount(batch.stored)
+    if batch.refused:
+        index, reason = next(iter(batch.refused.items()))  # the first one
+        count = IngestCount(batch.stored, len(batch.refused), f"record {index + 1}: {reason}")
+        if not batch.stored and not batch.dropped:
+            error_type = TooLargeError if isinstance(batch.outcomes[index], TooLargeError) else RequestError
+            raise error_type(f"nothing is stored; {count.message}")
+    count = msgspec.structs.replace(  # the response leaves out a number that is 0
+        count,
+        undated=lines.undated or UNSET,
+        broken_json=lines.broken_json or UNSET,
+        dropped=batch.dropped or UNSET,
+        unmatched=lines.unmatched or UNSET,
+    )
+    response.data = msgspec.json.encode(count)

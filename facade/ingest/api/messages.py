@@ -1,0 +1,143 @@
+"""`POST /facade` and `POST /v1/messages`."""
+
+import itertools
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+import falcon
+import msgspec
+
+from common import ids
+from common.errors import RequestError
+from common.protocol.content import NAME_CHARACTERS
+from facade.api import middleware, schema
+from facade.api.services import Services
+from facade.client.posts import Acknowledgement
+from facade.ingest.api.upload import open_upload, other_parameters, set_dropped_header, set_headers
+from facade.ingest.filters.dropping import Dropped
+from facade.ingest.protocols import native, table
+from facade.ingest.protocols.table import FormatOptions
+from facade.ingest.records import ExactRecord, LogRecord, MemberNames
+from facade.ingest.sending import retries
+from facade.ingest.sending.batch import BatchOutcome
+from facade.query import selection as query
+
+RESULTS_BYTES = 3_000  # Fluent Bit takes a response of over 4,096 bytes, with its headers, as a failure, and retries
+RESULTS_THAT_FIT = 80  # more results are always longer than that
+FAILURES = 5  # results in a response that only counts the stored messages
+
+_ACCEPTED = (Acknowledgement, Dropped)  # the outcomes that are no failures
+
+
+def post_facade(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+    """Store one message; the response is sent when it is stored."""
+    options = FormatOptions(request.content_type, reads_lines=False)
+    with open_upload(services, request, table.MESSAGE, options) as (upload, record):
+        record.key = native.key_of(request.get_header("Idempotency-Key"), record.key, services.maker.limits)
+        stored = upload.store_one(record, retries.same_text)
+    _acknowledge(response, stored, schema.StoredReply("success", stored.id))
+
+
+def post(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+    """Store one message, or a batch."""
+    params = other_parameters(services.topics, request)
+    key = request.get_header("Idempotency-Key")
+    member_names = _member_names(params) if params else None
+    options = FormatOptions(request.content_type, reads_lines=False, member_names=member_names)
+    with open_upload(services, request, table.MESSAGES, options) as (upload, parsed):
+        if isinstance(parsed, (LogRecord, ExactRecord)):
+            parsed.key = native.key_of(key, parsed.key, services.maker.limits)
+            stored = upload.store_one(parsed, retries.same_line if member_names else None)
+            _acknowledge(response, stored, schema.StoredMessage(stored.id, ids.time_text(stored.id)))
+            response.status = falcon.HTTP_201  # also for a dropped one: to clients, 200 means the results of a batch
+            if isinstance(stored, Acknowledgement):
+                response.location = f"/v1/messages/{stored.id}"
+            return
+        if key is not None:
+            raise RequestError(
+                "Idempotency-Key applies to a single message; in a batch, give each message its own `key`"
+            )
+        batch = upload.store(parsed)
+    set_headers(response, batch)
+    # A request that names its members comes from a shipper, which may not accept a long response.
+    is_summarised = member_names and "results" not in params
+    body: dict[str, Any] = _summary(batch) if is_summarised else {"results": list(_results(batch))}
+    if batch.dropped:
+        body["dropped"] = batch.dropped
+    if error := batch.error:
+        middleware.set_error(request, response, error, **body)
+    else:
+        response.data = msgspec.json.encode(body)
+
+
+def _member_names(params: Mapping[str, str]) -> MemberNames | None:
+    """The members in which the records of a POST have their text, time and key; None if they are our own messages.
+
+    Raises:
+        RequestError: a parameter is unknown or invalid, or time_field or key_field is given without msg_field.
+    """
+    query.refuse_unknown(params, ("msg_field", "time_field", "key_field", "results"))
+    if params.get("results", "all") != "all":
+        raise RequestError("results must be `all`, which returns a result for every record")
+    msg_field = params.get("msg_field", "")
+    time_field = params.get("time_field", "")
+    key_field = params.get("key_field", "")
+    if not msg_field and params.keys() - {"results"}:
+        raise RequestError("msg_field must name the member that holds the text, such as msg_field=log")
+    names = [name for name in (msg_field, time_field, key_field) if name]
+    if len(set(names)) < len(names):
+        raise RequestError("msg_field, time_field and key_field must name different members")
+    if any(len(name) > NAME_CHARACTERS for name in names):
+        raise RequestError(f"msg_field, time_field and key_field have at most {NAME_CHARACTERS} characters")
+    return MemberNames(msg_field, time_field, key_field) if msg_field else None
+
+
+def _acknowledge(response: falcon.Response, stored: Acknowledgement | Dropped, body: msgspec.Struct) -> None:
+    if isinstance(stored, Dropped):
+        set_dropped_header(response, 1)
+        body = msgspec.structs.replace(body, dropped=True)
+    else:
+        response.set_header("X-Logging-Node", stored.node)
+        if stored.replayed:
+            response.set_header("Idempotent-Replayed", "true")
+    response.data = msgspec.json.encode(body)
+
+
+def _summary(batch: BatchOutcome) -> dict[str, Any]:
+    """All results if they are short; else the number of stored messages, and the first results of the others."""
+    if batch.count <= RESULTS_THAT_FIT:
+        results = list(_results(batch))
+        if len(msgspec.json.encode(results)) <= RESULTS_BYTES:
+            return {"results": results}
+    if batch.stored + batch.dropped == batch.count:
+        return {"stored": batch.stored, "results": []}
+    failed = (index for index, outcome in enumerate(batch.outcomes) if not isinstance(outcome, _ACCEPTED))
+    return {"stored": batch.stored, "results": [_failure(batch, index) for index in itertools.islice(failed, FAILURES)]}
+
+
+def _results(batch: BatchOutcome) -> Iterator[dict[str, Any]]:
+    """The result of each message of a batch, in its order."""
+    # An id begins with its millisecond. Consecutive ids mostly share that, so its text is made only when it changes.
+    id_prefix = "none"  # no id begins like this
+    time = ""
+    for index, outcome in enumerate(batch.outcomes):
+        if not isinstance(outcome, _ACCEPTED):
+            yield _failure(batch, index)
+            continue
+        if not outcome.id.startswith(id_prefix):
+            id_prefix = outcome.id[:13]
+            time = ids.time_text(outcome.id)
+        result: dict[str, Any] = {"id": outcome.id, "time": time}
+        if isinstance(outcome, Dropped):
+            result["dropped"] = True
+        elif outcome.replayed:
+            result["replayed"] = True
+        yield result
+
+
+def _failure(batch: BatchOutcome, index: int) -> dict[str, Any]:
+    """The result of a message that is not stored; with its id if it may be stored after all."""
+    reason = str(batch.outcomes[index] or "an empty line is not stored")
+    if message_id := batch.unconfirmed.get(index):
+        return {"index": index, "id": message_id, "time": ids.time_text(message_id), "message": reason}
+    return {"index": index, "message": reason}

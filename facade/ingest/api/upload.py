@@ -1,0 +1,201 @@
+"""Passes an HTTP request to the sink: its body, its token and its topic."""
+
+from collections.abc import Collection, Iterable
+from contextlib import AbstractContextManager
+from typing import TypeVar
+
+import falcon
+from msgspec.structs import replace
+
+from common.errors import CostlyQueryError, OverrunError, RequestError, UnavailableError
+from common.query.cost import TimeBudget
+from common.query.dropping import parse_drop
+from common.query.tree import Condition
+from common.topics import MOST_DROP_QUERIES, shown_name
+from facade.api import topics
+from facade.api.services import Services
+from facade.ingest.parsing.choice import FormatChoice
+from facade.ingest.protocols.table import Format, FormatOptions
+from facade.ingest.records import Item
+from facade.ingest.sending.batch import BatchOutcome
+from facade.ingest.sink import Body, Producer, Upload
+from facade.peer import PEER
+from facade.query import selection as query
+
+TENANT_HEADER = "X-Scope-OrgID"  # the tenant of Loki, which its shippers have a setting for
+DROPPED_HEADER = "X-Dropped-Records"
+SYSLOG_NG = ("host", "program", "facility", "level")  # by default it sends these as headers, such as X-Syslog-Level
+# The WSGI keys in which a repeat equals its original. Request ids and traces differ between attempts.
+_SOURCE = (
+    *("REMOTE_ADDR", "HTTP_X_FORWARDED_FOR", "HTTP_USER_AGENT"),
+    *("PATH_INFO", "QUERY_STRING", "CONTENT_TYPE", "HTTP_X_SCOPE_ORGID"),
+    *(f"HTTP_X_SYSLOG_{name.upper()}" for name in SYSLOG_NG),
+)
+
+T = TypeVar("T")
+
+
+def store_batch(
+    services: Services,
+    request: falcon.Request,
+    response: falcon.Response,
+    body_format: Format[Iterable[Item]],
+    options: FormatOptions | None = None,
+) -> BatchOutcome:
+    """`Sink.store` for a request. The default options are its Content-Type and its `parse` parameter."""
+    options = options or FormatOptions(request.content_type, reads_lines(request))
+    batch = services.sink.store(
+        body_format, _body(request), _producer(services, request), _with_formats(services, request, options)
+    )
+    set_headers(response, batch)
+    return batch
+
+
+def open_upload_with_random_keys(
+    services: Services, request: falcon.Request, body_format: Format[T], options: FormatOptions
+) -> AbstractContextManager[tuple[Upload, T]]:
+    """`Sink.open` with keys that all tokens share, so that a retry with a new token is still a replay."""
+    producer = Producer("", _TopicChoice(services.topics, request).topic, request.context.timing)
+    return services.sink.open(body_format, _body(request), producer, _with_formats(services, request, options))
+
+
+def open_upload(
+    services: Services, request: falcon.Request, body_format: Format[T], options: FormatOptions
+) -> AbstractContextManager[tuple[Upload, T]]:
+    """`Sink.open` for a request."""
+    return services.sink.open(
+        body_format, _body(request), _producer(services, request), _with_formats(services, request, options)
+    )
+
+
+def set_headers(response: falcon.Response, batch: BatchOutcome) -> None:
+    response.set_header("X-Logging-Node", ", ".join(batch.nodes))
+    set_dropped_header(response, batch.dropped)
+
+
+def set_dropped_header(response: falcon.Response, dropped: int) -> None:
+    """Count dropped records in a header, because the bodies of other protocols could count them only as failures."""
+    if dropped:
+        response.set_header(DROPPED_HEADER, str(dropped))
+
+
+def drop_conditions(services: Services, request: falcon.Request) -> tuple[Condition, ...]:
+    """The conditions of the parameter `drop`; raises RequestError."""
+    given = request.params.get("drop", [])
+    queries = (given,) if isinstance(given, str) else tuple(given)
+    if len(queries) > MOST_DROP_QUERIES:
+        raise RequestError(f"drop may be given {MOST_DROP_QUERIES} times; join queries with OR")
+    budget = TimeBudget(query.PARSE_S)  # for all queries together
+    conditions = []
+    for number, text in enumerate(queries, 1):
+        try:
+            with budget:
+                conditions.append(parse_drop(text, has_topics=services.has_topics))
+        except OverrunError as error:
+            raise CostlyQueryError("the regular expressions of the drop queries take too long to compile") from error
+        except RequestError as error:
+            raise RequestError(f"drop query {number}: {error}") from error
+    return tuple(conditions)
+
+
+def reads_lines(request: falcon.Request) -> bool:
+    """False if the lines of a POST are to be stored verbatim."""
+    return request.params.get("parse") != "none"
+
+
+def joins_lines(request: falcon.Request) -> bool | None:
+    """The parameter `multiline`; None if it is not given. Raises RequestError."""
+    if (value := request.params.get("multiline")) not in (None, "true", "false"):
+        raise RequestError(f"multiline must be true, to join stack traces, or false, not {str(value)[:40]!r}")
+    return None if value is None else value == "true"
+
+
+def other_parameters(declared: Collection[str], request: falcon.Request, *, repeatable: str = "") -> dict[str, str]:
+    """The parameters besides `topic` and a `repeatable` one, for a route that refuses unknown ones.
+
+    Raises:
+        RequestError: a parameter is repeated, or `topic` names no permitted topic.
+    """
+    given = dict(request.params)
+    if repeatable:
+        given.pop(repeatable, None)
+    params = query.single(given)
+    if "topic" in params:
+        topics.resolve(declared, request, params.pop("topic"))
+    return params
+
+
+def _with_formats(services: Services, request: falcon.Request, options: FormatOptions) -> FormatOptions:
+    """The options with the configured line formats, and the one that `parse` names; raises RequestError."""
+    catalog = services.sink.formats
+    name = str(request.params.get("parse", "auto"))
+    if not options.reads_lines or (name == "auto" and not catalog.configured and not catalog.detects):
+        return options
+    try:
+        named = None if name == "auto" else catalog.named(name)
+    except RequestError as error:
+        raise RequestError(f"parse must be auto, or none to store lines verbatim, or name a format: {error}") from error
+    return replace(options, formats=FormatChoice(catalog, named).within(options.default_fields))
+
+
+def _body(request: falcon.Request) -> Body:
+    return Body(request.bounded_stream.read, request.content_length or 0, request.env.get("HTTP_CONTENT_ENCODING"))
+
+
+def _producer(services: Services, request: falcon.Request) -> Producer:
+    """The sender of a request. For a shipper, it also has what is needed to recognise a repeat of the request."""
+    context = request.context
+    topic_of = _TopicChoice(services.topics, request).topic
+    if not context.route.serves_shipper(request.query_string):
+        return Producer(context.client, topic_of, context.timing)
+    source = (context.topics, *map(request.env.get, _SOURCE))
+    return Producer(context.client, topic_of, context.timing, request.env.get(PEER), source)
+
+
+class _TopicChoice:
+    """Chooses the topic of a write.
+
+    It is the first of: `?topic=`, TENANT_HEADER, the index of a document, the first topic of the token, and `default`.
+
+    A header or an index that names no permitted topic is passed over, because shippers drop a batch after a 4xx.
+
+    Args:
+        declared: the stored names of the topics of this facade.
+        request: the write.
+
+    Raises:
+        RequestError: `?topic=` is repeated, or names no permitted topic.
+    """
+
+    def __init__(self, declared: Collection[str], request: falcon.Request) -> None:
+        self._declared = declared
+        self._request = request
+        self._by_index: dict[str, str] | None = None
+        # Without [topics], the routes that refuse unknown parameters have checked this one, and the others ignore it.
+        given = request.params.get("topic") if any(declared) else None
+        if isinstance(given, list):
+            raise RequestError(f"topic is given {len(given)} times, but a message is in one topic")
+        if given is not None:
+            self._named: str | None = topics.resolve(declared, request, given)
+        else:
+            header = request.get_header(TENANT_HEADER)
+            self._named = topics.find(declared, request, header) if header else None
+
+    def topic(self, index: str) -> str:
+        """The stored name of the topic for the records of the request, or for those with an Elasticsearch index.
+
+        Raises:
+            UnavailableError: it is the first topic of the token, which this facade does not declare.
+        """
+        if self._named is not None:
+            return self._named
+        if index:
+            if self._by_index is None:
+                self._by_index = {shown_name(topic): topic for topic in topics.permitted(self._declared, self._request)}
+            if index in self._by_index:
+                return self._by_index[index]
+        of_token = self._request.context.topics
+        first: str = of_token[0] if of_token else ""  # "" is the stored name of `default`
+        if first not in self._declared:  # not a 4xx: the shipper keeps its batch until the configuration is mended
+            raise UnavailableError(f"the topic {first} of this token", f"this server has no [topics.{first}]")
+        return first

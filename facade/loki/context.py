@@ -1,0 +1,74 @@
+"""What every request to Loki's read API is limited by: the topics of its tenants, and a deadline."""
+
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+
+import falcon
+
+from common.client.progress import LONGEST_QUESTION_S
+from common.errors import RequestError, ServiceError
+from facade.api import topics
+from facade.api.services import Services
+from facade.ingest.api.upload import TENANT_HEADER
+from facade.loki.logql.source import LogSource
+from facade.loki.parameters import Parameters
+from facade.query.selection import TOPIC, topic_names
+from facade.scheduler import connection_closed
+
+
+def for_tenants(services: Services, request: falcon.Request, given: Parameters) -> Services:
+    """Services for the topics that both the tenant header and the form name. Raises RequestError for unknown ones.
+
+    Without declared topics the header is ignored, as it is in a push.
+    """
+    header = request.get_header(TENANT_HEADER) if services.has_topics else None
+    tenants = [name.strip() for name in header.split("|")] if header else []
+    for names in filter(None, (topic_names({TOPIC: given.all(TOPIC)}), tenants)):
+        services = services.within(topics.named_in_body(services, request, dict.fromkeys(names)))
+    return services
+
+
+@contextmanager
+def reading(services: Services, request: falcon.Request, *, lists_labels: bool = False) -> Iterator[LogSource]:
+    """Access to the log that ends at the deadline, when the client leaves, or when its token is revoked.
+
+    A request that `lists_labels` has its own queue, so that the slow panels of a dashboard do not block its variables.
+
+    Raises:
+        RequestError: the deadline has passed.
+        UnavailableError: it has ended for another reason.
+    """
+    scheduler = services.client.scheduler
+    expired = scheduler.event()  # set at the deadline
+    abandoned = scheduler.event()  # set at the deadline, or when the client leaves
+    expired.then(abandoned.set)
+
+    def must_end() -> bool:
+        return expired.is_set() or bool(request.context.must_end())
+
+    closed = connection_closed.get() or abandoned
+    timer = scheduler.loop.call_later(LONGEST_QUESTION_S, expired.set)
+    # Requests to the nodes and the thread for regular expressions stop when `connection_closed` is set. Putting
+    # `abandoned` in its place makes them stop at the deadline too.
+    token = connection_closed.set(abandoned)
+    try:
+        with closed.calling(abandoned.set), ExitStack() as held:
+            slots = services.client.label_lists if lists_labels else services.client.logql_queries
+            held.enter_context(slots.reserved(1, must_end))
+            yield LogSource(
+                services.client,
+                request.context.timing,
+                must_end,
+                services.loki_labels,
+                held,
+                origin=services.loki_origin,
+            )
+    except ServiceError as error:
+        if not expired.is_set():
+            raise
+        raise RequestError(
+            "the query timed out after an hour; choose a shorter time range, or a narrower selector"
+        ) from error
+    finally:
+        timer.cancel()
+        connection_closed.reset(token)

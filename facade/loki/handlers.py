@@ -1,0 +1,264 @@
+"""The handlers of Loki's read API, except `tail`. Each has the whole answer before it sends the status."""
+
+from collections.abc import Generator, Iterable, Iterator
+from itertools import chain, islice
+
+import falcon
+from msgspec import UNSET, Struct
+from msgspec.json import encode
+
+from common import VERSION, durations, ids
+from common.durations import NS_PER_MS
+from common.errors import RequestError
+from common.query.loki.stages import LogQuery
+from facade.api.responses import CHUNK_BYTES, joined
+from facade.api.services import Services
+from facade.loki import encoding
+from facade.loki.context import for_tenants, reading
+from facade.loki.logql import detection, hints, label_lists, parser, volumes
+from facade.loki.logql.lines import LineScanner
+from facade.loki.logql.metrics.evaluation import evaluate
+from facade.loki.logql.metrics.grid import Grid
+from facade.loki.logql.source import LogSource
+from facade.loki.logql.syntax import Scalar, UnsupportedError
+from facade.loki.parameters import (
+    CATEGORIZE,
+    DEFAULT_FIELDS,
+    DEFAULT_VOLUMES,
+    MOST_ITEMS,
+    Parameters,
+    checked_label,
+    wants_categories,
+)
+from facade.loki.schema import (
+    LokiBuild,
+    LokiData,
+    LokiField,
+    LokiFields,
+    LokiFieldValues,
+    LokiLabel,
+    LokiLabels,
+    LokiList,
+    LokiResult,
+    LokiStats,
+)
+from facade.query.handlers import stream
+
+# Clients choose features by the version, so we report the Loki release that this API was compared with.
+LOKI_VERSION = "3.7.6"
+
+
+def query_range(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+    """Answer a log query with streams, and a metric query with a matrix."""
+    given = _begin(services, request)
+    services = for_tenants(services, request, given)
+    tree = parser.parse(given.query())
+    span = given.time_range()
+    with reading(services, request) as source:
+        if isinstance(tree, LogQuery):
+            data, pieces = _streams(source, request, given, tree)
+        else:
+            grid = Grid.covering(*span.bounds_ms, given.step_ms(span))
+            data = LokiData(result_type="matrix", result=[])
+            pieces = encoding.matrix(evaluate(tree, grid, source))
+        _send(source, request, response, _envelope(source, data), pieces)
+
+
+def query(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+    """Answer a metric query with a vector, or with a scalar if it has only numbers."""
+    given = _begin(services, request)
+    tree = parser.parse(given.query())
+    if isinstance(tree, LogQuery):
+        raise UnsupportedError("a log query at an instant", "use query_range, which is the type Range in Grafana")
+    with reading(for_tenants(services, request, given), request) as source:
+        result = evaluate(tree, Grid.instant(*divmod(given.time_ns("time"), NS_PER_MS)), source)
+        if isinstance(tree, Scalar):
+            data = LokiData(result_type="scalar", result=[])
+            pieces = encoding.scalar(result[0])
+        else:
+            data = LokiData(result_type="vector", result=[])
+            pieces = encoding.vector(result)
+        _send(source, request, response, _envelope(source, data), pieces)
+
+
+def labels(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+    given = _begin(services, request)
+    selector = _selector(given.text("query"))
+    span = given.list_range()
+    with reading(for_tenants(services, request, given), request, lists_labels=True) as source:
+        names = label_lists.names(source, selector, span.after, span.before)
+        _send_list(source, request, response, names)
+
+
+def label_values(services: Services, request: falcon.Request, response: falcon.Response, label: str) -> None:
+    checked_label(label)
+    given = _begin(services, request)
+    selector = _selector(given.text("query"))
+    span = given.list_range()
+    with reading(for_tenants(services, request, given), request, lists_labels=True) as source:
+        _send_list(source, request, response, label_lists.values(source, label, selector, span.after, span.before))
+
+
+def series(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+    given = _begin(services, request)
+    selectors = map(_selector, given.all("match[]") + given.all("match") or [""])
+    span = given.list_range()
+    with reading(for_tenants(services, request, given), request, lists_labels=True) as source:
+        _send_list(source, request, response, label_lists.streams(source, selectors, span.after, span.before))
+
+
+def index_stats(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+    given = _begin(services, request)
+    selector = LogQuery(_log_query(given.text("query")).selector)
+    span = given.time_range()
+    with reading(for_tenants(services, request, given), request) as source:
+        streams, lines, size = volumes.estimate(source, selector, span.after, span.before)
+    _send_whole(response, LokiStats(streams=streams, chunks=streams, bytes=size, entries=lines))
+
+
+def volume(services: Services, request: falcon.Request, response: falcon.Response, *, in_steps: bool = False) -> None:
+    """Answer with the bytes of the largest series in the whole range, or in each step."""
+    given = _begin(services, request)
+    selector = _selector(given.query())
+    span = given.time_range()
+    periods = volumes.Periods(*span.bounds_ms, given.step_ms(span) if in_steps else 0)
+    limit = DEFAULT_VOLUMES  # A limit of 0 also asks for the default.
+    if given.text("limit") != "0":
+        limit = given.limit("limit", DEFAULT_VOLUMES, MOST_ITEMS)
+    targets = [checked_label(name) for name in given.text("targetLabels").split(",") if name]
+    unit = given.text("aggregateBy")
+    if unit not in ("", "series", "labels"):
+        raise RequestError(f"aggregateBy must be series or labels, not {unit[:40]!r}")
+
+    with reading(for_tenants(services, request, given), request) as source:
+        result = volumes.largest(source, selector, targets, periods, limit, by_name=unit == "labels")
+        # Loki chooses the type by the result, and not by the route.
+        if any(len(series.points) > 1 for series in result):
+            data = LokiData(result_type="matrix", result=[])
+            pieces = encoding.matrix(result)
+        else:
+            data = LokiData(result_type="vector", result=[])
+            pieces = encoding.vector(result)
+        _send(source, request, response, _envelope(source, data), pieces)
+
+
+def detected_labels(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+    given = _begin(services, request)
+    selector = _selector(given.text("query"))
+    span = given.list_range()
+    with reading(for_tenants(services, request, given), request) as source:
+        streams = label_lists.streams(source, [selector], span.after, span.before)
+        counts = detection.label_cardinalities(source.paced(streams))
+        items = (encode(LokiLabel(name, count)) for name, count in counts.items())
+        _send(source, request, response, LokiLabels([]), encoding.separated(items))
+
+
+def detected_fields(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+    given = _begin(services, request)
+    limit = _field_limit(given)
+    with reading(for_tenants(services, request, given), request) as source:
+        fields = islice(_sampled_fields(source, given).items(), limit)
+        items = (
+            LokiField(name, field.type, len(field.values), sorted(field.parsers) or None, field.json_path or UNSET)
+            for name, field in fields
+        )
+        _send(source, request, response, LokiFields([], limit), encoding.separated(map(encode, items)))
+
+
+def detected_field_values(services: Services, request: falcon.Request, response: falcon.Response, label: str) -> None:
+    given = _begin(services, request)
+    name = checked_label(label)
+    limit = _field_limit(given)
+    with reading(for_tenants(services, request, given), request) as source:
+        field = _sampled_fields(source, given).get(name)
+        values = sorted(islice(field.values, limit)) if field else []
+        _send(source, request, response, LokiFieldValues([], limit), encoding.separated(map(encode, values)))
+
+
+def build_info(_services: Services, _request: falcon.Request, response: falcon.Response) -> None:
+    _send_whole(response, LokiBuild(version=LOKI_VERSION, revision=f"threefold-{VERSION}"))
+
+
+def _begin(services: Services, request: falcon.Request) -> Parameters:
+    """The parameters of a request, as soon as its query can be parsed without blocking the loop."""
+    parser.wait_until_built(services.client.scheduler)
+    return Parameters(request)
+
+
+def _field_limit(given: Parameters) -> int:
+    return given.limit("limit" if given.text("limit") else "field_limit", DEFAULT_FIELDS, MOST_ITEMS)
+
+
+def _sampled_fields(source: LogSource, given: Parameters) -> dict[str, detection.DetectedField]:
+    """The fields of the newest lines of the query."""
+    pipeline = source.pipeline(parser.parse_log(given.query()))
+    span = given.time_range()
+    entries = LineScanner(source, pipeline).first(span.after, span.before, given.limit("line_limit"), newest_first=True)
+    return detection.fields(source, (entry.line for entry in entries))
+
+
+def _envelope(source: LogSource, data: LokiData) -> LokiResult:
+    return LokiResult(status="success", warnings=[*source.caveats.sentences(), *source.hints] or UNSET, data=data)
+
+
+def _streams(
+    source: LogSource, request: falcon.Request, given: Parameters, tree: LogQuery
+) -> tuple[LokiData, Iterator[bytes]]:
+    if given.text("interval") and durations.seconds(given.text("interval")) != 0:
+        raise UnsupportedError("the parameter interval", "use limit to get fewer lines")
+    span = given.time_range()
+    limit = given.limit()
+    is_backward = given.is_backward()
+    scanner = LineScanner(source, source.pipeline(tree))
+    entries = scanner.first(span.after, span.before, limit, newest_first=is_backward)
+    # A full answer says nothing about the lines beyond its last one, so those are not searched for hints either.
+    after, before = span.after, span.before
+    if len(entries) == limit and is_backward:
+        after = ids.previous(entries[-1].id)
+    elif len(entries) == limit:
+        before = ids.first_id(ids.time_ms(entries[-1].id) + 1)
+    hints.HintFinder(source, tree, after, before).check()
+    is_categorized = wants_categories(request)
+    data = LokiData(result_type="streams", encoding_flags=[CATEGORIZE] if is_categorized else UNSET, result=[])
+    return data, encoding.streams(source.scheduler.paced(entries), is_categorized=is_categorized)
+
+
+def _log_query(text: str) -> LogQuery:
+    """No text and `{}` select everything."""
+    return LogQuery(()) if "".join(text.split()) in ("", "{}") else parser.parse_log(text)
+
+
+def _selector(text: str) -> LogQuery:
+    if (tree := _log_query(text)).stages:
+        raise UnsupportedError(
+            "a pipeline in a request for labels, series or volumes", 'give only a selector, like {job="web"}'
+        )
+    return tree
+
+
+def _send_whole(response: falcon.Response, body: Struct) -> None:
+    response.cache_control = ["no-store"]
+    response.data = encode(body)
+
+
+def _send_list(source: LogSource, request: falcon.Request, response: falcon.Response, items: Iterable[object]) -> None:
+    _send(source, request, response, LokiList("success", []), encoding.separated(map(encode, items)))
+
+
+def _send(
+    source: LogSource, request: falcon.Request, response: falcon.Response, envelope: Struct, pieces: Iterable[bytes]
+) -> None:
+    """Send `envelope`, with its empty list filled by the encoded `pieces`. Only a large answer is streamed."""
+    chunks = joined(source.scheduler.paced(encoding.filled(envelope, pieces)))
+    response.cache_control = ["no-store"]  # the answer depends on headers
+    first = next(chunks)
+    if len(first) < CHUNK_BYTES:  # Only the last chunk can be this short, so it is the whole answer.
+        response.data = first
+    else:
+        stream(request, response, _holding_memory(source, chain([first], chunks)), None)
+
+
+def _holding_memory(source: LogSource, chunks: Iterable[bytes]) -> Generator[bytes, None, None]:
+    """A stream outlives its handler, so with its first chunk it takes over the memory that its query has reserved."""
+    with source.memory.kept_for_sending():
+        yield from chunks

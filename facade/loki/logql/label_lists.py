@@ -1,0 +1,115 @@
+"""The labels in use, and their values: what Grafana's label browser and variables list."""
+
+import json
+import sys
+from collections.abc import Iterable, Sequence
+from contextlib import closing
+
+from common.errors import RequestError, TableLimitError
+from common.protocol.messages import Read
+from common.protocol.search import Search
+from common.query.expressions import Aggregate, Dimension, Value
+from common.query.labels import Label
+from common.query.loki.origins import COLLECTED, IS_COLLECTED
+from common.query.loki.readings import Asked, PushReading
+from common.query.loki.stages import LogQuery
+from common.query.message import DecodedMessage
+from common.query.plan import Plan, StagedQuery, combined
+from common.query.protocol.search import encoded_search
+from common.query.stages.limit import Limit
+from common.query.stages.stats import Stats
+from common.query.tree import Condition, Contains, Not, Or
+from facade.loki.logql.lines import LABEL_BYTES
+from facade.loki.logql.source import LogSource
+from facade.loki.logql.translation import IS_PUSHED, NO_LABEL, either, selected_subject
+
+COMBINATIONS = 100_000
+_TOO_MANY = (
+    f"the list has over {COMBINATIONS} entries, or they are too long; "
+    'choose a shorter time range, or a selector such as {job="web"}'
+)
+
+
+def names(source: LogSource, query: LogQuery, after: str, before: str) -> list[str]:
+    """The names of the labels of the selected streams, in ascending order."""
+    selected = source.pipeline(query).translation.query
+
+    # For pushed records, one table lists the different sets of names, each as JSON.
+    names_of_stream = either(NO_LABEL, PushReading(Asked.STREAM_NAMES))
+    rows = _distinct(source, [names_of_stream], [_search(selected, IS_PUSHED)], after, before)
+    in_use = {name for (encoded,) in rows for name in json.loads(encoded)}
+
+    # Each search for other records continues to the next one with a label that is still missing, so indexes skip most.
+    for kind, labels in _kinds(source):
+        position = after
+        while missing := sorted(set(labels) - in_use):
+            has_any = Or(tuple(Contains(Label.named(name, source.origin).subject, "") for name in missing))
+            request = Read(
+                after=position, before=before, search=_search(selected, kind, Not(IS_PUSHED), has_any), limit=1
+            )
+            with closing(source.pages(request, 1)) as pages:
+                message = next((message for page in pages for message in page.entries), None)
+            if not message:
+                break
+            position = message.id
+            decoded = DecodedMessage(message.msg, message.fields)
+            in_use.update(name for name in missing if decoded.label(name, source.origin))
+    return sorted(in_use)
+
+
+def values(source: LogSource, label: str, query: LogQuery, after: str, before: str) -> list[str]:
+    """The values of a label in the selected streams, in ascending order."""
+    rows = _distinct(
+        source, [selected_subject(label, source.origin)], [source.pipeline(query).translation.search], after, before
+    )
+    return [value for (value,) in rows if value]
+
+
+def streams(source: LogSource, queries: Iterable[LogQuery], after: str, before: str) -> list[dict[str, str]]:
+    """The labels of each stream that any of the queries selects."""
+    selections = [source.pipeline(query).translation.query for query in source.paced(queries)]
+    label_sets = set[tuple[tuple[str, str], ...]]()
+    for kind, listed in _kinds(source):
+        # A row has a column for each label of other records, and a last one with a pushed stream as JSON.
+        subjects = [either(Label.named(name, source.origin).subject, PushReading(Asked.NOTHING)) for name in listed]
+        subjects.append(either(NO_LABEL, PushReading(Asked.STREAM)))
+        searches = (_search(selected, kind) for selected in selections)
+        for *of_others, of_pushed in source.paced(_distinct(source, subjects, searches, after, before)):
+            if of_pushed:
+                labels = json.loads(of_pushed)
+            else:
+                labels = {name: value for name, value in zip(listed, of_others, strict=True) if value}
+            label_sets.add(tuple(labels.items()))
+    return list(map(dict, sorted(label_sets)))
+
+
+def _kinds(source: LogSource) -> list[tuple[Condition, Sequence[str]]]:
+    """The collected records and all others, each with the labels that their streams can have unless they are pushed."""
+    return [(IS_COLLECTED, sorted({*source.labels, *COLLECTED})), (Not(IS_COLLECTED), source.labels)]
+
+
+def _search(*conditions: Condition | StagedQuery) -> Search:
+    return encoded_search(combined(conditions))
+
+
+def _distinct(
+    source: LogSource, subjects: Sequence[str], searches: Iterable[Search], after: str, before: str
+) -> list[tuple[str, ...]]:
+    """The values that some subjects have together in the matches of any search, ascending; "" for an absent one.
+
+    Raises:
+        RequestError: there are too many.
+    """
+    by = tuple(Dimension(f"key{index}", Value(subject)) for index, subject in enumerate(subjects))
+    plan = Plan((Stats((Aggregate("count()", "count"),), by), Limit(COMBINATIONS + 1)))
+    distinct: dict[tuple[str, ...], None] = {}  # unlike a set it keeps the order of the table, which is quick to sort
+    for search in source.paced(searches):
+        try:
+            for *keys, _count in source.rows(search, after, before, plan):
+                source.memory.add(sum(LABEL_BYTES + sys.getsizeof(key) for key in keys))
+                distinct[tuple(key or "" for key in keys)] = None
+        except TableLimitError as error:  # its advice is in the language of tables
+            raise RequestError(_TOO_MANY) from error
+        if len(distinct) > COMBINATIONS:
+            raise RequestError(_TOO_MANY)
+    return sorted(distinct)

@@ -1,0 +1,184 @@
+"""Evaluates a metric query point by point, so that only its result is in memory for all points at once."""
+
+import itertools
+import math
+from collections import Counter, defaultdict
+from collections.abc import Iterator
+from decimal import Decimal
+from typing import NamedTuple
+
+from common.errors import QuerySizeError, RequestError
+from common.query.caveats import Caveats
+from facade.loki.logql import syntax
+from facade.loki.logql.metrics import vectors
+from facade.loki.logql.metrics.grid import Grid
+from facade.loki.logql.metrics.operators import Combiner
+from facade.loki.logql.metrics.ranges import RangeFunction
+from facade.loki.logql.metrics.relabelling import Relabeller
+from facade.loki.logql.metrics.vectors import NO_LABELS, Labels, Vector
+from facade.loki.logql.source import LogSource
+
+SERIES = 500  # A result has at most this many series.
+POINT_BYTES = 90  # The objects of one point of the result take this much memory.
+
+_SORTS = ("sort", "sort_desc")
+_RANKINGS = ("topk", "bottomk", *_SORTS)  # they keep the labels of their series
+
+
+class Series(NamedTuple):
+    """A series of the result, with the milliseconds since 1970 and the value of each point that it has."""
+
+    labels: dict[str, str]
+    points: list[tuple[int, float]]
+
+
+def evaluate(query: syntax.MetricQuery, grid: Grid, source: LogSource) -> list[Series]:
+    """The series of a query, in the order of their labels unless it sorts an instant. `source` gets the caveats.
+
+    Raises:
+        RequestError: the query exceeds a limit, or its series do not match as it says.
+        UnavailableError: no node has answered, or the request must end.
+    """
+    try:
+        return _series(query, _Evaluation(grid, source, sketches=False))
+    except QuerySizeError:
+        if not any(map(_is_quantile, _parts_of(query))):
+            raise
+    # As in a table, percentiles become approximate before a query is refused.
+    source.memory.start_over()
+    source.caveats = Caveats()
+    return _series(query, _Evaluation(grid, source, sketches=True))
+
+
+def _series(query: syntax.MetricQuery, evaluation: "_Evaluation") -> list[Series]:
+    """Regroup the vector of each point into the points of each series."""
+    grid = evaluation.grid
+    source = evaluation.source
+    points = defaultdict[Labels, list[tuple[int, float]]](list)
+    for time_ms, vector in source.paced(zip(grid.times_ms, evaluation.vectors(query, set()), strict=True)):
+        source.memory.add(POINT_BYTES * min(len(vector), SERIES))
+        # One series beyond the limit is enough to refuse the query.
+        for labels, value in itertools.islice(vector.items(), SERIES + 1):
+            points[labels].append((time_ms, value))
+        if len(points) > SERIES:
+            advice = "add a filter, or name fewer labels, such as sum by (host) (…)"
+            raise RequestError(f"the result has over {SERIES} series; {advice}")
+
+    # A hidden number keeps apart the series to which label_replace gave the same labels. None may remain in a result.
+    for labels in points:
+        visible = vectors.without_copy_number(labels)
+        if visible != labels:
+            advice = "aggregate them, as in sum by (host) (label_replace(…))"
+            raise RequestError(f"label_replace gives several series the labels {vectors.text_of(visible)}; {advice}")
+
+    is_sorted = len(grid.times_ms) == 1 and any(map(_is_sort, _parts_of(query)))
+    ordered = points if is_sorted else sorted(points, key=sorted)
+    return [Series(dict(sorted(labels)), points[labels]) for labels in ordered]
+
+
+def sample_text(value: float) -> str:
+    """A value as Loki's API spells it, without an exponent."""
+    if math.isnan(value):
+        return "NaN"
+    if math.isinf(value):
+        return "+Inf" if value > 0 else "-Inf"
+    text = repr(value)
+    return f"{Decimal(text):f}" if "e" in text else text.removesuffix(".0")
+
+
+class _Evaluation(NamedTuple):
+    grid: Grid
+    source: LogSource
+    sketches: bool
+
+    def vectors(self, query: syntax.MetricQuery, named: set[str]) -> Iterator[Vector]:
+        """The vector of each point. Series also have the `named` fields as labels, as for an enclosing `by`."""
+        match query:
+            case syntax.Scalar(value) | syntax.Vector(value):
+                return itertools.repeat({NO_LABELS: value}, len(self.grid.times_ms))
+            case syntax.RangeAggregation("absent_over_time"):
+                return self._absent(query)
+            case syntax.RangeAggregation():
+                function = RangeFunction(query, self.grid, self.source, sketches=self.sketches)
+                return function.vectors(named, query.grouping)
+            case syntax.VectorAggregation():
+                return self._aggregated(query, named)
+            case syntax.LabelReplacement():
+                return map(Relabeller(query, self.source).apply, self.vectors(query.operand, named | {query.source}))
+            case syntax.BinaryOperation():
+                return self._combined(query, named)
+
+    def _absent(self, query: syntax.RangeAggregation) -> Iterator[Vector]:
+        """`absent_over_time`: 1 at each point whose window has no line, and no series at the others.
+
+        The series has the labels to which the selector gives exactly one value.
+        """
+        selector = query.log.selector
+        mentions = Counter(matcher.label for matcher in selector)
+        labels = frozenset(
+            (matcher.label, matcher.value)
+            for matcher in selector
+            if matcher.operator == "=" and matcher.value and mentions[matcher.label] == 1
+        )
+        function = RangeFunction(query, self.grid, self.source)
+        ungrouped = function.vectors(set(), syntax.LabelGrouping(()))
+        return ({} if vector else {labels: 1.0} for vector in ungrouped)
+
+    def _aggregated(self, query: syntax.VectorAggregation, named: set[str]) -> Iterator[Vector]:
+        grouping = query.grouping or syntax.LabelGrouping(())
+        operand = query.operand
+        # An aggregation such as a sum of counts can be the grouping of the nodes' table, which has far fewer rows then.
+        if (
+            isinstance(operand, syntax.RangeAggregation)
+            and not operand.grouping
+            and operand.function != "absent_over_time"
+        ):
+            function = RangeFunction(operand, self.grid, self.source, sketches=self.sketches)
+            if function.absorbs(query.function):
+                return function.vectors(named, grouping)
+        operand_labels = _grouped(named, grouping)
+        if query.function in _RANKINGS:
+            operand_labels = operand_labels | named
+        aggregator = vectors.Aggregator(query, self.source.paced, self.source.caveats)
+        return map(aggregator.apply, self.vectors(operand, operand_labels))
+
+    def _combined(self, query: syntax.BinaryOperation, named: set[str]) -> Iterator[Vector]:
+        combiner = Combiner(query, self.source.paced)
+        left = query.left
+        right = query.right
+        if isinstance(left, syntax.Scalar):
+            return (combiner.with_number(vector, left.value, is_left=True) for vector in self.vectors(right, named))
+        if isinstance(right, syntax.Scalar):
+            return (combiner.with_number(vector, right.value, is_left=False) for vector in self.vectors(left, named))
+        # Both sides need the labels on which they are matched, and those that the result takes from its partner.
+        named = named.union(query.matching.included)
+        if not query.matching.key.without:
+            named.update(query.matching.key.labels)
+        return map(combiner.of_vectors, self.vectors(left, named), self.vectors(right, named))
+
+
+def _grouped(labels: set[str], grouping: syntax.LabelGrouping | None) -> set[str]:
+    """The labels of series after a grouping."""
+    if grouping is None:
+        return labels
+    if grouping.without:
+        return labels.difference(grouping.labels)
+    return set(grouping.labels)
+
+
+def _parts_of(query: syntax.MetricQuery) -> Iterator[syntax.MetricQuery]:
+    """A query and all queries inside it."""
+    yield query
+    if isinstance(query, syntax.BinaryOperation):
+        yield from _parts_of(query.left)
+        yield from _parts_of(query.right)
+    elif isinstance(query, syntax.VectorAggregation | syntax.LabelReplacement):
+        yield from _parts_of(query.operand)
+
+
+def _is_quantile(query: syntax.MetricQuery) -> bool:
+    return isinstance(query, syntax.RangeAggregation) and query.quantile is not None
+
+
+def _is_sort(query: syntax.MetricQuery) -> bool:
+    return isinstance(query, syntax.VectorAggregation) and query.function in _SORTS

@@ -1,0 +1,86 @@
+"""`label_replace`: sets a label of each series from the groups of a regular expression."""
+
+import functools
+import re
+import sys
+from collections import Counter
+
+from common.errors import RequestError
+from common.query import tree
+from common.query.cost import cost_of
+from facade.loki.logql.metrics.vectors import COPY_NUMBER, Labels, Vector, without_copy_number
+from facade.loki.logql.source import LogSource
+from facade.loki.logql.syntax import LabelReplacement
+from facade.offload import offloaded
+from facade.scheduler import connection_closed
+
+VALUE_CHARACTERS = 65_536  # A new value has at most this length, because each nested call could multiply it.
+LABEL_BYTES = 100  # Each label of a changed series takes this much memory.
+
+_REFERENCE = re.compile(r"\$(?:\$|\{(?P<braced>\w+)\}|(?P<bare>\w+))")  # $$, ${name} or $name, as in Go
+
+
+class Relabeller:
+    """Applies `label_replace` to one vector after another. The constructor and `apply` raise RequestError."""
+
+    def __init__(self, query: LabelReplacement, source: LogSource) -> None:
+        self._query = query
+        self._source = source
+        whole = f"^(?:{query.expression})$"
+        try:
+            self._cost = cost_of(tree.Regex(query.source, whole))
+            self._expression = tree.compiled(whole, captures=True)
+        except ValueError as error:
+            raise RequestError(
+                f"the regular expression {query.expression[:100]!r} of label_replace is not valid: {error}. "
+                'One looks like "(.*):.*"'
+            ) from error
+        self._relabelled = functools.cache(self._relabel)
+        self._value_for = functools.cache(self._compute_value)
+
+    def apply(self, vector: Vector) -> Vector:
+        """The vector with new labels. Series that get the same labels are kept apart by a hidden COPY_NUMBER."""
+        results = Vector()
+        copies = Counter[Labels]()
+        for old_labels, value in self._source.paced(vector.items()):
+            labels = self._relabelled(old_labels)
+            if labels in results:
+                copies[labels] += 1
+                labels |= {(COPY_NUMBER, str(copies[labels]))}
+            results[labels] = value
+        return results
+
+    def _relabel(self, labels: Labels) -> Labels:
+        values = dict(without_copy_number(labels))
+        new_value = self._value_for(values.get(self._query.source, ""))
+        if new_value is not None:
+            values[self._query.label] = new_value
+            values = {name: value for name, value in values.items() if value}
+        self._source.memory.add(LABEL_BYTES * len(values))
+        return frozenset(values.items())
+
+    def _compute_value(self, text: str) -> str | None:
+        """The new value for a value of the source label; None if the expression does not match it."""
+        search = functools.partial(self._expression.search, text)
+        match = offloaded(self._source.scheduler, self._cost * len(text), search, connection_closed.get())
+        if not match:
+            return None
+        # The template refers to a group by its name or by its number. 0 is the whole match.
+        groups = {str(number): group for number, group in enumerate((match.group(), *match.groups()))}
+        groups = match.groupdict() | groups
+        characters = 0
+
+        def filled(reference: re.Match[str]) -> str:
+            nonlocal characters
+            name = reference["braced"] or reference["bare"]
+            group = "$"  # `$$` names no group, and stands for the sign itself.
+            if name:
+                group = groups.get(name) or ""
+            characters += len(group)
+            if characters > VALUE_CHARACTERS:
+                raise RequestError(f"label_replace makes a value of over {VALUE_CHARACTERS:,} characters")
+            return group
+
+        value = _REFERENCE.sub(filled, self._query.template)
+        self._source.memory.add(sys.getsizeof(value))
+        return value

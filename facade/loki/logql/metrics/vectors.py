@@ -1,0 +1,107 @@
+"""The aggregations of LogQL. A vector has the value of each series at one point in time."""
+
+import functools
+import itertools
+import json
+import math
+from collections import defaultdict
+from collections.abc import Iterable
+from typing import Protocol, TypeVar
+
+from common.query import functions
+from common.query.caveats import Caveats
+from common.query.functions.base import AggregateFunction
+from facade.loki.logql.syntax import LabelGrouping, VectorAggregation
+
+INNER_SERIES = 100_000  # A range function has at most this many series.
+
+T = TypeVar("T")
+Labels = frozenset[tuple[str, str]]  # the names and values that identify a series; unlike a tuple, it caches its hash
+Vector = dict[Labels, float]
+
+NO_LABELS = Labels()
+# `label_replace` may give several series the same labels, which an aggregation then joins. Until then, all but the
+# first have a number under this name, which no query can spell.
+COPY_NUMBER = "\0copy"
+
+
+class PacedLoop(Protocol):
+    """Yields the items of a long loop, and lets other requests run in between."""
+
+    def __call__(self, items: Iterable[T], /) -> Iterable[T]: ...
+
+
+class Aggregator:
+    """Applies an aggregation, such as `sum by (host)`, to one vector after another."""
+
+    def __init__(self, query: VectorAggregation, paced: PacedLoop, caveats: Caveats) -> None:
+        self._caveats = caveats
+        self._function = query.function
+        self._k = query.k
+        self._grouping = query.grouping
+        self._paced = paced
+        self._group_of = functools.cache(functools.partial(group_of, query.grouping or LabelGrouping(())))
+
+    def apply(self, vector: Vector) -> Vector:
+        groups = self._groups(vector)
+        if self._function in _AGGREGATES:
+            aggregate = functions.aggregates()[_AGGREGATES[self._function]]()
+            return {group: self._result(aggregate, members) for group, members in self._paced(groups.items())}
+        return {labels: vector[labels] for members in self._paced(groups.values()) for labels in self._ranked(members)}
+
+    def _result(self, aggregate: AggregateFunction, members: Vector) -> float:
+        state = aggregate.accumulator()
+        for value in self._paced(members.values()):
+            state.add(value)
+        if aggregate.is_approximate(state):
+            self._caveats.approximate.add(self._function)
+        return float(aggregate.result_of(state))
+
+    def _groups(self, vector: Vector) -> dict[Labels, Vector]:
+        if vector and not self._grouping:
+            return {NO_LABELS: vector}
+        groups = defaultdict[Labels, Vector](dict)
+        for labels, value in self._paced(vector.items()):
+            groups[self._group_of(labels)][labels] = value
+        return groups
+
+    def _ranked(self, members: Vector) -> list[Labels]:
+        """The first k series, or all of them. NaN is last in both directions."""
+        is_descending = self._function in ("topk", "sort_desc")
+        # NaN cannot be sorted, so those series are set aside. This runs for each series at each point, hence itertools.
+        with_nan = dict.fromkeys(itertools.compress(members, map(math.isnan, members.values())))
+        comparable = itertools.filterfalse(with_nan.__contains__, members)
+        ranked = sorted(comparable, key=members.__getitem__, reverse=is_descending)
+        return [*ranked, *with_nan][: self._k]
+
+
+def group_of(grouping: LabelGrouping, labels: Labels) -> Labels:
+    """The labels that a grouping leaves of a series."""
+    visible = without_copy_number(labels)
+    if grouping.without:  # as in Loki, it also removes the labels without a value
+        return frozenset((name, value) for name, value in visible if value and name not in grouping.labels)
+    return frozenset((name, value) for name, value in visible if name in grouping.labels)
+
+
+def without_copy_number(labels: Labels) -> Labels:
+    """The labels of a series as its user sees them."""
+    copy_numbers = [(name, value) for name, value in labels if name == COPY_NUMBER]
+    return labels.difference(copy_numbers) if copy_numbers else labels
+
+
+def text_of(labels: Labels) -> str:
+    """Some labels as an error shows them."""
+    pairs = (f"{name}={json.dumps(value[:100], ensure_ascii=False)}" for name, value in sorted(labels))
+    return "{" + ", ".join(pairs)[:500] + "}"
+
+
+# The aggregate that each of LogQL's aggregations computes. The others rank series.
+_AGGREGATES = {
+    "sum": "sum",
+    "count": "count",
+    "avg": "mean",
+    "min": "min",
+    "max": "max",
+    "stddev": "stddev",
+    "stdvar": "variance",
+}

@@ -1,0 +1,111 @@
+"""Parses LogQL by the grammar in `logql.lark`. lark is imported at the first query, so that facades start quickly."""
+
+import asyncio
+import functools
+from collections import Counter
+from concurrent.futures import Future, ThreadPoolExecutor
+from typing import TYPE_CHECKING, cast
+
+from msgspec.structs import astuple
+
+from common.errors import QueryError, RequestError
+from common.query.loki.stages import LogQuery, Node
+from facade.loki.logql.syntax import Query, UnsupportedError, Unwrap
+from facade.scheduler import Scheduler
+
+if TYPE_CHECKING:
+    import lark
+
+QUERY_CHARACTERS = 65_536  # variables of dashboards expand to long lists
+TOKENS = 4_000  # A query has at most this many tokens, which take about 40 ms to parse.
+STRINGS = 300  # A query has at most this many. Each may be a regular expression, which takes milliseconds to compile.
+DEPTH = 100  # The tree is at most this deep, because it is evaluated recursively.
+
+_LOG_EXAMPLE = '{app="web"} |= "timeout" | status >= 500'
+_METRIC_EXAMPLE = 'sum by (host) (rate({app="web"}[5m]))'
+_UNSUPPORTED_TOKENS = {  # each with advice
+    "IP": 'use a regular expression, such as | client =~ "10[.]0[.].*"',
+    "STRICT": "use | logfmt without it",
+    "UNPACK": "use | json",
+    "PATTERN_FILTER": 'use a regular expression instead of a pattern filter, such as |~ "took .* ms"',
+}
+
+
+def wait_until_built(scheduler: Scheduler) -> None:
+    """Serve other requests while a thread builds the parser, once. That takes seconds with a small share of a core."""
+    if not _parser().done():
+        scheduler.wait(asyncio.wrap_future(_parser(), loop=scheduler.loop))
+
+
+def parse(text: str) -> Query:
+    """The tree of a query; raises RequestError if it is invalid or unsupported."""
+    if len(text) > QUERY_CHARACTERS:
+        raise RequestError(f"the query is over the limit of {QUERY_CHARACTERS} characters")
+    # The parser is fed token by token, so that a limit ends the work as soon as it is exceeded.
+    parser = _parser().result().parse_interactive(text)
+    import lark  # noqa: PLC0415 (the thread has imported it by now)
+
+    counts = Counter[str]()
+    try:
+        for token in parser.iter_parse():
+            if token.type in _UNSUPPORTED_TOKENS:
+                raise UnsupportedError(f"`{token}`", _UNSUPPORTED_TOKENS[token.type])
+            counts[token.type] += 1
+            if counts.total() > TOKENS or counts["STRING"] > STRINGS:
+                raise RequestError(
+                    f"the query is over the limit of {STRINGS} strings, or of {TOKENS} names, values and operators; "
+                    'write a list of values as host=~"a|b|c"'
+                )
+        query = cast("Query", parser.feed_eof())  # type: ignore[no-untyped-call]
+    except lark.UnexpectedInput as error:
+        is_at_end = isinstance(error, lark.UnexpectedToken) and error.token.type == "$END"
+        position = len(text) if is_at_end else error.pos_in_stream
+        raise _syntax_error(text, position or 0) from error
+    _check_depth(query, DEPTH)
+    if isinstance(query, LogQuery) and Unwrap in set[type](map(type, query.stages)):
+        raise RequestError('unwrap needs a range function, as in sum_over_time({app="web"} | unwrap size [5m])')
+    return query
+
+
+def parse_log(text: str) -> LogQuery:
+    """Like `parse`, where a metric query is not allowed."""
+    query = parse(text)
+    if not isinstance(query, LogQuery):
+        raise RequestError(f"expected a log query such as {_LOG_EXAMPLE}, not a metric query")
+    return query
+
+
+@functools.cache
+def _parser() -> "Future[lark.Lark]":
+    thread = ThreadPoolExecutor(1, thread_name_prefix="logql")
+    built = thread.submit(_build)
+    thread.shutdown(wait=False)
+    return built
+
+
+def _build() -> "lark.Lark":
+    import lark  # noqa: PLC0415
+
+    from facade.loki.logql.builder import TreeBuilder  # noqa: PLC0415
+
+    return lark.Lark.open("logql.lark", rel_to=__file__, parser="lalr", transformer=TreeBuilder())
+
+
+def _syntax_error(text: str, position: int) -> QueryError:
+    before = text[max(0, position - 30) : position].strip()
+    after = text[position : position + 30]
+    mistake = f"unexpected {after!r}" if after else "the query ends"
+    if before:
+        mistake += f" after {before!r}"
+    return QueryError(
+        f"parse error at character {position + 1}: {mistake}. LogQL looks like {_LOG_EXAMPLE} or {_METRIC_EXAMPLE}",
+        position,
+    )
+
+
+def _check_depth(node: object, remaining: int) -> None:
+    if not remaining:
+        raise RequestError(f"the query is over the limit of {DEPTH} nested operations")
+    if isinstance(node, Node | tuple):
+        for child in astuple(node) if isinstance(node, Node) else node:
+            _check_depth(child, remaining - 1)

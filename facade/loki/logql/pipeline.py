@@ -1,0 +1,163 @@
+"""Applies the stages of a log query to the lines that its search has found."""
+
+import time
+from collections.abc import Iterable, Sequence
+
+from common.errors import CostlyQueryError
+from common.protocol.content import Message
+from common.query.labels import label_name
+from common.query.loki import extraction, filters
+from common.query.loki.line import ERROR, ERROR_LABELS, LabelledLine
+from common.query.loki.origins import COLLECTED, DERIVED_LABELS, Origin
+from common.query.loki.stages import (
+    SAME_LINE,
+    FieldParser,
+    LabelMatcher,
+    LineFilter,
+    LogQuery,
+    NumberFilter,
+    PipelineStage,
+    Template,
+    TextParser,
+)
+from common.query.message import DecodedMessage
+from common.query.sources import COLLECTOR_HOST
+from common.query.text import LAYOUT
+from common.query.tree import Builtin
+from facade.loki.logql.syntax import UnsupportedError
+from facade.loki.logql.translation import MESSAGE_LABELS, WHOLE_LINE, Translation, stored_subject
+
+LINE_S = 0.5  # One line gets at most this much processor time.
+
+
+class LogPipeline:
+    """The work of the facade for a log query. The constructor raises RequestError.
+
+    Args:
+        stream_labels: the setting `loki_labels`.
+        origin: what the setting `loki_prefer_collector` means.
+    """
+
+    def __init__(self, log: LogQuery, stream_labels: Iterable[str] = (), origin: Origin = Origin.FALLBACK) -> None:
+        self._stream_labels = set(stream_labels)
+        self.translation = Translation(log, self._stream_labels, origin)
+
+    def apply(self, stored: Message) -> LabelledLine | None:
+        """The line of a message that the search has found; None if a filter rejects it.
+
+        Raises:
+            RequestError: the line takes too much time or memory.
+        """
+        message = DecodedMessage(stored.msg, stored.fields, message_id=stored.id)
+        stages: Sequence[PipelineStage]
+        if LAYOUT in message.fields:  # Only a record from Loki's push route has this field.
+            line = LabelledLine.of(message.pushed)
+            stages = self.translation.stages_for_pushed
+        elif self.translation.refusal:
+            raise UnsupportedError(*self.translation.refusal)
+        else:
+            line = StoredLine(stored.msg, message, self._stream_labels, self.translation)
+            stages = self.translation.remaining
+        deadline_s = time.thread_time() + LINE_S
+
+        def check_time() -> None:
+            if time.thread_time() > deadline_s:
+                raise CostlyQueryError(f"the pipeline took more than {LINE_S} s for one line")
+
+        line.check_time = check_time
+        for stage in stages:
+            if not line.apply(stage):
+                return None
+            check_time()
+        return line
+
+
+class StoredLine(LabelledLine):
+    """A record that has not come through Loki's API. Ingestion has parsed it, and all its fields are labels already.
+
+    Args:
+        stream_labels: the names of those that count as its stream's.
+        translation: of the query.
+    """
+
+    def __init__(self, text: str, message: DecodedMessage, stream_labels: set[str], translation: Translation) -> None:
+        labels = {name: value for name, value in message.labels.items() if name not in ERROR_LABELS}
+        labels |= {name: value for name in sorted(DERIVED_LABELS) if (value := message.label(name, translation.origin))}
+        self._is_rebuilt = translation.origin is Origin.PREFERRED
+        self._first_text = message.rebuilt_line if self._is_rebuilt else text
+        super().__init__(self._first_text, {}, labels)
+        if COLLECTOR_HOST in message.fields:
+            stream_labels = stream_labels.union(COLLECTED)
+        self.stream = stream_labels & labels.keys()
+        self._message = message
+        self._unsearched = translation.stream_labels
+        self._message_labels = set(MESSAGE_LABELS)  # those that no stage has changed
+        self._parsers: set[str] = set()
+        self._is_formatted = False
+
+    def get(self, label: str) -> str | None:
+        if label in self.labels:
+            return self.labels[label]
+        if label in self._message_labels:  # After a parser, the text stands in for a label such as `msg`.
+            return self._stored(label) or None
+        return None
+
+    def key(self, label: str, origin: Origin | None) -> str | None:
+        """The value of `Translation.key`."""
+        if origin is None or label not in self.labels:
+            return self.get(label)
+        return self._message.label(label, origin) or None
+
+    def _has(self, line_filter: LineFilter) -> bool:
+        """Until a line is formatted, line filters also search its fields, as they do on the nodes."""
+        if self._is_formatted:
+            return filters.holds(filters.line_condition(line_filter, Builtin.TEXT), lambda _: (self.text,))
+        message = self._message if self.text == self._first_text else self._message.with_text(self.text)
+        return message.satisfies(filters.line_condition(line_filter, Builtin.ANY_TEXT, self._unsearched))
+
+    def _matches(self, matcher: LabelMatcher, value: str) -> bool:
+        return filters.matches(matcher, value)
+
+    def _compares(self, number_filter: NumberFilter) -> bool:
+        return filters.holds(filters.label_condition(number_filter, str), lambda _: (self.value(number_filter.label),))
+
+    def _parse_fields(self, parser: FieldParser) -> None:
+        self._parsers.add(parser.kind)
+        if parser.kind == "json" and self._is_rebuilt:
+            self._set(ERROR, self._message.json_error)
+        for label, path in parser.paths:
+            field = ".".join(path)
+            if label_name(field) not in self._message.labels and self._message.has_object(field):
+                raise UnsupportedError(
+                    f"the {parser.kind} path {field!r} to an object", f'name one of its members, as in "{field}.id"'
+                )
+            self._set(label, self._stored(label_name(field)))
+
+    def _parse_text(self, parser: TextParser) -> None:
+        for label, value in extraction.stage_of(parser, WHOLE_LINE).fields(self.text).items():
+            self._set(label, value)
+
+    def _format(self, template: Template) -> None:
+        super()._format(template)
+        self._is_formatted |= template != SAME_LINE
+
+    def _rename(self, source: str, label: str) -> None:
+        value = self.value(source) or self.value(label)
+        self._remove(source)
+        self._set(label, value)
+
+    def _stored(self, label: str) -> str:
+        subject = stored_subject(label, self._parsers)
+        return self._message.values_of(subject).get(subject, "")
+
+    def _all_names(self) -> set[str]:
+        return {*self.labels, *MESSAGE_LABELS}
+
+    def _set(self, label: str, value: str) -> None:
+        self._remove(label)
+        if value:
+            super()._set(label, value)
+
+    def _remove(self, label: str) -> None:
+        super()._remove(label)
+        self._message_labels.discard(label)

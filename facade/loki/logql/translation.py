@@ -1,0 +1,422 @@
+"""Translates a log query to a search.
+
+A search covers two kinds of records at once:
+
+- For those from Loki's push route, the nodes apply the stages themselves; see `common.query.loki.readings`.
+- For all others, ingestion has made the fields. The translation walks through the stages, and tracks from which subject
+  the line and each label come. A filter on such values becomes a condition for the nodes. A filter on a value that only
+  the facade can format is left to `facade.loki.logql.pipeline`.
+"""
+
+import enum
+from collections.abc import Iterable
+
+from msgspec.structs import replace
+
+from common.errors import RequestError
+from common.formats.wrappers import TEXT_NAMES
+from common.protocol.search import TREE_CHARACTERS
+from common.query.labels import NO_NAME, Label, extracted_name, label_name, label_of, may_read_text
+from common.query.loki import extraction, filters
+from common.query.loki.line import ERROR, ERROR_LABELS
+from common.query.loki.origins import COLLECTED, Origin
+from common.query.loki.readings import Asked, PushReading
+from common.query.loki.stages import (
+    SAME_LINE,
+    Decolorize,
+    Drop,
+    FieldParser,
+    FilterGroup,
+    Keep,
+    LabelFilter,
+    LabelFormat,
+    LabelMatcher,
+    LineFilter,
+    LineFormat,
+    LogQuery,
+    PipelineStage,
+    Placeholder,
+    Template,
+    TextParser,
+    names_in,
+)
+from common.query.plan import SEARCH_STAGES, StagedQuery, combined
+from common.query.protocol.search import encoded_search
+from common.query.stages.base import RowStage
+from common.query.stages.extract import Extract
+from common.query.stages.where import Where
+from common.query.syntax.conditions import TERMS
+from common.query.text import LAYOUT
+from common.query.tree import EVERYTHING, And, Builtin, Condition, Contains, Not, Or, Subject
+
+MESSAGE_LABELS = frozenset(("message", "msg", "log"))  # After a parser, the text stands in for these if missing.
+_OTHER_TEXT_LABELS = frozenset(map(label_name, TEXT_NAMES)) - MESSAGE_LABELS  # such as `event`; also ordinary fields
+# No field has this label. Unlike Builtin.TEXT, it gives an Extract the line with its wrapper.
+WHOLE_LINE = Label("whole line", or_text="line").subject
+_REBUILT_LINE = Label("whole line", or_text="rebuilt").subject
+_JSON_ERROR = Label(NO_NAME, or_text="error").subject
+NO_LABEL = Label(NO_NAME).subject
+IS_PUSHED = Contains(LAYOUT, "")
+
+
+class Derived(enum.Enum):
+    """A value that the nodes do not have for the records of other routes."""
+
+    ABSENT = enum.auto()  # no line has it
+    FORMATTED = enum.auto()  # the facade computes it for each line
+
+
+Source = Subject | Derived
+
+
+def stored_subject(label: str, parsers: set[str], origin: Origin = Origin.IGNORED) -> str:
+    """The subject of a label that no stage has changed, given the parsers so far: `json`, `logfmt` or both.
+
+    Ingestion does not store `msg` as a field: it becomes the text, or stays inside a line that is stored whole.
+    """
+    if "logfmt" in parsers and label in ("msg", "message"):
+        return Label(label, or_text="logfmt").subject
+    if "json" in parsers and label in MESSAGE_LABELS:
+        return Label(label, or_text="line" if label == "log" else "json").subject  # Docker's `log` is a whole line
+    return Label.named(label, origin).subject
+
+
+def whole_line(origin: Origin) -> str:
+    """The subject of the line that no stage has changed."""
+    return _REBUILT_LINE if origin is Origin.PREFERRED else WHOLE_LINE
+
+
+def either(stored: str, pushed: PushReading) -> str:
+    """The subject that gives a reading for pushed records, and the subject of a label for all others."""
+    return (label_of(stored) or Label(stored))._replace(reading=pushed.encoded()).subject
+
+
+def selected_subject(label: str, origin: Origin) -> str:
+    """The subject of a label as a selector sees it."""
+    return either(Label.named(label, origin).subject, PushReading(Asked.STREAM_LABEL, label))
+
+
+class Translation:
+    """What the nodes can do for a log query. The constructor raises RequestError.
+
+    Attributes:
+        query, search: find all lines of the log query. Unless `is_exact`, they also find others.
+        stream_labels: the given labels and those in the selector, which line filters do not search.
+        remaining, stages_for_pushed: for each kind of record, the stages that the facade must apply to what it finds.
+        refusal: the construct that cannot work on a record of another route, with advice. Pushed records allow it.
+    """
+
+    def __init__(self, log: LogQuery, stream_labels: Iterable[str] = (), origin: Origin = Origin.FALLBACK) -> None:
+        self.origin = origin
+        self.stream_labels = tuple(sorted({*stream_labels, *(matcher.label for matcher in log.selector)}))
+        self._line: Source = Builtin.TEXT
+        self.remaining: list[PipelineStage] = []
+        self.stages_for_pushed = [stage for stage in log.stages if not isinstance(stage, LineFilter | LabelMatcher)]
+        self.refusal: tuple[str, str] | None = None
+        self._all_stages = log.stages
+        self._sources: dict[str, Source] = dict.fromkeys(ERROR_LABELS, Derived.ABSENT)  # of the changed labels
+        self._kept: set[str] | None = None  # after `keep`, the unchanged labels that still exist
+        self._named: list[str] = []
+        self._remover = ""  # the stage that has removed labels, which a parser could not restore
+        self._parsers: set[str] = set()
+        self._is_line_ingested = True  # ingestion has parsed what is now the line
+        self._stages: list[Extract] = []
+        self._conditions: list[list[Condition]] = [[]]  # before the first of `_stages`, and after each
+
+        if sum(map(_size, (*log.selector, *log.stages))) > TERMS:
+            raise RequestError(f'a log query is over the limit of {TERMS} filters and stages; join some: |~ "a|b|c"')
+        self._select(log.selector)
+        self._add_stages(log.stages)
+
+        # The search begins with the first conditions. Each extraction is followed by the conditions that come after it.
+        first, *later = (And(tuple(conditions)) for conditions in self._conditions)
+        stages: list[RowStage] = []
+        for stage_of_search, condition in zip(self._stages, later, strict=True):
+            stages += stage_of_search, Where(condition)
+        self.query = combined([StagedQuery(first, tuple(stages))])
+        self.search = encoded_search(self.query)
+        if len(self.search.tree) > TREE_CHARACTERS:
+            raise RequestError('the filters are too long together; one like host=~"web-.*" can replace a long list')
+
+    @property
+    def is_exact(self) -> bool:
+        """True if the search applies all filters."""
+        return not any(isinstance(stage, LineFilter | LabelFilter) for stage in self.remaining)
+
+    @property
+    def created(self) -> list[str]:
+        """The labels that the stages make or keep by name, without those that are dropped later."""
+        return [label for label in dict.fromkeys(self._named) if self.source(label) is not Derived.ABSENT]
+
+    def subject(self, label: str, asked: Asked = Asked.LABEL) -> str | None:
+        """The subject of a label after the last stage; None if only the facade can compute it."""
+        return self._with_reading(self.source(label), PushReading.after(self._all_stages, asked, label))
+
+    def line_subject(self) -> str | None:
+        """The same for the line."""
+        if isinstance(self._line, Derived):
+            return None
+        stored = self._line if isinstance(self._line, str) else whole_line(self.origin)
+        return either(stored, PushReading.after(self._all_stages, Asked.LINE))
+
+    def key(self, label: str, *, of_pushed: bool, of_others: bool, origin: Origin | None = None) -> str | None:
+        """Like `subject`, but the label may count for only one kind of records, or with another origin."""
+        reading = PushReading.after(self._all_stages, Asked.LABEL, label) if of_pushed else PushReading(Asked.NOTHING)
+        source = self.source(label) if of_others else Derived.ABSENT
+        if origin is not None and source == self._subject(label):
+            source = Label.named(label, origin).subject
+        return self._with_reading(source, reading)
+
+    def origin_of_unnamed(self, label: str) -> Origin | None:
+        """How a label divides series if the query does not name it; None if it does so as usual.
+
+        What only the collector knows divides no series, so that a new pod or a rotated file starts no new one.
+        """
+        if label not in COLLECTED:
+            return None
+        return Origin.HIDING if self.origin is Origin.PREFERRED else Origin.IGNORED
+
+    def key_of_all_labels(self, without: Iterable[str], *, keeps_empty: bool) -> str:
+        """The subject for all labels of a pushed record, except for some."""
+        stages = (*self._all_stages, Drop(tuple(sorted(without))))
+        return either(NO_LABEL, PushReading.after(stages, Asked.ALL_LABELS if keeps_empty else Asked.LABELS_WITH_VALUE))
+
+    def source(self, label: str) -> Source:
+        """The source of a label after the last stage, in records of other routes."""
+        if self.refusal:
+            return Derived.FORMATTED
+        if label in self._sources:
+            return self._sources[label]
+        if self._kept is not None and label not in self._kept:
+            return Derived.ABSENT
+        return self._subject(label)
+
+    def _with_reading(self, source: Source, reading: PushReading) -> str | None:
+        if source is Derived.FORMATTED:
+            return None
+        return either(source if isinstance(source, str) else NO_LABEL, reading)
+
+    def _subject(self, label: str) -> str:
+        return stored_subject(label, self._parsers, self.origin)
+
+    def _is_unchanged(self, label: str) -> bool:
+        return self.source(label) == self._subject(label)
+
+    def _with_text_fallback(self, stage: LabelFilter) -> LabelFilter:
+        """Ingestion may have made `event` the text, so `| json | event="login"` tests `msg` in lines without it."""
+        match stage:
+            case FilterGroup(operator, operands):
+                return FilterGroup(operator, tuple(map(self._with_text_fallback, operands)))
+            case LabelMatcher(label, "=" | "!=", value) if value and label in _OTHER_TEXT_LABELS:
+                if "json" in self._parsers and self._is_unchanged(label) and self._is_unchanged("msg"):
+                    fallback = (replace(stage, value=""), replace(stage, label="msg"))
+                    if stage.operator == "=":
+                        return FilterGroup("or", (stage, FilterGroup("and", fallback)))
+                    return FilterGroup("and", (stage, FilterGroup("or", fallback)))
+        return stage
+
+    def _select(self, selector: Iterable[LabelMatcher]) -> None:
+        for matcher in selector:
+            self._conditions[0].append(
+                filters.label_condition(matcher, lambda name: selected_subject(name, self.origin))
+            )
+
+    def _add_stages(self, stages: tuple[PipelineStage, ...]) -> None:
+        """Translate the stages in order. A filter that differs between the two kinds of records is added for each."""
+        needs_pipeline = False
+        for index, stage in enumerate(stages):
+            if not isinstance(stage, LineFilter | LabelFilter):
+                self._transform(stage)
+            elif isinstance(stage, LabelMatcher) and self._means_the_same(stage, stages[:index]):
+                self._filter_both_kinds(stage)
+            else:
+                self._filter(stage if isinstance(stage, LineFilter) else self._with_text_fallback(stage))
+                needs_pipeline = True
+        if needs_pipeline:
+            # For pushed records, one condition has the nodes run the whole pipeline, and tests whether the line passes.
+            passes = Contains(either(NO_LABEL, PushReading(Asked.PASSES, stages=stages)), "")
+            self._conditions[0].append(Or((Not(IS_PUSHED), passes)))
+
+    def _means_the_same(self, matcher: LabelMatcher, earlier: tuple[PipelineStage, ...]) -> bool:
+        """True if a filter tests a label as it is stored, and does so alike for both kinds of records."""
+        label = matcher.label
+        if PushReading.after(earlier, Asked.LABEL, label).stages:  # An earlier stage may change it in pushed records.
+            return False
+        if self.source(label) != Label.named(label, self.origin).subject:  # One has changed it in the other records.
+            return False
+        return not filters.has_empty_expression(matcher)
+
+    def _filter_both_kinds(self, matcher: LabelMatcher) -> None:
+        """One condition serves all records, so cubes can count its matches."""
+        subject = either(Label.named(matcher.label, self.origin).subject, PushReading(Asked.LABEL, matcher.label))
+        self._conditions[-1].append(filters.label_condition(matcher, lambda _: subject))
+
+    def _filter(self, stage: LineFilter | LabelFilter) -> None:
+        """Filter the records of other routes: on the nodes if they have the tested values, and else in the facade."""
+
+        def subject_of(label: str) -> Subject | None:
+            source = self.source(label)
+            return None if isinstance(source, Derived) else source
+
+        # For a formatted value, a condition is built on a stand-in, only to see whether the filter passes everything.
+        if isinstance(stage, LineFilter):
+            is_formatted = isinstance(self._line, Derived)
+            subject: Subject
+            if isinstance(self._line, Derived):
+                subject = Builtin.TEXT
+            elif self._line is Builtin.TEXT:
+                subject = Builtin.ANY_TEXT
+            else:
+                subject = self._line
+            condition = filters.line_condition(stage, subject, self.stream_labels)
+        else:
+            is_formatted = any(self.source(test.label) is Derived.FORMATTED for test in filters.tests_in(stage))
+            condition = filters.label_condition(stage, str if is_formatted else subject_of)
+
+        if condition == EVERYTHING:
+            return
+        if is_formatted:
+            self.remaining.append(stage)
+        else:
+            # Pushed records pass here, because `_add_stages` gives them a condition of their own.
+            self._conditions[-1].append(Or((IS_PUSHED, condition)))
+
+    def _transform(self, stage: PipelineStage) -> None:
+        """Track how a stage that is not a filter changes the line and the labels. The facade applies it too."""
+        self.remaining.append(stage)
+        match stage:
+            case FieldParser():
+                self._parse_fields(stage)
+            case TextParser():
+                self._extract(stage)
+            case LineFormat(template) if template != SAME_LINE:
+                self._line = self._source_of_template(template)
+                self._is_line_ingested = self._is_stored_message(self._line)
+            case Decolorize():
+                self._line = Derived.FORMATTED
+            case LabelFormat(assignments):
+                for label, value in assignments:
+                    self._assign(label, value)
+            case Drop(choices):
+                self._drop(choices)
+            case Keep(choices):
+                self._keep(choices)
+
+    def _parse_fields(self, parser: FieldParser) -> None:
+        """`json` or `logfmt`. Other routes' records are parsed already, so this only gives names to their fields."""
+        reason = "lines that did not come through Loki's API were parsed when they were stored"
+        if not self._is_line_ingested:
+            self.refusal = f"`{parser.kind}` after `line_format`", f"{reason}; use regexp or pattern"
+        elif self._remover and not parser.paths:
+            self.refusal = (
+                f"`{parser.kind}` after `{self._remover}`",
+                f"{reason}; write | {parser.kind} | {self._remover} …",
+            )
+        self._parsers.add(parser.kind)
+        if parser.kind == "json" and self.origin is Origin.PREFERRED:
+            self._sources[ERROR] = _JSON_ERROR
+        for label, path in parser.paths:
+            subject = stored_subject(label_name(".".join(path)), self._parsers)
+            self._sources[label] = Derived.FORMATTED if self._is_extracted(subject) else subject
+            self._named.append(label)
+
+    def _is_stored_message(self, source: Source) -> bool:
+        return isinstance(source, str) and may_read_text(source) and not self._is_extracted(source)
+
+    def _is_extracted(self, subject: str) -> bool:
+        return any(extracted_name(subject) in stage.names for stage in self._stages)
+
+    def _extract(self, parser: TextParser) -> None:
+        """On the nodes, a stage overwrites the subjects of its labels in the lines that fit it."""
+        line = self._line if isinstance(self._line, str) else whole_line(self.origin)
+        stage = extraction.stage_of(parser, either(line, PushReading(Asked.NOTHING)))
+        self._named += stage.names
+        if isinstance(self._line, Derived) or len(self._stages) == SEARCH_STAGES:
+            self._sources |= dict.fromkeys(stage.names, Derived.FORMATTED)
+            return
+        self._stages.append(stage)
+        self._conditions.append([])
+
+        def is_overwritten(source: Source) -> bool:
+            return isinstance(source, str) and extracted_name(source) in stage.names
+
+        # An alias still needs the overwritten value, and a changed label must not fall back to the stored one.
+        aliases = [label for label, source in self._sources.items() if is_overwritten(source)]
+        for label in (*aliases, *stage.names):
+            if not self._is_unchanged(label):
+                self._sources[label] = Derived.FORMATTED
+        if is_overwritten(self._line):
+            self._line = Derived.FORMATTED
+
+    def _assign(self, label: str, value: str | Template) -> None:
+        """One assignment of `label_format`: `value` is a template, or the name of a label that is renamed."""
+        if isinstance(value, str):
+            # In a line without the old label, the new one keeps the value that it had.
+            renamed = self._first_of(self.source(value), self.source(label))
+            self._sources[value] = Derived.ABSENT
+            self._sources[label] = renamed
+        else:
+            self._sources[label] = self._source_of_template(value)
+        self._named.append(label)
+
+    def _first_of(self, preferred: Source, other: Source) -> Source:
+        """The source of a value that comes from `other` in the lines where `preferred` has none."""
+        if preferred is Derived.ABSENT:
+            return other
+        if other is Derived.ABSENT:
+            return preferred
+        first = label_of(preferred) if isinstance(preferred, str) else None
+        second = label_of(other) if isinstance(other, str) else None
+        if first and (first.default or first.or_text):  # Every line has the preferred value.
+            return preferred
+        # A subject can fall back only once, and only to a plain stored label. Anything else is left to the facade.
+        if not first or not second or first.or_label or second.or_label:
+            return Derived.FORMATTED
+        origin = first.origin or second.origin
+        shares_origin = all(label == Label.named(label.name, origin) for label in (first, second))
+        if second.default or not shares_origin or self._is_extracted(second.subject):
+            return Derived.FORMATTED
+        return Label(first.name, or_label=second.name, origin=origin).subject
+
+    def _source_of_template(self, template: Template) -> Source:
+        """The source of a template's result. The nodes have it only if the template is one label, or the line."""
+        match template:
+            case ():
+                return Derived.ABSENT
+            case (Placeholder(str(label)),):
+                return self.source(label)
+            case (Placeholder(None),):
+                return whole_line(self.origin) if self._line is Builtin.TEXT else self._line
+        return Derived.FORMATTED
+
+    def _drop(self, choices: tuple[str | LabelMatcher, ...]) -> None:
+        self._choose_by_value(choices)
+        self._sources |= {label: Derived.ABSENT for label in choices if isinstance(label, str)}
+        if any(choice not in ERROR_LABELS for choice in choices):
+            self._remover = "drop"
+
+    def _keep(self, choices: tuple[str | LabelMatcher, ...]) -> None:
+        self._choose_by_value(choices)
+        labels = names_in(choices)
+        self._kept = set(labels) if self._kept is None else self._kept.intersection(labels)
+        self._sources = {label: source for label, source in self._sources.items() if label in (*labels, ERROR)}
+        self._named += labels
+        self._remover = "keep"
+
+    def _choose_by_value(self, choices: tuple[str | LabelMatcher, ...]) -> None:
+        """A label that `drop` or `keep` chooses by its value stays only in some lines."""
+        for choice in choices:
+            if isinstance(choice, LabelMatcher) and self.source(choice.label) is not Derived.ABSENT:
+                self._sources[choice.label] = Derived.FORMATTED
+
+
+def _size(stage: PipelineStage) -> int:
+    """What a stage counts towards the limit on terms, which is that of any search."""
+    match stage:
+        case LineFilter(values=values):
+            return len(values)
+        case FilterGroup(operands=operands):
+            return sum(map(_size, operands))
+        case Drop(choices) | Keep(choices):
+            return 1 + sum(isinstance(choice, LabelMatcher) for choice in choices)
+    return 1

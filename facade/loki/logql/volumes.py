@@ -1,0 +1,144 @@
+"""How many bytes the lines of a selector have."""
+
+import sys
+from collections import defaultdict
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import closing
+from itertools import islice
+from typing import NamedTuple
+
+from common import ids
+from common.errors import RequestError, TableLimitError
+from common.query.expressions import Aggregate, Dimension, Value
+from common.query.loki.readings import Asked, PushReading
+from common.query.loki.stages import LabelMatcher, LogQuery
+from common.query.plan import Plan
+from common.query.schema import TIME
+from common.query.stages.math import Math
+from common.query.stages.stats import Stats
+from facade.loki.logql import label_lists
+from facade.loki.logql.lines import LABEL_BYTES, LineScanner
+from facade.loki.logql.metrics.evaluation import POINT_BYTES, Series
+from facade.loki.logql.metrics.grid import Grid
+from facade.loki.logql.metrics.plans import LINE_COUNT
+from facade.loki.logql.metrics.ranges import SERIES_LABELS
+from facade.loki.logql.metrics.vectors import Labels
+from facade.loki.logql.source import LogSource
+from facade.loki.logql.translation import either, selected_subject, whole_line
+
+SAMPLED_LINES = 100  # The mean size of a line is estimated from this many lines at each end of the range.
+
+_FEWER = "name fewer labels, such as targetLabels=job"
+
+
+class Periods(NamedTuple):
+    """A time range without its end, in milliseconds. Unless `step_ms` is 0, it is cut at each multiple of that."""
+
+    start_ms: int
+    end_ms: int
+    step_ms: int = 0
+
+    def time_ms(self, step_start_ms: int) -> int:
+        """As in Loki, the last period is stamped with its end, and every other with its last millisecond."""
+        if self.step_ms and step_start_ms + self.step_ms < self.end_ms:
+            return step_start_ms + self.step_ms - 1
+        return self.end_ms
+
+    def bounds(self) -> tuple[str, str]:
+        """The ids `after` and `before`."""
+        return ids.previous(ids.first_id(self.start_ms)), ids.first_id(self.end_ms)
+
+
+class Estimate(NamedTuple):
+    """The size of a selection. `size` is in bytes, and only it is estimated."""
+
+    streams: int
+    lines: int
+    size: int
+
+
+def largest(
+    source: LogSource, query: LogQuery, targets: Collection[str], periods: Periods, limit: int, *, by_name: bool
+) -> list[Series]:
+    """The bytes of the `limit` largest series in each period, descending by their first point.
+
+    The labels in `targets` tell the series apart, or else those in the selector, or else all. With `by_name`, each
+    label is one series instead: it has all lines with that label, and the value "".
+
+    Raises:
+        RequestError: the result is too large.
+    """
+    selected = {matcher.label for matcher in query.selector}
+    if targets:
+        names = sorted(set(targets))
+        # Only lines that have every target label count.
+        required = (LabelMatcher(name, "!=", "") for name in names if name not in selected)
+        query = LogQuery((*query.selector, *required))
+    elif selected and not by_name:
+        names = sorted(selected)
+    else:
+        names = label_lists.names(source, query, *periods.bounds())
+
+    sizes_by_time = defaultdict[int, dict[Labels, float]](dict)
+    for time_ms, labels, size in _sizes(source, query, names, periods):
+        sizes = sizes_by_time[time_ms]
+        series_of_row = [frozenset([(name, "")]) for name, _ in labels] if by_name else [labels]
+        for series in series_of_row:
+            sizes[series] = sizes.get(series, 0.0) + size
+
+    # Each period keeps its own largest series. Equal sizes are ordered by their labels.
+    points = defaultdict[Labels, list[tuple[int, float]]](list)
+    for time_ms, sizes in source.paced(sorted(sizes_by_time.items())):
+        ranked = sorted((-size, sorted(labels), labels) for labels, size in source.paced(sizes.items()))
+        for _, _, labels in ranked[:limit]:
+            points[labels].append((time_ms, sizes[labels]))
+
+    def largest_first(labels: Labels) -> tuple[float, list[tuple[str, str]]]:
+        _time_ms, first_size = points[labels][0]
+        return -first_size, sorted(labels)
+
+    ordered = sorted(points, key=largest_first)
+    return [Series(dict(sorted(labels)), points[labels]) for labels in source.paced(ordered)]
+
+
+def estimate(source: LogSource, query: LogQuery, after: str, before: str) -> Estimate:
+    """Grafana asks for this while a query is being typed. So it reads the labels, but only a sample of the texts."""
+    pipeline = source.pipeline(query)
+    [[lines]] = source.rows(pipeline.translation.search, after, before, LINE_COUNT)
+    if not lines:
+        return Estimate(0, 0, 0)
+    sizes: dict[str, int] = {}
+    for newest_first in (False, True):
+        scan = LineScanner(source, pipeline).scan(after, before, SAMPLED_LINES, newest_first=newest_first)
+        with closing(scan):
+            sizes |= {message_id: len(line.text.encode()) for message_id, line in islice(scan, SAMPLED_LINES)}
+    size = lines * sum(sizes.values()) // len(sizes) if sizes else 0
+    return Estimate(len(label_lists.streams(source, [query], after, before)), lines, size)
+
+
+def _sizes(
+    source: LogSource, query: LogQuery, names: Sequence[str], periods: Periods
+) -> Iterator[tuple[int, Labels, int]]:
+    """The bytes for each time and each combination of values. Unlike a range function, a period includes its start."""
+    if len(names) > SERIES_LABELS:
+        raise RequestError(f"a volume has over {SERIES_LABELS} labels; {_FEWER}")
+    keys = tuple(
+        Dimension(f"key{index}", Value(selected_subject(name, source.origin))) for index, name in enumerate(names)
+    )
+    total = (Aggregate("size", "sum", Value(either(whole_line(source.origin), PushReading(Asked.LINE)), "length")),)
+    if periods.step_ms:
+        Grid.covering(*periods)  # refuses too many steps
+        stats = Stats(total, (*keys, Dimension("start", Value(TIME))))
+        plan = Plan((stats, Math("start", Value("start"))), periods.step_ms, phases_ms=(0,))
+    else:
+        plan = Plan((Stats(total, keys),))
+    try:
+        # A row has the value of each label, then the start of its period if there are steps, and last the bytes.
+        for *values, size in source.rows(source.pipeline(query).translation.search, *periods.bounds(), plan):
+            time_ms = periods.time_ms(values.pop() if periods.step_ms else 0)
+            source.memory.add(POINT_BYTES + sum(LABEL_BYTES + sys.getsizeof(value) for value in values))
+            if size:
+                labels = frozenset((name, value) for name, value in zip(names, values, strict=True) if value)
+                yield time_ms, labels, size
+    except TableLimitError as error:  # its advice is in the language of tables
+        raise RequestError(f"the volumes have too many points; choose a longer step, or {_FEWER}") from error

@@ -1,0 +1,99 @@
+"""`/loki/api/v1/tail`: the latest lines of a query, and then every line that arrives, over a WebSocket."""
+
+import time
+from collections.abc import Generator, Iterable, Iterator
+from contextlib import ExitStack, closing
+
+import falcon
+from msgspec.json import encode
+
+from common import ids
+from common.errors import RequestError, ServiceError
+from common.protocol.position import NOW
+from facade.api import websocket
+from facade.api.responses import KEEP_ALIVE_S, joined
+from facade.api.services import Services
+from facade.loki import encoding
+from facade.loki.context import for_tenants, reading
+from facade.loki.logql import parser
+from facade.loki.logql.lines import LineScanner, StreamEntry
+from facade.loki.logql.pipeline import LogPipeline
+from facade.loki.logql.source import LogSource
+from facade.loki.parameters import CATEGORIZE, Parameters, wants_categories
+from facade.query.feed import Feed
+from facade.scheduler import CONNECTION_CLOSED
+
+PING = b""
+
+
+def tail(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+    given = Parameters(request)
+    services = for_tenants(services, request, given)
+    websocket.accept(request, response, _follow(services, request, given), services.streams)
+
+
+def _follow(services: Services, request: falcon.Request, given: Parameters) -> Generator[bytes, None, None]:
+    """The messages of the WebSocket. The position is fixed before the history is read, so no line falls between them.
+
+    Raises:
+        ConnectionAbortedError: after the first message, if lines would be missing.
+    """
+    parser.wait_until_built(services.client.scheduler)
+    pipeline = LogPipeline(parser.parse_log(given.query()), services.loki_labels, services.loki_origin)
+    scheduler = services.client.scheduler
+    after = ids.previous(ids.first_id_at(given.start_ns()))
+    limit = given.limit()
+    is_categorized = wants_categories(request)
+
+    feed = Feed(
+        services.client,
+        services.subscriptions,
+        NOW,
+        pipeline.translation.search,
+        must_end=services.access.limit_stream(request.context.principal, request.context.must_end),
+        closed=request.env.get(CONNECTION_CLOSED),
+        timing=request.context.timing,
+    )
+    keeps_nothing = ExitStack()  # lines are sent as they arrive
+    live_source = LogSource(
+        services.client,
+        request.context.timing,
+        feed.must_end,
+        services.loki_labels,
+        keeps_nothing,
+        origin=services.loki_origin,
+    )
+    live = LineScanner(live_source, pipeline)
+
+    with closing(feed.batches(services.check_interval_s)) as batches:
+        # The deadline of a query covers only the reading of the history. Its memory stays reserved until it is sent.
+        with reading(services, request) as source:
+            history = LineScanner(source, pipeline).first(after, "", limit, newest_first=True)
+            memory = source.memory.kept_for_sending()
+        with memory:
+            sent = {entry.id for entry in history}  # These may arrive as new lines too.
+            pinged_s = time.monotonic()
+            if history:
+                yield from _messages(scheduler.paced(reversed(history)), is_categorized=is_categorized)
+            else:
+                yield PING  # The response begins only with a first message, so do not wait for a line.
+        del history  # The stream may stay open for days.
+        for batch in batches:
+            if batch.truncated:
+                raise ConnectionAbortedError("lines were deleted by retention before this client had read them")
+            arrived = [message for message in batch.entries if message.id not in sent]
+            try:
+                yield from _messages(live.applied(arrived), is_categorized=is_categorized)
+            except (RequestError, ServiceError) as error:
+                raise ConnectionAbortedError(str(error)) from error
+            if time.monotonic() - pinged_s >= KEEP_ALIVE_S:
+                pinged_s = time.monotonic()
+                yield PING
+
+
+def _messages(entries: Iterable[StreamEntry], *, is_categorized: bool) -> Iterator[bytes]:
+    """Messages of limited size. Each line is a stream of its own, so that clients show them in this order."""
+    # Every stream gets a comma before it, and each chunk loses its first one.
+    streams = (b"," + b"".join(encoding.streams([entry], is_categorized=is_categorized)) for entry in entries)
+    flags = b',"encodingFlags":' + encode([CATEGORIZE]) if is_categorized else b""
+    return (b'{"streams":[%b]%b}' % (chunk[1:], flags) for chunk in joined(streams))

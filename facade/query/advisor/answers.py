@@ -1,0 +1,232 @@
+"""The findings about the answer to a search, a count or a table.
+
+The checks run in a fixed order, and the first that finds something ends them: the text, names, values, omissions. A
+suggestion then replaces their finding. Each check is entered only if the screening or the answer gives it a reason.
+"""
+
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+from typing import NamedTuple, cast
+
+from common import ids
+from common.protocol.search import TREE_CHARACTERS, Search
+from common.query.plan import Plan, combined, is_changed, on_messages, stored_subjects
+from common.query.protocol.search import encoded_search, staged_of
+from common.query.protocol.tables import Answer
+from common.query.schema import TIME, Schema
+from common.query.stages.limit import Limit
+from common.query.stages.where import Where
+from common.query.tree import EVERYTHING, Condition, Or, terms
+from facade.api.schema import Counts
+from facade.api.services import Services
+from facade.query import selection as query
+from facade.query.advisor import missing, omissions, screening, suggestions, unreadable
+from facade.query.advisor.findings import (
+    Ambiguity,
+    FieldUse,
+    Findings,
+    NoNumbers,
+    Pitfall,
+    SkippedValues,
+    StageWarning,
+    UnreadableExample,
+)
+from facade.query.advisor.lookups import range_of
+from facade.query.counts import Question
+
+
+class SearchOutcome(NamedTuple):
+    """What a response has shown.
+
+    Attributes:
+        end: the cursor of the next response; None in the last one.
+        is_readable, omits_nothing: the nodes have ruled out unreadable values or omissions, which saves a search.
+    """
+
+    has_matches: bool
+    end: str | None = None
+    is_readable: bool = False
+    omits_nothing: bool = False
+
+
+def for_search(
+    services: Services, wanted: query.Query, outcome: SearchOutcome, must_end: Callable[[], bool]
+) -> Findings:
+    findings = _mistakes(services, wanted, outcome, must_end) or _omissions(services, wanted, outcome, must_end)
+    return _with_suggestion(services, wanted.sent or wanted.given, outcome, findings, must_end)
+
+
+def for_poll(services: Services, wanted: query.Query) -> Findings:
+    """Only the findings that cost no request, for a reader that may ask often."""
+    return suggestions.for_spelling(services, query.as_list(wanted.given.get("q", []))) or for_text(wanted)
+
+
+def for_count(
+    services: Services,
+    parameters: query.Parameters,
+    question: Question,
+    answer: Counts,
+    outcome: SearchOutcome,
+    *,
+    must_end: Callable[[], bool],
+) -> Findings:
+    wanted = question.messages
+    findings = _mistakes(services, wanted, outcome, must_end)
+    field = question.request.of  # the numeric field of the statistics
+    if field and outcome.has_matches:
+        if not findings and not outcome.is_readable:
+            findings = unreadable.for_statistics(services.client, wanted, field, must_end, outcome.end)
+        if not findings and not outcome.end and not any(step.stats for step in answer.counts):
+            findings = [NoNumbers(field)]
+    findings = findings or _omissions(services, wanted, outcome, must_end)
+    lacks_values = _lacks_values(question, answer)
+    return _with_suggestion(services, parameters, outcome, findings, must_end, lacks_values=lacks_values)
+
+
+def for_table(
+    services: Services,
+    parameters: query.Parameters,
+    wanted: query.Query,
+    plan: Plan,
+    answer: Answer,
+    *,
+    must_end: Callable[[], bool],
+) -> Findings:
+    findings = for_plan(services, wanted, plan, answer, must_end)
+    step = str(parameters.get("step") or "all")
+    if not findings and step != "all" and query.step(step) != plan.step_ms:
+        findings = [Ambiguity(Pitfall.IGNORED_STEP, step)]
+    # A plan that keeps all its rows shows a message without the field as null. Any other may hide it.
+    lacks_values = not {"service", "host"}.isdisjoint(stored_subjects(plan.stages)) and (
+        any(isinstance(stage, Limit | Where) for stage in plan.stages) or b"null" in answer.pages[-1].json_rows()
+    )
+    has_matches = answer.messages > 0
+    return suggestions.for_answer(
+        services, parameters, findings, must_end, has_matches=has_matches, reads_stages=True, lacks_values=lacks_values
+    )
+
+
+def for_plan(
+    services: Services, wanted: query.Query, plan: Plan, answer: Answer, must_end: Callable[[], bool]
+) -> Findings:
+    """The findings about a table, without a suggestion."""
+    wanted = replace(wanted, search=with_conditions_of(plan, wanted.search))
+    outcome = SearchOutcome(answer.messages > 0, None, bool(answer.is_readable), bool(answer.omits_nothing))
+    caveats = answer.caveats
+    if findings := _mistakes(services, wanted, outcome, must_end):
+        return findings
+    if caveats.unreadable:
+        return [UnreadableExample(*caveats.unreadable)]
+    if outcome.has_matches and (findings := missing.field_of_plan(services, wanted, plan, must_end)):
+        return findings
+    if caveats.skipped:
+        return [SkippedValues(next(iter(caveats.skipped)), caveats)]
+    if caveats.hint:
+        return [StageWarning(caveats.hint)]
+    return for_stages(plan) or _omissions(services, wanted, outcome, must_end)
+
+
+def for_text(wanted: query.Query) -> Findings:
+    """What the parameters alone show."""
+    if "to" in wanted.given:
+        whole = range_of(wanted.given)
+        if ids.time_ms(whole.before) <= ids.time_ms(whole.after or ids.first_id(0)):
+            return [Ambiguity(Pitfall.REVERSED_RANGE)]
+    ambiguity = screening.screen(wanted.search, *query.as_list(wanted.given.get("q", []))).ambiguity
+    return [ambiguity] if ambiguity else []
+
+
+def for_names(services: Services, wanted: query.Query, must_end: Callable[[], bool], *, has_matches: bool) -> Findings:
+    """An unknown topic, or a field that no message has."""
+    suspicions = screening.screen(wanted.search, *query.as_list(wanted.given.get("q", [])))
+    if suspicions.topics and (findings := missing.topic(services, suspicions.topics)):
+        return findings
+    names = suspicions.optional_fields if has_matches else suspicions.fields
+    return missing.field(services, wanted, names, FieldUse.CONDITION, must_end) if names else []
+
+
+def for_stages(plan: Plan) -> Findings:
+    """The first warning that a stage has about its own use."""
+    schema = Schema()
+    for index, stage in enumerate(plan.stages):
+        if sentence := stage.hint(schema, plan.stages[:index]):
+            return [StageWarning(sentence)]
+        stage.advance(schema)
+    return []
+
+
+def with_conditions_of(plan: Plan, search: Search) -> Search:
+    """A search that finds the same, but also has a plan's conditions on messages, so that they are checked too."""
+    conditions = tuple(_terms_on_stored_messages(plan))
+    if not conditions:
+        return search
+    # "Everything or these conditions" is always true, so it mentions the conditions without changing the matches.
+    extended = encoded_search(combined([staged_of(search), Or((EVERYTHING, *conditions))]))
+    return extended if len(extended.tree) <= TREE_CHARACTERS else search
+
+
+def _terms_on_stored_messages(plan: Plan) -> Iterator[Condition]:
+    """The terms in the plan's conditions that test a message as it is stored, not a value that a stage computed."""
+    stages = list(on_messages(plan.stages))
+    for index, stage in enumerate(stages):
+        for condition in stage.conditions():
+            for term, _ in terms(condition):
+                if term.subject != TIME and not is_changed(term.subject, stages[:index]):
+                    yield cast("Condition", term)
+
+
+def _mistakes(
+    services: Services, wanted: query.Query, outcome: SearchOutcome, must_end: Callable[[], bool]
+) -> Findings:
+    findings = for_text(wanted)
+    if not findings and not _is_in_the_middle(wanted.given, outcome):
+        findings = for_names(services, wanted, must_end, has_matches=outcome.has_matches)
+    if not findings and not outcome.is_readable:
+        findings = unreadable.for_comparisons(services.client, wanted, must_end, outcome.end)
+    return findings
+
+
+def _omissions(
+    services: Services, wanted: query.Query, outcome: SearchOutcome, must_end: Callable[[], bool]
+) -> Findings:
+    is_ruled_out = outcome.omits_nothing and "after" not in wanted.given  # A cursor hides a part of the range.
+    if is_ruled_out or _is_in_the_middle(wanted.given, outcome) or not any(query.as_list(wanted.given.get("q", []))):
+        return []
+    return omissions.for_search(services.client, wanted, must_end, has_matches=outcome.has_matches, end=outcome.end)
+
+
+def _with_suggestion(
+    services: Services,
+    parameters: query.Parameters,
+    outcome: SearchOutcome,
+    findings: Findings,
+    must_end: Callable[[], bool],
+    *,
+    lacks_values: bool = False,
+) -> Findings:
+    texts = query.as_list(parameters.get("q", []))
+    has_reason = findings or lacks_values or services.formats.configured or screening.may_need_suggestion(*texts)
+    if not has_reason or _is_in_the_middle(parameters, outcome):
+        return findings
+    is_partial = outcome.end or not {"after", "position", "since"}.isdisjoint(parameters)
+    has_matches = None if is_partial and not outcome.has_matches else outcome.has_matches
+    return suggestions.for_answer(
+        services, parameters, findings, must_end, has_matches=has_matches, lacks_values=lacks_values
+    )
+
+
+def _is_in_the_middle(parameters: query.Parameters, outcome: SearchOutcome) -> bool:
+    """True for a response between the first and the last. Only those two get the checks of the whole range."""
+    return bool(outcome.end) and "after" in parameters
+
+
+def _lacks_values(question: Question, answer: Counts) -> bool:
+    """True if no match has a field that they are grouped by, or if some lack one that has a derived form."""
+    messages = sum(step.messages for step in answer.counts)
+    for index, name in enumerate(question.request.by[:1] or question.request.group):
+        groups = (group for step in answer.counts for group in step.groups or ())
+        having = sum(group.messages for group in groups if group.values[index] is not None)
+        having += sum(sum(step.by.values()) for step in answer.counts if step.by)
+        if having < messages and (not having or name in ("service", "host", "level")):
+            return True
+    return False

@@ -1,0 +1,106 @@
+r"""Suggests `M\u00fcller` beside `Müller`, if the log has that spelling.
+
+Python's `json.dumps` and PHP's `json_encode` escape every character beyond ASCII. Where such JSON is only a part of a
+text, the escapes are stored as they were written.
+"""
+
+import json
+import re
+import time
+from collections.abc import Callable
+
+from common.errors import QueryError
+from common.query.outline import MARK, outline
+from common.query.parser import is_pipeline
+from common.query.text import composed
+from facade.api.services import Services
+from facade.query import selection as query
+from facade.query.advisor.findings import Correction
+from facade.query.advisor.guesses import CHARACTERS, CorrectedQuery, quotes
+from facade.query.advisor.lookups import StoredLog, range_of
+
+BRIEF_S = 0.05  # For an answer with matches, a search of this check starts no further request after this time.
+
+_TERM = re.compile(
+    r"""
+    (?<![^\s(]) (?P<minus> -(?!-) )?
+    (?P<text> (?:msg=\*?)? (?: "[^"]*"\*? | [^\s()"=~<>]+ ) )  # a phrase or a word
+    (?! [^\s)] | \s+!?[=~<>] )  # that ends here, and is not the name of a field
+    | [=~<>] \s* (?: \([^()]*\) | \S+ )  # the value of a field, which stays
+    """,
+    re.VERBOSE | re.ASCII,
+)
+
+
+def correction(
+    services: Services,
+    parameters: query.Parameters,
+    must_end: Callable[[], bool],
+    *,
+    has_matches: bool | None,
+    reads_stages: bool,
+) -> Correction | None:
+    """The query with both spellings; None unless that changes its matches. See `suggestions.for_answer`."""
+    *others, text = query.as_list(parameters.get("q", ""))
+    if text.isascii() or len(text) > CHARACTERS:
+        return None
+    mark = MARK if is_pipeline(text) else ""
+    unmarked = text.lstrip()[len(mark) :]
+    typed, pipe, stages = map(quotes.revealed, quotes.hidden(unmarked).partition("|"))
+    terms = [quotes.revealed(term["text"] or "") for term in _TERM.finditer(quotes.hidden(typed))]
+    spellings = [spelling for term in terms for spelling in _escaped_spellings(term)]
+    if not spellings:
+        return None
+
+    log = StoredLog(services, range_of(parameters), must_end)
+    filters = "".join(f"({other}) " for other in others if other.strip() and "|" not in other)
+    widest = _widened(typed, lambda _spelling: True)
+    any_spelling = " OR ".join(spellings)  # This search is the cheaper one, and in most logs it ends the check.
+    changed_matches = f"(({widest}) -({typed})) OR (({typed}) -({widest}))"  # A negated term loses matches.
+    for condition in (any_spelling, changed_matches):
+        search = f"{filters}({condition})"
+        is_found = log.has_match(search, time.monotonic() + BRIEF_S) if has_matches else log.finds(search)
+        if not is_found:
+            return None
+
+    meant = mark + _widened(typed, lambda spelling: log.finds(spelling) is not False) + pipe + stages
+    try:
+        is_table = reads_stages and outline(meant, has_topics=services.has_topics).table is not None
+    except QueryError:
+        return None
+    if has_matches is None:
+        has_matches = log.finds(typed)
+    sentence = "Some messages spell these characters as JSON escapes."
+    return Correction(CorrectedQuery(meant, {}, [sentence], is_table), may_run=has_matches is False)
+
+
+def _widened(search: str, is_wanted: Callable[[str], bool]) -> str:
+    """A search in which each word and phrase also stands for its wanted spellings."""
+
+    def widen(term: re.Match[str]) -> str:
+        typed = quotes.revealed(term["text"] or "")
+        spellings = list(filter(is_wanted, _escaped_spellings(typed)))
+        if not spellings:
+            return term[0]
+        return f"{term['minus'] or ''}({' OR '.join([typed, *spellings])})"
+
+    return quotes.revealed(_TERM.sub(widen, quotes.hidden(search)))
+
+
+def _escaped_spellings(term: str) -> list[str]:
+    """A search ignores case, but `Ü` and `ü` have different escapes. So each usual capitalisation has a spelling."""
+    if term.isascii():
+        return []
+    term = composed(term)
+    backslash = r"\\" if '"' in term else "\\"  # In quotes, the parser would decode an escape.
+    words = term.removeprefix("msg=").lstrip('*"')
+    as_sentence = term.removesuffix(words) + words.capitalize()
+    spellings = []
+    for cased in (term, term.lower(), as_sentence, term.title(), term.upper()):
+        if len(cased) == len(term):  # The capital of `ß` has two letters.
+            characters = (
+                typed if typed.isascii() else json.dumps(letter)[1:-1].replace("\\", backslash)
+                for typed, letter in zip(term, cased, strict=True)
+            )
+            spellings.append("".join(characters))
+    return list(dict.fromkeys(spellings))

@@ -1,0 +1,179 @@
+"""Finds reasons why a corrected query may mean something other than what was typed. Such a query is only offered.
+
+Each rewrite notes the doubts about its own work. This module examines what the rewrites have left. The parser takes
+almost anything as a word, so a wildcard or an operator that no rewrite knows would silently become a text to search
+for. Therefore only plain forms are accepted here, and a syntax that nobody has thought of is in doubt by default.
+"""
+
+import re
+from collections.abc import Sequence
+from contextlib import suppress
+
+from common.errors import QueryError
+from common.query import parser
+from common.query.outline import MARK
+from common.query.plan import StagedQuery
+from common.query.tree import Builtin, Contains, terms
+from facade.query.advisor.guesses import quotes
+from facade.query.advisor.guesses.draft import Dialect, Doubt, Draft, LogFacts
+
+WARNING = "The suggestion may differ in meaning from what you typed."
+
+_TERM = re.compile(
+    r"""
+    -?(?: (?P<name> @\w+\([^()]*\)\ ? | @?\w[\w./-]* | "[^"]*" ) (?P<operator> !?[=~] | [<>]=? ) \ ? )?
+    (?P<value>
+        (?(name) \([^()]*\) | (?!) )                             # a list, which needs a name
+        | (?:AND|OR|NOT)(?=\()
+        | (?!-\() [^\s()]+ (?: \([^()]*\)? [^\s()]* )*           # a word, a phrase, or a call
+    )""",
+    re.VERBOSE,
+)
+_NAMES: dict[object, str] = {Builtin.LEVEL: "level", Builtin.SERVICE: "@service", Builtin.HOST: "@host"}
+_OPERATORS = ("AND", "OR", "NOT")
+_PLAIN = r"\*|-?[\d.]+|[\w/*.][\w./*@-]*|[\da-f:]*::[\da-f:]*(?:/\d+)?"
+# These have only plain characters: a range, a regular expression, a glob, a missing value, and a relative time.
+_PLAIN_BUT_FOREIGN = r"(?i)\d+-\d+|.*\.\..*|/[^/]*/i?|.*(?<!\d)\.\*.*|.*\*\*.*|null|nil|none|now(?:-.*)?|\d+x+"
+_FOREIGN_OPERATOR = (
+    r"(?i)(?<=\S) -?(?:[ir]?like|regexp?|glob|matches|contains\w*|(?:starts|ends)_?with\w*|between|xor|near\S*|escape"
+    r"|offset|eq|ne|[gl][te]|[gl]te|\*|/|(?:in|is|has|to|limit)(?= (?:[\W\d]|(?:not|null|true|false|empty)\b))"
+    r"|(?:order|sort|group) by) "
+)
+# Forms that have another meaning in a dialect; None stands for any dialect. They are sought in the typed query.
+_FALSE_FRIENDS = (
+    # a command or a table in place of the first condition
+    (None, r"(?i)\A(?:z?cat|tail|[ezf]?grep|rg|journalctl|(?:kubectl|docker) logs|from|filter|fields) |\Alogs ?\|"),
+    (None, r"\Asearch (?!index=|sourcetype=)"),
+    (Dialect.KUSTO, r"\A\w+ ?\|"),
+    (None, r"\blimit=0\b|(?:\||\W!)= ?ip\("),  # no limit, and a function
+    (Dialect.SPLUNK, r"\| ?tail\b|\b(?:first|last)\("),  # Its rows begin with the newest, and ours with the oldest.
+    (Dialect.SPLUNK, r"\A(?:(?!\| ?(?:sort|stats|top|rare|dedup|(?:time)?chart)\b).)*\| ?head\b"),
+    (Dialect.SPLUNK, "`"),  # a macro
+    (None, r"(?i)\Aselect .*(?:\w[*/]\w|\d -\d)"),  # arithmetic, which is a name, a wildcard or a negation here
+    (Dialect.KUSTO, r"\| ?(?:top \d+ by |(?:sort|order) by (?![^|]* (?:asc|desc)\b))"),  # Both sort descending.
+    (Dialect.LOGQL, r"\}.*[|,r] ?\w+ ?!~"),  # The pattern must match a whole label.
+    (Dialect.SQL, r"(?i) (?:join|union|case|over)\b|\(select |--|\|\|| limit \d+,"),
+)
+# In a `where` of SQL, Splunk and Kusto, a bare word after the operator names another field.
+_COMPARED_NAME = r"(?:=|<>) ?([^\W\d][\w.]*)(?![^\s)])"
+# Escapes that were doubled for a string, GNU's ends of a word, a test for capitals, and a variable.
+_FOREIGN_REGEX = r"\\\\|\\[<>]|A-Z(?<!a-zA-Z)(?!a-z)|:upper:|\$[\w{]"
+
+
+def are_dispelled(doubts: Sequence[Doubt], log: LogFacts) -> bool:
+    """True if the log shows that none of the doubts matters. A search that runs out of time shows nothing."""
+    if not all(doubt.search for doubt in doubts):
+        return False
+    return all(log.finds(doubt.search) is doubt.must_match for doubt in doubts)
+
+
+def of_quoted_pair(pair: str) -> list[Doubt]:
+    """The doubts about putting a text in quotes: `"id=1"` also finds `uid=12`."""
+    if not re.fullmatch(r"[\w.-]+=\S+", pair):
+        return []
+    return [Doubt(f"{quotes.phrase(pair)} msg!~{quotes.regex(quotes.whole_pair(pair))}")]
+
+
+def check_typed(query: str, draft: Draft) -> None:
+    """Note the doubts about a query before any rewrite. Its quotes are hidden."""
+    for dialect, pattern in _FALSE_FRIENDS:
+        if dialect in (None, *draft.dialects) and re.search(pattern, query):
+            draft.doubt()
+    for clause in re.findall(r"(?i)\bwhere [^|]*", query):
+        for name in re.findall(_COMPARED_NAME, clause):
+            draft.doubt_if_found(f"{quotes.phrase(name)}=*")
+
+
+def check_condition(condition: str, draft: Draft) -> None:
+    """Note the doubts about a corrected condition, whose quotes are hidden."""
+    if re.search(_FOREIGN_OPERATOR, condition) or _has_unclear_precedence(condition, draft):
+        draft.doubt()
+    for term in _TERM.finditer(condition):
+        name, operator, value = term.groups("")
+        if re.fullmatch(r"@?[\w./-]+", name) and draft.is_stored(name) and draft.log.has_field(name) is False:
+            draft.doubt()  # It may be an option of another tool, such as `maxspan=1h`.
+        elif operator.endswith("~"):
+            _check_regex(name, quotes.content(value), draft)
+        elif not name and value not in _OPERATORS:
+            _check_word(value, draft)
+        elif name and not name.startswith(("@shape(", "@record(", "@pattern")):  # Their values have a syntax of ours.
+            for each in re.split(", ?", value[1:-1]) if value[0] == "(" else [value]:
+                _check_value(name, each, draft)
+                if operator in ("=", "!=") and re.fullmatch(r"-?(?:\d+\.|0)\d+", each):
+                    # Other tools compare numbers, and = compares spellings: 500.0 is not 500.
+                    draft.doubt_if_found(f"{name}>={each} {name}<={each} {name}!={each}")
+
+
+def check_missing_values(search: str, draft: Draft, *, has_topics: bool) -> None:
+    """In SQL and Splunk, `status!=200` is false for a row without a status. Here it is true."""
+    if not draft.dialects & {Dialect.SQL, Dialect.SPLUNK}:
+        return
+    with suppress(QueryError):
+        parsed = parser.parse(MARK + quotes.revealed(search), has_topics=has_topics)
+        for term, is_positive in terms(parsed.conditions if isinstance(parsed, StagedQuery) else parsed):
+            if not (is_positive or isinstance(term, Contains)):
+                name = quotes.phrase(term.subject) if isinstance(term.subject, str) else _NAMES.get(term.subject)
+                if name:
+                    draft.doubts.append(Doubt(f"({quotes.revealed(search)}) -{name}=*"))
+
+
+def check_missing_groups(search: str, stages: Sequence[str], draft: Draft) -> None:
+    """Splunk leaves out a row that lacks a field of `by`, except in a timechart. Here such rows form a group."""
+    if Dialect.SPLUNK not in draft.dialects:
+        return
+    for stage in stages:
+        if groups := re.fullmatch(r"(?i)(?:stats|limit) .* by (?!bin\()(.+)", stage):
+            for name in re.findall(r"[^\s,()]+", groups[1]):
+                draft.doubts.append(Doubt(quotes.revealed(f"{search} -{name}=*")))
+
+
+def _has_unclear_precedence(condition: str, draft: Draft) -> bool:
+    """True for `a OR b c`. In Splunk OR binds tighter than AND, and in Lucene a blank may stand for OR."""
+    skeleton = _TERM.sub(lambda term: term[0] if term[0] in _OPERATORS else "x", condition)
+    skeleton = f"({re.sub('NOT ?|-', '', skeleton)})"
+    conjunction = r"x (?:AND )?x" if Dialect.SPLUNK in draft.dialects else "x x"
+    while group := re.search(r"\([^()]*\)", skeleton):
+        if "OR" in group[0] and re.search(conjunction, group[0]):
+            return True
+        skeleton = skeleton.replace(group[0], "x")
+    return False
+
+
+def _check_regex(name: str, pattern: str, draft: Draft) -> None:
+    is_proximity = name[0] == '"' and pattern.isdigit()  # as in Lucene's "disk full"~3
+    if is_proximity or re.search(_FOREIGN_REGEX, pattern):
+        draft.doubt()
+    elif name == "level":
+        _check_level_pattern(f"~{quotes.regex(pattern)}", draft)
+
+
+def _check_level_pattern(test: str, draft: Draft) -> None:
+    """A pattern is written for the level as it was sent, such as `warning`, but it tests the normalised one."""
+    draft.doubt_if_found(f'"level"{test} -level{test}')
+
+
+def _check_word(word: str, draft: Draft) -> None:
+    if re.fullmatch('"[^"]*"', word):
+        if re.search(r"\*|\$[\w{]", quotes.content(word)):  # Splunk has wildcards in quotes, and Grafana variables.
+            draft.doubt_unless_found(word)
+    elif not re.search(r"[\w*]", word) or re.search(r"\w\(|\*.*[:=<>]", word):  # an operator, a call, or `*:value`
+        draft.doubt()
+    elif not _is_plain(word):
+        draft.doubt_unless_found(word)  # Then it is a text, as `db:5432` is.
+
+
+def _check_value(name: str, value: str, draft: Draft) -> None:
+    if re.fullmatch(r'\*?"[^"]*"\*?', value):
+        text = quotes.content(value.strip("*"))
+        if not text:  # In LogQL and LogsQL, a missing field is empty.
+            draft.doubt()
+        elif re.search(r"[*%]|\$[\w{]", text):
+            draft.doubt_unless_found(f"{name}={value}")
+    elif not _is_plain(value):
+        draft.doubt_unless_found(f"{name}={value}")
+    elif name == "level" and "*" in value:
+        _check_level_pattern(f"={value}", draft)
+
+
+def _is_plain(value: str) -> bool:
+    return bool(re.fullmatch(_PLAIN, value)) and not re.fullmatch(_PLAIN_BUT_FOREIGN, value)

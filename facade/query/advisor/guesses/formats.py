@@ -1,0 +1,124 @@
+"""Puts the stage `format` into a query, so that the rest of the query sees what a line format gives."""
+
+import functools
+import re
+from collections.abc import Collection, Iterable
+from typing import NamedTuple
+
+from common.errors import QueryError
+from common.query import parser
+from common.query.dimensions import LEVEL, skeleton_field
+from common.query.outline import MARK
+from common.query.parts import read_pipeline
+from common.query.plan import StagedQuery, on_messages, required_conditions, stored_subjects
+from common.query.schema import is_internal
+from common.query.stages.format import ApplyFormat, format_stage
+from common.query.text import folded
+from common.query.tree import And, Builtin, Condition, Equals, Subject, subjects, terms
+from facade.query.advisor.guesses import CHARACTERS, quotes
+
+LEVEL_NAME = "level"  # stands for the level among the names of fields
+_SERVICE_SUBJECTS = (Builtin.SERVICE, "service")
+
+
+class Conjunct(NamedTuple):
+    """One of the conditions that the first filter of a query requires, as it was typed."""
+
+    text: str
+    condition: Condition
+
+    @property
+    def names(self) -> set[str]:
+        return _names(subjects(self.condition))
+
+    @property
+    def is_on_service(self) -> bool:
+        return all(subject in _SERVICE_SUBJECTS for subject in subjects(self.condition))
+
+
+class UnformattedQuery(NamedTuple):
+    """A valid query without the stage `format`.
+
+    Attributes:
+        conjuncts: its first filter.
+        later: the text of each stage after that.
+        names: the stored fields that it reads, and LEVEL_NAME.
+    """
+
+    conjuncts: list[Conjunct]
+    later: list[str]
+    names: set[str]
+
+    @property
+    def services(self) -> list[str]:
+        """The services that it selects by name."""
+        tested = (pair for each in self.conjuncts if each.is_on_service for pair in terms(each.condition))
+        return [term.text for term, is_positive in tested if is_positive and isinstance(term, Equals)]
+
+    def of_service(self, service: str) -> "UnformattedQuery":
+        """The same query for the lines of one service."""
+        term = Conjunct(f"@service={quotes.phrase(service)}", Equals(Builtin.SERVICE, folded(service)))
+        return self._replace(conjuncts=[term, *self.conjuncts])
+
+    def selection(self, given: Collection[str]) -> str:
+        """The conditions that test none of the names which a format gives."""
+        return " ".join(each.text for each in self.conjuncts if each.names.isdisjoint(given))
+
+    def with_format(self, name: str, given: Collection[str]) -> str:
+        """The pipeline in which the stage precedes all that reads one of the `given` names."""
+        moved = " ".join(each.text for each in self.conjuncts if not each.names.isdisjoint(given))
+        stages = [format_stage(name), *([f"where {moved}"] if moved else []), *self.later]
+        return " | ".join([self.selection(given), *stages]).strip()
+
+
+@functools.lru_cache(maxsize=256)
+def unformatted(text: str, *, has_topics: bool, reads_stages: bool) -> UnformattedQuery | None:
+    """Take a query apart; None if it is not valid, has the stage, or would mean something else as a pipeline."""
+    if len(text) > CHARACTERS or quotes.revealed(text) != text:
+        return None
+    pipeline = read_pipeline(text, has_topics=has_topics)
+    stages = [stage for part in pipeline.parts for stage in part.stages]
+    if pipeline.mistake or any(isinstance(stage, ApplyFormat) for stage in stages):
+        return None
+    parse = functools.partial(parser.parse, has_topics=has_topics)
+    first, *others = pipeline.parts
+    try:
+        if not (reads_stages or parser.is_pipeline(text)) and parse(text) != parse(MARK + text):
+            return None
+        conjuncts = _conjuncts(first.text, has_topics=has_topics)
+    except QueryError:
+        return None
+    names = _names(stored_subjects(list(on_messages(stages))))
+    return UnformattedQuery(conjuncts, [part.written for part in others], names)
+
+
+def _conjuncts(text: str, *, has_topics: bool) -> list[Conjunct]:
+    """Split a filter at the blanks outside parentheses, if the parser confirms that this keeps its meaning."""
+
+    def conjunct(typed: str) -> Conjunct:
+        parsed = parser.parse(MARK + typed, has_topics=has_topics)
+        return Conjunct(typed, parsed.condition if isinstance(parsed, StagedQuery) else parsed)
+
+    if text in ("", "*"):
+        return []
+    words: list[str] = []
+    for word in quotes.hidden(text).split():
+        last = words[-1] if words else ""
+        if last.count("(") > last.count(")") or re.search(r"(?:^| )NOT$|[=~<>]$", last) or re.match("!?[=~<>]", word):
+            words[-1:] = [f"{last} {word}".lstrip()]
+        elif word != "AND":
+            words.append(word)
+    whole = conjunct(f"({text})")
+    try:
+        pieces = [conjunct(quotes.revealed(word)) for word in words]
+    except QueryError:  # such as for OR
+        return [whole]
+    joined = And(tuple(piece.condition for piece in pieces))
+    is_same = list(required_conditions(joined)) == list(required_conditions(whole.condition))
+    return pieces if is_same else [whole]
+
+
+def _names(read: Iterable[Subject]) -> set[str]:
+    names = (LEVEL_NAME if subject in (Builtin.LEVEL, LEVEL) else subject for subject in read)
+    fields = (skeleton_field(name) or name for name in names if isinstance(name, str))
+    return {name for name in fields if not name.startswith("@") and not is_internal(name)}

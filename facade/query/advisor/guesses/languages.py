@@ -1,0 +1,270 @@
+"""The replacements of `rewrites` for SQL, LogQL and the stages of other tools. None leaves a match as it is.
+
+They translate only the structure, and leave conditions and names to later rewrites.
+"""
+
+import re
+from re import Match
+
+import re2
+
+from common import durations
+from common.query import functions, stages
+from common.query.steps import HOUR_MS
+from facade.query.advisor.guesses import names, quotes
+from facade.query.advisor.guesses.draft import Dialect, Draft
+
+SELECT = (
+    r"(?is)\Aselect (?P<distinct>distinct )?(?P<columns>.+?)(?= from | where | group by )(?: from (?P<table>\S+?))?"
+    r"(?: where (?P<where>.+?))?(?: group by (?P<groups>.+?))?(?: having (?P<having>.+?))?"
+    r"(?: order by (?P<order>.+?))?(?: limit (?P<limit>\d+))? ?;?\Z"
+)
+METRIC = (
+    r"\A(?:topk ?\( ?(?P<top>\d+), ?)?(?:(?P<outer>sum|avg|max|min) ?(?:by ?\((?P<before>[^()]*)\) ?)?\( ?)?"
+    r"(?P<function>rate|(?:count|sum|avg|max|min|quantile)(?=_over_time))\w* ?\( ?(?:(?P<quantile>0?\.\d+), ?)?"
+    r"(?P<log>\{.*?)(?:\| ?unwrap (?P<value>[\w.()]+)(?: ?\| ?__error__=\"\")?)? ?\[(?P<range>[\w$]+)\][ )]+"
+    r"(?:by ?\((?P<after>[^()]*)\)[ )]*)?(?P<threshold>[<>]=? ?[\d.]+)?\Z"
+)
+_WHOLE_LOG = r"(?i)(?:logs?|messages|events|records|threefold|t|table)?"  # Another table may be a part of the log.
+_CALL = r"(?i)(?!lower|len|round|floor|bin)\w+ ?\(.*\)"
+_TIME_BUCKET = r'(?i)(?:date_trunc|time_bucket)\(("[^"]*"), ?[\w@]+\)'
+
+
+def select(match: Match[str], draft: Draft) -> str | None:
+    columns = _items(re.sub(_TIME_BUCKET, _bin, match["columns"]))
+    expressions = _expressions(columns)
+    if not expressions:
+        return None
+
+    def defined(name: str) -> str:
+        return name if expressions.get(name, name) == name else f"{expressions[name]} as {name}"
+
+    def by_name(clause: str) -> str:
+        clause = re.sub(_TIME_BUCKET, _bin, clause)
+        for name, expression in expressions.items():
+            clause = name.join(re.split(rf"(?i)(?<![\w.(]){re.escape(expression)}(?![\w.])", clause))
+        return clause
+
+    def listed(clause: str) -> list[str]:
+        by_place = {str(place): name for place, name in enumerate(expressions, 1)}
+        return [re.sub(r"^\d+\b", lambda place: by_place.get(place[0], ""), item) for item in _items(by_name(clause))]
+
+    aggregates = [defined(name) for name, expression in expressions.items() if re.fullmatch(_CALL, expression)]
+    groups = list(expressions) if match["distinct"] else listed(match["groups"] or "")
+    is_dropped = (aggregates or groups) and any(
+        name not in groups and defined(name) not in aggregates for name in expressions
+    )
+    if is_dropped or (match["distinct"] and match["groups"]) or not re.fullmatch(_WHOLE_LOG, match["table"] or ""):
+        draft.doubt()
+    if re.search(r"(?i)(?:\A|\b(?:and|or) )(?:not )?(?!\d)[\w.]+(?: and | or |\Z)", match["where"] or ""):
+        draft.doubt()  # A name alone is a boolean column, and no word to search for.
+    parts = [match["where"] or ""]
+    if aggregates or groups:
+        parts.append(_stats(", ".join(aggregates) or "count() as count", list(map(defined, groups))))
+    clauses = {
+        "where": by_name(match["having"] or ""),
+        "sort": ", ".join(listed(match["order"] or "")),
+        "limit": match["limit"],
+    }
+    parts += [f"{keyword} {text}" for keyword, text in clauses.items() if text]
+    if not (aggregates or groups or columns == ["*"]):
+        parts.append(f"fields {', '.join(map(defined, expressions))}")
+    return " | ".join(parts)
+
+
+def _expressions(columns: list[str]) -> dict[str, str]:
+    """The expression of each selected column by its name; empty if one is not understood."""
+    expressions: dict[str, str] = {}
+    for column in columns:
+        parsed = re.fullmatch(r"(?i)(.*\)|\S+)(?:(?: as |(?<=\)) )(\S+))?", column)
+        if not parsed:
+            return {}
+        expression, alias = parsed.groups()
+        default = "count" if re.fullmatch(r"(?i)count ?\([*1]?\)", expression) else expression
+        expressions[alias or ("@time" if expression.startswith("bin(") else default)] = expression
+    return expressions
+
+
+def _bin(match: Match[str]) -> str:
+    length = quotes.content(match[1]).replace(" ", "")
+    return f"bin({length if length[:1].isdigit() or length in ('week', 'month') else '1' + length})"
+
+
+def metric(match: Match[str], draft: Draft) -> str | None:
+    """A short range in brackets becomes a step. A long one with groups, or one in `topk`, is the time range."""
+    function = match["function"]
+    is_additive = function in ("count", "rate", "sum")
+    if match["outer"] not in (None, "sum" if is_additive else function):  # That would depend on Loki's streams.
+        return None
+    if "[" in match["log"]:  # It is an expression of several ranges, such as a ratio.
+        return None
+    name = "value" if match["value"] else function
+    if match["quantile"]:
+        function = f"p{float(match['quantile']) * 100:g}"
+    value = re.sub(r"^duration\w*\(", "seconds(", match["value"] or "")
+    groups = _items(match["before"] or match["after"] or "")
+    length_ms = durations.typed_ms(match["range"])  # None for a variable of Grafana
+    if _depends_on_loki(match, has_length=bool(length_ms)):
+        draft.doubt()
+    if length_ms and (match["top"] or (groups and length_ms >= HOUR_MS)):
+        draft.parameters["from"] = match["range"]
+    elif not match["top"] and match["range"] != "$__range":
+        groups.insert(0, f"bin({match['range'] if length_ms else '1m'})")
+    parts = [match["log"].strip(), _stats(f"{function}({value}) as {name}", groups)]
+    if match["threshold"]:
+        parts.append(f"where {name} {match['threshold']}")
+    if match["top"]:
+        parts.append(f"sort {name} desc | limit {match['top']}")
+    return " | ".join(parts)
+
+
+def _depends_on_loki(match: Match[str], *, has_length: bool) -> bool:
+    """True if the result of a metric query depends on Loki's streams, or on the step that Grafana would choose."""
+    is_per_stream = not (match["outer"] or match["after"])
+    if match["threshold"] and not has_length:
+        return True
+    if is_per_stream and (match["threshold"] or match["top"]):
+        return True
+    return match["outer"] == "avg" or "rate_counter" in match[0]
+
+
+def selector(match: Match[str], draft: Draft) -> str:
+    """Translate the labels in braces, and give a negative line filter after them the `|` that the others have."""
+    terms = []
+    for name, operator, value in re.findall(r'([\w.@]+) ?(=~|!~|!=|=) ?("[^"]*"|[^\s,]+)', match["labels"]):
+        pattern = quotes.content(value) if operator == "=~" else ""
+        # Loki needs a label, so `job=~".+"` is how its users ask for everything.
+        if pattern == ".*" or (pattern == ".+" and names.builtin_for(name) == "@service"):
+            if pattern == ".+" and not names.is_surely(name, "@service"):
+                draft.doubt_if_found(f"{name}=*")
+        else:
+            terms.append(f"{name}=*" if pattern == ".+" else _label(name, operator, value, draft))
+    return " ".join(terms) + (" |" if match["negative"] else " ")
+
+
+def label_filter(match: Match[str], draft: Draft) -> str:
+    """Translate `=~` as in LogQL, where it matches a whole value. In Perl and others, a part suffices."""
+    name, value = match.groups()
+    if value[0] == "/":
+        draft.doubt()
+    elif Dialect.LOGQL not in draft.dialects:
+        field = draft.field_for(name)
+        draft.doubt_if_found(f"{field}~{_regex(quotes.content(value))} -({_label(field, '=~', value, draft)})")
+    return _label(name, "=~", value, draft)
+
+
+def _label(name: str, operator: str, value: str, draft: Draft) -> str:
+    text = quotes.content(value)
+    sign = "!" if operator[0] == "!" else ""
+    if not text:
+        return f"{name}=*" if sign else f"-{name}=*"
+    if re.fullmatch(r"[\w/-]+", text):
+        return f"{name}{sign}={text}"
+    if "~" not in operator:
+        return name + operator + value
+    if re.fullmatch(r"[\w-]+(?:\|[\w-]+)+", text):
+        return f"{name}{sign}=({text.replace('|', ', ')})"
+    if _matches_empty(text):  # Then Loki also matches a line without the label.
+        draft.doubt_if_found(f"-{draft.field_for(name)}=*")
+    return f"{name}{sign}~{_regex(f'^({text})$')}"
+
+
+def _matches_empty(pattern: str) -> bool:
+    options = re2.Options()
+    options.log_errors = False
+    try:
+        return bool(re2.fullmatch(pattern, "", options))
+    except re2.error:
+        return False
+
+
+def line_filters(match: Match[str], draft: Draft) -> str:
+    terms = []
+    for operator, values in re.findall(r'([|!][=~]) ?((?:"[^"]*"(?: or )?)+|[\w.-]+)', match[0]):
+        choices = values.split(" or ")
+        if "~" in operator:
+            choices = [f"msg~{_regex(quotes.content(choice))}" for choice in choices]
+        else:
+            choices = [_only_in_text(choice, draft) for choice in choices]
+        term = choices[0] if len(choices) == 1 else f"({' OR '.join(choices)})"
+        terms.append(f"-{term}" if operator[0] == "!" else term)
+    return f" | ({' '.join(terms)}) "
+
+
+def _only_in_text(phrase: str, draft: Draft) -> str:
+    """A line filter tests only the text. A phrase alone is easier to read, but tests the fields too."""
+    if phrase == '""':
+        return phrase
+    in_text = f"msg=*{phrase}*"
+    only_in_fields = f"{phrase} -{in_text}"
+    if draft.finds(only_in_fields):
+        return in_text
+    draft.doubt_if_found(only_in_fields)  # That search may have run out of time.
+    return phrase
+
+
+def _regex(pattern: str) -> str:
+    """LogQL doubles the backslashes of a regular expression in double quotes."""
+    return quotes.regex(pattern.replace("\\\\", "\\"))
+
+
+def grep(match: Match[str], draft: Draft) -> str:
+    """Translate a pattern of grep. Without -E, `|+?(){}` are operators only after a backslash."""
+    flags, pattern = match.groups()
+    text = quotes.content(pattern).replace("\\\\", "\\").replace('\\"', '"')
+    is_extended = "E" in flags or match[0].startswith("egrep")
+    if re.search(r"[|*^$\[\\+?({]" if is_extended else r"[|*^$\[\\]", text):
+        if not is_extended:
+            if re.search(r"(?<!\\)\||[+?(){}]", text):
+                draft.doubt()
+            text = text.replace("\\|", "|")
+        term = f"msg~{quotes.regex(text)}"
+    else:
+        term = _only_in_text(quotes.phrase(text), draft)
+        if "." in text:  # It is usually meant as a dot, but matches any character.
+            draft.doubt_if_found(f"msg~{quotes.regex('.'.join(map(re.escape, text.split('.'))))} -{term}")
+    return f"-{term}" if "v" in flags else term
+
+
+def timechart(match: Match[str], _draft: Draft) -> str:
+    span = re.search(r" span=(\w+)", match[1])
+    aggregates, _, groups = re.sub(r" span=\w+", "", match[1]).replace(" BY ", " by ").partition(" by ")
+    return _stats(aggregates.strip() or "count()", [f"bin({span[1] if span else '1m'})", *_items(groups)])
+
+
+def sort(match: Match[str], _draft: Draft) -> str | None:
+    enclosed, bare, direction, rows = match.groups("")
+    if bare and not rows:
+        return None
+    return f"sort {enclosed}{bare}{direction}" + (f" | limit {rows}" if rows else "")
+
+
+def our_stage(match: Match[str], _draft: Draft) -> str | None:
+    word = match[0].lower()
+    return next((keyword for keyword, stage in stages.by_keyword().items() if word in stage.foreign_names), None)
+
+
+def our_function(match: Match[str], _draft: Draft) -> str | None:
+    word = match[0].lower()
+    return next((name for name, function in functions.aggregates().items() if word in function.foreign_names), None)
+
+
+def percentile(match: Match[str], draft: Draft) -> str | None:
+    """Translate a call with a name and a number in either order. A number below 1 is a quantile."""
+    number, name = match.groups() if match[1][0].isdigit() else match.groups()[::-1]
+    if not re.fullmatch(r"\d+(?:\.\d+)?", number):
+        return None
+    is_quantile = match[0].lower().startswith("quantile")
+    is_fraction = float(number) < 1 or (is_quantile and float(number) == 1)
+    if is_fraction != is_quantile:
+        draft.doubt()
+    return f"p{float(number) * (100 if is_fraction else 1):g}({name})"
+
+
+def _stats(aggregates: str, groups: list[str]) -> str:
+    return f"stats {aggregates} by {', '.join(groups)}" if groups else f"stats {aggregates}"
+
+
+def _items(text: str) -> list[str]:
+    """The parts of a text between the commas that are outside parentheses."""
+    return [item.strip() for item in re.split(r",(?![^()]*\))", text) if item.strip()]

@@ -1,0 +1,354 @@
+"""The replacements of `rewrites` for terms and names that need more than a template. None leaves a match as it is."""
+
+import re
+from re import Match
+
+from common import durations
+from common.formats.lines.description import FORMAT_FIELD
+from common.query import quantities
+from common.query.sources import SUBJECTS
+from facade.query.advisor.guesses import doubts, names, quotes
+from facade.query.advisor.guesses.draft import Draft
+
+_ADDRESS_OR_LINE = (
+    r"(?:localhost|node:[\w/]+|\S+\.(?:com|net|org|io|local|internal|c|cc|cpp|cs|go|java|js|php|py|rb|rs|ts)):[\d:]+"
+)
+_REGEX = r"/.*(?:\.[*+.]|[|\[]).*/"
+_RANGE = r"([\[{(])\s*([^\s,]+)(?: (?i:to) |, ?(?=\S+\Z))([^\s,]+?)\s*([\]})])"
+
+
+def double_quoted(match: Match[str], _draft: Draft) -> str:
+    is_regex = match.string[: match.start()].rstrip().endswith(("~", "regexp"))
+    return (quotes.regex if is_regex else quotes.phrase)(match[0][1:-1])
+
+
+def phrase(match: Match[str], _draft: Draft) -> str:
+    return quotes.phrase(match[0])
+
+
+def prose(match: Match[str], draft: Draft) -> str:
+    """Quote English words. Unless some message has them, their `not` or `or` may have been an operator after all."""
+    quoted = quotes.phrase(match[0])
+    draft.quoted_sentences += 1
+    draft.doubt_unless_found(quoted)
+    return quoted
+
+
+def sign(match: Match[str], draft: Draft) -> str:
+    if match[0] == "!":
+        return "-"
+    terms = re.sub(r"\([^()]*\)|\[[^\[\]]*\]", "x", match.string).split()
+    if any(term[0] not in "+-!" for term in terms):  # Beside a required term, Lucene's others are optional.
+        draft.doubt()
+    return ""
+
+
+def _is_required(match: Match[str]) -> bool:
+    """True if a term is surely neither negated nor one of several choices."""
+    before = match.string[: match.start()]
+    others = re.sub(r"\([^()]*\)", "x", before) + re.sub(r"\([^()]*\)", "x", match.string[match.end() :])
+    return not (re.search(r"(?i)\bor\b|\|\||(?:[-!]|not ?)\(", others) or re.search(r"(?i)(?:-|\bnot )\Z", before))
+
+
+def time_range(match: Match[str], draft: Draft) -> str | None:
+    """Move a relative time from the query into the parameter `from`."""
+    duration = re.sub(r'[\s"]', "", quotes.revealed(match["ago"])).lower()
+    if durations.typed_ms(duration) is None:
+        return None
+    earlier = draft.parameters.get("from", duration)
+    is_required = _is_required(match)
+    if not (is_required and draft.is_on_messages) or earlier != duration:
+        draft.doubt()
+    narrower, wider = sorted((earlier, duration), key=lambda each: durations.typed_ms(each) or 0)
+    draft.parameters["from"] = narrower if is_required else wider
+    return ""
+
+
+def colon(match: Match[str], draft: Draft) -> str | None:
+    """Translate `name:value`, unless it is a text such as `db:5432`, whose first word is no field."""
+    typed, separator, value = match.groups()
+    builtin = names.builtin_for(typed)
+    is_usual_name = typed in ("level", "status", "service", "host", "message")
+    is_prose = separator == ": " and not (is_usual_name or value[0] == '"' or re.search(" (AND|OR) ", match.string))
+    if is_prose or builtin == "@time" or re.fullmatch(_ADDRESS_OR_LINE, match[0]):
+        return None
+    if typed.lower().lstrip("_@") in ("msg", "message"):
+        return f"msg{value}" if value[0] in "~=" else _in_text(value, draft)
+    if draft.is_stored(typed) and not draft.log.has_field(typed):
+        typed = typed.removeprefix("@")  # Datadog marks each attribute so.
+    name = draft.field_for(typed)
+    is_surely_test = typed == "status" or (separator != ": " and value[0] in '<>[{("')  # unlike `KeyError: "id"`
+    if not name and not is_surely_test:
+        return None
+
+    if re.fullmatch(rf"(?:[<>=~]|![=~]|(?:range|in)?[(\[{{]).*|{_REGEX}", value):
+        return _test(typed, value, draft)
+    value = re.sub(r"\\([/:-])", r"\1", value)
+    # In Lucene and LogsQL, a word also matches a part of a value.
+    may_be_part = name and not re.search(r'^\d|\*|^""', value)
+    whole_word = quotes.regex(rf"\b{re.escape(quotes.content(value))}\b")  # Those tools find only whole words.
+    if may_be_part and builtin in SUBJECTS and not draft.finds(f"{builtin}={value}"):
+        draft.doubt_if_found(f"{builtin}~{whole_word} {builtin}!={value}")
+    if may_be_part and not builtin and draft.finds(f"{name}={value}") is False and draft.finds(f"{name}=*{value}*"):
+        draft.doubt_if_found(f"{name}=*{value}* {name}!~{whole_word}")
+        return f"{typed}=*{value}*"
+    return f"{typed}={value}"
+
+
+def _in_text(words: str, draft: Draft) -> str:
+    """Words that were typed for the text alone. Here they search the fields too."""
+    if re.search(r"(?i)(?<!\bor)(?<!\band)(?<!\bnot) (?!or |and )", words):  # In Lucene, `(a b)` may be either word.
+        draft.doubt()
+    for word in re.findall(r'"[^"]*"|\w[^\s()]*', words) if words[0] != "/" else ():
+        if word.upper() not in ("AND", "OR", "NOT"):
+            draft.doubt_if_found(f"{word} -msg=*{word.rstrip('*')}*")
+    return words
+
+
+def _test(name: str, value: str, draft: Draft) -> str | None:
+    """The condition for a comparison, a range, a list or a regular expression after a colon."""
+    if re.match(r"[<>=~]|![=~]", value):
+        return name + value
+    if value.startswith(("[", "{", "range")):
+        if "," in value and not value.startswith("range"):  # It may be a list.
+            draft.doubt()
+        return _range(name, value.removeprefix("range"))
+    if listed := re.fullmatch(r"(?:in)?\((.*)\)", value):
+        return _group(name, listed[1], draft)
+    if re.fullmatch(_REGEX, value):
+        # Lucene matches a whole value or a whole word, by the type of the field. Other tools match any part.
+        field = draft.field_for(name)
+        pattern = value[1:-1]
+        draft.doubt_if_found(f"{field}~{quotes.regex(pattern)} {field}!~{quotes.regex(f'^({pattern})$')}")
+        if re.search("[/<@&~#]", quotes.revealed(pattern).replace("\\/", "")):  # a path, or an operator of Lucene
+            draft.doubt()
+        return f"{name}~{quotes.regex(pattern)}"
+    return None
+
+
+def _group(name: str, text: str, draft: Draft) -> str:
+    """The condition for `name:(…)`, which has a list of values or a boolean expression of them."""
+    if re.search(r"(?i)(?<!\bor)(?<!\band)(?<!\bnot)(?<!,) (?!or |and |[<>]|\d+\b)", text.strip()):
+        draft.doubt()  # A blank is OR in Lucene, AND in LogsQL, and a part of a phrase in KQL.
+    if not re.search(r"(?i)(?<!\S)(?:and |not |&&|[<>+!]|-(?!\d))", text):
+        if re.search(r"(?<!\S)-", text):  # a negative number, or an excluded one
+            draft.doubt()
+        return _list(name, "=", text)
+    tests = []
+    for prefix, word in re.findall(r"([-+!]?)(\S+)", re.sub(r"([<>]=?) ", r"\1", text)):
+        if word.upper() in ("AND", "OR", "NOT", "&&", "||"):
+            tests.append(word)
+        else:
+            tests.append(f"{prefix}{name}{'' if word[0] in '<>' else '='}{word}")
+    return f"({' '.join(tests)})"
+
+
+def _range(name: str, text: str) -> str | None:
+    match = re.fullmatch(_RANGE, text)
+    if not match:
+        return None
+    opening, low, high, closing = match.groups()
+    bounds = ((">=" if opening == "[" else ">", low), ("<=" if closing == "]" else "<", high))
+    tests = [name + operator + bound for operator, bound in bounds if bound != "*"]
+    return f"({' '.join(tests)})" if len(tests) > 1 else "".join(tests) or f"{name}=*"
+
+
+def value_list(match: Match[str], _draft: Draft) -> str:
+    return _list(match["name"], "!=" if match["not"] else "=", match["values"])
+
+
+def _list(name: str, operator: str, text: str) -> str:
+    values = [value for value in re.findall(r"[^\s,|()\[\]]+", text) if value.lower() != "or"]
+    return f"{name}{operator}({', '.join(values)})"
+
+
+def shape_list(match: Match[str], _draft: Draft) -> str:
+    shape, operator, values = match.groups()
+    conjunction = " OR " if operator == "=" else " "
+    return f"({conjunction.join(shape + operator + value.strip() for value in values.split(','))})"
+
+
+def like(match: Match[str], draft: Draft) -> str:
+    """Translate LIKE, `contains`, `startswith` and `endswith`. An `_` stays, because it is rarely a wildcard."""
+    name, negation, verb, value = match.groups()
+    text = quotes.content(value)
+    by_verb = {"contains": ["", text, ""], "startswith": [text, ""], "endswith": ["", text]}
+    parts = by_verb.get(verb.lower()) or text.split("%")
+    # Without a %, CloudWatch's `like` finds a part of the value, and SQL's only the whole.
+    if "\\" in text or (verb.lower() not in by_verb and (len(parts) == 1 or re.search(r"[_\[*?]", text))):
+        draft.doubt()
+    minus = "-" if negation else ""
+    inner = [part for part in parts if part]
+    if names.builtin_for(name) == "msg" and not _is_other_field(name, draft) and parts == ["", *inner[:1], ""]:
+        draft.doubt_guessed_name(name, "msg")
+        return minus + _in_text(quotes.hidden(f'"{"".join(inner)}"'), draft)
+    if re.fullmatch(r"[\w./:@-]*", "".join(parts)):
+        return f"{minus}{name}={'*'.join(parts)}"
+    return f"{minus}{name}~{quotes.regex('(?s)^' + '.*'.join(map(re.escape, parts)) + '$')}"
+
+
+def _is_other_field(name: str, draft: Draft) -> bool:
+    """True if a name such as `body` is a field of its own here, and not the text."""
+    return not names.is_surely(name, "msg") and bool(name in draft.made or draft.log.has_field(name))
+
+
+def status_class(match: Match[str], draft: Draft) -> str:
+    """Translate `5xx` and `5??`. A `*` also matches more or fewer digits, which only a status cannot have."""
+    name = match[1]
+    test = re.sub(r"(?<=\d)[xX?]+(?!\w)", "*", match[0].removeprefix(name))
+    field = draft.field_for(name)
+    if field != "status":
+        draft.doubt_if_found(f'{field}{test.removeprefix("!")} {field}!~"^...$"')
+    return name + test
+
+
+def status_as_level(match: Match[str], draft: Draft) -> str:
+    draft.doubt_if_found('status~"^[a-z]"')  # A status that holds words may be meant as it was typed.
+    return f"level{match[1]}"
+
+
+def null_test(match: Match[str], draft: Draft) -> str | None:
+    """Translate IS NULL, unless it is a text such as `value is null`, whose first word is no field."""
+    name, negation = match.groups()
+    if not draft.field_for(name):
+        return None
+    return f"{name}=*" if negation else f"-{name}=*"
+
+
+def star_outside(match: Match[str], draft: Draft) -> str | None:
+    stars = re.fullmatch(r"(\*?)([^*]+)(\*?)", quotes.content(match[3]))
+    if not stars or not (stars[1] or stars[3]) or match[1] == "@pattern" or draft.finds(f"{match[1]}={match[3]}"):
+        return None
+    return f'{match[1]}{match[2]}{stars[1]}"{stars[2]}"{stars[3]}'
+
+
+def without_index(match: Match[str], draft: Draft) -> str | None:
+    """Drop Splunk's `index=main`. If the log has a topic or a service of that name, it is meant."""
+    if not draft.is_stored("index") or draft.log.has_field("index") is not False:
+        return None
+    candidates = [] if match[1] == "*" else [f"@topic={match[1]}", f"@service={match[1]}"]
+    meant = next(filter(draft.finds, candidates), "")
+    if not meant and not (quotes.content(match[1]) in ("main", "*") and _is_required(match)):
+        draft.doubt()
+    return meant
+
+
+def source(match: Match[str], draft: Draft) -> str | None:
+    """Use @service or @host where it finds more.
+
+    A name such as `app` or `job` that finds something may be meant as it is. It is replaced only in a query that needs
+    a correction anyway, such as `{job="backup"}`, and only if no match is lost.
+    """
+    name, negation, test = match.groups()
+    derived = names.builtin_for(name)
+    is_required = not (negation or " OR " in match.string or re.search(r"(-|NOT )\(?$", match.string[: match.start()]))
+    if derived == "@service" and is_required:
+        draft.service_term = draft.service_term or derived + test
+    if derived not in SUBJECTS or not draft.is_stored(name) or derived + test in match.string:
+        return None
+    may_be_meant = derived != f"@{name}" and draft.finds(name + test) is not False
+    if may_be_meant:
+        may_widen = draft.sentences and draft.finds(f"{name}{test} -{derived}{test}") is False
+        if not may_widen:
+            return None
+    if not draft.finds(f"{derived}{test} -{name}{test}"):
+        return None
+    if may_be_meant:
+        draft.doubt()
+    elif not names.is_surely(name, derived):
+        # A name such as `job` surely stands for the service only if it is no field, and its value names a service.
+        is_one_name = re.fullmatch(r'=(?:[\w.-]+|"[^"]*"|\([\w., -]+\))', test)
+        if not is_one_name or draft.log.has_field(name) is not False:
+            draft.doubt()
+    return derived + negation + test
+
+
+def log_of_program(match: Match[str], draft: Draft) -> str | None:
+    """Select a program's lines by their file or their format if they name other services, such as its plug-ins."""
+    if not draft.is_on_messages or draft.log.has_service(quotes.content(match[1])) is not False:
+        return None
+    meant = next(filter(draft.finds, (f"collector.service={match[1]}", f"{FORMAT_FIELD}={match[1]}")), None)
+    if meant:
+        draft.doubt()
+    return meant
+
+
+def existing_service(match: Match[str], draft: Draft) -> str | None:
+    if not draft.is_on_messages or draft.log.has_service(typed := quotes.content(match[0])) is not False:
+        return None
+    plain_names = (name for name in draft.log.service_names() if re.fullmatch(r"[\w.-]+", name))
+    similar = [name for name in plain_names if names.is_mistyped(typed, name)]
+    if not similar:
+        return None
+    if len(similar) > 1 or not names.is_surely_mistyped(typed, similar[0]):
+        draft.doubt()
+    return similar[0]
+
+
+def pair_in_text(match: Match[str], draft: Draft) -> str | None:
+    is_missing = draft.is_stored(match[1]) and draft.log.has_field(match[1]) is False
+    quoted = quotes.phrase(match[0])
+    if not (is_missing and draft.finds(quoted)):
+        return None
+    draft.doubts += doubts.of_quoted_pair(quotes.revealed(match[0]))
+    return quoted
+
+
+def existing_field(match: Match[str], draft: Draft) -> str | None:
+    name = draft.field_for(match[0])
+    if not re.fullmatch(r"@?[\w./-]+", name) or name == "@time":
+        return None
+    draft.doubt_guessed_name(match[0], name)
+    has_bare_number = re.match(r"[!<>=]+\(?[\d.]+(?![\w.])", match.string[match.end() :])
+    # A number may be on another scale: Datadog's duration has nanoseconds, and syslog's severity counts downwards.
+    has_other_scale = names.unit_in(name) != names.unit_in(match[0]) or (name == "level" and name != match[0])
+    if has_bare_number and has_other_scale:
+        draft.doubt()
+    return name
+
+
+def existing_column(match: Match[str], draft: Draft) -> str | None:
+    name = draft.field_for(match[0])
+    needs_step = name == "@time" and re.match(r"top |stats .* by ", match.string[: match.start()])
+    if needs_step or not re.fullmatch(r"@?[\w.]+", name):
+        if draft.is_stored(match[0]):
+            draft.doubt()
+        return None
+    if name != match[0]:
+        draft.doubt_guessed_name(match[0], name)
+        draft.renamed[match[0]] = name
+    return name
+
+
+def source_column(match: Match[str], draft: Draft) -> str | None:
+    name = match[0]
+    if not draft.is_stored(name) or f"@{name}" in match.string or not draft.finds(f"@{name}=* -{name}=*"):
+        return None
+    draft.renamed[name] = f"@{name}"
+    return f"@{name}"
+
+
+def in_other_duration(match: Match[str], draft: Draft) -> str | None:
+    """Translate `request_time>0.5` for a log that has only `took_ms`. Both names must state their unit."""
+    name, operator, quantity = match.groups()
+    unit = names.unit_in(name)
+    if not unit or unit.kind != "duration" or draft.field_for(name):
+        return None
+    other = draft.similar_field(names.without_unit(name))
+    other_unit = names.unit_in(other)
+    number = quantities.number(quantity)
+    seconds = quantities.seconds(quantity) if number is None else number * unit.size
+    if not other_unit or other_unit.kind != "duration" or seconds is None:
+        return None
+    if names.without_unit(name) != names.without_unit(other):
+        draft.doubt()
+    return f"{other}{operator}{seconds / other_unit.size:.12g}"
+
+
+def in_unit_of_field(match: Match[str], draft: Draft) -> str | None:
+    name, operator, quantity = match.groups()
+    unit = names.unit_in(name)
+    amount = quantities.READERS[unit.kind](quantity) if unit else None
+    if unit is None or amount is None or (draft.is_stored(name) and draft.finds(f"{name}>=0") is False):
+        return None
+    return None if name in draft.made else f"{name}{operator}{amount / unit.size:.12g}"

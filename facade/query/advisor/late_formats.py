@@ -1,0 +1,179 @@
+"""Suggests the stage `format` if a query names a field or a level that older lines lack, and that their format gives.
+
+The stage is suggested only if a search has found such a line. Nodes are not asked about a query that names nothing
+which a format of its service may give. If a query has an answer that looks right, the result of the check is kept for a
+minute, because newer lines with the field may hide the older ones without it.
+
+A query for a level that names no service, such as that for the errors by service, is checked for the services that the
+configuration gives a format. Its suggestion selects one of them, because the format may misread the lines of others.
+"""
+
+import functools
+import re
+import time
+from collections.abc import Callable, Iterable
+
+from common.formats.lines.catalog import FormatCatalog, builtins
+from common.formats.lines.description import FORMAT_FIELD
+from common.formats.lines.matching import CompiledFormat
+from common.query import sources
+from common.query.dimensions import LEVEL
+from common.query.line_fields import CONTAINERS
+from common.query.outline import MARK, outline
+from common.query.parser import is_pipeline
+from common.query.stages.format import format_stage
+from common.query.tree import Builtin
+from facade.api.services import Services
+from facade.ingest.parsing.naming import names_in
+from facade.query import selection as query
+from facade.query.advisor.findings import Correction, MissedServices
+from facade.query.advisor.guesses import CorrectedQuery, quotes
+from facade.query.advisor.guesses.formats import LEVEL_NAME, UnformattedQuery, unformatted
+from facade.query.advisor.lookups import StoredLog, range_of
+
+KEPT_S = 60.0  # For so long, a check that has found nothing is not repeated for an answer that looks right.
+KEPT_CHECKS = 1_000
+MOST_SEARCHES = 6  # limit on the searches for a line, in one check
+
+
+def correction(
+    services: Services,
+    parameters: query.Parameters,
+    must_end: Callable[[], bool],
+    *,
+    has_matches: bool | None,
+    lacks_field: bool,
+    reads_stages: bool,
+) -> Correction | None:
+    """The query with the stage; None if it would add nothing.
+
+    `lacks_field` says that no message has a field which the query names. For the others, see `suggestions.for_answer`.
+    """
+    *others, text = query.as_list(parameters.get("q", ""))
+    has_named_services = any(description.services for description in services.formats.configured.values())
+    may_apply = lacks_field or has_named_services or "service" in text  # Otherwise the query is not parsed again.
+    typed = unformatted(text, has_topics=services.has_topics, reads_stages=reads_stages) if may_apply else None
+    if not typed or any("|" in other for other in others):  # Their stages would come first.
+        return None
+    columns = (name for key in ("by", "group", "of") for name in str(parameters.get(key, "")).split(","))
+    names = typed.names | {LEVEL_NAME if name == LEVEL else name for name in columns if name}
+    names -= {"service"}  # That one only selects the lines, so no format need be compiled for it.
+    is_for_all_services = not (typed.services or lacks_field)
+    if not names or (is_for_all_services and not (has_named_services and _level_tests(typed))):
+        return None
+
+    looks_right = has_matches is not False and not lacks_field
+    checked = services.format_checks
+    key = services.client.topics, repr([parameters.get(name) for name in ("q", "by", "group", "of", "from", "to")])
+    if looks_right and time.monotonic() < checked.get(key, 0.0):
+        return None
+    log = StoredLog(services, range_of(parameters), must_end)
+    if is_for_all_services:
+        if missed := _missed_services(services.formats, log, typed):
+            service, line_format = next(iter(missed.items()))
+            narrowed = typed.of_service(service)
+            suggestion = _suggestion(services, text, narrowed, line_format, LEVEL_NAME, reads_stages=reads_stages)
+            return MissedServices(suggestion, services=list(missed))
+    else:
+        for line_format in _candidates(services.formats, log, typed, names, lacks_field=lacks_field):
+            if name := _lacking_name(log, typed, line_format, names, looks_right=looks_right):
+                suggestion = _suggestion(services, text, typed, line_format, name, reads_stages=reads_stages)
+                # Without a service, the format might also fit the lines of other programs.
+                return Correction(suggestion, may_run=has_matches is False and bool(typed.services))
+    if len(checked) >= KEPT_CHECKS:
+        checked.clear()
+    checked[key] = time.monotonic() + KEPT_S
+    return None
+
+
+def _level_tests(typed: UnformattedQuery) -> list[str]:
+    return [each.text for each in typed.conjuncts if each.names == {LEVEL_NAME}]
+
+
+def _missed_services(catalog: FormatCatalog, log: StoredLog, typed: UnformattedQuery) -> dict[str, CompiledFormat]:
+    """The services with a line that matches only by the level which their configured format gives."""
+    test = " ".join(_level_tests(typed))
+    formats = [(service, each) for service in log.service_names() if (each := catalog.of_service(service))]
+    missed = {}
+    for service, line_format in formats[:MOST_SEARCHES]:
+        selection = typed.of_service(service).selection(_given(line_format, typed.names, may_be_pairs=True))
+        unread = f"{selection} -{FORMAT_FIELD}={quotes.phrase(line_format.name)}"
+        if log.finds(f"{MARK}{unread} -({test}) | {format_stage(line_format.name)} | where {test}"):
+            missed[service] = line_format
+    return missed
+
+
+def _candidates(
+    catalog: FormatCatalog, log: StoredLog, typed: UnformattedQuery, names: set[str], *, lacks_field: bool
+) -> list[CompiledFormat]:
+    """The formats of the query's services that may give one of some names."""
+    services = typed.services or list(log.service_names())
+    formats = _of_sources(catalog, services, services)
+    # A file or an image may name the format, too. Only a message tells those.
+    may_be_detected = lacks_field or (catalog.detects and not names.isdisjoint(_builtin_names()))
+    if not formats and may_be_detected:
+        newest = log.newest(" ".join(each.text for each in typed.conjuncts if each.is_on_service))
+        if newest:
+            of_service = sources.source_of(Builtin.SERVICE, "", newest.fields).values()
+            formats = _of_sources(catalog, of_service, names_in([newest.fields]))
+    return [line_format for line_format in formats if _given(line_format, names, may_be_pairs=lacks_field)]
+
+
+def _of_sources(catalog: FormatCatalog, services: Iterable[str], names: Iterable[str]) -> list[CompiledFormat]:
+    configured = [line_format.name for line_format in map(catalog.of_service, services) if line_format]
+    detecting = FormatCatalog(detects=True)  # The stage also works without that setting.
+    detected = [line_format.name for line_format in detecting.detected(names)]
+    return list(map(catalog.named, dict.fromkeys(configured + detected)))
+
+
+@functools.cache
+def _builtin_names() -> set[str]:
+    """The names of the fields that detected formats may give. It compiles none of them."""
+    described = (kind.pattern + kind.regexp + kind.extras for kind in builtins(detects=True).values() if kind.names)
+    return {name for texts in described for text in texts for name in re.findall(r"<([\w.]+)>", text)}
+
+
+def _given(line_format: CompiledFormat, names: set[str], *, may_be_pairs: bool) -> set[str]:
+    """Those of some names that a format gives. With `may_be_pairs`, those that its lines may name themselves, too."""
+    described = set(line_format.names)
+    if line_format.description.levels or line_format.description.level_field:
+        described.add(LEVEL_NAME)
+    if may_be_pairs and not described.isdisjoint(CONTAINERS):
+        described |= names - {LEVEL_NAME}
+    return (names & described) - {"service"}  # That one selects the lines.
+
+
+def _lacking_name(
+    log: StoredLog, typed: UnformattedQuery, line_format: CompiledFormat, names: set[str], *, looks_right: bool
+) -> str:
+    """A name that the format gives to some selected line, or changes so that the line matches; "" for none."""
+    given = _given(line_format, names, may_be_pairs=not looks_right)
+    tests = [(name, "level=*" if name == LEVEL_NAME else f"{quotes.phrase(name)}=*") for name in sorted(given)]
+    if LEVEL_NAME in given:  # A line may also have a wrong level, such as the default of syslog.
+        tests[:0] = [(LEVEL_NAME, test) for test in _level_tests(typed)]
+    selection = typed.selection(given)
+    if looks_right:  # Indexes rule out the lines that the format has read already.
+        selection += f" -{FORMAT_FIELD}={quotes.phrase(line_format.name)}"
+    for name, test in tests[:MOST_SEARCHES]:
+        if log.finds(f"{MARK}{selection} -({test}) | {format_stage(line_format.name)} | where {test}"):
+            return name
+    return ""
+
+
+def _suggestion(
+    services: Services,
+    text: str,
+    typed: UnformattedQuery,
+    line_format: CompiledFormat,
+    name: str,
+    *,
+    reads_stages: bool,
+) -> CorrectedQuery:
+    given = _given(line_format, typed.names, may_be_pairs=True)
+    meant = typed.with_format(line_format.name, given)
+    is_table = reads_stages and outline(meant, has_topics=services.has_topics).table is not None
+    if is_pipeline(text) or not is_table:
+        meant = MARK + meant
+    what = "their level" if name == LEVEL_NAME else f"the field {name}"
+    sentence = f"Some lines were stored without {what}, which the format {line_format.name} gives."
+    return CorrectedQuery(meant, {}, [sentence], is_table)

@@ -1,0 +1,135 @@
+"""Brief searches that tell hints and suggestions which fields and values the log has."""
+
+import time
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import replace
+
+from common.errors import RequestError, ServiceError
+from common.protocol.content import Message
+from common.protocol.messages import Page
+from common.protocol.search import Search
+from common.query.message import DecodedMessage
+from common.query.protocol.scans import Survey, Surveyed
+from common.query.protocol.search import encoded_search
+from common.query.text import NOTES, folded
+from common.query.tree import Builtin, Contains, Equals
+from common.telemetry.metrics import Timing
+from facade.api.services import Services
+from facade.query import fields
+from facade.query import selection as query
+from facade.query.advisor.guesses.draft import LogFacts
+from facade.query.client.scans import DividedScan
+
+CHECK_S = 2.0  # No search of one StoredLog goes on after this time.
+PROBE_S = 0.5  # A search whose answer is not essential leaves the rest of that time to the others.
+SERVICES = 200  # A mistyped name is compared with at most this many.
+SEEN_FIELDS = 1_000  # A facade remembers one message for each of at most this many fields.
+
+
+class StoredLog(LogFacts):
+    """The messages in the time range of `whole`. An answer is None if no node gives it in time."""
+
+    def __init__(self, services: Services, whole: query.Query, must_end: Callable[[], bool]) -> None:
+        self._services = services
+        self._whole = whole
+        self._must_end = must_end
+        self._ends_s = time.monotonic() + CHECK_S
+        self._fields: dict[str, bool | None] = {}
+        self._searches: dict[str, bool | None] = {}
+        self._names: list[str] | None = None
+
+    def has_field(self, name: str, /) -> bool | None:
+        """Also true for a field that only other times have, because its name is no mistake."""
+        if name not in self._fields:
+            exists = self.has_field_in_range(name)
+            if exists is False and (self._whole.after or self._whole.before):
+                exists = self.has_field_at_any_time(name)
+            self._fields[name] = exists
+        return self._fields[name]
+
+    def has_field_at_any_time(self, name: str) -> bool:
+        return bool(self._has_field(name, query.Query(), self._soon_s()))
+
+    def has_field_in_range(self, name: str) -> bool | None:
+        return self._has_field(name, self._whole, self._ends_s)
+
+    def finds(self, search: str, /) -> bool | None:
+        if search not in self._searches:
+            self._searches[search] = self.has_match(search, self._soon_s())
+        return self._searches[search]
+
+    def has_match(self, search: str, ends_s: float | None = None) -> bool | None:
+        """Like `finds`, but by default it may take all the remaining time."""
+        try:
+            parsed = query.search({"q": search}, has_topics=self._services.has_topics, formats=self._services.formats)
+        except RequestError:
+            return None
+        newest = self._newest(self._whole, parsed, ends_s or self._ends_s)
+        return None if newest is None else bool(newest)
+
+    def newest(self, search: str) -> DecodedMessage | None:
+        """The newest match of a valid search, if one is found soon."""
+        parsed = query.search({"q": search}, has_topics=self._services.has_topics)
+        entries = self._newest_entries(self._whole, parsed, self._soon_s())
+        return DecodedMessage(entries[0].msg, entries[0].fields) if entries else None
+
+    def field_names(self) -> Sequence[str]:
+        """Those of the newest messages."""
+        if self._names is None:
+            self._names = []
+            with suppress(ServiceError):
+                request = Survey(after=self._whole.after, before=self._whole.before)
+                survey = self._services.client.ask("logging-service", request, Surveyed)
+                self._names = [name for name, _ in survey.fields if name not in NOTES]
+        return self._names
+
+    def has_service(self, name: str, /) -> bool | None:
+        """Also true for a service that has messages only at other times."""
+        newest = self._newest(query.Query(), encoded_search(Equals(Builtin.SERVICE, folded(name))), self._soon_s())
+        return None if newest is None else bool(newest)
+
+    def service_names(self) -> Sequence[str]:
+        """Those of the newest messages."""
+        with suppress(ServiceError):
+            listed = fields.survey(self._services.client, Survey(name="@service"), SERVICES, Timing(), lambda: True)
+            return [value.value for field in listed.fields for value in field.values]
+        return ()
+
+    def _soon_s(self) -> float:
+        return min(self._ends_s, time.monotonic() + PROBE_S)
+
+    def _has_field(self, name: str, whole: query.Query, ends_s: float) -> bool | None:
+        """A field that was seen in the range needs no request."""
+        seen = self._services.seen_fields
+        key = self._services.client.topics, name
+        if key in seen and whole.after < seen[key] and (not whole.before or seen[key] < whole.before):
+            return True
+        newest = self._newest(whole, encoded_search(Contains(name, "")), ends_s)  # Every value contains "".
+        if newest:
+            if len(seen) >= SEEN_FIELDS:
+                seen.clear()
+            seen[key] = newest
+        return None if newest is None else bool(newest)
+
+    def _newest(self, whole: query.Query, search: Search, ends_s: float) -> str | None:
+        """The id of the newest match; "" if there is none, and None if that is unknown."""
+        entries = self._newest_entries(whole, search, ends_s)
+        return None if entries is None else next((entry.id for entry in entries), "")
+
+    def _newest_entries(self, whole: query.Query, search: Search, ends_s: float) -> Sequence[Message] | None:
+        if time.monotonic() >= ends_s or self._must_end():
+            return None
+        request = replace(whole, newest_first=True, search=search).request(1)
+        with suppress(ServiceError, RequestError), DividedScan(self._services.client, request, Page, wanted=1) as scan:
+            for page in scan:
+                if page.entries or page.next is None:
+                    return page.entries
+                if time.monotonic() >= ends_s or self._must_end():
+                    break
+        return None
+
+
+def range_of(parameters: query.Parameters) -> query.Query:
+    """A query for the whole time range of a request, without its search and its cursor."""
+    return query.parse({name: parameters[name] for name in ("from", "to") if name in parameters})

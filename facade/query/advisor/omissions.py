@@ -1,0 +1,125 @@
+"""Warns of messages that a search rightly leaves out, but that its author probably wants.
+
+For example, `level>=error` misses the lines of an access log that have a status of 500 and no level. An *omission*
+pairs such a narrow term with the condition that was probably *meant*. A second search looks for one message that only
+the latter finds, unless the nodes have ruled that out (`nodes.query.shortcuts.omissions`). It is brief, so without a
+hint there may still be such messages.
+"""
+
+import dataclasses
+import time
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+
+from msgspec.structs import replace
+
+from common import ids
+from common.errors import CostlyQueryError, ServiceError
+from common.protocol.messages import Page
+from common.protocol.search import TREE_CHARACTERS, Search
+from common.query.message import DecodedMessage
+from common.query.omissions import SERVER_ERROR, Omission, omissions_of, omitted_sources
+from common.query.plan import StagedQuery
+from common.query.protocol.search import encoded_search, staged_of
+from common.query.tree import And, Builtin, Condition, Equals, Not, Or, Regex
+from facade.client.client import Client
+from facade.query.advisor.findings import Findings, OmittedPair, OmittedServerErrors, OmittedSource, QueryFinding
+from facade.query.advisor.guesses import quotes
+from facade.query.advisor.lookups import range_of
+from facade.query.client.scans import DividedScan
+from facade.query.selection import Query
+
+SEARCH_S = 1.0  # After a search without matches, an example is sought for this long. Otherwise it gets one request.
+BEYOND_PAGE_MS = 3_600_000  # The newest page looks for omissions up to this long before its oldest message.
+
+
+def for_search(
+    client: Client, wanted: Query, must_end: Callable[[], bool], *, has_matches: bool, end: str | None = None
+) -> Findings:
+    """The narrow terms that alone keep a message in the range from matching. `end` is the cursor of the next page."""
+    staged = staged_of(wanted.search)
+    omissions = omissions_of(staged.condition)
+    if not omissions:
+        return []
+    whole = range_of(wanted.given)
+    if has_matches and end and wanted.newest_first:  # The newest page must not take longer as the log grows.
+        earliest_ms = max(ids.time_ms(end) - BEYOND_PAGE_MS, 0)
+        whole = dataclasses.replace(whole, after=max(whole.after, ids.first_id(earliest_ms)))
+
+    # Look for a message that the search does not find, but that it would find if its terms were widened. That implies
+    # `missed`, which is added only because it lets indexes prune.
+    missed = _missed_by_a_term(omissions)
+    omissions = list(map(_with_whole_pair, omissions))
+    omitted = And((missed, Not(staged.condition), _widened(staged.condition, omissions)))
+    limit_s = 0.0 if has_matches else SEARCH_S
+    return _search(client, whole, StagedQuery(omitted, staged.stages), omissions, must_end, limit_s=limit_s)
+
+
+def for_rule(client: Client, search: Search, must_end: Callable[[], bool]) -> Findings:
+    """A `service` or `host` that misses any message. Those that a rule waits for may not exist yet."""
+    omissions = omitted_sources(staged_of(search).condition)
+    if not omissions:
+        return []
+    return _search(client, Query(), _missed_by_a_term(omissions), omissions, must_end, limit_s=0.0)
+
+
+def _missed_by_a_term(omissions: Sequence[Omission]) -> Condition:
+    return Or(tuple(omission.missed for omission in omissions))
+
+
+def _with_whole_pair(omission: Omission) -> Omission:
+    """Narrow an omission to the texts that have its whole pair: `user=eve` does not mean `user=evelyn`."""
+    if not omission.pair:
+        return omission
+    whole = Regex(Builtin.TEXT, quotes.whole_pair(omission.pair))
+    return omission._replace(meant=And((omission.meant, whole)))
+
+
+def _widened(condition: Condition, omissions: Sequence[Omission]) -> Condition:
+    """The condition that also finds what was meant."""
+    match condition:
+        case And(operands) | Or(operands):
+            return type(condition)(tuple(_widened(operand, omissions) for operand in operands))
+    meant = [omission.meant for omission in omissions if omission.term == condition]
+    return Or((condition, *meant)) if meant else condition
+
+
+def _search(
+    client: Client,
+    wanted: Query,
+    omitted: Condition | StagedQuery,
+    omissions: Sequence[Omission],
+    must_end: Callable[[], bool],
+    *,
+    limit_s: float,
+) -> Findings:
+    """Search the range of `wanted` for the newest message that is `omitted`, and return the findings about it.
+
+    There are none if no message is found within `limit_s`, or if no node answers. At least one request is made.
+    """
+    if isinstance(omitted, StagedQuery) and not omitted.stages:
+        omitted = omitted.condition
+    search = encoded_search(omitted)
+    if len(search.tree) > TREE_CHARACTERS or must_end():
+        return []
+    request = replace(wanted.request(1), search=search, newest_first=True)
+    ends_s = time.monotonic() + limit_s
+    with suppress(ServiceError, CostlyQueryError), DividedScan(client, request, Page, wanted=1) as scan:
+        for page in scan:
+            if page.entries:
+                entry = page.entries[0]
+                example = DecodedMessage(entry.msg, entry.fields)
+                findings = [_finding(omission) for omission in omissions if example.satisfies(omission.missed)]
+                return list(dict.fromkeys(findings))  # Several omissions may have the same finding.
+            if time.monotonic() >= ends_s or must_end():
+                break
+    return []
+
+
+def _finding(omission: Omission) -> QueryFinding:
+    term, meant, pair = omission
+    if pair:
+        return OmittedPair(pair)
+    if meant == SERVER_ERROR:
+        return OmittedServerErrors()
+    return OmittedSource(str(term.subject), term.text if isinstance(term, Equals) else None)

@@ -1,0 +1,153 @@
+"""What the text of a query alone tells the advisor: its ambiguities, and which names are worth a search.
+
+This is all that a correct query passes through, and the result is kept for its next request. It does not depend on the
+answer: under OR or a negation, a mistake changes the result without making it empty.
+"""
+
+import functools
+import re
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
+
+from common.protocol.search import Search
+from common.query import networks, parser, reference
+from common.query.dimensions import LEVEL, TEXT, is_field, skeleton_field
+from common.query.outline import MARK
+from common.query.parts import joined, read_pipeline
+from common.query.plan import StagedQuery, is_changed
+from common.query.protocol.search import staged_of
+from common.query.schema import TIME, is_internal
+from common.query.sources import SUBJECTS
+from common.query.tree import And, Builtin, Condition, Equals, Not, Or, Subject, subjects, terms
+from facade.query.advisor import guesses
+from facade.query.advisor.findings import Ambiguity, Pitfall
+
+# A text in quotes. Its `owner` is what makes it a pattern rather than a phrase, such as ~ or `| extract`.
+_QUOTED = re.compile(r'(?P<owner>~|@pattern!?=|\|\s*(?:extract|regexp)\s*)?"(?:[^"\\]|\\.)*"', re.DOTALL)
+_LIKE_NETWORK = r"(\d+(\.\d+){2,3}|[\da-f:]*::)/[\d.]+"
+_ESCAPE_IN_PATH = r'"[^"]*(?<!\\)\\[nrt]\w'
+_WORD_START = r"(?<!\S)(?:-?\(|(?:AND|OR|NOT)\()*-?"  # with its parentheses and negations
+_PITFALLS = {  # A group has the part that the hint quotes.
+    Pitfall.ESCAPED_STAR: r"(?<![^\s(])[^\s=~\\]*\\\*",
+    Pitfall.NEGATIVE_NUMBER: r"\w (-\d+)(?!\S)",
+    Pitfall.NETWORK_AS_WORD: rf"{_WORD_START}(\d+(?:\.\d+){{3}}/\d\d?)(?![^\s)])",
+    Pitfall.TIME_AS_WORD: r"(?<![^\s(])(?:_time|@timestamp):",
+    Pitfall.OTHER_LANGUAGE: r'\{\s*[\w.]+\s*[=!]~?=?\s*"|(?i:\Aselect\s.*\sfrom\s)',
+    Pitfall.STAGE_AS_WORDS: r'\A(?!\s*>\s)[^|]*(?<!\S)\|(?!\s+(?:extract|regexp)\s*")',
+    Pitfall.PIPE_IN_WORD: r"(?<!\S)[^\s~|]*[^\s~|\")]\|\s*(?:\s|\w+[=~<>!])",
+    Pitfall.LEADING_STAR: rf'{_WORD_START}(\*+[^\s*)"][^\s)"]{{0,100}})',
+    Pitfall.ONLY_STARS: rf"{_WORD_START}\*\*+(?![^\s)])",
+}
+_EXCLUDED_SOURCE = re.compile(r"(?:-|NOT )\(?(?:service|host) ?[=~]|(?<![\w@.])(?:service|host) ?![=~]")
+
+
+class Suspicions(NamedTuple):
+    """What may be wrong with a typed search.
+
+    Attributes:
+        topics: the names after `@topic=`.
+        fields: the stored fields that it reads.
+        optional_fields: those that a match need not have. A match proves that the others exist.
+    """
+
+    ambiguity: Ambiguity | None = None
+    topics: tuple[str, ...] = ()
+    fields: tuple[str, ...] = ()
+    optional_fields: tuple[str, ...] = ()
+
+
+@functools.lru_cache(maxsize=256)
+def screen(search: Search, *texts: str) -> Suspicions:
+    """Examine a search and the values of `q` that it was made of. One without `q` comes from a program."""
+    if not any(texts):
+        return Suspicions()
+    staged = staged_of(search)
+    topics = []
+    reads_level = False
+    reads_fields = bool(staged.stages)
+    for term, _ in terms(staged.conditions):
+        reads_level |= term.subject is Builtin.LEVEL
+        reads_fields |= isinstance(term.subject, str)
+        if isinstance(term, Equals):
+            if re.fullmatch(_LIKE_NETWORK, term.text) and not networks.parsed(term.text):
+                return Suspicions(Ambiguity(Pitfall.INVALID_NETWORK))
+            if term.subject is Builtin.TOPIC:
+                topics.append(term.text)
+    ambiguity = _ambiguity(texts)
+    if ambiguity or not reads_fields:
+        return Suspicions(ambiguity, tuple(topics))
+
+    # `@level=error` needs no field of that name.
+    fields = tuple(name for name in _stored_fields(staged) if not (reads_level and name == LEVEL))
+    required = _required_fields(staged.condition)
+    return Suspicions(None, tuple(topics), fields, tuple(name for name in fields if name not in required))
+
+
+@functools.lru_cache(maxsize=256)
+def may_need_suggestion(*texts: str) -> bool:
+    """True if a query may need a suggestion even without a finding. The caller checks for configured formats."""
+    # A query that selects a service may need the stage `format`. Letters beyond ASCII may be stored as escapes.
+    return any(
+        "service" in text or not text.isascii() or excludes_source(text) or guesses.may_be_foreign(text)
+        for text in texts
+    )
+
+
+def excludes_source(text: str) -> bool:
+    """True for a query such as `host!=a`, which keeps the messages that name this host in another way."""
+    return bool(_EXCLUDED_SOURCE.search(text))
+
+
+def _ambiguity(texts: Iterable[str]) -> Ambiguity | None:
+    typed = "\n".join(map(_with_spaced_stages, texts))
+    # Remove the patterns of stages, regular expressions and `@pattern`, and then all other texts in quotes.
+    typed = _QUOTED.sub(lambda quoted: f'{quoted["owner"]}""' if quoted["owner"] else quoted[0], typed)
+    if re.search(_ESCAPE_IN_PATH, typed):
+        return Ambiguity(Pitfall.ESCAPE_IN_PATH)
+    unquoted = _QUOTED.sub(lambda quoted: (quoted["owner"] or "") + ('"*"' if "*" in quoted[0] else '""'), typed)
+
+    for pitfall, pattern in _PITFALLS.items():
+        if match := re.search(pattern, unquoted):
+            return Ambiguity(pitfall, *match.groups())
+    for name in re.findall(r"(?<![^\s(])(\w+)\([^()\s]*\)[^\s<>=!~]*[<>=!~]", unquoted):  # such as `len(path)>5`
+        if any(entry.name == name for entry in reference.scalars()):
+            return Ambiguity(Pitfall.CALL_AS_WORD, name)
+    return None
+
+
+def _with_spaced_stages(text: str) -> str:
+    """A pipeline with spaces around each `|` that begins a stage, so that no hint takes one for a part of a value."""
+    return MARK + joined(read_pipeline(text, has_topics=False).parts) if parser.is_pipeline(text) else text
+
+
+def _stored_fields(staged: StagedQuery) -> Iterator[str]:
+    """The fields that a search reads from stored messages."""
+    yield from (subject for subject in subjects(staged.condition) if isinstance(subject, str))
+    for index, stage in enumerate(staged.stages):
+        read = (subject for subject in stage.reads() if not is_changed(subject, staged.stages[:index]))
+        if stage.conditions():
+            # The subject of a term is the name of a field, whatever it looks like.
+            yield from (name for name in read if isinstance(name, str))
+        else:
+            yield from fields_behind(read)
+
+
+def fields_behind(names: Iterable[Subject]) -> Iterator[str]:
+    """The stored fields that some names of a stage or of a grouping stand for. `@host` and the like need none."""
+    for name in names:
+        if isinstance(name, str) and name not in (*SUBJECTS, TIME, f"@shape({TEXT})") and not is_internal(name):
+            field = name if is_field(name) else skeleton_field(name)  # @shape(path) stands for the field path.
+            if field:
+                yield field
+
+
+def _required_fields(condition: Condition) -> set[Subject]:
+    """The subjects that every matching message must have."""
+    match condition:
+        case And(operands):
+            return set[Subject]().union(*map(_required_fields, operands))
+        case Or(operands):
+            return set.intersection(*map(_required_fields, operands)) if operands else set()
+        case Not():
+            return set()
+    return {condition.subject}

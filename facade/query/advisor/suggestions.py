@@ -1,0 +1,261 @@
+"""Adds the corrected query to answers and to syntax errors, and decides whether a client should run it.
+
+`guesses` makes the corrections, `late_formats` adds the stage `format`, and `escapes` a second spelling. The nodes are
+asked only if something is suspicious already: the spelling, a finding, or a group without a value.
+"""
+
+import functools
+import re
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+
+import falcon
+
+from common.errors import QueryError, RequestError
+from common.query.outline import outline
+from common.query.syntax.conditions import QUERY_CHARACTERS
+from facade.api import json_body
+from facade.api.schema import Advised
+from facade.api.services import Services
+from facade.query import selection as query
+from facade.query.advisor import escapes, guesses, late_formats, screening
+from facade.query.advisor.findings import (
+    Ambiguity,
+    Correction,
+    Findings,
+    ForeignSpelling,
+    MissingField,
+    OmittedServerErrors,
+    OmittedSource,
+    Pitfall,
+    QueryFinding,
+    members_of,
+)
+from facade.query.advisor.guesses import CorrectedQuery, doubts, quotes, rewrites, terms
+from facade.query.advisor.guesses.draft import Draft
+from facade.query.advisor.lookups import StoredLog, range_of
+
+Handler = Callable[[Services, falcon.Request, falcon.Response], None]
+
+_PLAIN_SOURCE = re.compile(r"(?<![\w@.])(?:service|host)\b")
+_NEGATION_OR_CHOICE = re.compile(r"(?<![^\s(])(?:-[^\s>-]|NOT\b|OR\b)|![=~]")
+_spelling = functools.lru_cache(maxsize=256)(guesses.corrected)
+
+
+def get(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+    """`GET /v1/suggestion`: the correction of any text that a person has typed."""
+    query.refuse_unknown(request.params, ("q", "from", "to", query.TOPIC))
+    query.options(request.params)
+    text = query.single({"q": request.params.get("q", "")})["q"]
+    if len(text) > QUERY_CHARACTERS:
+        raise RequestError(f"a query has at most {QUERY_CHARACTERS} characters, and this one has {len(text)}")
+    must_end = request.context.must_end
+    has_matches = None
+    try:
+        reads_stages = bool(outline(text, has_topics=services.has_topics).stages)
+    except QueryError:
+        reads_stages = True
+        has_matches = False
+    correction = _correction(services, request.params, must_end, has_matches=has_matches, reads_stages=reads_stages)
+    if not correction and has_matches is None:
+        correction = late_formats.correction(
+            services, request.params, must_end, has_matches=None, lacks_field=False, reads_stages=reads_stages
+        ) or escapes.correction(services, request.params, must_end, has_matches=None, reads_stages=reads_stages)
+    json_body.answer(response, Advised(**members_of([correction] if correction else [])))
+
+
+def for_answer(
+    services: Services,
+    parameters: query.Parameters,
+    findings: Findings,
+    must_end: Callable[[], bool],
+    *,
+    has_matches: bool | None,
+    reads_stages: bool = False,
+    lacks_values: bool = False,
+) -> Findings:
+    """The correction of a valid request, or else the given `findings`.
+
+    `has_matches` is None if the answer covers only a part of the range, and has no match. `lacks_values` says that some
+    matches lack a field that they are grouped by. `reads_stages` is as in `guesses.corrected`.
+    """
+    *others, text = query.as_list(parameters.get("q", ""))
+    spelling = _spelling(text, has_topics=services.has_topics, reads_stages=reads_stages)
+    if not spelling:
+        lacks_field = any(isinstance(finding, MissingField) for finding in findings)
+        correction = late_formats.correction(
+            services, parameters, must_end, has_matches=has_matches, lacks_field=lacks_field, reads_stages=reads_stages
+        )
+        if correction:
+            return [correction]
+    # Most searches for errors omit 5xx lines. That shows no mistake, but may hide the finding about a source.
+    is_suspicious = _PLAIN_SOURCE.search(text) if findings == [OmittedServerErrors()] else findings
+    misses_program = has_matches is False and _misses_program(services, parameters, text, must_end)
+    if spelling or is_suspicious or misses_program or lacks_values or screening.excludes_source(text):
+        correction = _correction(services, parameters, must_end, has_matches=has_matches, reads_stages=reads_stages)
+        if correction and lacks_values and _only_regroups(text, correction.meant):
+            return [*filter(_outlasts_regrouping, findings), correction]
+        if correction:
+            return [correction]
+    if spelling and not findings and (has_matches is False or _NEGATION_OR_CHOICE.search(text)):
+        findings = _for_unknown_names(services, parameters, text, must_end)
+    findings = findings or for_spelling(services, others)
+    correction = escapes.correction(services, parameters, must_end, has_matches=has_matches, reads_stages=reads_stages)
+    return [*findings, correction] if correction else findings
+
+
+def for_spelling(services: Services, texts: Sequence[str]) -> Findings:
+    """The first of some searches that is spelled as in another tool. It costs no request."""
+    for text in texts:
+        if meant := _spelling(text, has_topics=services.has_topics):
+            return [ForeignSpelling(meant)]
+    return []
+
+
+def for_rule(
+    services: Services, text: str, must_end: Callable[[], bool], *, by: Sequence[str] = (), is_table: bool = False
+) -> CorrectedQuery | None:
+    """The correction of a rule's query and its `by`, in the form to store. The query need not be valid."""
+    correct = functools.partial(guesses.corrected, text, has_topics=services.has_topics, reads_stages=is_table)
+    log = StoredLog(services, query.Query(), must_end)
+    suggestion = correct(log, columns={"by": ",".join(by)} if by and not is_table else None)
+    if not suggestion and (spelling := correct()) and not log.finds(text):
+        suggestion = spelling  # A rule may wait for a field that no message has yet.
+    if suggestion and suggestion.is_table:
+        return suggestion._replace(query=outline(suggestion.query, has_topics=services.has_topics).stored)
+    return suggestion
+
+
+@contextmanager
+def correcting(
+    services: Services, parameters: query.Parameters, must_end: Callable[[], bool], *, reads_stages: bool = False
+) -> Iterator[None]:
+    """Add the suggestion to a QueryError that is raised inside."""
+    try:
+        yield
+    except QueryError as error:
+        correction = _correction(services, parameters, must_end, has_matches=False, reads_stages=reads_stages)
+        if not correction:
+            raise
+        raise QueryError(f"{error}. {correction.text()}", error.position, members_of([correction])) from error
+
+
+def corrects_errors(handler: Handler) -> Handler:
+    """Decorate a handler whose parameter `q` is a search with `correcting`."""
+
+    @functools.wraps(handler)
+    def handle(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+        try:
+            handler(services, request, response)
+        except QueryError:
+            is_count = request.uri_template == "/v1/counts"  # Only there does `by` name a field.
+            parameters = {name: value for name, value in request.params.items() if is_count or name != "by"}
+            with correcting(services, parameters, request.context.must_end):
+                raise
+
+    return handle
+
+
+def _correction(
+    services: Services,
+    parameters: query.Parameters,
+    must_end: Callable[[], bool],
+    *,
+    has_matches: bool | None,
+    reads_stages: bool,
+) -> Correction | None:
+    *others, text = query.as_list(parameters.get("q", ""))
+    has_topics = services.has_topics
+    new_log = functools.partial(StoredLog, services, range_of(parameters), must_end)
+    correct = functools.partial(
+        guesses.corrected,
+        log=new_log(),
+        has_topics=has_topics,
+        reads_stages=reads_stages,
+        columns=_columns(parameters),
+        other_queries=others,
+    )
+    suggestion = correct(text)
+    log = new_log()  # The decision gets its own time.
+    search = _search_of(text, has_topics=has_topics) if reads_stages else text
+    phrase = quotes.phrase(text.strip())
+
+    # A pasted piece of a line may be invalid, or may miss its own line, as `exit code -9` does.
+    may_miss_itself = not has_matches and re.search(r'[=<>~()"]|(?<!\S)-|NOT|AND|OR', text)
+    needs_quotes = may_miss_itself and not _is_phrase(text) and log.finds(phrase) and not log.finds(search)
+    if not needs_quotes and suggestion and "|" not in text and not _is_phrase(text) and text.strip():
+        # The correction of a pasted piece may find nothing, as `port 80 NOT free` does.
+        needs_quotes = log.finds(suggestion.query) is False and log.finds(phrase)
+    if needs_quotes:
+        quoted = correct(phrase) or CorrectedQuery(phrase, {}, ())
+        sentences = ["Messages have this in their text, so quote it.", *quoted.sentences]
+        suggestion = quoted._replace(sentences=sentences, doubts=doubts.of_quoted_pair(text.strip()))
+    if not suggestion:
+        return None
+
+    if not doubts.are_dispelled(suggestion.doubts, log):
+        return Correction(suggestion._replace(sentences=[*suggestion.sentences, doubts.WARNING]))
+    if has_matches is None:
+        has_matches = log.has_match(search)
+    may_run = has_matches is False or _is_safe(log, search, _search_of(suggestion.query, has_topics=has_topics))
+    return Correction(suggestion, may_run)
+
+
+def _misses_program(services: Services, parameters: query.Parameters, text: str, must_end: Callable[[], bool]) -> bool:
+    """True if a query takes a program for a service, although its lines are stored under other names."""
+    term = re.search(rewrites.SERVICE_TERM, quotes.hidden(text))
+    return bool(term and terms.log_of_program(term, Draft(StoredLog(services, range_of(parameters), must_end))))
+
+
+def _only_regroups(text: str, meant: CorrectedQuery) -> bool:
+    """True if a suggestion changes only the groups, as from `service` to `@service`."""
+    typed, suggested = (re.sub(r"[@\s]", "", each) for each in (text or "*", meant.query))
+    return typed == suggested and "of" not in meant.parameters
+
+
+def _outlasts_regrouping(finding: QueryFinding) -> bool:
+    """True for a finding that the grouping has not caused, such as skipped values."""
+    if isinstance(finding, MissingField):
+        return finding.name not in ("service", "host", "level")
+    return not isinstance(finding, OmittedSource | OmittedServerErrors)
+
+
+def _is_phrase(text: str) -> bool:
+    return bool(re.fullmatch(r'\s*"[^"]*"\s*', quotes.hidden(text)))
+
+
+def _is_safe(log: StoredLog, typed: str, meant: str) -> bool:
+    """True if a search may be replaced although it finds something, because it is no pasted piece of a line."""
+    if typed in (meant, ""):
+        return True
+    if log.finds(quotes.phrase(typed.strip())) is not False:
+        return False
+    # With a negation or OR, a mistake does not make the result empty. Any other search must keep all its matches.
+    return bool(_NEGATION_OR_CHOICE.search(quotes.hidden(typed))) or log.finds(f"({typed}) -({meant})") is False
+
+
+def _search_of(text: str, *, has_topics: bool) -> str:
+    with suppress(QueryError):
+        return outline(text, has_topics=has_topics).search
+    return text
+
+
+def _columns(parameters: query.Parameters) -> Mapping[str, str]:
+    """The parameters of a count that name fields. A list in `by` has alternatives, which need not all exist."""
+    columns = {name: str(parameters[name]) for name in ("by", "group", "of") if parameters.get(name)}
+    if "," in columns.get("by", ""):
+        del columns["by"]
+    return columns
+
+
+def _for_unknown_names(
+    services: Services, parameters: query.Parameters, text: str, must_end: Callable[[], bool]
+) -> Findings:
+    """The first `name:value` that has no correction, because there is no such field."""
+    log = StoredLog(services, range_of(parameters), must_end)
+    for name in re.findall(
+        r"(?<![^\s(-])(?!(?:localhost|\w+\.\S+):\d)@?([^\W\d][\w.-]*+):(?!//)\S", quotes.hidden(text)
+    ):
+        if log.has_field_in_range(name) is False:
+            return [Ambiguity(Pitfall.COLON_AS_TEXT, name)]
+    return []

@@ -1,0 +1,126 @@
+"""Warns of values that a comparison or a statistic cannot read, and therefore leaves out.
+
+A second search looks for one example, unless the nodes have found all values readable
+(`nodes.query.shortcuts.readability`).
+"""
+
+import dataclasses
+import time
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from common import ids
+from common.errors import CostlyQueryError, ServiceError
+from common.protocol.messages import Page
+from common.protocol.search import TREE_CHARACTERS
+from common.query.message import DecodedMessage
+from common.query.message_row import MessageRow
+from common.query.plan import StagedQuery
+from common.query.protocol.search import encoded_search, staged_of
+from common.query.readability import lenient, unreadable_tests
+from common.query.stages.where import Where
+from common.query.text import composed
+from common.query.tree import And, Condition, Or, Unreadable
+from facade.client.client import Client
+from facade.query.advisor.findings import FieldUse, Findings, UncheckedValues, UnreadableExample
+from facade.query.client.scans import DividedScan
+from facade.query.presenter import after_stages
+from facade.query.selection import Query
+
+SEARCH_S = 2.0  # An example is sought for at most this long.
+
+
+class _Suspect(NamedTuple):
+    """A place in a query at which a value may be unreadable, such as "fast" in `took_ms>100`.
+
+    Attributes:
+        query: selects the messages to examine.
+        depth: the number of its stages that run before the tests.
+        tests: for each value that is read there, the condition that finds a message in which it is unreadable.
+        use: what reads the values.
+    """
+
+    query: StagedQuery
+    depth: int
+    tests: dict[Unreadable, Condition]
+    use: FieldUse
+
+
+def for_comparisons(client: Client, wanted: Query, must_end: Callable[[], bool], end: str | None = None) -> Findings:
+    """A value that no comparison can read, in a message that the other conditions allow.
+
+    With the cursor at the `end` of a response, only the values up to there are checked.
+    """
+    return _search(client, _until(wanted, end), _suspects(staged_of(wanted.search)), must_end)
+
+
+def for_statistics(
+    client: Client, wanted: Query, field: str, must_end: Callable[[], bool], end: str | None
+) -> Findings:
+    """Like `for_comparisons`, for a match whose field is no number."""
+    staged = staged_of(wanted.search)
+    term = Unreadable(composed(field), "number")
+    suspect = _Suspect(staged, len(staged.stages), {term: term}, FieldUse.STATISTICS)
+    return _search(client, _until(wanted, end), [suspect], must_end)
+
+
+def _until(wanted: Query, end: str | None) -> Query:
+    """The part of a query's range that a response with the cursor `end` has covered; all of it without a cursor."""
+    if not end:
+        return wanted
+    if wanted.newest_first:
+        return dataclasses.replace(wanted, after=max(wanted.after, ids.first_id(ids.time_ms(end))))
+    return dataclasses.replace(wanted, before=ids.following(end))
+
+
+def _suspects(staged: StagedQuery) -> Iterator[_Suspect]:
+    """What to look for before the stages, and before each of them."""
+    tolerant = staged.with_conditions(lenient)
+    if tests := unreadable_tests(staged.condition):
+        yield _Suspect(tolerant, 0, tests, FieldUse.CONDITION)
+    for depth, stage in enumerate(staged.stages):
+        tests = stage.unreadable_tests()
+        if tests and stage.conditions():
+            yield _Suspect(tolerant, depth, tests, FieldUse.CONDITION)
+        elif tests:  # the later filters would drop a message for the result that it lacks
+            yield _Suspect(replace(tolerant, stages=tolerant.stages[:depth]), depth, tests, FieldUse.STAGE)
+
+
+def _search(client: Client, wanted: Query, suspects: Iterable[_Suspect], must_end: Callable[[], bool]) -> Findings:
+    """The newest unreadable value in the range. There is no finding if no node answers."""
+    ends_s = time.monotonic() + SEARCH_S
+    for staged, depth, tests, use in suspects:
+        search = encoded_search(_narrowed(staged, depth, Or(tuple(tests.values()))))
+        if len(search.tree) > TREE_CHARACTERS or must_end():
+            break
+        request = replace(wanted.request(1), search=search, newest_first=True)
+        with suppress(ServiceError, CostlyQueryError), DividedScan(client, request, Page, wanted=1) as scan:
+            for page in scan:
+                if page.entries:
+                    # Nodes send a message as it is stored, so run the earlier stages again to get the tested value.
+                    earlier = encoded_search(replace(staged, stages=staged.stages[:depth]))
+                    entry = page.entries[0]
+                    message = DecodedMessage(entry.msg, entry.fields, entry.topic, entry.id)
+                    example = _value_in(after_stages(message, earlier, client.scheduler), tests)
+                    return [UnreadableExample(*example, use)] if example else []
+                if page.next and (time.monotonic() >= ends_s or must_end()):
+                    return [UncheckedValues(page.next)]
+    return []
+
+
+def _narrowed(staged: StagedQuery, depth: int, condition: Condition) -> StagedQuery:
+    """The query with a further condition after `depth` stages."""
+    if not depth:
+        return replace(staged, condition=And((condition, staged.condition)))
+    return replace(staged, stages=(*staged.stages[:depth], Where(condition), *staged.stages[depth:]))
+
+
+def _value_in(row: MessageRow, tests: dict[Unreadable, Condition]) -> tuple[Unreadable, str] | None:
+    """The first term whose value in a row is unreadable, and that value; None if there is none."""
+    for term, test in tests.items():
+        if row.satisfies(test):
+            return term, str(row.field(term.subject) if isinstance(term.subject, str) else row.read(term.subject))
+    return None

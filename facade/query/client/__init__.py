@@ -1,0 +1,1 @@
+"""What queries ask of the nodes, through `facade.client`: divided scans, tables, and one reader for all followers."""

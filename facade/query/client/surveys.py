@@ -1,0 +1,23 @@
+"""Merges the replies to a Survey, for field lists and comparisons."""
+
+from collections import defaultdict
+
+from common.query.protocol.scans import Surveyed
+from common.query.reducers.summaries import Summary
+from facade.query.client.scans import Merger
+
+
+class FieldMerger(Merger[Surveyed]):
+    """The number of messages, and a summary of the values of each field."""
+
+    def __init__(self) -> None:
+        self.messages = 0
+        self.fields: dict[str, Summary] = defaultdict(Summary)
+        self.truncated: list[set[str]] = []  # the names in each reply that has left others out
+
+    def add(self, reply: Surveyed) -> None:
+        self.messages += reply.messages
+        for name, summary in reply.fields:
+            summary.add_to(self.fields[name])
+        if reply.has_more:
+            self.truncated.append({name for name, _ in reply.fields})

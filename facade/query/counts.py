@@ -1,0 +1,379 @@
+"""`GET /v1/counts`: the messages in each step of time, in groups, with statistics of a numeric field.
+
+A *step* is one interval of the time axis, such as an hour. The nodes scan the range piece by piece, and each reply has
+a summary of each step that it touches. A reply may end within a step, so the facade merges the summaries of such a
+step before it lists the step's groups (`facade.query.groups`).
+"""
+
+import re
+import time
+from collections import Counter, defaultdict
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import NamedTuple
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from common import ids
+from common.client.discovery import LOGGING
+from common.client.progress import LONGEST_QUESTION_S
+from common.errors import RequestError, UnavailableError
+from common.formats.lines.catalog import FormatCatalog
+from common.protocol.content import NAME_CHARACTERS
+from common.protocol.messages import PAGE_MESSAGES
+from common.query import dimensions
+from common.query.protocol.scans import COUNTED_VALUES, Count, Counted
+from common.query.protocol.summaries import FinalSteps
+from common.query.reducers.histograms import MOST_BINS
+from common.query.reducers.summaries import KEPT_VALUES, STATISTIC, Summary
+from common.query.reducers.templates import Paced
+from common.query.sketch import PERCENT
+from common.query.steps import ALL_MS, SHORTEST_COUNTED_MS, step_at
+from common.telemetry.metrics import Timing
+from common.times import zone_of
+from facade.analysis.patterns import PatternSearch
+from facade.api.responses import SEARCH_S
+from facade.api.schema import CountedStep, Counts
+from facade.client.client import Client
+from facade.query import selection as query
+from facade.query.client.scans import DividedScan, Merger
+from facade.query.groups import Listing, merge_similar, plain_step_of, step_of
+
+OWN_PARAMETERS = ("step", "by", "top", "tz", "of", "percentiles", "group", "sort", "bins")
+PARAMETERS = (*OWN_PARAMETERS, "after", "from", "to", *query.SEARCH)
+PERCENTILES = f"{PERCENT}(,{PERCENT}){{0,9}}"
+SORT = f"messages|{STATISTIC}"
+STEP_POINTS = 2_000_000  # The groups of a step keep at most this many exact numbers. Beyond it, they become sketches.
+UNDIVIDED_S = 0.25  # A node answers a scan that takes up to this long in one reply.
+
+
+class _LossyDivisionError(Exception):
+    """A step has too many values to merge its replies exactly. Without a probe, one reply may hold the whole step."""
+
+
+class Question(NamedTuple):
+    """What a client asks: which messages, the request to the nodes, `step` as it was given, and how to list groups."""
+
+    messages: query.Query
+    request: Count
+    step: str
+    listing: Listing
+
+
+class _Grouping(NamedTuple):
+    """How messages are grouped.
+
+    Attributes:
+        form: the parameter that the client gave, "by" or "group", or "" for neither. It decides the response's form.
+        by: the nodes group by the first of these fields that a message has.
+        group: the nodes group by all of these dimensions.
+    """
+
+    form: str
+    by: tuple[str, ...] = ()
+    group: tuple[str, ...] = ()
+
+
+def parse(parameters: query.Parameters, *, has_topics: bool = False, formats: FormatCatalog | None = None) -> Question:
+    """What the parameters ask for.
+
+    Raises:
+        RequestError: a parameter is unknown or not valid; the error names it and what is allowed.
+    """
+    query.refuse_unknown(parameters, PARAMETERS)
+    given = query.options(parameters)
+    step = given.get("step", "1h")
+    step_ms = ALL_MS if step == "all" else query.step(step, SHORTEST_COUNTED_MS)
+    grouping = _grouping(given, has_topics=has_topics)
+    sort = _sort(given, has_groups=bool(grouping.form))
+    bins = _bins(given)
+    percentiles = _percentiles(given, sort)
+    tz = query.time_zone(given)
+    selection = {name: value for name, value in parameters.items() if name not in OWN_PARAMETERS}
+    wanted = query.parse(selection, has_topics=has_topics, formats=formats)
+    listing = Listing(grouping.form, grouping.group, query.number(given, "top", COUNTED_VALUES), percentiles)
+
+    final = None
+    if listing.merges:
+        # The largest groups are known only after similar ones are merged, so the nodes send as many as they can.
+        top = PAGE_MESSAGES
+    else:
+        # Keys that will not be listed may be among the largest, and must not take the place of a listed one.
+        top = min(listing.top + len(listing.unlisted), PAGE_MESSAGES)
+        if percentiles:
+            final = FinalSteps(wanted.after, wanted.before, tuple(percentiles), listing.top, listing.unlisted)
+
+    by_level = grouping.by == (dimensions.LEVEL,)
+    request = Count(
+        step_ms=step_ms,
+        after=wanted.after,
+        before=wanted.before,
+        search=wanted.search,
+        by=() if by_level else grouping.by,
+        by_level=by_level,
+        top=top,
+        of=query.field_name(given, "of"),
+        tz=tz,
+        group=grouping.group,
+        sort="" if sort == "messages" else sort,
+        bins=bins,
+        final=final,
+    )
+    return Question(wanted, request, step, listing)
+
+
+def _grouping(given: Mapping[str, str], *, has_topics: bool) -> _Grouping:
+    """The parameters `by` and `group`; raises RequestError."""
+    by = _names(given, "by", "level,severity")
+    group = _names(given, "group", "host,@shape(path)")
+    if by and group:
+        raise RequestError("give either by or group; group=host,status groups by both fields")
+    if group:
+        return _Grouping("group", group=group)
+    if not by:
+        return _Grouping("")
+
+    # These names are not computed dimensions in `by`, because earlier releases did not take them as such.
+    plain = (dimensions.LEVEL,) if has_topics else (dimensions.LEVEL, dimensions.TOPIC)
+    if all(dimensions.is_field(name) or name in plain for name in by):
+        return _Grouping("by", by=by)
+    if len(by) > 1:
+        raise RequestError("by takes the first of several fields; to group by all, use group=host,@shape(path)")
+    # The nodes compute a dimension such as @pattern only as a group. The client still gets the form of `by`.
+    return _Grouping("by", group=by)
+
+
+def _sort(given: Mapping[str, str], *, has_groups: bool) -> str:
+    """What ranks the groups: "messages", or a statistic of the field `of`; raises RequestError."""
+    sort = given.get("sort", "messages")
+    if sort != "messages" and not (re.fullmatch(SORT, sort) and has_groups and given.get("of")):
+        raise RequestError(
+            "sort must be messages, or with groups and a field sum, mean, min, max or a percentile, "
+            "such as by=path&of=took_ms&sort=p95"
+        )
+    return sort
+
+
+def _bins(given: Mapping[str, str]) -> int:
+    """The number of bins in the histogram of the field `of`, or 0 for no histogram; raises RequestError."""
+    if "bins" not in given:
+        return 0
+    is_valid = re.fullmatch("[0-9]{1,3}", given["bins"]) and 1 < int(given["bins"]) <= MOST_BINS
+    if not (is_valid and given.get("of")):
+        raise RequestError(f"bins needs a field and a number from 2 to {MOST_BINS}, such as of=took_ms&bins=20")
+    return int(given["bins"])
+
+
+def _percentiles(given: Mapping[str, str], sort: str) -> list[str]:
+    """The percentiles of the field `of` to compute, including the one that ranks the groups; raises RequestError."""
+    text = given.get("percentiles", "50,90,95,99")
+    if not re.fullmatch(PERCENTILES, text) or ("percentiles" in given and not given.get("of")):
+        raise RequestError("percentiles needs a field and up to 10 percentages, such as of=took_ms&percentiles=50,99.9")
+    if not given.get("of"):
+        return []
+    percentiles = text.split(",")
+    if sort.startswith("p"):
+        percentiles.append(sort.removeprefix("p"))
+    return percentiles
+
+
+def _names(given: Mapping[str, str], parameter: str, example: str) -> tuple[str, ...]:
+    """The names that a parameter lists with commas; raises RequestError, which shows `example`."""
+    if not given.get(parameter):
+        return ()
+    names = tuple(given[parameter].split(","))
+    most = dimensions.DIMENSIONS
+    if len(names) > most or not all(0 < len(name) <= NAME_CHARACTERS and '"' not in name for name in names):
+        raise RequestError(f"{parameter} must be the name of a field, or up to {most} with commas, such as {example}")
+    if any(name.startswith("@shape(") and dimensions.is_field(name) for name in names):
+        raise RequestError("@shape needs the name of one field, such as @shape(path)")
+    return names
+
+
+def count(
+    client: Client,
+    question: Question,
+    timing: Timing,
+    must_end: Callable[[], bool],
+    *,
+    clock: Callable[[], float] = time.monotonic,
+) -> tuple[Counts, DividedScan[Counted]]:
+    """Up to PAGE_MESSAGES steps that are complete after about SEARCH_S, and the cursor from which to continue.
+
+    If not even one step is complete by then, the answer has a part of it. Clients cannot add up percentiles, so a step
+    with statistics is scanned to its end instead.
+
+    Returns: the answer, and its scan, which tells what the nodes have checked.
+
+    Raises:
+        UnavailableError: no node answers.
+        RequestError: one step with statistics takes longer than LONGEST_QUESTION_S.
+    """
+
+    def attempt(*, probes: bool) -> tuple[Counts, DividedScan[Counted]]:
+        began_s = clock()
+        scan = DividedScan(client, question.request, Counted, timing, wanted=PAGE_MESSAGES, probes=probes)
+
+        def can_restart() -> bool:
+            """True if the probe has divided a scan that is so short that one reply could have held all of it."""
+            return probes and scan.has_probed and clock() - began_s < UNDIVIDED_S
+
+        def must_give_up() -> bool:
+            return must_end() or (not merger.has_answer() and clock() - began_s > LONGEST_QUESTION_S)
+
+        merger = _StepMerger(question, client.scheduler.paced, can_restart=can_restart)
+        cursor = scan.merge(merger, SEARCH_S, must_give_up, clock)
+        if not merger.has_answer() and must_end():
+            raise UnavailableError(LOGGING, "the request was ended before its first step was complete")
+        if not merger.has_answer():
+            raise RequestError("one step takes over an hour; use a shorter one, such as step=1h")
+        answer = merger.finish(cursor, PatternSearch(client, timing, must_end))
+        return replace(answer, unmatched=scan.unmatched(answer.next)), scan
+
+    # A scan begins with a probe, a short first request after which the rest can be divided among the nodes. If that
+    # cuts through a step with too many values to merge exactly, the scan is repeated without a probe.
+    try:
+        return attempt(probes=True)
+    except _LossyDivisionError:
+        return attempt(probes=False)
+
+
+class _StepMerger(Merger[Counted]):
+    """The steps of one response. While `can_restart`, it raises _LossyDivisionError instead of losing values."""
+
+    def __init__(self, question: Question, paced: Paced, *, can_restart: Callable[[], bool]) -> None:
+        self._question = question
+        self._paced = paced
+        self._can_restart = can_restart
+        # Steps are keyed by their start in milliseconds. If similar groups are to be merged, which needs all steps,
+        # a complete step stays a Summary until `finish`.
+        self._complete: dict[int, CountedStep | Summary] = {}
+        empty = partial(Summary.for_count, question.request.sort, question.request.bins)
+        self._unfinished: dict[int, Summary] = defaultdict(empty)  # at most one step between two replies
+        self._skipped: Counter[int] = Counter()  # the values of `of` that are not numbers, in each step
+
+    def add(self, reply: Counted) -> None:
+        """Take the steps of the next reply. All are complete afterwards, except one within which the reply ends."""
+        question = self._question
+        unfinished = self._unfinished
+        split_ms = _step_split_by(reply.next, question.request)
+        if not (question.listing.form or question.request.of):
+            self._add_totals(reply, split_ms)
+            return
+
+        plain: dict[int, CountedStep] = {}  # the steps that needed no Summary
+        for index, ((begin_ms, _, _), sent) in enumerate(zip(reply.steps, reply.summaries, strict=True)):
+            is_shared = begin_ms in unfinished or begin_ms == split_ms  # with the previous reply, or the next one
+            if sent.has_more and is_shared and self._can_restart():
+                raise _LossyDivisionError
+            if not is_shared and (listed := plain_step_of(question.listing, begin_ms, sent)):
+                plain[begin_ms] = listed
+                continue
+            step = unfinished[begin_ms]
+            _add_step(reply, index, step)
+            self._skipped[begin_ms] = step.skipped
+            if is_shared:
+                self._limit_points(step)
+
+        completed = sorted([*plain, *unfinished.keys() - {split_ms}])
+        for begin_ms in self._paced(completed):
+            if begin_ms in plain:
+                self._complete[begin_ms] = plain[begin_ms]
+                continue
+            summary = unfinished.pop(begin_ms)
+            # Sort the numbers group by group, because sorting all at once would stall the server.
+            for numbers in self._paced(list(summary.numbers.values())):
+                numbers.points.settle()
+            self._complete[begin_ms] = summary if question.listing.merges else _step(question, begin_ms, summary)
+
+    def _limit_points(self, step: Summary) -> None:
+        """Keep the numbers of a step within STEP_POINTS: compact them, and turn them into sketches if need be."""
+        all_points = [numbers.points for numbers in step.numbers.values()]
+        if sum(len(points.numbers) for points in all_points) <= STEP_POINTS:
+            return
+        for points in self._paced(all_points):
+            points.settle()
+        # Unless a quarter of the room is free now, the next reply would soon reach the limit again.
+        if sum(len(points.numbers) for points in all_points) > STEP_POINTS * 3 // 4:
+            for points in self._paced(all_points):
+                points.to_sketch()
+
+    def _add_totals(self, reply: Counted, split_ms: int | None) -> None:
+        """Like `add`, for steps that are only a number. Summaries would take ten times as long."""
+        totals = {begin_ms: step.messages for begin_ms, step in self._unfinished.items()}
+        for begin_ms, messages, _ in reply.steps:
+            totals[begin_ms] = totals.get(begin_ms, 0) + messages
+        self._unfinished.clear()
+        if split_ms is not None and split_ms in totals:
+            self._unfinished[split_ms].messages = totals.pop(split_ms)
+        steps = map(CountedStep, map(ids.text_of_ms, totals), totals.values())
+        self._complete.update(zip(totals, steps, strict=True))
+
+    def is_done(self) -> bool:
+        return len(self._complete) >= PAGE_MESSAGES
+
+    def has_answer(self) -> bool:
+        """False only while the first step is unfinished and has statistics, of which a part would be useless."""
+        return bool(self._complete) or not (self._unfinished and self._question.request.of)
+
+    def finish(self, cursor: str | None, patterns: PatternSearch) -> Counts:
+        """The first complete steps, or the start of a step if there are none. `cursor` is where the scan stopped."""
+        question = self._question
+        is_partial = not self._complete
+        available = self._complete or self._unfinished
+        chosen = list(available.items())[:PAGE_MESSAGES]
+
+        # If the scan got further than this response reaches, the next one starts with the first omitted step.
+        omitted_starts_ms = [*self._complete, *self._unfinished][len(chosen) :]
+        if omitted_starts_ms:
+            cursor = ids.last_id(omitted_starts_ms[0] - 1)
+
+        if question.listing.merges and chosen:
+            summaries = [step for _, step in chosen if isinstance(step, Summary)]
+            patterns_of = partial(patterns.names, question.messages, question.listing.top)
+            merge_similar(summaries, question.listing.dimensions, patterns_of, self._paced)
+            # If the patterns were found in only a part of the range, other responses may merge their groups otherwise.
+            has_other_responses = cursor or "after" in question.messages.given
+            if patterns.is_partial and has_other_responses:
+                for summary in summaries:
+                    summary.values.is_approximate = True
+
+        steps = [
+            _step(question, begin_ms, step, is_partial=is_partial) if isinstance(step, Summary) else step
+            for begin_ms, step in (self._paced(chosen) if question.listing.merges else chosen)
+        ]
+        answer = Counts(question.step, steps, cursor, sort=question.request.sort or UNSET)
+        skipped = sum(self._skipped[begin_ms] for begin_ms, _ in chosen)
+        if skipped:
+            return replace(answer, skipped={question.request.of: skipped})
+        return answer
+
+
+def _add_step(reply: Counted, index: int, step: Summary) -> None:
+    """Merge one step of a reply into what earlier replies had of it."""
+    sent = reply.summaries[index]
+    if len(step.values.counts) + len(sent.values) > 2 * KEPT_VALUES:
+        step.keep(KEPT_VALUES)  # a Tally would drop values, but not their numbers
+    if reply.caveats:
+        reply.caveats[index].add_to(step)
+    sent.add_to(step)
+    if step.histogram:
+        step.histogram.add(*reply.histograms[index])
+
+
+def _step_split_by(cursor: str | None, request: Count) -> int | None:
+    """The start of the step that continues after a cursor; None if the cursor lies between two steps."""
+    if not cursor:
+        return None
+    begin_ms, end_ms = step_at(ids.time_ms(cursor), request.step_ms, zone_of(request.tz) if request.tz else None)
+    return None if cursor == ids.last_id(end_ms - 1) else begin_ms
+
+
+def _step(question: Question, begin_ms: int, summary: Summary, *, is_partial: bool = False) -> CountedStep:
+    """A step as clients get it. One within which the client's cursor lies is partial: it began in an earlier answer."""
+    request = question.request
+    starts_at_cursor = request.after == question.messages.given.get("after")
+    if starts_at_cursor and begin_ms == _step_split_by(request.after, request):
+        is_partial = True
+    return step_of(question.listing, begin_ms, summary, is_partial=is_partial)

@@ -1,0 +1,1 @@
+"""Erasure of messages, by id or by query."""

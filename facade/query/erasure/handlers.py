@@ -1,0 +1,514 @@
+"""Erasure by id, and `/v1/erasures`: erasure by query, with its records.
+
+A request counts the matches and checks their topics. If it is confirmed, it then searches them page by page, and has
+the nodes erase each page by its ids. Erased messages no longer match, so a repeated request erases the rest.
+
+A query often names a person. It travels only in the body, and no log line or record has any part of it.
+"""
+
+import contextlib
+import dataclasses
+import hashlib
+import re
+from collections import Counter
+from collections.abc import Callable, Generator, Iterable, Sequence
+
+import falcon
+import msgspec
+import structlog
+from msgspec import UNSET, UnsetType
+from msgspec.structs import replace
+
+from common import ids
+from common.errors import (
+    ChangedMatchesError,
+    CostlyQueryError,
+    MissingError,
+    NotErasableError,
+    OverloadError,
+    QueryError,
+    RequestError,
+    ServiceError,
+    TooLargeError,
+    UnavailableError,
+    without_pattern,
+)
+from common.protocol.content import UUID, Message
+from common.protocol.messages import PAGE_MESSAGES, Page
+from common.query import dimensions
+from common.query.protocol.scans import Count, Counted
+from common.query.protocol.search import Matcher
+from common.query.steps import ALL_MS
+from common.telemetry.metrics import Timing
+from common.topics import Topics, shown_name, stored_name
+from facade import coding, problem
+from facade.api import json_body, middleware, responses, topics
+from facade.api.documents import NO_STORE
+from facade.api.schema import (
+    ErasureByIds,
+    ErasureList,
+    ErasureOutcome,
+    ErasurePreview,
+    ErasureRecord,
+    ErasureRequest,
+    TopicMatches,
+)
+from facade.api.services import Services
+from facade.client.client import Client
+from facade.query import selection as query
+from facade.query.advisor import answers
+from facade.query.advisor.answers import SearchOutcome
+from facade.query.advisor.findings import hint_of
+from facade.query.client.scans import DividedScan
+from facade.query.erasure import matched_fields
+from facade.query.erasure import records as erasure_records
+from facade.query.presenter import message_body
+
+log = structlog.get_logger()
+
+SAMPLE = 5  # A preview shows this many messages.
+MOST_MESSAGES = 1_000_000  # One erasure has at most this many, because each node keeps every erased id, also in memory.
+ATTEMPTS = 3  # Each step is tried this often, so that a busy moment does not end a long erasure.
+BODY_BYTES = 65_536
+# A confirmation has a version, the bounds of the preview's range, its number of matches, and a digest of the request.
+_CONFIRMATION = re.compile(rf"c1\.(?P<after>{UUID}|)\.(?P<before>{UUID})\.(?P<messages>[0-9]{{1,9}})\.[0-9a-f]{{16}}")
+_EXAMPLE = '{"query": "user=ada"}'
+_IDS_EXAMPLE = '{"ids": ["01a21be3-a40a-7413-b950-8fccfa8ab842"]}'
+_ASK_AGAIN = "ask for a new preview, and confirm that"
+# These errors interrupt an erasure that has begun.
+_FAILURES = (ServiceError, CostlyQueryError, NotErasableError, ChangedMatchesError)
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class _Matches:
+    """The messages that a request selects now.
+
+    Attributes:
+        wanted: the query, with a range that ends with the newest match.
+        sample: the newest ones.
+        by_topic: their number in each topic that has any.
+    """
+
+    wanted: query.Query
+    sample: list[Message]
+    by_topic: dict[str, int]
+
+    def __len__(self) -> int:
+        return sum(self.by_topic.values())
+
+
+def post(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+    """Answer with a preview; if the request is confirmed, erase the matches."""
+    response.set_headers(NO_STORE)
+    try:
+        body = _body(request)
+        services = services.within(_topics(services, request, body))
+        wanted, allowed = _selection(body, services)
+    except RequestError as error:  # `on_error` would log its text, which may quote the query
+        position = {"position": error.position} if isinstance(error, QueryError) else {}
+        middleware.set_error(request, response, error, **position)
+        return
+
+    client = services.client
+    context = request.context
+    matches = _find(client, wanted, context.timing, context.must_end)
+    refusals = _refusals(client, tuple(matches.by_topic), context.timing)
+    if body.confirm is False:
+        hint = hint_of(answers.for_search(services, wanted, SearchOutcome(bool(matches)), context.must_end))
+        response.data = msgspec.json.encode(_preview(body, services, matches, refusals, request, hint=hint))
+        return
+
+    if refusal := _refusal_of_copy(services) or _refusal(body, matches, refusals):
+        raise refusal
+    if len(matches) > allowed:
+        raise ChangedMatchesError(f"{len(matches):,} messages match now, but the preview had {allowed:,}; {_ASK_AGAIN}")
+    if not services.streams.acquire():  # An erasure may take long, so it counts as a stream in either form.
+        raise OverloadError(f"{services.streams.limit} streams are open, which is the limit")
+    # The limits are checked again during the erasure, because late messages may still arrive in the range.
+    if body.at_most is not UNSET:
+        allowed = min(allowed, body.at_most)
+    steps = _erase(client, matches, allowed, context.client, context.must_end, warning=_warning(services))
+    if request.client_prefers((coding.JSON, coding.NDJSON)) == coding.NDJSON:
+        response.stream = responses.Stream(_lines(steps), services.streams.release)
+        response.content_type = coding.NDJSON
+        response.set_header("X-Accel-Buffering", "no")  # else nginx holds the lines back
+        return
+    try:
+        _answer_when_done(request, response, steps)
+    finally:
+        services.streams.release()
+
+
+def _answer_when_done(
+    request: falcon.Request, response: falcon.Response, steps: Generator[ErasureRecord, None, None]
+) -> None:
+    """Run an erasure to its end, and answer with its final record, or with an error that says how far it got."""
+    record = next(steps)  # An error before the first record is an ordinary one, because nothing was erased.
+    try:
+        for step in steps:
+            record = step
+    except _FAILURES as error:
+        progress = {"id": record.id, "state": "interrupted", "erased": record.erased}
+        status = problem.status_of(error)
+        middleware.set_problem(request, response, status, _interruption(error), kind=problem.type_of(error), **progress)
+    else:
+        response.data = msgspec.json.encode(record)
+
+
+def get(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+    """Answer with a page of the records of erasures, the newest first."""
+    query.refuse_unknown(request.params, ("after", "limit", "mode", "topic"))
+    given = query.options(request.params)
+    limit = query.limit(given)
+    after = query.message_id(given["after"], "after") if given.get("after") else ""
+    client = services.client
+    timing = request.context.timing
+    match request.params.get("mode", "query"):
+        case "query":
+            records = erasure_records.read_by_query(client, client.topics, timing)
+            if after:
+                records = [record for record in records if record.id < after]
+        case "id":
+            # One record more than the limit shows whether there is a next page.
+            records = erasure_records.read_by_id(client, after, limit + 1, timing)
+        case _:
+            raise RequestError("mode must be query or id")
+    following = records[limit - 1].id if len(records) > limit else None
+    response.data = msgspec.json.encode(ErasureList(records[:limit], following))
+    response.set_headers(NO_STORE)
+
+
+def erase_message(services: Services, request: falcon.Request, response: falcon.Response, message_id: str) -> None:
+    """Erase one message; 404 if there never was one."""
+    message_id = query.message_id(message_id, "the id")
+    if refusal := _refusal_of_copy(services):
+        raise refusal
+    erased = services.client.erase(message_id, request.context.timing)
+    response.set_header("X-Logging-Node", erased.node)
+    if not erased.known:
+        raise MissingError(f"there is no message {message_id}")
+    _record_ids(services.client, request, [message_id], erased.node)
+    if (warning := _warning(services)) is not UNSET:
+        response.set_header("X-Warning", warning)
+    response.status = falcon.HTTP_204
+
+
+def erase_by_ids(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+    """Erase a list of messages, and name the ids that are unknown."""
+    if request.params.keys() - {"topic"}:
+        raise RequestError(f"an erasure takes its ids in the body, such as {_IDS_EXAMPLE}")
+    body = json_body.decode(request, ErasureByIds, _IDS_EXAMPLE)
+    wanted = tuple(dict.fromkeys(query.message_id(text, "each of ids") for text in body.ids))
+    if refusal := _refusal_of_copy(services):
+        raise refusal
+    unknown = set[str]()
+    if wanted:  # a request without ids means something else to a node
+        client = services.client
+        erased = client.erase_all(wanted, request.context.timing)
+        unknown.update(erased.unknown or ())
+        _record_ids(client, request, [message_id for message_id in wanted if message_id not in unknown], erased.node)
+    outcome = ErasureOutcome(erased=len(wanted) - len(unknown), unknown=sorted(unknown), warning=_warning(services))
+    json_body.answer(response, outcome)
+
+
+def _refusal_of_copy(services: Services) -> NotErasableError | None:
+    """The refusal of a host in doubt that has peers, because they would remove the messages from the archive for it."""
+    if not (services.doubt and services.has_peers()):
+        return None
+    return NotErasableError(
+        "nothing was erased, because the data folder of this host may be a trial copy, and the erasure would reach all "
+        "other hosts. Erase at another host; or, if no original is in use, start this one once with "
+        "`threefold serve --take-over`"
+    )
+
+
+def _warning(services: Services) -> str | UnsetType:
+    return f"erased messages may stay in the archive: {services.doubt}" if services.doubt else UNSET
+
+
+def _record_ids(client: Client, request: falcon.Request, message_ids: Sequence[str], node: str) -> None:
+    """Log each erased id, for a restore after the loss of all disks, and record who has erased it."""
+    token = request.context.client
+    for message_id in message_ids:
+        log.info("erased", id=message_id, node=node, client=token or request.remote_addr)
+    if token and message_ids:
+        try:
+            erasure_records.record_by_ids(client, token, message_ids)
+        except ServiceError as error:  # the messages are erased, and the lines above say by whom
+            log.warning("an erasure was not recorded", id=message_ids[0], messages=len(message_ids), reason=error)
+
+
+# The request
+
+
+def _body(request: falcon.Request) -> ErasureRequest:
+    """The body, whatever its media type is. An unknown property is refused, because it may be meant to narrow."""
+    if request.params.keys() - {"topic"}:
+        raise RequestError(f"an erasure takes its parameters in the body, such as {_EXAMPLE}")
+    data = request.bounded_stream.read(BODY_BYTES + 1)
+    if len(data) > BODY_BYTES:
+        raise TooLargeError(f"the body has over {BODY_BYTES} bytes, which is the limit")
+    try:
+        return msgspec.json.decode(data, type=ErasureRequest)
+    except (ValueError, RecursionError) as error:
+        raise RequestError(f"the body must be like {_EXAMPLE}: {without_pattern(error)[:200]}") from error
+
+
+def _topics(services: Services, request: falcon.Request, body: ErasureRequest) -> Topics:
+    if body.topic is UNSET:
+        return None
+    return topics.named_in_body(services, request, query.topic_names({"topic": body.topic}))
+
+
+def _is_broad(wanted: query.Query, stored_topics: Iterable[str]) -> bool:
+    """True if a search matches an empty message in any of these topics."""
+    return any(Matcher(wanted.search).matches(Message("", "", topic=topic)) for topic in stored_topics)
+
+
+def _selection(body: ErasureRequest, services: Services) -> tuple[query.Query, int]:
+    """The messages that a body selects, and how many of them it allows to be erased."""
+    if body.query is not UNSET and body.q is not UNSET:
+        raise RequestError("q is another name of query: give one of them")
+    client = services.client
+    given = {"q": body.query or body.q or ""}
+    if body.since is not UNSET:
+        given["from"] = str(body.since)
+    if body.until is not UNSET:
+        given["to"] = str(body.until)
+
+    # Without topics, @topic is a field. Other facades may declare topics, so refuse a query that could mean either.
+    wanted = query.parse(given, has_topics=True, formats=services.formats)
+    if not services.has_topics and wanted.search != query.search(given, formats=services.formats):
+        raise RequestError('this server has no [topics], so it cannot erase by @topic; for a field, write "@topic"')
+    if not wanted.search:
+        raise RequestError(f"an erasure needs a query with a condition, such as {_EXAMPLE}")
+
+    # `confirm` is false for a preview, true to erase whatever matches, or the confirmation that a preview has given.
+    if isinstance(body.confirm, bool):
+        if body.confirm and _is_broad(wanted, client.topics or services.topics):
+            raise RequestError(
+                "the query requires nothing of a message, so it may match nearly all of them; "
+                "to erase those, set confirm to the confirmation of its preview instead of true"
+            )
+        return wanted, MOST_MESSAGES
+
+    parts = _CONFIRMATION.fullmatch(body.confirm)
+    if not parts:
+        raise RequestError("confirm must be true, or the confirmation of a preview")
+    # Use the range of the preview, so that newer messages are spared, and a relative time such as 1h does not move.
+    wanted = dataclasses.replace(wanted, after=parts["after"], before=parts["before"])
+    messages = int(parts["messages"])
+    if body.confirm != _confirmation(body, client, wanted, messages):
+        raise ChangedMatchesError(f"the confirmation belongs to another query, topic or time range; {_ASK_AGAIN}")
+    return wanted, min(messages, MOST_MESSAGES)
+
+
+def _confirmation(body: ErasureRequest, client: Client, wanted: query.Query, messages: int) -> str:
+    """A token that binds an erasure to its preview. It only guards against mistakes, so it needs no secret."""
+    bounds = f"c1.{wanted.after}.{wanted.before}.{messages}"
+    asked = (bounds, wanted.search, client.topics and sorted(client.topics), str(body.since), str(body.until))
+    return f"{bounds}.{hashlib.sha256(msgspec.json.encode(asked)).hexdigest()[:16]}"
+
+
+# The preview
+
+
+def _find(client: Client, wanted: query.Query, timing: Timing, must_end: Callable[[], bool]) -> _Matches:
+    """Search the newest matches, and count all of them. Unlike other reads, it never ends early."""
+    sample: list[Message] = []
+    with DividedScan(client, replace(wanted.request(SAMPLE), newest_first=True), Page, timing, wanted=SAMPLE) as pages:
+        for page in pages:
+            _require_wanted(must_end)
+            sample = [*sample, *page.entries][:SAMPLE]
+            if len(sample) == SAMPLE:
+                break
+    if not sample:
+        # The range becomes empty, so that confirming this preview cannot erase a message that arrives later.
+        return _Matches(dataclasses.replace(wanted, before=ids.first_id(0)), [], {})
+
+    newest = sample[0]
+    wanted = dataclasses.replace(wanted, before=ids.following(newest.id))
+    request = Count(
+        step_ms=ALL_MS,
+        after=wanted.after,
+        before=wanted.before,
+        search=wanted.search,
+        group=(dimensions.TOPIC,),
+        top=PAGE_MESSAGES,
+    )
+    by_topic = Counter[str]()
+    with DividedScan(client, request, Counted, timing) as replies:
+        for reply in replies:
+            _require_wanted(must_end)
+            for summary in reply.summaries:
+                for key, count in summary.values:
+                    (topic,) = dimensions.values_of(key)
+                    by_topic[stored_name(str(topic))] += count
+    return _Matches(wanted, sample, dict(sorted(by_topic.items())))
+
+
+def _newest_first(
+    client: Client, matches: _Matches, timing: Timing, must_end: Callable[[], bool]
+) -> Generator[Message, None, None]:
+    """All matches. The log is searched again only if the sample lacks some."""
+    if len(matches) <= len(matches.sample):
+        yield from matches.sample
+        return
+    remaining = len(matches)
+    with DividedScan(client, replace(matches.wanted.request(), newest_first=True), Page, timing) as pages:
+        for page in pages:
+            _require_wanted(must_end)
+            yield from page.entries[:remaining]
+            remaining -= len(page.entries)
+            if remaining <= 0:  # the older part of the log has no match
+                return
+
+
+def _refusals(client: Client, matched: tuple[str, ...], timing: Timing) -> dict[str, str]:
+    """The reason for each matched topic in which the nodes refuse to erase."""
+    refusals = {}
+    for topic in filter(None, matched):
+        try:
+            client.erase_all((), timing, topics=(topic,))  # Without ids, the nodes only check the topic.
+        except NotErasableError as error:
+            refusals[topic] = str(error)
+    return refusals
+
+
+def _refusal(body: ErasureRequest, matches: _Matches, refusals: dict[str, str]) -> RequestError | None:
+    """Why some matches cannot be erased; None if they can."""
+    if refusals:
+        others = [shown_name(topic) for topic in matches.by_topic if topic not in refusals]
+        advice = (
+            f'to erase the other matches, name their topics: --topic {",".join(others)}, or "topic" in the body'
+            if others
+            else "no match is in another topic that --topic could name"
+        )
+        return NotErasableError(f"{'; '.join(refusals.values())}; nothing was erased, and {advice}")
+    if body.at_most is not UNSET and len(matches) > body.at_most:
+        return ChangedMatchesError(
+            f"nothing was erased: the number of matches is {len(matches):,}, but at most {body.at_most:,} may be "
+            "erased; narrow the query, such as order=4711 instead of 4711, or raise the limit"
+        )
+    if len(matches) > MOST_MESSAGES:
+        return RequestError(
+            f"{len(matches):,} messages match, over the limit of {MOST_MESSAGES:,} for one erasure; "
+            "check the query, or divide the erasure with from and to"
+        )
+    return None
+
+
+def _preview(
+    body: ErasureRequest,
+    services: Services,
+    matches: _Matches,
+    refusals: dict[str, str],
+    request: falcon.Request,
+    *,
+    hint: str,
+) -> ErasurePreview:
+    """Describe what the erasure would erase. The preview has a confirmation unless the erasure would be refused."""
+    client = services.client
+    context = request.context
+    refusal = _refusal_of_copy(services) or _refusal(body, matches, refusals)
+    with contextlib.closing(_newest_first(client, matches, context.timing, context.must_end)) as messages:
+        fields, examined = matched_fields.count(client.scheduler, matches.wanted.search, messages)
+    return ErasurePreview(
+        messages=len(matches),
+        topics=[
+            TopicMatches(shown_name(topic), count, topic not in refusals) for topic, count in matches.by_topic.items()
+        ],
+        fields=fields,
+        examined=examined,
+        sample=[message_body(message, services.default_topic) for message in matches.sample],
+        is_broad=_is_broad(matches.wanted, ("", *matches.by_topic)),
+        confirmation=UNSET if refusal else _confirmation(body, services.client, matches.wanted, len(matches)),
+        refusal=str(refusal) if refusal else UNSET,
+        hint=hint or UNSET,
+    )
+
+
+# The erasure
+
+
+def _erase(
+    client: Client, matches: _Matches, most: int, token: str, must_end: Callable[[], bool], *, warning: str | UnsetType
+) -> Generator[ErasureRecord, None, None]:
+    """Erase at most `most` matches; yields the record at first, after each page, and when the erasure is complete.
+
+    Raises: one of _FAILURES.
+    """
+    record = erasure_records.record_begin(client, token, matches.by_topic or client.topics or (), len(matches))
+    record = replace(record, warning=warning)
+    erased = 0
+    log.info("erasure by query began", id=record.id, client=token, topics=record.topics, messages=record.messages)
+    client = client.within(tuple(matches.by_topic))  # Only these topics were checked for whether they allow erasure.
+    try:
+        yield record
+        with contextlib.closing(_pages(client, matches.wanted)) as pages:
+            for page in pages if matches else ():
+                _require_wanted(must_end)
+                if erased + len(page.entries) > most:
+                    raise ChangedMatchesError(f"more than the {most:,} confirmed messages match now; {_ASK_AGAIN}")
+                if page.entries:
+                    _erase_page(client, page)
+                erased += len(page.entries)
+                record = replace(record, erased=erased)
+                yield record
+    except (*_FAILURES, GeneratorExit):  # The generator is closed when the client of a stream leaves.
+        log.warning("erasure by query was interrupted", id=record.id, erased=erased)
+        with contextlib.suppress(ServiceError):  # then the record stays unfinished
+            erasure_records.record_end(client, record, is_complete=False)
+        raise
+    log.info("erasure by query is complete", id=record.id, erased=erased)
+    yield erasure_records.record_end(client, record, is_complete=True)
+
+
+def _pages(client: Client, wanted: query.Query) -> Generator[Page, None, None]:
+    """The pages of a search. After a failure it resumes at its cursor; it gives up after ATTEMPTS in a row."""
+    after: str | None = wanted.after
+    failures = 0
+    while after is not None:
+        try:
+            with DividedScan(client, replace(wanted.request(), after=after), Page) as pages:
+                for page in pages:
+                    after = page.next
+                    failures = 0
+                    yield page
+        except UnavailableError:
+            failures += 1
+            if failures == ATTEMPTS:
+                raise
+
+
+def _erase_page(client: Client, page: Page) -> None:
+    """Erase the messages of a page. Only the error of the last of ATTEMPTS is raised."""
+    message_ids = tuple(message.id for message in page.entries)
+    for _ in range(ATTEMPTS - 1):
+        with contextlib.suppress(UnavailableError):
+            client.erase_all(message_ids, Timing())
+            return
+    client.erase_all(message_ids, Timing())
+
+
+def _lines(steps: Generator[ErasureRecord, None, None]) -> Generator[bytes, None, None]:
+    """The steps as NDJSON. After a failure, a last line gives the reason, and the connection is broken."""
+    with contextlib.closing(steps):
+        record = next(steps)  # until the first line, an error sets the status
+        try:
+            yield msgspec.json.encode(record) + b"\n"
+            for record in steps:
+                yield msgspec.json.encode(record) + b"\n"
+        except _FAILURES as error:
+            yield msgspec.json.encode(replace(record, state="interrupted", reason=_interruption(error))) + b"\n"
+            raise ConnectionAbortedError("an erasure was interrupted") from error
+
+
+def _interruption(error: Exception) -> str:
+    advice = "; repeat it to erase the rest" if isinstance(error, ServiceError) else ""
+    return f"the erasure is incomplete: {error}{advice}"
+
+
+def _require_wanted(must_end: Callable[[], bool]) -> None:
+    if must_end():
+        raise UnavailableError("the erasure", "its client has left, or its token was changed")

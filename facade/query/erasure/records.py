@@ -1,0 +1,110 @@
+"""The records of erasures, which are messages in internal topics.
+
+An erasure by query stores one before it erases anything, so it is on record even if its facade is killed. A second one
+says how it has ended. Erasures by id may be millions, so their records have a topic of their own.
+"""
+
+from collections.abc import Collection, Sequence
+from typing import Literal
+
+import msgspec
+from msgspec import UNSET, Struct
+from msgspec.structs import replace
+
+from common import ids
+from common.batches import batched
+from common.protocol.messages import LIST_BYTES, PAGE_MESSAGES, Page, Read
+from common.telemetry.metrics import Timing
+from common.topics import ERASED_IDS_TOPIC, ERASURES_TOPIC, Topics, shown_name, stored_name
+from facade.api.schema import ErasureRecord
+from facade.client.client import Client
+from facade.query.client.scans import DividedScan
+
+
+class _ErasureBegin(Struct, tag="begin"):
+    token: str
+    topics: list[str]
+    messages: int
+
+
+class _ErasureEnd(Struct, tag="end"):
+    id: str
+    state: Literal["complete", "interrupted"]
+    erased: int
+
+
+class _ErasureById(Struct, tag="id"):
+    token: str
+    topics: list[str]
+    message: str
+
+
+def record_begin(client: Client, token: str, stored_topics: Collection[str], messages: int) -> ErasureRecord:
+    """Record that some messages of some topics will be erased; raises ServiceError."""
+    entry = _ErasureBegin(token, [*map(shown_name, stored_topics)], messages)
+    return replace(_record(_store(client, entry), entry), erased=0)
+
+
+def record_end(client: Client, record: ErasureRecord, *, is_complete: bool) -> ErasureRecord:
+    """Record how an erasure has ended; raises ServiceError."""
+    entry = _ErasureEnd(record.id, "complete" if is_complete else "interrupted", record.erased or 0)
+    _store(client, entry)
+    return replace(record, state=entry.state)
+
+
+def read_by_query(client: Client, within: Topics, timing: Timing) -> list[ErasureRecord]:
+    """The records of the erasures that lie wholly within some topics, the newest first; raises ServiceError."""
+    records = list[ErasureRecord]()
+    ends = dict[str, _ErasureEnd]()
+    request = Read(after="", limit=1_000, newest_first=True)
+    for page in DividedScan(client.internal(ERASURES_TOPIC), request, Page, timing):
+        for message in page.entries:
+            entry = msgspec.json.decode(message.msg, type=_ErasureBegin | _ErasureEnd)
+            if isinstance(entry, _ErasureEnd):
+                ends[entry.id] = entry
+            elif _is_within(entry.topics, within):
+                records.append(_record(message.id, entry))
+
+    # A record without an end stays "unfinished": its erasure is still running, or could not record its end.
+    for index, record in enumerate(records):
+        if end := ends.get(record.id):
+            records[index] = replace(record, state=end.state, erased=end.erased)
+    return records
+
+
+def record_by_ids(client: Client, token: str, message_ids: Sequence[str]) -> None:
+    """Record who has erased some messages, each by itself; raises ServiceError."""
+    topics = [*map(shown_name, client.topics or ())]
+    texts = [msgspec.json.encode(_ErasureById(token, topics, message_id)).decode() for message_id in message_ids]
+    for some in batched(texts, len, max_bytes=LIST_BYTES, max_items=PAGE_MESSAGES):
+        client.posts.append_all_urgent(ERASED_IDS_TOPIC, some)
+
+
+def read_by_id(client: Client, before: str, limit: int, timing: Timing) -> list[ErasureRecord]:
+    """The newest records of erasures by id that were limited to the client's topics; raises ServiceError."""
+    records = list[ErasureRecord]()
+    request = Read(after="", before=before, limit=1_000, newest_first=True)
+    with DividedScan(client.internal(ERASED_IDS_TOPIC), request, Page, timing) as pages:
+        for message in (message for page in pages for message in page.entries):
+            entry = msgspec.json.decode(message.msg, type=_ErasureById)
+            if _is_within(entry.topics, client.topics):
+                record = _record(message.id, _ErasureBegin(entry.token, entry.topics, messages=1))
+                records.append(replace(record, state="complete", erased=1, message=entry.message))
+            if len(records) == limit:
+                break
+    return records
+
+
+def _is_within(topics: list[str], within: Topics) -> bool:
+    """True if a record's topics are all among `within`. A record without topics covers all of them."""
+    return within is None or (bool(topics) and set(map(stored_name, topics)) <= set(within))
+
+
+def _store(client: Client, entry: Struct) -> str:
+    """Store a record, and return its id."""
+    return client.posts.append_urgent(ERASURES_TOPIC, msgspec.json.encode(entry).decode()).id
+
+
+def _record(message_id: str, entry: _ErasureBegin) -> ErasureRecord:
+    time = ids.time_text(message_id)
+    return ErasureRecord(message_id, time, "unfinished", entry.topics, entry.messages, token=entry.token or UNSET)

@@ -1,0 +1,161 @@
+"""Server-sent events. Both kinds of stream follow by position; they differ in the ids of their events."""
+
+import time
+from collections.abc import Callable, Generator, Iterable, Iterator
+from contextlib import closing
+
+import msgspec
+
+from common import ids
+from common.errors import CostlyQueryError
+from common.protocol.messages import Page
+from facade.api.responses import CHECK_INTERVAL_S, KEEP_ALIVE_S, joined, pages
+from facade.query.client.scans import DividedScan
+from facade.query.client.subscriptions import FeedDelivery
+from facade.query.feed import Feed, encoded
+from facade.query.presenter import Presenter
+from facade.query.selection import Query
+
+RETRY = b"retry: 1000\n\n"
+TRUNCATED = b"event: truncated\n\n"  # This event has no data, because existing clients would take that for a message.
+TIMER_S = 0.01  # A timer may fire this much too early.
+OVERLAP_MS = 60_000  # A message of up to this age may both be in the history and arrive as a new one.
+
+
+def by_position(
+    feed: Feed, *, check_interval_s: float = CHECK_INTERVAL_S, keep_alive_s: float = KEEP_ALIVE_S
+) -> Generator[bytes, None, None]:
+    """Events whose ids are positions.
+
+    An id without data keeps the connection open, and the position of a client to which nothing is sent up to date.
+
+    Args:
+        feed: the messages.
+        check_interval_s: seconds between two checks of the client's token.
+        keep_alive_s: longest silence.
+    """
+    interval_s = min(check_interval_s, keep_alive_s / 2)
+    sent_s = float("-inf")
+    # After a gap in the log, the next message carries a mark, because browsers ignore an event without data.
+    must_mark_gap = False
+    with closing(feed.batches(interval_s)) as batches:
+        yield RETRY
+        for batch in batches:
+            if batch.truncated and not must_mark_gap:
+                must_mark_gap = True
+                yield TRUNCATED
+            if batch.entries:
+                if must_mark_gap:
+                    yield from _positioned(batch, feed.presenter, truncated=True)
+                else:
+                    yield from batch.encoded(_positioned, feed.presenter)
+                sent_s = time.monotonic()
+                must_mark_gap = False
+            elif time.monotonic() - sent_s >= keep_alive_s - interval_s:
+                position = feed.presenter.seal.sealed(batch.next)
+                # While a gap is unmarked, the client keeps its old position, so that a reconnect reports the gap again.
+                yield b": still here\n\n" if must_mark_gap else b"id: %b\n\n" % position.encode()
+                sent_s = time.monotonic()
+
+
+def by_id(
+    feed: Feed,
+    *,
+    after: str | None,
+    reconnected: bool,
+    check_interval_s: float = CHECK_INTERVAL_S,
+    keep_alive_s: float = KEEP_ALIVE_S,
+) -> Generator[bytes, None, None]:
+    """Events whose ids are those of the messages: the messages after an id, then new messages as they arrive.
+
+    Args:
+        feed: the new messages.
+        after: the id after which to begin; None for new messages only.
+        reconnected: the client was connected before. A message that took long to store may have a lower id than the
+            last one that the client received, so those of `Subscriptions.max_store_ms` before `after` are repeated.
+        check_interval_s: seconds between two checks of the client's token.
+        keep_alive_s: seconds without a message after which a comment is sent.
+    """
+    late_ms = feed.subscriptions.max_store_ms
+    # The position of the new messages is fixed before the history is read, so that nothing falls between the two.
+    with closing(feed.batches(check_interval_s)) as batches:
+        cursor = EventCursor(after or ids.first_id(ids.now_ms()), late_ms, ids.now_ms)
+        yield RETRY
+
+        # First send the history. Remember its recent ids, because those messages may also arrive as new ones.
+        sent: set[str] = set()
+        if after is not None:
+            overlap_ms = ids.now_ms() - OVERLAP_MS
+            begin = ids.last_id(max(ids.time_ms(after) - late_ms, 1)) if reconnected else after
+            with DividedScan(feed.client, Query(after=begin, search=feed.search).request(), Page) as scan:
+                for page in pages(scan):
+                    if feed.must_end():
+                        return
+                    sent |= {entry.id for entry in page.entries if ids.time_ms(entry.id) > overlap_ms}
+                    if page.entries:
+                        yield from _identified(FeedDelivery(page.entries, (), ""), feed.presenter, cursor, set())
+                    elif page.next:  # The search has found nothing for long. Tell the client how far it has come.
+                        yield cursor.line(page.next) + b"\n"
+
+        sent_s = time.monotonic()
+        for batch in batches:
+            if batch.truncated:
+                yield TRUNCATED
+            if batch.entries:
+                yield from _identified(batch, feed.presenter, cursor, sent)
+                sent_s = time.monotonic()
+            elif time.monotonic() - sent_s > keep_alive_s - TIMER_S:
+                yield b": still here\n\n"
+                sent_s = time.monotonic()
+
+
+def with_refusal(chunks: Generator[bytes, None, None]) -> Generator[bytes, None, None]:
+    """The same events. If their search is refused later, the last event says why, in a comment; see TRUNCATED."""
+    try:
+        yield from chunks
+    except ConnectionAbortedError as error:
+        if isinstance(error.__cause__, CostlyQueryError):
+            yield f"event: refused\n: {error}\n\n".encode()
+        raise
+
+
+class EventCursor:
+    """The ids of events, from which a client that reconnects goes on.
+
+    An event has no id if its own is far behind, as that of a record with an old time, or in the future.
+
+    Args:
+        newest: the id from which on events are sent.
+        late_ms: milliseconds that an id may be behind; after a reconnect, so many are repeated.
+        now_ms: milliseconds since 1970.
+    """
+
+    def __init__(self, newest: str, late_ms: int, now_ms: Callable[[], int]) -> None:
+        self._newest_ms = ids.time_ms(newest)
+        self._late_ms = late_ms
+        self._now_ms = now_ms
+
+    def line(self, message_id: str) -> bytes:
+        """The line with an id, or nothing if the message is too old or in the future."""
+        made_ms = ids.time_ms(message_id)
+        if not self._newest_ms - self._late_ms <= made_ms <= self._now_ms():
+            return b""
+        self._newest_ms = max(made_ms, self._newest_ms)
+        return b"id: %b\n" % message_id.encode()
+
+
+def _positioned(batch: FeedDelivery, presenter: Presenter, *, truncated: bool = False) -> Iterator[bytes]:
+    """The events of a batch, each with its position as its id. If `truncated`, the first one marks a gap."""
+    positions = map(presenter.seal.sealed, batch.positions)
+    pairs = zip(positions, encoded(presenter.bodies(batch.entries), truncated=truncated), strict=True)
+    return joined(b"id: %b\ndata: %b\n\n" % (position.encode(), data) for position, data in pairs)
+
+
+def _identified(batch: FeedDelivery, presenter: Presenter, cursor: EventCursor, skipped: set[str]) -> Iterator[bytes]:
+    """The events of a batch, each with the id of its message, except for the messages whose ids are `skipped`."""
+    pairs = zip(batch.entries, batch.encoded(_data, presenter), strict=True)
+    return joined(cursor.line(entry.id) + data for entry, data in pairs if entry.id not in skipped)
+
+
+def _data(batch: FeedDelivery, presenter: Presenter) -> Iterable[bytes]:
+    return (b"data: %b\n\n" % msgspec.json.encode(body) for body in presenter.bodies(batch.entries))

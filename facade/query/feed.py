@@ -1,0 +1,202 @@
+"""Reading by position (`?position=`): a page, lines, or the batches behind an event stream."""
+
+import time
+from collections.abc import Callable, Generator, Iterator, Mapping
+from contextlib import contextmanager, suppress
+
+import msgspec
+from msgspec.structs import replace
+
+from common import durations
+from common.errors import InvalidMessageError, RequestError, ServiceError
+from common.protocol.messages import PAGE_MESSAGES, Arrived
+from common.protocol.position import NOW, PREFIX, Position
+from common.protocol.search import Search
+from common.query.cost import INLINE_WORK, STEP_WORK
+from common.query.protocol.search import search_cost
+from common.telemetry.metrics import Timing
+from facade.api.responses import SEARCH_S, aborting, is_full, joined
+from facade.api.schema import MessageBody
+from facade.auth.seal import NO_SEAL, Seal
+from facade.client.client import Client
+from facade.query import selection as query
+from facade.query.client.subscriptions import FeedDelivery, Subscription, Subscriptions, TopicSubscriptions
+from facade.query.presenter import Presenter
+from facade.scheduler import Event
+
+WAIT_S = 60  # The parameter `wait` is at most this, because proxies close a connection that is silent for longer.
+POLL_S = 2.0  # a reader that waits asks again after this time, because its signal is lost when a node dies
+PAGE_PARAMETERS = ("position", "since", "limit", "wait", "with", *query.SEARCH)
+STREAM_PARAMETERS = ("position", "since", "with", *query.SEARCH)
+
+
+class Feed:
+    """The messages that a position lacks, for one request. Its methods raise ServiceError if no node answers.
+
+    Args:
+        client: reads from the nodes.
+        subscriptions: tells when messages arrive.
+        position: where to begin.
+        search: what the messages must have.
+        must_end: returns True if the client has left, or its token is not valid any more.
+        closed: set when the client has left.
+        timing: records the durations of the request.
+        extras: what to add to each message; see `query.EXTRAS`.
+        default_topic, seal: see `Presenter`.
+    """
+
+    def __init__(
+        self,
+        client: Client,
+        subscriptions: Subscriptions | TopicSubscriptions,
+        position: str,
+        search: Search,
+        *,
+        must_end: Callable[[], bool],
+        closed: Event | None,
+        timing: Timing,
+        extras: frozenset[str] = frozenset(),
+        default_topic: str | msgspec.UnsetType = msgspec.UNSET,
+        seal: Seal = NO_SEAL,
+    ) -> None:
+        self.client = client
+        self.subscriptions = subscriptions
+        self._position = position
+        self._node = ""  # the node that has more for this position, and may have read ahead
+        self.search = search
+        self.must_end = must_end
+        self._closed = closed
+        self._timing = timing
+        self.unmatched = 0  # messages that nodes have read for this request, and that did not fit a stage
+        self.presenter = Presenter(client.scheduler, extras, search, default_topic, seal)
+
+    def page(self, limit: int) -> Arrived:
+        """The next messages. Nodes are asked until the page is full, nothing is left, or SEARCH_S is over."""
+        page = self._read(limit)
+        ends_s = time.monotonic() + SEARCH_S
+        with suppress(ServiceError):  # What was read until then is a page, too.
+            while page.more and not is_full(page.entries, limit) and time.monotonic() < ends_s and not self.must_end():
+                rest = self._read(limit - len(page.entries))
+                page = replace(rest, entries=page.entries + rest.entries, truncated=page.truncated or rest.truncated)
+        return page
+
+    def awaited_page(self, limit: int, wait_s: float) -> Arrived:
+        """The next page that has a message or is truncated; an empty one after `wait_s`."""
+        ends_s = time.monotonic() + wait_s
+        with self._subscribed() as subscription:
+            page = self.page(limit)
+            while not (page.entries or page.truncated):
+                remaining_s = ends_s - time.monotonic()
+                if remaining_s <= 0:
+                    break
+                # If the search has not reached the end of the log, there is no reason to wait for new messages.
+                timeout_s = 0.0 if page.more else min(remaining_s, POLL_S)
+                if not self._wait(subscription, timeout_s):
+                    break
+                page = self.page(limit)
+        return page
+
+    def lines(self, on_truncated: Callable[[], object]) -> Generator[bytes, None, None]:
+        """All messages so far as NDJSON, each with its position. The first line after a gap says `truncated`.
+
+        `on_truncated` is called before the first chunk if the position is in a gap already, since no line may follow.
+        """
+        page = self._read(PAGE_MESSAGES, each=True)
+        is_truncated = page.truncated  # True until a line has carried the mark.
+        if is_truncated:
+            on_truncated()
+        while True:
+            pairs = zip(self.presenter.bodies(page.entries), page.positions, strict=True)
+            bodies = (replace(body, position=self.presenter.seal.sealed(position)) for body, position in pairs)
+            yield from joined(line + b"\n" for line in encoded(bodies, truncated=is_truncated))
+            if not page.more:
+                return
+            if self.search and not page.entries:
+                yield b"\n"  # This gives the client the headers, and shows whether it has left.
+            if page.entries:
+                is_truncated = False
+            with aborting():
+                page = self._read(PAGE_MESSAGES, each=True)
+            if page.truncated:
+                is_truncated = True
+
+    def batches(self, interval_s: float) -> Generator[FeedDelivery, None, None]:
+        """Messages as they arrive, and an empty batch after `interval_s` without any.
+
+        The call itself makes the first read, so that "now" is fixed and an error can still set the status.
+        """
+        return self._following(self._read(PAGE_MESSAGES, each=True), interval_s)
+
+    def _following(self, page: Arrived, interval_s: float) -> Generator[FeedDelivery, None, None]:
+        """Yield `page`, and then all later messages.
+
+        The follower alternates between reading pages from the nodes by itself, until it has caught up, and taking the
+        batches that all followers share, until it falls behind and is detached.
+        """
+        with self._subscribed() as subscription, aborting():
+            while True:
+                yield FeedDelivery(page.entries, page.positions, page.next, page.truncated)
+                read = Position.parse(page.next).named  # Shared batches may repeat what this page had.
+                while not page.more and subscription.is_attached and self._wait(subscription, interval_s):
+                    batch = subscription.take(read) or FeedDelivery((), (), self._position)
+                    if not self._can_filter(batch):
+                        break  # Let a node search these messages, within its limits.
+                    batch = batch.matching(self.search, self.client.scheduler)
+                    self._position = batch.next
+                    yield batch
+                if not self._wait(subscription, 0.0):
+                    return
+                # Attach before the read, so that the shared batches continue its page without a gap.
+                subscription.attach()
+                page = self._read(PAGE_MESSAGES, each=True)
+
+    def _can_filter(self, batch: FeedDelivery) -> bool:
+        """True if the facade can search a batch itself: no message holds up other requests, and the batch ends soon."""
+        if not self.search:
+            return True
+        cost = search_cost(self.search)
+        return cost * batch.longest_bytes <= INLINE_WORK and cost * batch.content_bytes <= STEP_WORK
+
+    def _read(self, limit: int, *, each: bool = False) -> Arrived:
+        page = self.client.since(self._position, limit, self.search, each=each, timing=self._timing, first=self._node)
+        self._position = page.next
+        self._node = page.node if page.more else ""
+        self.unmatched += page.unmatched
+        return page
+
+    @contextmanager
+    def _subscribed(self) -> Iterator[Subscription]:
+        """A subscription that ends when the client leaves."""
+        closed = self._closed or self.client.scheduler.event()
+        with self.subscriptions.subscribed() as subscription, closed.calling(subscription.end):
+            yield subscription
+
+    def _wait(self, subscription: Subscription, timeout_s: float) -> bool:
+        """Wait until there may be new messages; False if the request must end."""
+        return subscription.wait(timeout_s) and not self.must_end()
+
+
+def encoded(bodies: Iterator[MessageBody], *, truncated: bool) -> Iterator[bytes]:
+    """Each body as JSON; after a gap (`truncated`), the first one says so."""
+    for index, body in enumerate(bodies):
+        yield msgspec.json.encode(replace(body, truncated=True) if truncated and not index else body)
+
+
+def position(text: str, name: str, seal: Seal) -> str:
+    """The position in a text from a client, which may be sealed; raises RequestError, which calls it `name`."""
+    text = text.strip()
+    try:
+        return text if text == NOW else seal.opened(text)
+    except InvalidMessageError as error:
+        raise RequestError(
+            f"{name} must be empty for the beginning, `now`, or a position from an earlier response, which starts "
+            f"with `{PREFIX}`; for a time use from=1h, for an id after=ID"
+        ) from error
+
+
+def wait_s(given: Mapping[str, str]) -> float:
+    """The seconds of the parameter `wait`, 0 without it; raises RequestError."""
+    wait_ns = durations.typed_ns(given.get("wait", "0"), bare_seconds=True)
+    if wait_ns is None or wait_ns > WAIT_S * 10**9:
+        raise RequestError(f"wait must be seconds or a duration, from 0 to {WAIT_S}s, such as wait=10 or wait=500ms")
+    return wait_ns / 10**9

@@ -1,0 +1,73 @@
+"""`GET /v1/fields`: the fields of the matching messages, with their most frequent values."""
+
+import time
+from collections.abc import Callable
+
+from msgspec import UNSET
+
+from common.formats.lines.catalog import FormatCatalog
+from common.query.dimensions import VALUE_CHARACTERS
+from common.query.protocol.scans import Survey, Surveyed
+from common.query.reducers.summaries import FIELD_NAMES, Summary, most_common
+from common.query.text import NOTES
+from common.telemetry.metrics import Timing
+from facade.api.responses import SEARCH_S
+from facade.api.schema import FieldList, ListedField, ListedValue
+from facade.client.client import Client
+from facade.query import selection as query
+from facade.query.client.scans import DividedScan
+from facade.query.client.surveys import FieldMerger
+
+OWN_PARAMETERS = ("name", "top")
+PARAMETERS = (*OWN_PARAMETERS, "from", "to", *query.SEARCH)
+TOP = 10  # A response lists this many values of each field by default.
+
+
+def parse(
+    parameters: query.Parameters, *, has_topics: bool = False, formats: FormatCatalog | None = None
+) -> tuple[query.Query, Survey, int]:
+    """Which messages are meant, the request to the nodes, and the number of values to list; raises RequestError."""
+    query.refuse_unknown(parameters, PARAMETERS)
+    given = query.options(parameters)
+    selection = {name: value for name, value in parameters.items() if name not in OWN_PARAMETERS}
+    wanted = query.parse(selection, has_topics=has_topics, formats=formats)
+    name = query.field_name(given, "name")
+    request = Survey(after=wanted.after, before=wanted.before, search=wanted.search, name=name)
+    return wanted, request, query.number(given, "top", TOP)
+
+
+def survey(
+    client: Client,
+    request: Survey,
+    top: int,
+    timing: Timing,
+    must_end: Callable[[], bool],
+    *,
+    clock: Callable[[], float] = time.monotonic,
+) -> FieldList:
+    """The fields of as many of the newest matches as the nodes scan in about SEARCH_S; raises UnavailableError."""
+    # A reply has only the frequent values, so counts that are exact in one reply may be approximate in a sum.
+    scan = DividedScan(client, request, Surveyed, timing, probes=False)
+    merger = FieldMerger()
+    cursor = scan.merge(merger, SEARCH_S, must_end, clock)
+    is_sample = cursor is not None  # The scan has ended before the oldest match.
+
+    listed = []
+    for name, summary in most_common(merger.fields).items():
+        if name in NOTES and not request.name:
+            continue  # Internal notes are listed only if the client asks for one by name.
+        # A reply that had too many fields names only some. The counts of any other field may lack that reply's part.
+        is_partial = is_sample or any(name not in names for names in merger.truncated)
+        listed.append(_field(name, summary, top, is_partial=is_partial))
+    is_approximate = is_sample or bool(merger.truncated) or len(merger.fields) > FIELD_NAMES
+    return FieldList(merger.messages, listed, approximate=is_approximate, unmatched=scan.unmatched())
+
+
+def _field(name: str, summary: Summary, top: int, *, is_partial: bool) -> ListedField:
+    summary.keep(top)
+    tally = summary.values
+    values = [
+        ListedValue(value, count, len(value) == VALUE_CHARACTERS or UNSET) for value, count in tally.counts.items()
+    ]
+    is_short = tally.has_more and len(values) < top
+    return ListedField(name, summary.messages, values, approximate=is_partial or is_short or tally.is_approximate)

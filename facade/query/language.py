@@ -1,0 +1,59 @@
+"""`/v1/outline`, `/v1/completions` and `/v1/language`: what an editor needs to know about queries."""
+
+from typing import Annotated
+
+import falcon
+from msgspec import Meta, Struct
+
+from common.errors import QueryError
+from common.query import reference
+from common.query.completion import complete
+from common.query.outline import outline
+from common.query.syntax.conditions import QUERY_CHARACTERS
+from facade.api import json_body
+from facade.api.services import Services
+from facade.query import selection as query
+from facade.query.advisor import suggestions
+
+
+class LanguageEntry(Struct, frozen=True):
+    """A stage or a function."""
+
+    name: Annotated[str, Meta(description="In lower case")]
+    usage: Annotated[str, Meta(description="How it is written")]
+    summary: Annotated[str, Meta(description="What it does")]
+    example: Annotated[str, Meta(description="A table query that uses it")]
+
+
+class Language(Struct, frozen=True):
+    """The stages and functions that this server knows."""
+
+    row_stages: Annotated[list[LanguageEntry], Meta(description="These also work in searches")]
+    table_stages: Annotated[list[LanguageEntry], Meta(description="These need all rows")]
+    aggregates: Annotated[list[LanguageEntry], Meta(description="The functions of `stats`")]
+    scalars: Annotated[list[LanguageEntry], Meta(description="The functions of formulas")]
+
+
+def get_outline(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+    text = _query_of(request)
+    with suggestions.correcting(services, {"q": text}, request.context.must_end, reads_stages=True):
+        json_body.answer(response, outline(text, has_topics=services.has_topics, formats=services.formats))
+
+
+def get_completions(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+    json_body.answer(response, complete(_query_of(request), has_topics=services.has_topics, formats=services.formats))
+
+
+def get_language(_services: Services, request: falcon.Request, response: falcon.Response) -> None:
+    query.refuse_unknown(request.params, (query.TOPIC,))
+    groups = (reference.row_stages(), reference.table_stages(), reference.aggregates(), reference.scalars())
+    entries = ([LanguageEntry(*entry) for entry in group] for group in groups)
+    json_body.answer(response, Language(*entries))
+
+
+def _query_of(request: falcon.Request) -> str:
+    query.refuse_unknown(request.params, ("q", query.TOPIC))
+    text = query.single({"q": request.params.get("q", "")})["q"]
+    if len(text) > QUERY_CHARACTERS:
+        raise QueryError(f"a query has at most {QUERY_CHARACTERS} characters", QUERY_CHARACTERS)
+    return text

@@ -1,0 +1,1 @@
+"""Saved searches, and who owns them."""

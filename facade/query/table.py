@@ -1,0 +1,183 @@
+"""`GET` and `POST /v1/table`: the rows that a table query computes."""
+
+import dataclasses
+import re
+from collections.abc import Callable, Generator, Sequence
+from contextlib import ExitStack
+from typing import NamedTuple
+from urllib.parse import parse_qsl
+
+import falcon
+import msgspec
+from msgspec import UNSET
+
+from common import ids
+from common.errors import RequestError, TooLargeError
+from common.formats.lines.catalog import FormatCatalog
+from common.protocol.search import NO_SEARCH, TOO_LONG, TREE_CHARACTERS
+from common.query.parser import TableQuery, parse_table
+from common.query.plan import SEARCH_STAGES, StagedQuery, combined
+from common.query.protocol.search import encoded_search, staged_of, stages_of
+from common.query.protocol.tables import PLAN_CHARACTERS, Answer, Tabulate, Tabulated, encoded_plan
+from common.query.tree import EVERYTHING
+from facade.api import topics
+from facade.api.responses import CHUNK_BYTES
+from facade.api.schema import TableBody
+from facade.api.services import Services
+from facade.query import selection as query
+from facade.query.advisor import answers, suggestions
+from facade.query.advisor.findings import members_of
+from facade.query.client.tables import tabulate
+from facade.query.handlers import stream
+
+PARAMETERS = ("step", "tz", "from", "to", *query.SEARCH)
+DEFAULT_QUERY = "| stats count()"
+FORM = "application/x-www-form-urlencoded"
+BODY_BYTES = 65_536
+
+_BODY_EXAMPLE = '{"q": "| stats count() by host", "from": "1h"}'
+_decode_body = msgspec.json.Decoder(dict[str, str | int | float | list[str] | None]).decode
+
+
+class TableQuestion(NamedTuple):
+    """What a client asks: which messages, the parsed query, and the request to a node."""
+
+    messages: query.Query
+    table: TableQuery
+    request: Tabulate
+
+
+def get(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+    _answer(services, request, response, request.params)
+
+
+def post(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+    """Like `get`, with further parameters in a JSON object or a form."""
+    in_body = _parameters_in(request.bounded_stream.read(BODY_BYTES + 1))
+    if twice := sorted(in_body.keys() & request.params.keys() - {query.TOPIC}):
+        raise RequestError(f"{twice[0][:40]} is given both in the URL and in the body")
+    if query.TOPIC in in_body:
+        services = services.within(topics.named_in_body(services, request, query.topic_names(in_body)))
+    request.context.parameters = {**request.params, **in_body}
+    _answer(services, request, response, request.context.parameters)
+
+
+def parse(
+    parameters: query.Parameters, *, has_topics: bool = False, formats: FormatCatalog | None = None
+) -> TableQuestion:
+    """What the parameters ask for. If `q` is repeated, the last one has the table, and the others narrow its search.
+
+    Raises:
+        RequestError: a parameter is unknown or not valid; the error names it and what is allowed.
+    """
+    query.refuse_unknown(parameters, PARAMETERS)
+    given = query.options(parameters)
+    step = given.get("step") or "all"
+    step_ms = 0 if step == "all" else query.step(step)
+    tz = query.time_zone(given)
+    *narrowing, text = query.as_list(parameters.get("q", DEFAULT_QUERY))
+    table = parse_table(text, step_ms=step_ms, tz=tz, has_topics=has_topics, formats=formats)
+
+    # Join the search of the other parameters with the part of the last query that selects messages.
+    selection = {name: value for name, value in parameters.items() if name not in ("step", "tz")}
+    wanted = query.parse(selection | {"q": narrowing}, has_topics=has_topics, formats=formats)
+    narrowed = staged_of(wanted.search)
+    whole = combined([narrowed if narrowed.stages else narrowed.condition, table.search])
+    if isinstance(whole, StagedQuery) and whole.is_too_long:
+        raise RequestError(f"the queries have at most {SEARCH_STAGES} stages together")
+    search = NO_SEARCH if whole == EVERYTHING else encoded_search(whole)
+    plan = encoded_plan(table.plan)
+    if len(search.tree) > TREE_CHARACTERS or len(plan) > PLAN_CHARACTERS:
+        raise RequestError(TOO_LONG)
+
+    wanted = dataclasses.replace(wanted, search=search, given={**wanted.given, "q": [*narrowing, *table.filters]})
+    # The time is sent only if the query needs it, because a node that lacks now() refuses a request that has it.
+    now_ms = ids.now_ms() if table.plan.reads_clock else 0
+    request = Tabulate(after=wanted.after, before=wanted.before, search=search, plan=plan, now_ms=now_ms)
+    return TableQuestion(wanted, table, request)
+
+
+def _parameters_in(body: bytes) -> query.Parameters:
+    """The parameters in a body. Its media type is ignored, because `curl -d` calls JSON a form."""
+    if len(body) > BODY_BYTES:
+        raise TooLargeError(f"the body has over {BODY_BYTES} bytes, which is the limit")
+    lists: dict[str, list[str]] = {}
+    try:
+        text = body.decode("utf-8-sig").strip()
+        is_form = not text or re.match(r"[\w.%@-]+=", text)  # A form begins with a name and "=".
+        if is_form:
+            for name, item in parse_qsl(text, keep_blank_values=True, errors="strict", max_num_fields=1_000):
+                lists.setdefault(name, []).append(item)
+        else:
+            for name, value in _decode_body(text).items():
+                if isinstance(value, list):
+                    lists[name] = value
+                elif value is not None:
+                    lists[name] = [str(value)]
+    except (ValueError, RecursionError) as error:
+        raise RequestError(f"the body must be a form, or like {_BODY_EXAMPLE}: {str(error)[:200]}") from error
+    if not all(lists.values()):
+        raise RequestError('a list in the body needs a value, such as "topic": ["audit"]')
+    # As in the parameters of a URL, only a repeated parameter has a list.
+    return {name: values[0] if len(values) == 1 else values for name, values in lists.items()}
+
+
+def _answer(services: Services, request: falcon.Request, response: falcon.Response, given: query.Parameters) -> None:
+    """Compute the table that the parameters ask for. One page is sent whole, and several are streamed."""
+    context = request.context
+    with suggestions.correcting(services, given, context.must_end, reads_stages=True):
+        question = parse(given, has_topics=services.has_topics, formats=services.formats)
+    if question.table.plan.needs_start and not question.request.after:
+        raise RequestError(
+            "this query divides by the length of its range; give from, such as 1h, or a step, such as 1m"
+        )
+    with ExitStack() as memory:
+        answer = memory.enter_context(tabulate(services.client, question.request, context.timing, context.must_end))
+        response.set_header("X-Logging-Node", answer.node)
+        response.content_type = falcon.MEDIA_JSON
+        without_rows = _without_rows(services, question, given, answer, context.must_end)
+        chunks = _chunks(services, without_rows, answer.pages, memory)
+        if len(answer.pages) == 1:
+            response.data = b"".join(chunks)
+        else:
+            response.append_header("Vary", "Accept-Encoding")
+            stream(request, response, chunks, services.streams)
+
+
+def _without_rows(
+    services: Services, question: TableQuestion, given: query.Parameters, answer: Answer, must_end: Callable[[], bool]
+) -> TableBody:
+    plan = question.table.plan
+    columns = list(plan.schema().shown)
+    caveats = answer.caveats
+    return TableBody(
+        columns=columns,
+        messages=answer.messages,
+        skipped=dict(caveats.skipped) or UNSET,
+        approximate=[name for name in columns if name in caveats.approximate] or UNSET,
+        unmatched=caveats.unmatched if caveats.unmatched or stages_of(question.request.search) else UNSET,
+        rows=[],
+        **members_of(answers.for_table(services, given, question.messages, plan, answer, must_end=must_end)),
+    )
+
+
+def _chunks(
+    services: Services, without_rows: TableBody, pages: Sequence[Tabulated], memory: ExitStack
+) -> Generator[bytes, None, None]:
+    """The JSON of a table. Its rows are copied as the node has encoded them.
+
+    A stream outlives its handler, so with its first chunk it takes over the `memory` that is reserved for the pages.
+    """
+    with memory.pop_all():
+        # `rows` is the last member, so the encoded body ends with `"rows":[]}`. Leave that array open.
+        yield msgspec.json.encode(without_rows).removesuffix(b"]}")
+        separator = b""
+        for page in pages:
+            rows = page.json_rows()[1:-1]  # without the brackets of the page's own array
+            if not rows:
+                continue
+            rows = separator + rows
+            separator = b","
+            for start in services.client.scheduler.paced(range(0, len(rows), CHUNK_BYTES)):
+                yield rows[start : start + CHUNK_BYTES]
+        yield b"]}"
