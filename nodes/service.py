@@ -1,4 +1,7 @@
-"""The service of a logging node: admits requests, passes them to `nodes.handlers`, and reports its status."""
+"""The service of a logging node: admits requests, passes them to their handlers, and reports its status.
+
+This file assembles the handlers: those of the core in `nodes.handlers`, and the `handlers` module of each feature.
+"""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -52,12 +55,15 @@ from common.rpc.server import IN_FLIGHT
 from common.topics import ALERTS_TOPIC
 from nodes import folder_notes
 from nodes.agreement import Agreement
+from nodes.alerts.handlers import MatchHandler
 from nodes.handlers import forecast, topic_reports
 from nodes.handlers.appends import AppendHandler
 from nodes.handlers.consistency import ReadBarrier
 from nodes.handlers.erasure import ErasureHandler
 from nodes.handlers.reads import ReadHandler
 from nodes.handlers.resumable import ResumableRequests
+from nodes.query.handlers import QueryHandler
+from nodes.query.scanner import Scanner
 from nodes.replication.anti_entropy import ANSWER_S, AntiEntropy
 from nodes.replication.core.state import Phase
 from nodes.replication.repair import FETCH_S, damage_of
@@ -128,7 +134,10 @@ class LoggingNode:
         self._own_member = ""
         self._barrier = barrier = ReadBarrier(replicator)
         self._appends = AppendHandler(journal, replicator, barrier, retention, logs_texts=logs_texts, now_ms=now_ms)
-        self._reads = ReadHandler(journal, replicator, barrier)
+        scanner = Scanner(journal)
+        self._reads = ReadHandler(journal, replicator, barrier, scanner)
+        queries = QueryHandler(address, scanner, barrier)
+        matches = MatchHandler(scanner, replicator, barrier)
         erasures = ErasureHandler(journal, replicator, barrier, agreement)
         self.reads = self._reads.counts
         self._resumable = ResumableRequests(journal, replicator)
@@ -136,11 +145,11 @@ class LoggingNode:
         self._answers: dict[type[Request], tuple[Callable[[Any], Awaitable[Reply]], float | None]] = {
             Append: (self._appends.append, HOLD_S),
             Erase: (erasures.erase, HOLD_S),
-            **dict.fromkeys(get_args(ScanRequest), (self._reads.scan, HOLD_S)),
+            **dict.fromkeys(get_args(ScanRequest), (queries.scan, HOLD_S)),
             Read: (self._reads.read, HOLD_S),  # a scan only if it has a search
-            Tabulate: (self._reads.tabulate, HOLD_S),
+            Tabulate: (queries.tabulate, HOLD_S),
             ReadSince: (self._reads.read_since, HOLD_S),
-            Match: (self._reads.match, HOLD_S),
+            Match: (matches.match, HOLD_S),
             Forget: (erasures.forget, HOLD_S),
             FindErased: (erasures.find_erased, HOLD_S),
             Tail: (self._reads.tail, HOLD_S),

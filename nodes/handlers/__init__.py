@@ -1,1 +1,1 @@
-"""The handlers of the requests to a logging node; `nodes.service` dispatches to them."""
+"""The handlers of the core's requests to a logging node; `nodes.service` assembles them with those of features."""

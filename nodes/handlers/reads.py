@@ -1,29 +1,35 @@
-"""Handles the reads of clients: pages, scans, reads by position, and long polls."""
+"""Handles the reads of clients: pages, reads by position, and long polls."""
 
 import asyncio
 import contextlib
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING, Protocol
 
 from msgspec import structs
 
-from common.alerts.protocol import Match, Matched
 from common.protocol.codec import Reply
 from common.protocol.content import Message
-from common.protocol.messages import PAGE_MESSAGES, TAIL_S, Arrived, Page, Read, ReadSince, Tail, Tailed
-from common.query.protocol.scans import ScanReply, ScanRequest
-from common.query.protocol.tables import Tabulate, Tabulated
+from common.protocol.messages import PAGE_MESSAGES, TAIL_S, Arrived, BaseScanReply, Page, Read, ReadSince, Tail, Tailed
 from common.telemetry.metrics import ms_since
 from nodes.handlers.consistency import ReadBarrier
-from nodes.query.reducers.table.pages import TablePager
-from nodes.query.scanner import Scanner
 from nodes.replication.runtime import Replicator
 from nodes.storage.journal import SqliteJournal
+from nodes.storage.values import FeedPage
 
 if TYPE_CHECKING:
     from nodes.hazelcast.map import MessageMap
+
+
+class Searcher(Protocol):
+    """Runs the reads that may have a search. `nodes.query.scanner.Scanner` implements it."""
+
+    async def scan(self, request: Read) -> BaseScanReply:
+        """A page of the matching messages, without `node` and `vector`."""
+
+    async def since(self, request: ReadSince, stored: Mapping[int, int], live: Sequence[int]) -> FeedPage:
+        """The matching messages after a position, given the journal's version vector and the live origins."""
 
 
 class ReadHandler:
@@ -33,29 +39,20 @@ class ReadHandler:
         counts: the number of messages in pages that were read, by the source of their texts.
     """
 
-    def __init__(self, journal: SqliteJournal, replicator: Replicator, barrier: ReadBarrier) -> None:
+    def __init__(self, journal: SqliteJournal, replicator: Replicator, barrier: ReadBarrier, scanner: Searcher) -> None:
         self._address = replicator.core.replica.own
         self._journal, self._replicator, self._barrier = journal, replicator, barrier
-        self._scanner = Scanner(journal)
-        self._tables = TablePager(self._address, self._scanner.table, self._scanner.memory.answer_bytes)
+        self._scanner = scanner
         self.counts = {"map": 0, "disk": 0}
         self.map: MessageMap | None = None
-
-    async def scan(self, request: ScanRequest) -> ScanReply:
-        reply, vector = await self._barrier.read(request, lambda: self._scanner.scan(request))
-        return cast("ScanReply", structs.replace(reply, node=self._address, vector=vector))
-
-    async def tabulate(self, request: Tabulate) -> Tabulated:
-        reply, vector = await self._barrier.read(request, lambda: self._tables.page(request))
-        return structs.replace(reply, vector=vector)
 
     async def read(self, request: Read) -> Reply:
         began_s = time.perf_counter()
         self._journal.maintenance.client_pages += 1
         if request.needs_scan:
-            page = await self.scan(request)
+            page, vector = await self._barrier.read(request, lambda: self._scanner.scan(request))
             self.counts["disk"] += page.results
-            return structs.replace(page, took_ms=ms_since(began_s))
+            return structs.replace(page, node=self._address, vector=vector, took_ms=ms_since(began_s))
         if request.skips_damage and not request.newest_first:
             read_intact = partial(self._journal.repairs.read_intact, request)
             ((entries, following), skipped), vector = await self._barrier.read(request, read_intact)
@@ -105,13 +102,6 @@ class ReadHandler:
             truncated=page.truncated,
             unmatched=page.unmatched,
         )
-
-    async def match(self, request: Match) -> Matched:
-        began_s, replica = time.perf_counter(), self._replicator.core.replica
-        results, vector = await self._barrier.read(
-            request, lambda: self._scanner.match(request, dict(replica.vector), sorted(replica.live_origins()))
-        )
-        return Matched(results=results, node=self._address, took_ms=ms_since(began_s), vector=vector)
 
     async def tail(self, request: Tail) -> Tailed:
         """The messages that arrived after a number, as a long poll: wait for one at most TAIL_S."""

@@ -15,7 +15,6 @@ import itertools
 import math
 import zlib
 from collections.abc import Iterator, Mapping, Sequence
-from typing import NamedTuple
 
 from common.batches import batched
 from common.protocol.content import Message, content_bytes
@@ -26,30 +25,10 @@ from common.query.cost import STEP_WORK
 from common.query.protocol.search import search_cost
 from nodes.query.resources.limits import ScanLimits
 from nodes.storage.snapshot import Snapshot
-from nodes.storage.values import MERGED_ORIGINS, ArrivedRecord
+from nodes.storage.values import MERGED_ORIGINS, ArrivedRecord, FeedPage
 
 SCANNED = 2 * PAGE_MESSAGES  # limit on the records that one page looks at
 SCANNED_COST = 50 * SCANNED  # limit on the number of those records, multiplied by the cost of the search
-
-
-class FeedPage(NamedTuple):
-    """The members of `common.protocol.messages.Arrived` that a journal knows.
-
-    Attributes:
-        entries: the new messages that match the search.
-        positions: the position after each of them, if the request asks for these.
-        next: the position after the page.
-        more: the journal has further records.
-        truncated: retention has removed records that the reader had not read, and the reader did not know yet.
-        unmatched: the number of new messages that did not fit a stage of the search.
-    """
-
-    entries: list[Message]
-    positions: list[str]
-    next: str
-    more: bool
-    truncated: bool = False
-    unmatched: int = 0
 
 
 def read(

@@ -24,6 +24,7 @@ from nodes.query.scan import views
 from nodes.query.scan.immediate import reply_without_scan
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.snapshot import Snapshot
+from nodes.storage.values import FeedPage
 
 if TYPE_CHECKING:
     from nodes.query.scan.loop import Scan
@@ -166,7 +167,7 @@ class Scanner:
     async def _advance(self, job: "TableJob", usage: WorkTime) -> None:
         await self._run(job.advance, job.request, usage, merges_much=not job.is_medium)
 
-    async def since(self, request: ReadSince, stored: Mapping[int, int], live: Sequence[int]) -> feed.FeedPage:
+    async def since(self, request: ReadSince, stored: Mapping[int, int], live: Sequence[int]) -> FeedPage:
         """The first messages that a position lacks, in the order of their arrival.
 
         Args:
@@ -175,7 +176,7 @@ class Scanner:
             live: the origins that may accept records now.
         """
 
-        def work(snapshot: Snapshot, limits: ScanLimits | None = None) -> feed.FeedPage:
+        def work(snapshot: Snapshot, limits: ScanLimits | None = None) -> FeedPage:
             if request.search:
                 shortcuts.load()
             return feed.read(snapshot, request, limits, stored=stored, live=live)

@@ -78,6 +78,26 @@ class Matches(NamedTuple):
     next: str | None
 
 
+class FeedPage(NamedTuple):
+    """The members of `common.protocol.messages.Arrived` that a journal knows.
+
+    Attributes:
+        entries: the new messages that match the search.
+        positions: the position after each of them, if the request asks for these.
+        next: the position after the page.
+        more: the journal has further records.
+        truncated: retention has removed records that the reader had not read, and the reader did not know yet.
+        unmatched: the number of new messages that did not fit a stage of the search.
+    """
+
+    entries: list[Message]
+    positions: list[str]
+    next: str
+    more: bool
+    truncated: bool = False
+    unmatched: int = 0
+
+
 class Retention(NamedTuple):
     """What a journal keeps: messages of the last `days`, and the newest ones up to a size of `gb`; 0: no limit."""
 

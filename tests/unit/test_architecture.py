@@ -73,7 +73,18 @@ JOURNAL_MEMBERS = {
     "comparison": "hours count_until hour_after lacking removals",
     "sizes": "size stored_topics usages topic_growth topic_sizes",
 }
-QUERY_LAYERS = ("hooks", "resources", "evaluation", "reducers", "scan", "feed", "watches", "shortcuts", "scanner")
+QUERY_LAYERS = (
+    "hooks",
+    "resources",
+    "evaluation",
+    "reducers",
+    "scan",
+    "feed",
+    "watches",
+    "shortcuts",
+    "scanner",
+    "handlers",
+)
 STORAGE_LAYERS = (
     ("values",),
     ("db",),

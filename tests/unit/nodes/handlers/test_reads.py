@@ -12,6 +12,7 @@ from common.protocol.messages import PAGE_MESSAGES, TAIL_S, WIRE, Read, ReadSinc
 from common.protocol.position import Position
 from nodes.handlers import reads
 from nodes.handlers.reads import ReadHandler
+from nodes.query.scanner import Scanner
 from tests.support.nodes.journals import ORIGIN, range_of
 from tests.support.nodes.replicas import new_journal
 from tests.support.virtual_time import in_virtual_time
@@ -27,7 +28,7 @@ class Node:
         vector = dict(SESSION)
         self.core = SimpleNamespace(replica=SimpleNamespace(own="a:1", vector=vector, pending=vector, live_origins=set))
         self.journal, self.may_be_shown = new_journal(), AsyncMock()
-        self.handler = ReadHandler(self.journal, self, self)
+        self.handler = ReadHandler(self.journal, self, self, Scanner(self.journal))
 
     @classmethod
     async def with_texts(cls):

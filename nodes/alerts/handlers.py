@@ -1,0 +1,26 @@
+"""Handles the evaluator's requests for the new matches of its rules. Only this part of alerts runs on logging nodes."""
+
+import time
+
+from common.alerts.protocol import Match, Matched
+from common.telemetry.metrics import ms_since
+from nodes.handlers.consistency import ReadBarrier
+from nodes.query.scanner import Scanner
+from nodes.replication.runtime import Replicator
+
+
+class MatchHandler:
+    """Runs the searches of rules through the read barrier."""
+
+    def __init__(self, scanner: Scanner, replicator: Replicator, barrier: ReadBarrier) -> None:
+        self._scanner = scanner
+        self._replicator = replicator
+        self._barrier = barrier
+
+    async def match(self, request: Match) -> Matched:
+        began_s = time.perf_counter()
+        replica = self._replicator.core.replica
+        results, vector = await self._barrier.read(
+            request, lambda: self._scanner.match(request, dict(replica.vector), sorted(replica.live_origins()))
+        )
+        return Matched(results=results, node=replica.own, took_ms=ms_since(began_s), vector=vector)
