@@ -16,6 +16,7 @@ The environment variable QUERY_SHORTCUTS_OFF lists the shortcuts that a process 
 or is "all".
 """
 
+import bisect
 import functools
 import os
 from collections import Counter
@@ -27,6 +28,29 @@ R = TypeVar("R")
 OwnerT = TypeVar("OwnerT")
 
 ALL = "all"
+
+# All shortcuts, by the names of their modules. A hook that has several tries them in this order.
+ORDER = (
+    "cubes",  # before `listed_values` and `ranking`
+    "listed_values",
+    "ranking",
+    "joined_parts",  # before `remembered_parts`
+    "remembered_parts",
+    # The others share no hook.
+    "bounds",
+    "cutting",
+    "error_shapes",
+    "extract_shapes",
+    "hourly_sums",
+    "line_sizes",
+    "omissions",
+    "prefilter",
+    "pruning",
+    "readability",
+    "required_words",
+    "stored_shapes",
+    "word_shapes",
+)
 
 switched_off = set(os.environ.get("QUERY_SHORTCUTS_OFF", "").replace(",", " ").split())
 taken = Counter[str]()  # how often each shortcut has given a result
@@ -53,10 +77,13 @@ def hook(function: Callable[P, R]) -> Callable[P, R]:
 
 
 def shortcut_for(hooked: Callable[..., object]) -> Callable[[Callable[P, R]], Callable[P, R]]:
-    """Register a function for a hook, under the name of its module. The first result is used."""
+    """Register a function for a hook, under the name of its module. Raises ValueError if ORDER lacks that name."""
 
     def register(function: Callable[P, R]) -> Callable[P, R]:
-        _shortcuts[hooked].append((function.__module__.rpartition(".")[2], function))
+        name = function.__module__.rpartition(".")[2]
+        if name not in ORDER:
+            raise ValueError(f"the shortcut {name} is missing from {__name__}.ORDER")
+        bisect.insort(_shortcuts[hooked], (name, function), key=lambda shortcut: ORDER.index(shortcut[0]))
         return function
 
     return register
