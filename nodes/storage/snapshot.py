@@ -30,8 +30,8 @@ from nodes.storage.values import ArrivedRecord, Stored
 from nodes.storage.write import aliases
 
 if TYPE_CHECKING:
-    from nodes.storage.batch import RecordChunk, ScanWindow
-    from nodes.storage.index import PartTests
+    from nodes.storage.segments.batch import RecordChunk, ScanWindow
+    from nodes.storage.segments.index.part_index import PartTests
 
 __all__ = ["SegmentExtent", "Snapshot"]
 

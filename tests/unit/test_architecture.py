@@ -85,19 +85,9 @@ QUERY_LAYERS = (
     "scanner",
     "handlers",
 )
-STORAGE_LAYERS = (
-    ("values",),
-    ("db",),
-    ("segments", "batch", "index"),
-    ("log",),
-    ("write",),
-    ("read",),
-    ("snapshot",),
-    ("maintenance",),
-    ("engine",),
-    ("journal",),
-    ("archive",),
-    ("recovery",),
+STORAGE_LAYERS = (  # from the bottom up
+    *("moved", "values", "interface", "db", "segments", "log", "write", "read", "index", "batch", "snapshot"),
+    *("maintenance", "engine", "journal", "archive", "recovery"),
 )
 
 # The formatter starts each statement on a line of its own. Parsing only these lines is much cheaper than whole files.
@@ -273,9 +263,12 @@ def test_the_examples_of_ingestion_name_none_of_its_modules():
 def test_earlier_names_stay_importable_and_unused():
     modules = [module_of(file) for file in EARLIER_NAMES]
     for module in modules:
-        import_module(module)
+        for name in getattr(import_module(module), "__all__", ()):
+            assert hasattr(import_module(module), name)
 
     assert import_module("nodes.storage.archive").restore_journal
+    assert import_module("nodes.storage.maintenance.backup").back_up
+    assert not hasattr(import_module("nodes.storage.archive"), "back_up")
     assert set() == importers_of(*modules)
 
 
@@ -283,7 +276,7 @@ def test_storage_has_layers():
     """Each module of nodes.storage imports only from its own layer and those below."""
 
     def layer(module):
-        return [module.split(".")[2] in names for names in STORAGE_LAYERS].index(True)
+        return STORAGE_LAYERS.index(module.split(".")[2])
 
     edges = [(module_of(file), name) for file, name in imports()]
     within = [edge for edge in edges if all(module.startswith("nodes.storage.") for module in edge)]

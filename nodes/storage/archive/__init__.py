@@ -16,17 +16,11 @@ transaction it hides those messages in its own files, and shows them in the obje
 - A *checkpoint* is the sum of all manifests up to one.
 """
 
-from importlib import import_module
-from typing import Any
+from functools import partial
 
+from nodes.storage import moved
 from nodes.storage.archive.archiver import ArchiveLimits, Archiver, ArchiveRole
 from nodes.storage.archive.bucket import Bucket
 
 __all__ = ["ArchiveLimits", "ArchiveRole", "Archiver", "Bucket"]
-
-
-def __getattr__(name: str) -> Any:
-    """Keep `restore_journal` importable from its earlier place. It now lies in a higher layer."""
-    if name != "restore_journal":
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    return import_module("nodes.storage.recovery.from_bucket").restore_journal
+__getattr__ = partial(moved.resolve, __name__)

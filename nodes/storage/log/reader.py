@@ -33,8 +33,8 @@ from nodes.storage.segments.topic_filter import UNFILTERED, TopicFilter, stored_
 from nodes.storage.values import ABOVE_ALL, ALL_IDS, IdRange, Stored
 
 if TYPE_CHECKING:
-    from nodes.storage.index import PartIndex
     from nodes.storage.segments.file_reader import FileReader
+    from nodes.storage.segments.index.part_index import PartIndex
 
 _ROWS = f"""SELECT {RECORD}, crc, coalesce(incarnation, 0), arrival
     FROM messages LEFT JOIN incarnations ON number = origin WHERE """  # noqa: S608 (made of constants, also below)

@@ -25,16 +25,16 @@ import pyarrow.compute as pc
 from common import ids
 from common.batches import batched
 from common.protocol.content import Message
-from nodes.storage.batch import Batch, JsonBatch, ScanWindow
 from nodes.storage.db.connections import UnusableError
-from nodes.storage.index import PartIndex, PartTests
 from nodes.storage.log.reader import Course, Log, together
 from nodes.storage.log.streams import Place, decoded, descending_id, merge
 from nodes.storage.segments.arrow.fields import FieldArrays, gathered
 from nodes.storage.segments.arrow.file_batch import FileBatch
+from nodes.storage.segments.batch import Batch, JsonBatch, ScanWindow
 from nodes.storage.segments.blocks import BlockReader
 from nodes.storage.segments.catalog import Segment
 from nodes.storage.segments.file_reader import FileReader
+from nodes.storage.segments.index.part_index import PartIndex, PartTests
 from nodes.storage.segments.reader import Reader
 from nodes.storage.values import DEFAULT_LIMITS, IdRange
 

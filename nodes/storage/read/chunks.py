@@ -14,12 +14,12 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.protocol.content import Message, content_bytes
-from nodes.storage.batch import Batch, JsonBatch, RecordChunk
 from nodes.storage.log.reader import Log
 from nodes.storage.log.streams import READ_AHEAD
 from nodes.storage.read.records import is_repeat, merged, next_origins
 from nodes.storage.segments import catalog
 from nodes.storage.segments.arrow.file_batch import FileBatch
+from nodes.storage.segments.batch import Batch, JsonBatch, RecordChunk
 from nodes.storage.segments.blocks import BlockReader
 from nodes.storage.segments.catalog import Segment, Span
 from nodes.storage.segments.file_reader import FileReader

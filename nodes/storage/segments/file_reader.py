@@ -26,9 +26,9 @@ import pyarrow.parquet as pq
 
 from common import ids
 from common.errors import DamagedError, StoreError
-from nodes.storage.index import PartIndex
 from nodes.storage.segments.arrow.fields import narrowed
 from nodes.storage.segments.catalog import Segment, Span, is_intact
+from nodes.storage.segments.index.part_index import PartIndex
 from nodes.storage.segments.index.parts import parts_of
 from nodes.storage.segments.parquet import chunks, columns, field_columns, footers, images
 from nodes.storage.segments.parquet.columns import FIELD, RECORDS, UNCHANGED, Footer, tuples

@@ -14,7 +14,7 @@ from nodes.storage.values import Cutoff, Stored, checksum
 if TYPE_CHECKING:
     import pyarrow as pa
 
-    from nodes.storage.index import PartIndex
+    from nodes.storage.segments.index.part_index import PartIndex
 
 
 class Probe:

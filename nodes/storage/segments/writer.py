@@ -18,10 +18,10 @@ import pyarrow.parquet as pq
 
 from common.protocol.content import Message
 from common.query.level_versions import RULES
-from nodes.storage.batch import Batch, shown_names
 from nodes.storage.db.schema import INDEX_VERSION
 from nodes.storage.segments.arrow import fields, ordering
 from nodes.storage.segments.arrow.fields import FieldArrays
+from nodes.storage.segments.batch import Batch, shown_names
 from nodes.storage.segments.catalog import Entry, Segment, Span, name_of
 from nodes.storage.segments.index import building, layout
 from nodes.storage.segments.index.layout import BuiltPart

@@ -15,9 +15,9 @@ import pyarrow.compute as pc
 from common.protocol.content import Message
 from common.query.sources import DENIALS, FIELDS
 from common.query.tree import Builtin
-from nodes.storage.batch import Batch
 from nodes.storage.segments.arrow.file_batch import FileBatch
 from nodes.storage.segments.arrow.merging import RowBatch
+from nodes.storage.segments.batch import Batch
 from nodes.storage.segments.file_reader import FileReader
 from nodes.storage.segments.parquet.field_columns import most_frequent
 from nodes.storage.values import SegmentLimits, Stored

@@ -14,7 +14,6 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.batches import batched
-from nodes.storage.batch import times_of
 from nodes.storage.db import checksums
 from nodes.storage.db.connections import suspecting_damage
 from nodes.storage.log import unsealed
@@ -23,6 +22,7 @@ from nodes.storage.log.unsealed import RowStep
 from nodes.storage.log.writer import LogWriter
 from nodes.storage.segments import catalog, claims, writer
 from nodes.storage.segments.arrow import ordering
+from nodes.storage.segments.batch import times_of
 from nodes.storage.segments.blocks import BlockReader, joined_records
 from nodes.storage.segments.catalog import Segment, Span
 from nodes.storage.segments.claims import ClaimPage

@@ -17,11 +17,11 @@ from common.query.arrow.columns import widened
 from common.query.level_fields import is_read
 from common.query.level_versions import CHANGES_SINCE, RULES
 from common.topics import shown_name
-from nodes.storage.batch import Batch, Run, rows_by_code
-from nodes.storage.index import PartIndex
 from nodes.storage.segments.arrow import levels
 from nodes.storage.segments.arrow.fields import FieldArrays
+from nodes.storage.segments.batch import Batch, Run, rows_by_code
 from nodes.storage.segments.file_reader import RARE_ROWS, FileReader
+from nodes.storage.segments.index.part_index import PartIndex
 from nodes.storage.segments.parquet import columns
 from nodes.storage.segments.parquet.columns import FIELD
 from nodes.storage.values import Stored

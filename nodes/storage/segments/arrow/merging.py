@@ -10,12 +10,12 @@ import pyarrow.compute as pc
 from common.batches import batched
 from common.protocol.content import Message
 from common.query.level_versions import RULES
-from nodes.storage.batch import Batch, shown_names
 from nodes.storage.segments import writer
 from nodes.storage.segments.arrow import ordering
 from nodes.storage.segments.arrow.fields import FieldArrays
 from nodes.storage.segments.arrow.file_batch import overflow_of
 from nodes.storage.segments.arrow.ordering import OrderedSource
+from nodes.storage.segments.batch import Batch, shown_names
 from nodes.storage.segments.file_reader import FileReader
 from nodes.storage.segments.parquet import columns, field_columns
 from nodes.storage.segments.parquet.columns import CHECKSUM, FIELD, FIELD_COLUMNS, SIZE, UNCHANGED

@@ -8,7 +8,7 @@ from typing import NamedTuple
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from nodes.storage.batch import times_of
+from nodes.storage.segments.batch import times_of
 from nodes.storage.segments.parquet.columns import SIZE
 from nodes.storage.values import SegmentLimits
 

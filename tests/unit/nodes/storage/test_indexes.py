@@ -612,7 +612,7 @@ async def test_bounds_and_thresholds_of_numbers_change_no_answer(seed):
 
 
 async def test_a_scan_of_bulky_sections_and_columns_evicts_no_index(monkeypatch):
-    monkeypatch.setattr("nodes.storage.index.BULKY_BYTES", 300)
+    monkeypatch.setattr("nodes.storage.segments.index.part_index.BULKY_BYTES", 300)
     node = Node(segment_rows=200)
     await node.add_sealed([new_message("paid", ms=START_MS + row, n=row // 2) for row in range(600)])
     segments = node.journal.engine.segments

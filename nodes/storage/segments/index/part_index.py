@@ -1,0 +1,485 @@
+"""Reads the index of one part. `nodes.storage.index` introduces it, and exports what queries may use."""
+
+import functools
+import hashlib
+import zlib
+from collections.abc import Callable, Collection, Hashable, Iterable
+from typing import Any, NamedTuple, TypeVar, cast
+
+import msgspec
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from common.formats.colours import ESCAPE, without_colours
+from common.query.arrow.columns import constant
+from common.query.level_fields import LEVELS, names_read, stated_by
+from common.query.level_versions import CHANGES_SINCE, RULES
+from common.query.text import folded
+from nodes.storage.segments.cache import Cache
+from nodes.storage.segments.index import address_filter, id_filter, layout, number_filter, shapes
+from nodes.storage.segments.index.id_filter import EVERYTHING
+from nodes.storage.segments.index.layout import TEXT_COLUMN, Cube, PartEntry, Values
+from nodes.storage.segments.parquet.columns import FIELD
+from nodes.storage.segments.results import ResultKey
+from nodes.storage.segments.store import Segments
+
+CACHED_WORDS = 800  # The filter keys of this many words are cached: enough for four of the longest indexed searches.
+OBJECT_GROWTH = 8  # A decoded list of numbers is larger than its stored form by this factor.
+STRING_GROWTH = 14  # A decoded list of short strings is larger than its stored form by this factor.
+LISTED_SECTION_BYTES = 360  # A decoded directory takes about this much memory for each section that it lists.
+# Limits on the sections that are loaded before a search needs them.
+SMALL_CUBE_BYTES = 2_000
+SMALL_VALUES_BYTES = 300
+BULKY_BYTES = 3_000  # A larger section is kept out of the cache of indexes.
+VALUE_BYTES = 120  # A value that is not truncated takes less of a stored list, with its count.
+ENTRY_BYTES = 300  # memory for an entry of the cache, besides its content
+ARRAY_BYTES = 1_000  # the same if it is an Arrow array
+
+T = TypeVar("T")
+ReadAt = Callable[[int, int], bytes]  # returns the bytes of a file in [start, end)
+
+_NO_COLOURS = "no colours in {}"  # a claim about a column
+_ZSTD = pa.Codec("zstd")
+_SHAPES = msgspec.msgpack.Decoder(dict[str, bytes]).decode
+_VALUES, _CUBE = msgspec.msgpack.Decoder(Values).decode, msgspec.msgpack.Decoder(Cube).decode
+_forms = functools.lru_cache(maxsize=CACHED_WORDS)(shapes.forms_of)
+_word_keys = functools.lru_cache(maxsize=CACHED_WORDS)(id_filter.keys_of_word)
+_hex_keys = functools.lru_cache(maxsize=CACHED_WORDS)(lambda word: id_filter.without_decimal(_word_keys(word)))
+_number_keys = functools.lru_cache(maxsize=CACHED_WORDS)(number_filter.keys_of_word)
+_address_keys = functools.lru_cache(maxsize=CACHED_WORDS)(address_filter.keys_of_word)
+
+
+class PartIndex:
+    """The index of a part, valid while its snapshot lasts. Its methods raise StoreError if the file cannot be read.
+
+    Attributes:
+        entry: what is known without reading a section.
+        rows: those of the part in its file.
+        topic: of its messages.
+        verdicts: a scan caches its results about this part here, because planning and filtering ask the same.
+    """
+
+    def __init__(self, source: "IndexSource", entry: PartEntry, rows: range, topic: str) -> None:
+        self._source = source
+        self.entry = entry
+        self.rows = rows
+        self.topic = topic
+        self.verdicts: dict[Hashable, Any] = {}
+        self._sections: dict[str, Any] = {}  # the small ones that were read, which spares the lock of the cache
+        self._has_digits: dict[str, bool] = {}  # The results of `_may_have_digits`, by word.
+        self._coloured: dict[str, bool] = {}  # The results of `may_have_colours`, by column.
+
+    # Bounds, fields and levels
+
+    def is_between(self, after: str, before: str) -> bool:
+        """True if all rows lie between two exclusive ids."""
+        return after < self.entry.first_id and self.entry.last_id < before
+
+    def overlaps(self, after: str, before: str) -> bool:
+        """True if some rows may lie between two exclusive ids."""
+        return after < self.entry.last_id and self.entry.first_id < before
+
+    def lacks(self, field: str) -> bool:
+        """True if no message has a field."""
+        others = self.entry.overflow_names
+        return field not in self.entry.fields and others is not None and field not in others
+
+    def has_everywhere(self, field: str) -> bool:
+        """True if each message has a field."""
+        return field in self.entry.fields and self.values(field).messages == self.entry.length
+
+    def levels(self) -> Collection[str]:
+        """The levels that its messages may have."""
+        return self.entry.levels if self.has_current_levels() else LEVELS
+
+    def has_current_levels(self) -> bool:
+        """True if the levels in the file and in the cubes are known to be those that this release would derive."""
+        if self.entry.level_rules == RULES:
+            return True
+        return self.is_proven("current levels", self._proves_levels)
+
+    # Colours
+
+    def may_have_colours(self, column: str) -> bool:
+        """False if no value of a column has colours."""
+        if self.entry.coloured_columns is not None:
+            return column in self.entry.coloured_columns
+        # An index of 0.4.0 or earlier does not list them. Its shapes show the colours, or else a scan must check.
+        if column not in self._coloured:
+            if column not in self.entry.text_columns:
+                self._coloured[column] = False
+            elif (joined := self.shapes(column)) is not None:
+                self._coloured[column] = ESCAPE.encode() in joined
+            else:
+                self._coloured[column] = not self.is_proven(_NO_COLOURS.format(column), lambda: False)
+        return self._coloured[column]
+
+    def unchecked_for_colours(self) -> list[str]:
+        """The columns that `may_have_colours` only because an index of 0.4.0 or earlier has no shapes for them."""
+        if self.entry.coloured_columns is not None:
+            return []
+        shapeless = (column for column in self.entry.text_columns if self.shapes(column) is None)
+        return list(filter(self.may_have_colours, shapeless))
+
+    def confirm_no_colours(self, column: str) -> None:
+        """Note that all values of a column were read, and that none has colours."""
+        self.confirm(_NO_COLOURS.format(column))
+        self._coloured[column] = False
+
+    # Pruning by words and values
+
+    def may_contain(self, column: str, word: str) -> bool:
+        """False if no value of a column contains a word."""
+        if not self._has_filters(column):
+            return self._may_be_in_shapes(column, word)
+        return (
+            self._may_be_in_ids(column, word)
+            and self._may_be_in_shapes(column, word)
+            and (column not in self.entry.text_columns or self._may_be_in_texts(word))
+        )
+
+    def may_equal(self, column: str, value: str) -> bool:
+        """False if no whole value of a column equals a value. It does not repeat the tests of `may_contain`."""
+        if value and column.startswith(FIELD) and (listed := self.folded_values(column.removeprefix(FIELD))):
+            return shapes.SEPARATOR + value.encode() + shapes.SEPARATOR in listed
+        if not self._has_filters(column):
+            return True
+        if column in self.entry.hashed_columns:
+            return self._may_have_ids(column, id_filter.keys_of_value(value))
+        return self._may_have_digits(value[: number_filter.NUMBER_PREFIX])
+
+    def candidates_for_word(self, columns: Iterable[str], word: str) -> list[str]:
+        """The text columns that may contain a word. Faster than `may_contain` for each, but it may keep more."""
+        if not _word_keys(word) and not self._may_be_in_texts(word):
+            return [column for column in columns if not self._has_filters(column)]
+        core, known = _forms(word).core, self._all_shapes()
+        return [column for column in columns if core in known.get(column, core) or self.may_have_colours(column)]
+
+    def candidates_for_number(self, columns: Iterable[str], spelling: str) -> list[str]:
+        """The columns that may have a whole value with the shape of a number."""
+        core, known = _forms(spelling).core, self._all_shapes()
+        return [column for column in columns if shapes.is_among(core, known.get(column, core))]
+
+    # Exact answers
+
+    def values(self, field: str) -> Values:
+        """The values of one of `entry.fields`."""
+        return self._expanded(layout.VALUES + field, _VALUES, STRING_GROWTH)
+
+    def few_values(self, field: str, limit: int) -> list[str]:
+        """All values of a field if the index lists at most `limit`; otherwise none. It does not read a long list."""
+        section = self.entry.sections.get(layout.VALUES + field)
+        if not section or section.full_size > limit * VALUE_BYTES:
+            return []
+        known = self.values(field)
+        return known.values if known.is_complete and len(known.values) <= limit else []
+
+    def folded_values(self, field: str) -> bytes | None:
+        """All folded values of one of `entry.fields`, each between two separators; None if some are unknown.
+
+        One with colours is there twice: with and without them.
+        """
+
+        def load() -> tuple[bytes | None, int]:
+            if not (known := self.values(field)).is_complete:
+                return None, ENTRY_BYTES
+            joined = _folded_and_joined(known.values)
+            return joined, len(joined) + ENTRY_BYTES
+
+        cache = self._cache_for(layout.VALUES + field)
+        return cache.get((self._source.name, ("folded", field, self.rows.start)), load)
+
+    def cube(self, fields: Collection[str]) -> tuple[list[str], Cube] | None:
+        """The names of the fields of the smallest cube that covers `fields`, and that cube; None if there is none."""
+        wanted = set(fields)
+        for number, names in enumerate(self.entry.cubes):
+            if wanted.issubset(names):
+                return names, self._expanded(f"{layout.CUBE}{number}", _CUBE, OBJECT_GROWTH)
+        return None
+
+    # Shapes
+
+    def shapes(self, column: str) -> bytes | None:
+        """The joined shapes of a column; None if they are unknown."""
+        return self._all_shapes().get(column)
+
+    def may_have_shape(self, pattern: str, column: str = TEXT_COLUMN) -> bool:
+        """False if no text in a column has a shape that matches an RE2 pattern."""
+        joined = self.shapes(column)
+        return joined is None or bool(pc.match_substring_regex(shapes.split(joined), pattern).true_count)
+
+    def columns_with_shape(self, pattern: str, columns: Iterable[str]) -> list[str]:
+        """The columns for which `may_have_shape` is true. It compiles the pattern only once."""
+        joined = {column: self.shapes(column) for column in columns}
+        known = {column: texts for column, texts in joined.items() if texts is not None}
+        if not known:
+            return list(joined)
+        matches = pc.match_substring_regex(shapes.split(shapes.SEPARATOR.join(known.values())), pattern)
+        start = 0
+        for column, texts in known.items():
+            count = texts.count(shapes.SEPARATOR) + 1
+            if not matches.slice(start, count).true_count:
+                del joined[column]
+            start += count
+        return list(joined)
+
+    def text_shapes(self) -> pa.Array | None:
+        """The shape of each text, as a dictionary array; None if they are unknown."""
+        if self.shapes(TEXT_COLUMN) is None:
+            return None
+        codes = [None, self._section(layout.SHAPE_CODES, pa.py_buffer)]
+        indices = pa.Array.from_buffers(pa.int16(), len(self.rows), codes)
+        return pa.DictionaryArray.from_arrays(indices, self.distinct_shapes(), safe=False)
+
+    def distinct_shapes(self) -> pa.Array:
+        """The dictionary of `text_shapes`, which must be known."""
+        return self.derived(b"shapes", lambda: shapes.split(self._all_shapes()[TEXT_COLUMN]))
+
+    def shapes_allowing(self, word: str) -> pa.Array:
+        """A mask over `distinct_shapes`: the texts of the shape may contain a word."""
+        first, *others = map(self._shapes_containing, _forms(word).variants)
+        if self.may_have_colours(TEXT_COLUMN):
+            others.append(self._coloured_shapes_allowing(TEXT_COLUMN, word))
+        return functools.reduce(pc.or_, (mask for mask in others if mask.true_count), first)
+
+    def shapes_proving(self, word: str) -> pa.Array | None:
+        """A mask over `distinct_shapes`: all texts of the shape contain a word. None if shapes cannot show that."""
+        if not _forms(word).is_literal:
+            return None
+        containing = self._shapes_containing(word.encode())
+        if self.may_have_colours(TEXT_COLUMN):  # the word may be a part of a code
+            return pc.and_not(containing, self._shapes_containing(ESCAPE.encode()))
+        return containing
+
+    # What a scan has learnt, for later scans
+
+    def is_proven(self, claim: str, prove: Callable[[], bool]) -> bool:
+        """True if `prove` shows a claim from the index alone, or if a scan has confirmed it. The result is cached."""
+        key = self._source.name, self.rows.start, "claim", claim
+        return self._source.segments.indexes.get(key, lambda: (prove(), ENTRY_BYTES))
+
+    def confirm(self, claim: str) -> None:
+        """Note that a claim holds for all rows."""
+        key = self._source.name, self.rows.start, "claim", claim
+        self._source.segments.indexes.discard(key)
+        self._source.segments.indexes.put(key, value=True, size=ENTRY_BYTES)
+
+    def derived(self, key: bytes, compute: Callable[[], pa.Array]) -> pa.Array:
+        """Cache an array for later scans. It uses the cache of decoded rows, so it evicts no index."""
+
+        def load() -> tuple[pa.Array, int]:
+            array = compute()
+            return array, array.get_total_buffer_size() + len(key) + ARRAY_BYTES
+
+        return self._source.segments.decoded.get((self._source.name, (key, self.rows.start)), load)
+
+    def recall(self, question: bytes, *others: "PartIndex") -> Any:
+        """What `remember` has kept for a question; None if it has nothing."""
+        return self._source.segments.results.recall(self._key_of(question, others))
+
+    def remember(self, question: bytes, result: object, size_bytes: int, *others: "PartIndex") -> None:
+        """Keep the result for this part and some `others`, if there is room. An erasure in any of them discards it."""
+        self._source.segments.results.remember(self._key_of(question, others), result, size_bytes)
+
+    # For the rest of storage
+
+    @property
+    def is_current(self) -> bool:
+        """False for an index of 0.3.0, which lacks the filters of numbers and addresses."""
+        return layout.NUMBERS in self.entry.sections
+
+    def confirm_levels(self) -> None:
+        """Note that the levels of all rows were derived again, and that none has changed."""
+        self.confirm("current levels")
+
+    def preload(self) -> int:
+        """Cache the shapes, the small cubes and the short lists of values; returns the memory of the cached index."""
+        self._all_shapes()
+        self.has_current_levels()  # For a file of an earlier release, the proof takes longer than a count.
+        size = LISTED_SECTION_BYTES * len(self.entry.sections) + self.entry.sections[layout.SHAPES].full_size
+        for name, section in self.entry.sections.items():
+            is_small_cube = name.startswith(layout.CUBE) and section.full_size <= SMALL_CUBE_BYTES
+            if is_small_cube or (name.startswith(layout.VALUES) and section.full_size <= SMALL_VALUES_BYTES):
+                self._section(name, bytes)
+                size += section.full_size + ENTRY_BYTES
+        return size
+
+    # Internals
+
+    def _key_of(self, question: bytes, others: Iterable["PartIndex"]) -> ResultKey:
+        first_id, last_id = self.entry.first_id, self.entry.last_id
+        for other in others:
+            first_id, last_id = min(first_id, other.entry.first_id), max(last_id, other.entry.last_id)
+            parts = f"{self.rows.start} {other._source.name} {other.rows.start}"
+            question = hashlib.sha256(question + parts.encode()).digest()
+        return ResultKey(self._source.name, first_id, last_id, question)
+
+    def _has_filters(self, column: str) -> bool:
+        """False if the filters of ids, numbers and addresses may lack what colours divide or surround."""
+        return self.entry.coloured_columns is not None or not self.may_have_colours(column)
+
+    def _may_be_in_shapes(self, column: str, word: str) -> bool:
+        if (joined := self.shapes(column)) is None or _forms(word).may_be_in(joined):
+            return True
+        return self.may_have_colours(column) and self._coloured_shapes_allowing(column, word).true_count > 0
+
+    def _coloured_shapes_allowing(self, column: str, word: str) -> pa.Array:
+        """Whether each shape of a column has colours, and may contain a word without them."""
+
+        def search() -> pa.Array:
+            distinct = self.distinct_shapes() if column == TEXT_COLUMN else shapes.split(self._all_shapes()[column])
+            coloured = pc.if_else(pc.match_substring(distinct, ESCAPE), distinct, None)
+            return pc.match_substring_regex(coloured, shapes.among_colours(word)).fill_null(fill_value=False)
+
+        return self.derived(b"among colours " + msgspec.msgpack.encode((column, word)), search)
+
+    def _may_be_in_ids(self, column: str, word: str) -> bool:
+        if column == TEXT_COLUMN and layout.HEX_IDS in self.entry.sections:
+            keys = _hex_keys(word)
+            return not keys or id_filter.may_have(self._section(layout.HEX_IDS, bytes), keys)
+        if (longest := self.entry.longest_values.get(column)) is None:
+            return self._may_have_ids(column, _word_keys(word))
+        most_bytes_before = longest - len(word.encode())  # At most so many bytes precede the word in a value.
+        if most_bytes_before < 0:
+            return False
+        return self._may_have_ids(column, _word_keys(word, min(most_bytes_before, id_filter.GRAM - 1)))
+
+    def _may_have_ids(self, column: str, keys: list[id_filter.Alternatives]) -> bool:
+        return not keys or (bits := self._ids(column)) is None or id_filter.may_have(bits, keys)
+
+    def _may_be_in_texts(self, word: str) -> bool:
+        """False if no text column has the addresses and the long numbers in a word."""
+        keys = _address_keys(word)
+        return (not keys or address_filter.may_have(self._addresses(), keys)) and self._may_have_digits(word)
+
+    def _may_have_digits(self, word: str) -> bool:
+        if word not in self._has_digits:
+            if layout.LONG_NUMBERS in self.entry.sections:
+                section, keys = layout.LONG_NUMBERS, _number_keys(word, number_filter.LONG_DIGITS)
+            else:
+                section, keys = layout.NUMBERS, _number_keys(word)
+            self._has_digits[word] = not keys or number_filter.may_have(self._numbers(section), keys)
+        return self._has_digits[word]
+
+    def _all_shapes(self) -> dict[str, bytes]:
+        """The joined shapes of each column whose shapes are known."""
+        return self._section(layout.SHAPES, _SHAPES)
+
+    def _shapes_containing(self, word: bytes) -> pa.Array:
+        """Whether each shape in the dictionary of `text_shapes` contains a word."""
+        distinct = self.distinct_shapes()
+        if word not in self._all_shapes()[TEXT_COLUMN]:
+            return constant(len(distinct), value=False)
+        return self.derived(b"containing " + word, lambda: pc.match_substring(distinct, word))
+
+    def _ids(self, column: str) -> bytes | None:
+        """The filter of the ids in a column; None if they are unknown."""
+        if layout.IDS + column in self.entry.sections:
+            return self._section(layout.IDS + column, bytes)
+        return b"" if column in self.entry.text_columns or column in self.entry.hashed_columns else None
+
+    def _numbers(self, section: str) -> bytes:
+        """A `number_filter` of the text columns, and of the start of each value of other columns without hashes."""
+        return self._section(section, bytes) if self.is_current else EVERYTHING
+
+    def _addresses(self) -> bytes:
+        """The `address_filter` of the text columns."""
+        return self._section(layout.ADDRESSES, bytes) if self.is_current else EVERYTHING
+
+    def _proves_levels(self) -> bool:
+        """True if the index alone shows that the stored levels equal those that this release would derive.
+
+        The file was written under earlier rules for levels. `changes` says which fields and texts the present rules
+        read differently. False means only that the index cannot prove it.
+        """
+        changes = CHANGES_SINCE.get(self.entry.level_rules)
+        if changes is None or self.entry.overflow_names is None:  # The rules, or the names of the fields, are unknown.
+            return False
+        all_names = (*self.entry.fields, *self.entry.overflow_names)
+        if not any(map(changes.affects_field, all_names)):
+            return not self.may_have_shape(changes.texts)
+
+        # Some messages have an affected field. A cube tells which stored level occurs with which values of the fields.
+        named_cube = self.cube(names_read(all_names))
+        if not named_cube:
+            return False
+        names, cube = named_cube
+        axes = [[*values, None] for values in cube.values]  # The code after the last value stands for an absent one.
+        needs_texts = False
+        for codes in set(zip(*cube.codes, strict=True)):
+            stored_level, *values = (axis[code] for axis, code in zip(axes, codes, strict=True))
+            fields = {name: value for name, value in zip(names, values, strict=True) if value is not None}
+            if not any(map(changes.affects_field, fields)):
+                needs_texts = True  # The level of these messages can have changed only through their texts.
+            elif stated_by(fields) != (stored_level, True):  # The fields alone must settle the level, as it is stored.
+                return False
+        return not (needs_texts and self.may_have_shape(changes.texts))
+
+    def _expanded(self, name: str, decode: Callable[[bytes], T], growth: int) -> T:
+        """A section that is `growth` times as large once it is decoded. That form would crowd out other indexes."""
+
+        def load() -> tuple[T, int]:
+            data = self._section(name, bytes)
+            return decode(data), growth * len(data) + ENTRY_BYTES
+
+        if self.entry.sections[name].full_size <= SMALL_VALUES_BYTES:  # Decoding it is as fast as a look-up.
+            return decode(self._section(name, bytes))
+        return self._source.segments.decoded.get((self._source.name, ("expanded", name, self.rows.start)), load)
+
+    def _section(self, name: str, decode: Callable[[Any], T]) -> T:
+        """A section of the index, from a cache or from the file. `decode` must not make it much larger."""
+        if name in self._sections:
+            return cast("T", self._sections[name])
+        segments, file, read_at, directory_start = self._source
+        section = self.entry.sections[name]
+
+        def load() -> tuple[T, int]:
+            start = directory_start - section.offset
+            data = read_at(start, start + section.size) if section.size else b""
+            if zlib.crc32(data) != section.crc:
+                raise segments.report(file, "the checksum of its index is wrong")
+            if section.size < section.full_size:
+                data = _ZSTD.decompress(data, section.full_size, asbytes=True)
+            return decode(data), section.full_size + ENTRY_BYTES
+
+        decoded = self._cache_for(name).get((file, (name, self.rows.start)), load)
+        if section.full_size <= SMALL_VALUES_BYTES:
+            self._sections[name] = decoded
+        return decoded
+
+    def _cache_for(self, section: str) -> Cache:
+        """A bulky section is cached with decoded rows, so that a scan of them evicts nothing that each search needs."""
+        is_bulky = section != layout.SHAPES and self.entry.sections[section].full_size > BULKY_BYTES
+        return self._source.segments.decoded if is_bulky else self._source.segments.indexes
+
+
+class PartTests(NamedTuple):
+    """What a scan can tell from the index of a part.
+
+    Attributes:
+        may_match: False if it can skip the part.
+        is_summarised: True if it needs no rows for a batch that is the whole part.
+        cost: of these tests, in look-ups of one word. A regular expression takes no longer than its words.
+    """
+
+    may_match: Callable[[PartIndex], bool] = lambda _part: True
+    is_summarised: Callable[[PartIndex], bool] = lambda _part: False
+    cost: int = 1
+
+
+class IndexSource(NamedTuple):
+    """The file from which a PartIndex reads its sections. Only storage makes one."""
+
+    segments: Segments
+    name: str
+    read_at: ReadAt
+    directory_start: int
+
+
+def _folded_and_joined(values: list[str]) -> bytes:
+    """The folded values, each between two separators. A value with colours also appears without them."""
+    text = "".join(values)
+    if text.isascii() and ESCAPE not in text:  # one call folds them all, and the first search waits for this
+        return shapes.SEPARATOR.decode("latin-1").join(["", *values, ""]).encode("latin-1").lower()
+    plain = (without_colours(value) for value in values if ESCAPE in value)
+    return shapes.SEPARATOR.join([b"", *(folded(value).encode() for value in (*values, *plain)), b""])
