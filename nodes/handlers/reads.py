@@ -10,13 +10,12 @@ from typing import TYPE_CHECKING, Protocol
 from msgspec import structs
 
 from common.protocol.codec import Reply
-from common.protocol.content import Message
 from common.protocol.messages import PAGE_MESSAGES, TAIL_S, Arrived, BaseScanReply, Page, Read, ReadSince, Tail, Tailed
 from common.telemetry.metrics import ms_since
 from nodes.handlers.consistency import ReadBarrier
 from nodes.replication.runtime import Replicator
 from nodes.storage.journal import SqliteJournal
-from nodes.storage.values import FeedPage
+from nodes.storage.values import FeedPage, Matches
 
 if TYPE_CHECKING:
     from nodes.hazelcast.map import MessageMap
@@ -58,32 +57,31 @@ class ReadHandler:
             ((entries, following), skipped), vector = await self._barrier.read(request, read_intact)
             named = tuple(skipped[:PAGE_MESSAGES])
             return Page(entries=tuple(entries), next=following, node=self._address, vector=vector, skipped=named)
-        (entries, following), vector = await self._barrier.read(
-            request,
-            lambda: self._journal.read(
-                request.after,
-                request.limit,
-                before=request.before,
-                newest_first=request.newest_first,
-                topics=request.topics,
-            ),
-        )
+        (entries, following), vector = await self._barrier.read(request, partial(self._read_page, request))
         return Page(
-            entries=await self._from_map(request, entries),
+            entries=tuple(entries),
             next=following,
             node=self._address,
             took_ms=ms_since(began_s),
             vector=vector,
         )
 
-    async def _from_map(self, request: Read, page: Sequence[Message]) -> tuple[Message, ...]:
-        """Take the newest texts of a page from the map if the whole log is being read, as by `GET /facade`."""
-        mapped = 0
+    async def _read_page(self, request: Read) -> Matches:
+        """Read a page: through the map if the whole log is being read, as by `GET /facade`, else from the journal."""
         if self.map and request.limit == PAGE_MESSAGES and not (request.before or request.newest_first):
-            page, mapped = await self.map.read(page)
-        self.counts["map"] += mapped
-        self.counts["disk"] += len(page) - mapped
-        return tuple(page)
+            page, from_map = await self.map.read(request.after, request.limit, request.topics)
+        else:
+            from_map = 0
+            page = await self._journal.read(
+                request.after,
+                request.limit,
+                before=request.before,
+                newest_first=request.newest_first,
+                topics=request.topics,
+            )
+        self.counts["map"] += from_map
+        self.counts["disk"] += len(page.entries) - from_map
+        return page
 
     async def read_since(self, request: ReadSince) -> Arrived:
         began_s, replica = time.perf_counter(), self._replicator.core.replica

@@ -1,6 +1,6 @@
 """The Hazelcast map as one logging node uses it: it puts occasional posts, reads texts, and may run the feeder.
 
-No response depends on the map. Every wait has a short timeout, and every text is checked against the journal.
+A broken map changes no response. Every wait has a short timeout, and every text is verified by a keyed digest.
 """
 
 import asyncio
@@ -17,17 +17,19 @@ from common.errors import StoreError
 from common.pacing import RateLimit, TokenBucket
 from common.protocol.admin import HazelcastMember, MapReport
 from common.protocol.content import Message
-from common.protocol.packed import Packed
+from common.protocol.packed import WORTH_PACKING, Packed
 from common.telemetry import tracing
+from common.topics import Topics
 from nodes.hazelcast.client import MapClient, first_line
+from nodes.hazelcast.digests import CAPACITY, TextDigests
 from nodes.hazelcast.feeder import MAPPED, ArrivalRate, Budget, Feeder, Source
 from nodes.hazelcast.member import HazelcastCluster
+from nodes.storage.values import KnownText, Matches, Range, Stored
 
 log = structlog.get_logger()
 
 PUT_S = 0.1  # how long a post waits for the map; a put usually takes 2 ms
 READ_S = 0.03  # how long a read waits for the map
-READ_MESSAGES = 1_000  # the newest messages whose texts a read of the whole log takes from the map
 HUNG_S = 0.5  # while a request has been open for longer, posts and reads bypass the map
 # A node puts posts itself up to this burst and rate. A long text counts once more for each OCCASIONAL_CHARACTERS.
 OCCASIONAL, OCCASIONAL_CHARACTERS = RateLimit(burst=15, interval_s=1 / 6), 8_192
@@ -76,6 +78,8 @@ class MessageMap:
         self._bucket = TokenBucket()
         self._size = -1  # the entries of the map at the last count; -1 if that is unknown
         self._counted_s = float("-inf")
+        self._digests = TextDigests()
+        self._journal.watch_commits(self._digest_committed)
 
     # Posts and reads
 
@@ -111,34 +115,49 @@ class MessageMap:
         finally:  # a slow put may have landed after the feeder removed an erased message
             await self._client.remove([message.id for message in messages if message.id in self._journal.erased])
 
-    async def read(self, page: Sequence[Message]) -> tuple[Sequence[Message], int]:
-        """Take the texts of the newest READ_MESSAGES of `default` from the map, as far as they are in this page.
+    async def read(self, after: str, limit: int, topics: Topics) -> tuple[Matches, int]:
+        """Read the first messages above an id. The journal says which exist, and the map gives their texts.
 
-        A text that is missing, altered or later than READ_S stays that of the journal.
+        A text is read from the journal only if it has no digest, or if the map lacks it, has altered it, or is late.
 
         Returns: the page, and how many of its texts came from the map.
         """
-        if not page or not self._is_responsive():
-            return page, 0
-        bound = await self._journal.newest_bound(READ_MESSAGES, MAPPED)
-        keys = [message.id for message in page if message.id > bound and message.topic in MAPPED]
-        if not keys:
-            return page, 0
-        # The request fills `texts` as its answers arrive, so what has come by the timeout is used.
-        texts: dict[str | None, str | None] = {}
-        await asyncio.wait([self._start(self._client.get(keys, into=texts))], timeout=READ_S)
+        texts: dict[str, KnownText] = {}
+        if self._digests and self._is_responsive():
+            message_ids = await self._journal.page_ids(after, limit, topics)
+            texts = await self._verified_texts(self._digests.verifiable(message_ids))
+        # The page comes from one later snapshot, so it has no message that was removed during the wait for the map.
+        page, from_disk = await self._journal.read_with_texts(after, limit, texts, topics)
+        await self._digest_read(from_disk)
+        return page, len(page.entries) - len(from_disk)
 
-        # Anybody can write to the map, so its text counts only if it equals that of the journal.
-        messages = []
-        from_map = 0
-        for message in page:
-            text = texts.get(message.id)
-            if text is not None and text == message.msg:
-                messages.append(message._replace(msg=text))
-                from_map += 1
-            else:
-                messages.append(message)
-        return messages, from_map
+    async def _verified_texts(self, message_ids: Sequence[str]) -> dict[str, KnownText]:
+        """Get the texts that the map returns within READ_S, and that match their digests."""
+        if not message_ids:
+            return {}
+        # The request fills `values` as its answers arrive, so what has come by the timeout is used.
+        values: dict[str | None, str | None] = {}
+        await asyncio.wait([self._start(self._client.get(message_ids, into=values))], timeout=READ_S)
+        return {key: text for key in message_ids if (text := self._digests.verify(key, values.get(key)))}
+
+    def _digest_committed(self, ranges: Sequence[Range]) -> None:
+        """Add the digests of new messages, whichever node has accepted them."""
+        for committed in ranges:
+            if len(committed.records) >= WORTH_PACKING:  # Work for each message would slow bulk ingestion down.
+                continue
+            for record in committed.records:
+                if record.id not in self._digests:  # The journal, too, keeps the first text of an id.
+                    self._digests.add(committed.origin, record)
+
+    async def _digest_read(self, from_disk: Sequence[Stored]) -> None:
+        """Add the digests of the newest texts that were read from the journal, as after a restart or a large batch."""
+        if not any(self._digests.needs(stored.origin, stored.record) for stored in from_disk):
+            return
+        # Without this bound, the first read of a long log would compute a digest for each of its messages.
+        bound = await self._journal.newest_bound(CAPACITY, MAPPED)
+        for stored in from_disk:
+            if stored.record.id > bound:
+                self._digests.add(stored.origin, stored.record)
 
     def _is_responsive(self) -> bool:
         now_s = self._loop.time()

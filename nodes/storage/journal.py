@@ -10,7 +10,7 @@ import asyncio
 import contextlib
 import time
 from collections import Counter
-from collections.abc import Callable, Collection, Sequence, Set
+from collections.abc import Callable, Collection, Mapping, Sequence, Set
 from functools import partial
 from pathlib import Path
 from typing import TypeVar
@@ -32,7 +32,7 @@ from nodes.storage.maintenance.compaction import settling
 from nodes.storage.maintenance.damage import patrol
 from nodes.storage.maintenance.opening import INHERITED
 from nodes.storage.maintenance.seal.sealer import RETRIES_S
-from nodes.storage.read import lookups, ranges
+from nodes.storage.read import known_texts, lookups, ranges
 from nodes.storage.segments import catalog, claims
 from nodes.storage.segments.catalog import Tier
 from nodes.storage.segments.remote import Remote
@@ -47,10 +47,12 @@ from nodes.storage.values import (
     Claim,
     DiskUsage,
     IdRange,
+    KnownText,
     Matches,
     Range,
     Retention,
     SegmentLimits,
+    Stored,
     TopicSize,
     Usage,
 )
@@ -145,6 +147,7 @@ class SqliteJournal:
         self.maintenance = JournalMaintenance(engine)
         self.repairs = engine.repairs
         self._retention = retention
+        self._on_committed: Callable[[Sequence[Range]], object] | None = None
         # The counts of erasures when their size was last measured, and that size. Threads replace both at once.
         self._erasure_size = (0, 0, 0), 0
 
@@ -177,13 +180,18 @@ class SqliteJournal:
         that its set is outdated, which has no members when it is opened again.
         """
         await self.engine.commit(new, in_sync, listed)
+        if self._on_committed:
+            self._on_committed(new)
 
     def commit_now(self, new: Sequence[Range], in_sync: InSyncSet | None) -> bool:
         """Commit before returning, if that takes less time than handing the commit to another thread.
 
         Returns: True if it was committed, False if nothing was done. Raises StoreError like `commit`.
         """
-        return self.engine.commit_now(new, in_sync)
+        is_committed = self.engine.commit_now(new, in_sync)
+        if is_committed and self._on_committed:
+            self._on_committed(new)
+        return is_committed
 
     async def new_incarnation(self) -> int:
         """Draw an incarnation, store and return it."""
@@ -192,6 +200,10 @@ class SqliteJournal:
     async def store_lineage(self, lineage: Lineage) -> None:
         """Store the lineage that `opened` has at the next start."""
         await self.engine.update(partial(tables.set_lineage, lineage=lineage))
+
+    def watch_commits(self, on_committed: Callable[[Sequence[Range]], object]) -> None:
+        """Set the function that gets the ranges of each commit, in the event loop, before the commit returns."""
+        self._on_committed = on_committed
 
     def watch_removals(
         self, on_removed: Callable[[Collection[str]], object], on_expired: Callable[[str], object]
@@ -237,6 +249,19 @@ class SqliteJournal:
         """
         bounds = (after, before or ABOVE_ALL, limit)
         return await self.engine.look_up(lambda log: lookups.page(log, *bounds, newest_first=newest_first), topics)
+
+    async def page_ids(self, after: str, limit: int, topics: Topics = EVERY_TOPIC) -> list[str]:
+        """The ids among the first `limit` above `after` for which `read_with_texts` can use a known text."""
+        return await self.engine.look_up(lambda log: known_texts.page_ids(log, after, limit), topics)
+
+    async def read_with_texts(
+        self, after: str, limit: int, known: Mapping[str, KnownText], topics: Topics = EVERY_TOPIC
+    ) -> tuple[Matches, list[Stored]]:
+        """Like `read`, but it does not read the texts that are `known` by id. Those of absent messages are ignored.
+
+        Returns: the page, and its messages whose texts were read from the journal.
+        """
+        return await self.engine.look_up(lambda log: known_texts.page(log, after, limit, known), topics)
 
     async def get(self, message_ids: Collection[str], topics: Topics = EVERY_TOPIC) -> list[Message]:
         """The messages in the log that have one of up to PAGE_MESSAGES ids, in id order."""

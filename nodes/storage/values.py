@@ -98,6 +98,14 @@ class FeedPage(NamedTuple):
     unmatched: int = 0
 
 
+class KnownText(NamedTuple):
+    """A text that a reader already has, with the origin and the sequence number of the record that it belongs to."""
+
+    text: str
+    origin: int
+    sequence: int
+
+
 class Retention(NamedTuple):
     """What a journal keeps: messages of the last `days`, and the newest ones up to a size of `gb`; 0: no limit."""
 

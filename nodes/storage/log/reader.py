@@ -20,6 +20,7 @@ from common.protocol.content import Message
 from common.protocol.replication import Record
 from common.topics import includes
 from nodes.storage.db import tables
+from nodes.storage.db.connections import UnusableError
 from nodes.storage.db.tables import IN_LIST, RECORD, as_list, checked, select_among
 from nodes.storage.log.pending import PendingRemovals
 from nodes.storage.log.streams import READ_AHEAD, Place, decoded, descending_id, merge
@@ -38,6 +39,7 @@ if TYPE_CHECKING:
 
 _ROWS = f"""SELECT {RECORD}, crc, coalesce(incarnation, 0), arrival
     FROM messages LEFT JOIN incarnations ON number = origin WHERE """  # noqa: S608 (made of constants, also below)
+_ROWS_WITHOUT_TEXTS = _ROWS.replace(" msg,", " '',")
 _MERGED = "SELECT id FROM superseded UNION ALL SELECT id FROM twins"
 _new = tuple.__new__  # makes a named tuple in half the time of its constructor
 
@@ -140,6 +142,18 @@ class Log:
         places = self.places([message_id for message_id in message_ids if message_id not in rows])
         return rows | dict(zip(places, decoded(places.values()), strict=True))
 
+    def row(self, message_id: str) -> Stored:
+        """The message that `locate` has found in a row; raises UnusableError if only an index has it."""
+        for stored in self._all_rows("id = ?", message_id):
+            return stored
+        raise UnusableError(f"the message {message_id} is damaged")
+
+    def rows_without_texts(self, message_ids: Collection[str]) -> Iterator[tuple[Stored, int]]:
+        """Like `row` for many ids, with empty texts. Each comes with its checksum, which the caller must verify."""
+        rows = self.sql.execute(f"{_ROWS_WITHOUT_TEXTS} id {IN_LIST}", (as_list(message_ids),))
+        for *record, crc, origin, arrival in rows:
+            yield Stored(Record(*record), origin, arrival), crc
+
     def places(self, message_ids: Collection[str]) -> dict[str, Place]:
         """The places of those messages that are in blocks or segments.
 
@@ -213,6 +227,17 @@ class Log:
             return rows
         entries = self._merge_by_id(((row.record.id, row) for row in rows), Course(after, before, newest_first))
         return decoded((message for _, message in entries), read_ahead)
+
+    def locate(self, after: str, limit: int) -> list[tuple[str, Place | None]]:
+        """The first `limit` ids above `after`, each with its place in a block or a segment, or None for a row."""
+        rest = f"{self.unexpired_condition} AND id > ? ORDER BY id LIMIT ?"
+        queries = [
+            f"SELECT id, NULL FROM messages WHERE {part.condition} AND {rest}"  # noqa: S608
+            for part in self.topic_filter.split()
+        ]
+        rows = heapq.merge(*(self.sql.execute(query, (after, limit)) for query in queries))
+        located = self._merge_by_id(iter(rows), Course(after, ABOVE_ALL, newest_first=False))
+        return list(itertools.islice(located, limit))
 
     def newest_bound(self, count: int) -> str:
         """The id of the message just below the newest `count` ones, or ""."""

@@ -19,7 +19,7 @@ def page(log: Log, after: str, before: str, limit: int, *, newest_first: bool) -
         source = log.get([message_id]).values()
     else:
         source = log.between(after, before, newest_first=newest_first, read_ahead=limit)
-    messages, last = _fill(log, source, limit)
+    messages, last = fill(log, source, limit)
     return Matches(messages, last.record.id if last else None)
 
 
@@ -28,7 +28,7 @@ def arrivals(log: Log, after: int, upto: int) -> tuple[list[Message], int]:
     if after < meta_number(log.sql, ARCHIVED_ARRIVAL):
         raise StoreError(f"messages that arrived after number {after} are archived, and have lost their numbers")
     arrived = log.arrivals(after, upto)
-    messages, last = _fill(log, arrived, PAGE_MESSAGES)
+    messages, last = fill(log, arrived, PAGE_MESSAGES)
     if not last:
         return messages, upto
 
@@ -36,13 +36,13 @@ def arrivals(log: Log, after: int, upto: int) -> tuple[list[Message], int]:
     # so this page then ends before that number.
     following = next(arrived, None)
     if following and following.arrival == last.arrival:
-        earlier, _ = _fill(log, log.arrivals(after, last.arrival - 1), PAGE_MESSAGES)
+        earlier, _ = fill(log, log.arrivals(after, last.arrival - 1), PAGE_MESSAGES)
         if earlier:
             return earlier, last.arrival - 1
     return messages, last.arrival
 
 
-def _fill(log: Log, source: Iterable[Stored], limit: int) -> tuple[list[Message], Stored | None]:
+def fill(log: Log, source: Iterable[Stored], limit: int) -> tuple[list[Message], Stored | None]:
     """The messages of a page, and the last of them if it has reached `limit` or PAGE_BYTES."""
     messages, used_bytes = [], 0
     for stored in source:

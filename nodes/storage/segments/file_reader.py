@@ -255,6 +255,15 @@ class FileReader(Reader):
         cache = self._segments.columns if len(rows) <= RARE_ROWS else self._segments.decoded
         return cache.get((self.segment.name, tuple(rows)), load)
 
+    def without_texts(self, rows: Sequence[int]) -> list[Stored]:
+        """The records in some ascending rows, with empty texts. The column of the texts is not read."""
+        stored = []
+        for group, within in self._by_group(rows):
+            empty_texts = pa.repeat(pa.scalar("", RECORDS.field("msg").type), len(within))
+            batch = self._read_group(group, {"msg": empty_texts}, within=within)
+            stored += columns.stored_of(field_columns.decode(batch, self.footer.fields))
+        return stored
+
     def rare_texts(self, rows: Sequence[int]) -> pa.Array:
         """The texts of up to RARE_ROWS ascending rows. Each is cached, because a page decodes its matches next."""
         texts = {row: self._rare_text(row) for row in rows}

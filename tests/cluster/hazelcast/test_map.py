@@ -81,7 +81,8 @@ def test_get_facade_reads_the_map(cluster, api, the_map):
     key = api.send("read me")
     log = wait_until_equal(the_map, api)
     accessed_ms = the_map.get_entry_view(key).last_access_time
-    eventually(lambda: (list(log.values()), min(len(log), 1_000)) == read_facade(cluster))
+    assert list(log.values()) == read_facade(cluster)[0]
+    eventually(lambda: read_facade(cluster)[1] > 0)
     eventually(lambda: read_facade(cluster) and the_map.get_entry_view(key).last_access_time > accessed_ms + 1_000)
 
 

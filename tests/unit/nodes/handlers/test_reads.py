@@ -13,6 +13,7 @@ from common.protocol.position import Position
 from nodes.handlers import reads
 from nodes.handlers.reads import ReadHandler
 from nodes.query.scanner import Scanner
+from nodes.storage.values import Matches
 from tests.support.nodes.journals import ORIGIN, range_of
 from tests.support.nodes.replicas import new_journal
 from tests.support.virtual_time import in_virtual_time
@@ -53,7 +54,7 @@ async def test_only_a_read_of_the_whole_log_takes_texts_from_the_map():
     node = await Node.with_texts()
     handler, whole = node.handler, {"after": "", "limit": PAGE_MESSAGES}
     handler.map = AsyncMock()
-    handler.map.read.side_effect = lambda page: ([*page[:2], page[2]._replace(msg="of the map")], 1)
+    handler.map.read.return_value = Matches([Message(last_id(1), text) for text in (*TEXTS[:2], "of the map")], None), 1
 
     assert TEXTS[:2] == texts_of(await handler.read(Read(after="", limit=2)))
     assert TEXTS[:1] == texts_of(await handler.read(Read(**whole, before=last_id(2))))

@@ -1,4 +1,4 @@
-"""Tests of the map's feeder, window, puts and reads in virtual time; tests/cluster/hazelcast has real members."""
+"""Tests of the map's feeder, window and puts in virtual time; tests/cluster/hazelcast has real members."""
 
 import asyncio
 import random
@@ -12,7 +12,6 @@ import pytest
 from hazelcast.errors import HazelcastError
 
 from common import ids
-from common.errors import StoreError
 from common.notifier import Notifier
 from common.protocol.content import Message
 from common.protocol.packed import Packed
@@ -34,10 +33,10 @@ from nodes.hazelcast.map import RETRY_S, SIZE_S, MessageMap, feeder_of, quiet_ab
 from nodes.hazelcast.member import HazelcastCluster
 from nodes.hazelcast.window import ENTRY_BYTES
 from tests.support.nodes.entries import map_items
+from tests.support.nodes.map_client import PARTITIONS, DictClient
 from tests.support.nodes.texts import new_entries
 from tests.support.virtual_time import in_virtual_time
 
-PARTITIONS = 3
 PAGE = 100  # small, so that few messages need several steps
 
 
@@ -55,6 +54,9 @@ class ListLog:
         self.maintenance = SimpleNamespace(client_pages=0)
         self.on_removed = self.on_expired = lambda _: None
         self.commits, self.looked_up, self.pages = Notifier(), 0, 0
+
+    def watch_commits(self, _on_committed):
+        """Only reads need the commits; see test_reads.py."""
 
     def watch_removals(self, on_removed, on_expired):
         self.on_removed, self.on_expired = on_removed, on_expired
@@ -105,60 +107,6 @@ class ListLog:
         keys = sorted((key for key in self._within(topics) if after < key < before), reverse=newest_first)[:PAGE]
         self.pages += 1
         return await self._messages(keys, topics), keys[-1] if len(keys) == PAGE else None
-
-    async def newest_bound(self, count, topics=None):
-        return ["", *sorted(self._within(topics))[:-count]][-1]
-
-
-class DictClient:
-    """A MapClient whose requests take `delay_s`."""
-
-    is_connected = True
-
-    def __init__(self):
-        self.texts, self.delay_s, self.failures = {}, 0.01, 0
-        self.busy_s = self.puts = self.most = 0
-
-    async def _request(self):
-        self.busy_s += self.delay_s
-        await asyncio.sleep(self.delay_s)
-        if self.failures:
-            self.failures -= 1
-            raise StoreError("the member has left")
-
-    async def put(self, messages):
-        texts = map_items(messages)
-        await self._request()
-        self.texts |= texts
-        self.puts, self.most = self.puts + len(texts), max(self.most, len(self.texts))
-
-    async def get(self, keys, into):
-        await self._request()
-        into.update((key, self.texts[key]) for key in keys if key in self.texts)
-
-    async def remove(self, keys):
-        if keys:
-            await self._request()
-        for key in keys:
-            self.texts.pop(key, None)
-
-    async def scan(self, partition):
-        page = [MapEntry(key, text, key) for key, text in self.texts.items()]
-        await self._request()
-        yield [entry for entry in page if Text(entry.key).partition(PARTITIONS) == partition]
-
-    async def size(self):
-        await self._request()
-        return len(self.texts)
-
-    def partitions(self):
-        return PARTITIONS
-
-    def owners(self):
-        return ["a", "b", "a"]
-
-    def addresses(self):
-        return {"a": "m:1", "b": "m:2"}
 
 
 class Node:
@@ -444,46 +392,29 @@ async def test_the_map_has_only_the_topic_default():
         assert node.log.texts == node.client.texts
         node.elect(elected=True)
         await asyncio.sleep(1)
-        page = first + post()
+        post()
         await asyncio.sleep(1)
         assert node.log.texts == node.client.texts
         node.client.texts = {first[1].id: "a guess"}
         await asyncio.sleep(20)
         assert node.log.texts == node.client.texts
 
-        page += node.log.add([Message(ids.new_id(), "flood", topic="debug") for _ in range(1_000)])
-        node.client.texts[page[-1].id] = "flood"
-        assert (page, 6) == await node.map.read(page)
-
 
 @in_virtual_time
-async def test_a_read_takes_the_newest_thousand_texts_that_are_intact():
-    """The journal answers for older, missing and altered ones, and when the request fails."""
-    async with running(elected=False) as node:
-        messages = node.log.add(new_entries(*map(str, range(2_400))))
-        node.client.texts = map_items(messages[:-1]) | {messages[-2].id: "altered", messages[-3].id: None}
-        pages = [messages[begin : begin + 1_000] for begin in (0, 1_000, 2_000)]
-        assert list(zip(pages, (0, 600, 397), strict=True)) == [await node.map.read(page) for page in pages]
-        node.client.failures = 1
-        assert (pages[2], 0) == await node.map.read(pages[2])
-
-
-@in_virtual_time
-async def test_a_hung_map_delays_a_read_by_30_ms_and_a_post_by_100_ms_and_then_nothing():
+async def test_a_hung_map_delays_a_post_by_100_ms_and_then_nothing():
     """It is used again as soon as it responds."""
     async with running(elected=False) as node:
         messages, node.client.delay_s = node.log.add(new_entries("a")), 10
-        for read_s, post_s in ((0.03, 0.1), (0, 0)):
+        for post_s in (0.1, 0):
             began_s = now_s()
-            assert (messages, 0) == await node.map.read(messages)
-            assert pytest.approx(read_s) == now_s() - began_s
             await node.map.put_if_occasional(messages)
-            assert pytest.approx(read_s + post_s) == now_s() - began_s
+            assert pytest.approx(post_s) == now_s() - began_s
             await asyncio.sleep(1)
         assert 2 == node.map.missed
         node.client.delay_s = 0.01
         await asyncio.sleep(10)
-        assert (messages, 1) == await node.map.read(messages)
+        await node.map.put_if_occasional(messages)
+        assert 2 == node.map.missed
 
 
 @pytest.mark.parametrize(
@@ -653,7 +584,6 @@ async def test_a_node_without_a_connection_neither_feeds_nor_asks_the_map():
         node.client.is_connected = False
         messages = node.log.add(new_entries("a"))
         await node.map.put_if_occasional(messages)
-        await node.map.read(messages)
         node.map.entries()
         await asyncio.sleep(1)
         node.client.on_overwritten(messages[0].id, "false")
@@ -661,14 +591,6 @@ async def test_a_node_without_a_connection_neither_feeds_nor_asks_the_map():
         assert 0 == node.client.busy_s
         assert 1 == node.map.missed
         assert node.map.report() is None
-
-
-@in_virtual_time
-async def test_a_page_without_messages_of_default_does_not_wait_for_the_map():
-    async with running(elected=False) as node:
-        await node.map.read(node.log.add([Message(ids.new_id(), "text", topic="audit")]))
-
-        assert 0 == node.client.busy_s
 
 
 @in_virtual_time

@@ -1,0 +1,79 @@
+"""Keyed digests of the newest texts, by which a node recognises them in a map that anybody can write to."""
+
+import hashlib
+import heapq
+import secrets
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from common.protocol.messages import PAGE_BYTES
+from common.protocol.replication import CUTOFF, ERASURE, Record
+from nodes.hazelcast.feeder import MAPPED
+from nodes.storage.values import KnownText
+
+CAPACITY = 1_000  # The map returns this many texts within the timeout of a read.
+DIGEST_BYTES = 16
+
+
+class _Entry(NamedTuple):
+    """The digest and the length of a text, and the record that has it."""
+
+    digest: bytes
+    characters: int
+    origin: int
+    sequence: int
+
+
+class TextDigests:
+    """The digests of the CAPACITY highest ids that were added. It keeps no text, and its key is never stored."""
+
+    def __init__(self) -> None:
+        self._key = secrets.token_bytes(32)
+        self._entries: dict[str, _Entry] = {}
+        self._ids: list[str] = []  # the keys of `_entries` as a heap, so the oldest is the first
+
+    def __len__(self) -> int:
+        return len(self._entries)
+
+    def __contains__(self, message_id: str) -> bool:
+        return message_id in self._entries
+
+    def needs(self, origin: int, record: Record) -> bool:
+        """True if a record is a message of the map that has no digest yet, and is not too old for one."""
+        if record.topic not in MAPPED or record.term in (ERASURE, CUTOFF):
+            return False
+        if entry := self._entries.get(record.id):
+            return (entry.origin, entry.sequence) != (origin, record.sequence)
+        return len(self._ids) < CAPACITY or record.id > self._ids[0]
+
+    def add(self, origin: int, record: Record) -> None:
+        """Set the digest of a record's id, if it `needs` one. That may evict the oldest one."""
+        if not self.needs(origin, record):
+            return
+        if record.id not in self._entries:
+            heapq.heappush(self._ids, record.id)
+        self._entries[record.id] = _Entry(self._digest(record.msg), len(record.msg), origin, record.sequence)
+        if len(self._ids) > CAPACITY:
+            del self._entries[heapq.heappop(self._ids)]
+
+    def verifiable(self, message_ids: Iterable[str]) -> list[str]:
+        """The first of these ids that have a digest, until their texts fill a page."""
+        selected = []
+        characters = 0
+        for message_id in message_ids:
+            if entry := self._entries.get(message_id):
+                selected.append(message_id)
+                characters += entry.characters
+                if characters >= PAGE_BYTES:
+                    break
+        return selected
+
+    def verify(self, message_id: str, text: str | None) -> KnownText | None:
+        """Return the text with its record if it matches the digest of the id, else None."""
+        entry = self._entries.get(message_id)
+        if entry is None or text is None or not secrets.compare_digest(entry.digest, self._digest(text)):
+            return None
+        return KnownText(text, entry.origin, entry.sequence)
+
+    def _digest(self, text: str) -> bytes:
+        return hashlib.blake2b(text.encode(), key=self._key, digest_size=DIGEST_BYTES).digest()

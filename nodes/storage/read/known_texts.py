@@ -1,0 +1,61 @@
+"""Pages for a caller that gets texts elsewhere: first their ids, and then everything but the texts that it knows."""
+
+from collections.abc import Iterator, Mapping
+
+from nodes.storage.log.reader import Log
+from nodes.storage.log.streams import Place, by_reader, decoded
+from nodes.storage.read.lookups import fill
+from nodes.storage.values import ABOVE_ALL, KnownText, Matches, Stored, checksum
+
+
+def page_ids(log: Log, after: str, limit: int) -> list[str]:
+    """The first `limit` ids above `after`, except those in blocks, whose texts are decompressed with their ids."""
+    return [message_id for message_id, place in log.locate(after, limit) if not place or _is_in_file(place)]
+
+
+def page(log: Log, after: str, limit: int, known: Mapping[str, KnownText]) -> tuple[Matches, list[Stored]]:
+    """The first messages above an id, and those of them whose texts had to be read."""
+    if known:
+        places = dict(log.locate(after, limit))
+        completed = _with_known_texts(log, places, known)
+        source = decoded((completed.get(key) or place or log.row(key) for key, place in places.items()), limit)
+    else:
+        completed = {}
+        source = log.between(after, ABOVE_ALL, read_ahead=limit)
+    from_disk = []
+
+    def noting_reads() -> Iterator[Stored]:
+        for stored in source:
+            if stored.record.id not in completed:
+                from_disk.append(stored)
+            yield stored
+
+    messages, last = fill(log, noting_reads(), limit)
+    return Matches(messages, last.record.id if last else None), from_disk
+
+
+def _with_known_texts(
+    log: Log, places: Mapping[str, Place | None], known: Mapping[str, KnownText]
+) -> dict[str, Stored]:
+    """Read the located messages that have a known text without their own, and insert the known one."""
+    wanted = {message_id: place for message_id, place in places.items() if message_id in known}
+    textless: list[tuple[Stored, int | None]] = []  # each with its checksum, which only a row has
+    textless += log.rows_without_texts([message_id for message_id, place in wanted.items() if not place])
+    for reader, rows in by_reader(place for place in wanted.values() if place and _is_in_file(place)).items():
+        textless += ((stored, None) for stored in log.file_reader(reader.segment).without_texts(rows))
+
+    completed = {}
+    for stored, crc in textless:
+        text, origin, sequence = known[stored.record.id]
+        record = stored.record._replace(msg=text)
+        # An import can send an id again with another text, so the id alone does not identify a text.
+        is_same_record = (origin, sequence) == (stored.origin, record.sequence)
+        # A damaged row is left to the ordinary read, which reports it.
+        is_intact = crc is None or (type(record.fields) is str and crc == checksum(record))
+        if is_same_record and is_intact:
+            completed[record.id] = Stored(record, stored.origin, stored.arrival)
+    return completed
+
+
+def _is_in_file(place: Place) -> bool:
+    return not place.reader.segment.is_block
