@@ -60,7 +60,6 @@ def test_a_command_on_a_copy_changes_only_the_copy(host, command):
     assert copied != content_of(host.data)
 
 
-@pytest.mark.slow
 def test_the_paths_in_the_settings_of_a_moved_folder_lead_into_it(host):
     use_archive(host, "data/bucket")
     found_log(host, "--require-token")
@@ -73,7 +72,6 @@ def test_the_paths_in_the_settings_of_a_moved_folder_lead_into_it(host):
     assert f"file://{moved}/bucket" == settings.archive.url
 
 
-@pytest.mark.slow
 def test_a_path_that_only_begins_like_the_folder_stays(host):
     use_archive(host, "data-bucket")
     moved = found_log(host).rename(host.folder / "moved")
@@ -203,7 +201,6 @@ def test_a_copy_that_has_lost_its_notes_is_recognised_by_its_log(host):
     assert REFUSAL in host.run("serve")
 
 
-@pytest.mark.slow
 def test_a_new_address_does_not_make_a_copy_replace_its_original(host):
     write_roster(host.data, founded(A, A, B))
     found_log(host)

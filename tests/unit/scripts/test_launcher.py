@@ -271,7 +271,10 @@ def test_a_foreign_program_at_a_port_does_not_keep_the_cluster_from_being_down(m
     assert 0 == machine.run("down").exit_code
 
 
-def test_down_removes_the_folder_of_a_demo(machine):
+def test_down_removes_only_the_folder_of_a_demo(machine):
+    machine.run("down")
+    assert machine.path.exists()
+
     (machine.path.parent / commands.DEMO).touch()
     machine.run("down")
     assert not machine.path.parent.exists()

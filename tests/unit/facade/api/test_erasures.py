@@ -91,7 +91,6 @@ def log(tmp_path):
     made.system.scheduler.close()
 
 
-@pytest.mark.slow
 def test_a_preview_erases_nothing_and_its_confirmation_no_later_message(log):
     """The record has the token, the topics and the number, and appears in no read of messages."""
     preview = log.post().json
@@ -110,7 +109,6 @@ def test_a_preview_erases_nothing_and_its_confirmation_no_later_message(log):
     assert [("complete", "root", ["default", "web"], 7, 7)] == log.records()
 
 
-@pytest.mark.slow
 def test_a_confirmation_does_not_cover_another_request_or_a_backfill(log):
     """Neither does that of a preview without matches."""
     confirmation, of_nothing = log.post().json["confirmation"], log.post(query="user=eve").json["confirmation"]
@@ -159,7 +157,6 @@ def test_a_request_that_may_be_a_mistake_erases_nothing(log):
     assert [] == log.records()
 
 
-@pytest.mark.slow
 def test_a_broad_query_is_confirmed_by_its_preview(log):
     """The preview says that it is broad."""
     preview = log.post(query="-user=bob").json
@@ -241,7 +238,6 @@ def test_no_log_line_or_record_has_the_query(log):
     assert not re.search(r"\bada\b", f"{lines} {log.get('/v1/erasures')}")  # a random id may have these digits
 
 
-@pytest.mark.slow
 def test_a_facade_without_topics_does_not_take_the_topic_for_a_field(log):
     """No message has that field, so the query would spare none. Where topics are declared, a sample names each."""
     assert {"default"} == {message["topic"] for message in log.post(query="user=ada @topic!=web").json["sample"]}
@@ -382,14 +378,12 @@ def before_the_first_page(monkeypatch, action):
     monkeypatch.setattr(erasures.erasure_records, "record_begin", record_and_act)
 
 
-@pytest.mark.slow
 def test_at_most_also_holds_for_a_message_that_arrives_during_the_erasure(log, monkeypatch):
     before_the_first_page(monkeypatch, lambda: log.add("ada", [0]))
     assert "interrupted" == log.post(confirm=True, at_most=7).json["state"]
     assert 9 == len(log.left())
 
 
-@pytest.mark.slow
 def test_a_late_message_in_a_topic_that_was_not_checked_is_spared(log, monkeypatch):
     before_the_first_page(monkeypatch, lambda: log.add("ada", [0], "audit"))
     log.post(confirm=True)
@@ -411,7 +405,6 @@ def test_an_erasure_gives_back_its_stream(log):
         assert 200 == log.post(query="user=eve", confirm=True).status_code
 
 
-@pytest.mark.slow
 def test_late_matches_stop_an_erasure_of_several_pages_at_the_confirmed_number(log, monkeypatch):
     confirmation = log.post().json["confirmation"]
     pages = erasures._pages
@@ -491,14 +484,12 @@ def test_the_search_of_an_erasure_is_tried_three_times(log, monkeypatch, failure
     assert state == log.post(confirm=True).json["state"]
 
 
-@pytest.mark.slow
 def test_a_high_at_most_does_not_widen_a_confirmation(log, monkeypatch):
     confirmation = log.post().json["confirmation"]
     before_the_first_page(monkeypatch, lambda: log.add("ada", [0]))
     assert 409 == log.post(confirm=confirmation, at_most=100).status_code
 
 
-@pytest.mark.slow
 def test_a_confirmation_with_too_few_matches_is_refused_before_anything_is_recorded(log):
     confirmation = log.post().json["confirmation"]
     log.add("ada", [0])
@@ -516,7 +507,6 @@ def test_an_erasure_is_refused_while_no_stream_is_free(log):
     assert 8 == len(log.left())
 
 
-@pytest.mark.slow
 def test_q_is_another_name_of_the_query_and_exactly_the_limit_may_match(log, monkeypatch):
     monkeypatch.setattr(erasures, "MOST_MESSAGES", 7)
     response = log.system.http().simulate_post("/v1/erasures", json={"q": "user=ada", "confirm": True})
@@ -647,7 +637,6 @@ def test_a_stream_of_progress_passes_proxies_at_once_and_gives_back_its_place(lo
     assert streams.open == 0
 
 
-@pytest.mark.slow
 def test_an_erasure_selects_by_the_fields_of_a_format_and_the_stage_alone_is_no_condition(log):
     line = "2025-11-04 08:00:00.000 UTC [147] {}@shop ERROR:  division by zero"
     log.system.store(
