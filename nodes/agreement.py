@@ -13,17 +13,16 @@ import msgspec
 import structlog
 
 from common.cluster.settings import UNDECLARED, settings_in_force, spell_limit
-from common.config import TopicSettings
 from common.errors import PeerError, StoreError
 from common.protocol.admin import HOST_SETTINGS, AbsentHost, ConfirmLimits
 from common.protocol.messages import Code, Failure, Lookup, LookupResult, failure
 from common.protocol.replication import Identity
 from common.rpc.client import Network
-from common.topics import shown_name
+from common.topics import TopicSettings, shown_name
 from nodes import known_hosts
 from nodes.known_hosts import Declared, KnownHost
 from nodes.replication.runtime import Replicator
-from nodes.storage.journal import SqliteJournal
+from nodes.storage.interface import Journal
 
 log = structlog.get_logger()
 
@@ -47,7 +46,7 @@ class Agreement:
     """
 
     def __init__(
-        self, topics: Declared, replicator: Replicator, network: Network, peers: Sequence[str], journal: SqliteJournal
+        self, topics: Declared, replicator: Replicator, network: Network, peers: Sequence[str], journal: Journal
     ) -> None:
         self.topics = topics
         self.peers = peers

@@ -23,7 +23,7 @@ from common.notifier import Notifier
 from common.protocol.identity import Certainty, Profile
 from common.protocol.messages import Failure
 from common.protocol.replication import InSyncSet
-from nodes.storage.journal import SqliteJournal
+from nodes.storage.interface import Journal
 
 log = structlog.get_logger()
 
@@ -55,7 +55,7 @@ class IdKeeper(ProcessIdentity):
     def __init__(
         self,
         profile: Profile,
-        journal: SqliteJournal,
+        journal: Journal,
         roster: Roster | None = None,
         *,
         draw: Callable[[], str] = draw_id,

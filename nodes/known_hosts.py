@@ -7,8 +7,8 @@ import msgspec
 from msgspec import Struct, structs
 
 from common.cluster.settings import UNDECLARED, settings_in_force
-from common.config import TopicSettings
 from common.protocol.admin import ConfirmedLimit
+from common.topics import TopicSettings
 
 T = TypeVar("T")
 Declared = Mapping[str, TopicSettings]  # by the name in records

@@ -22,7 +22,7 @@ from nodes.agreed_clock import AgreedClock
 from nodes.agreement import Agreement
 from nodes.replication.runtime import Replicator
 from nodes.replication.sealing import SealingGate
-from nodes.storage.journal import SqliteJournal
+from nodes.storage.interface import Journal
 from nodes.storage.values import Usage
 
 log = structlog.get_logger()
@@ -121,7 +121,7 @@ class RetentionJob:
 
     def __init__(
         self,
-        journal: SqliteJournal,
+        journal: Journal,
         replicator: Replicator,
         network: Network,
         agreement: Agreement,
@@ -327,7 +327,7 @@ class RetentionJob:
 
 
 async def expire(
-    journal: SqliteJournal,
+    journal: Journal,
     replicator: Replicator,
     until: str,
     *,

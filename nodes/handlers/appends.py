@@ -22,7 +22,7 @@ from nodes.replication.core.effects import AppendOutcome, FinishAppend
 from nodes.replication.core.state import merge, to_wire
 from nodes.replication.runtime import AppendResult, Replicator
 from nodes.retention import RetentionJob
-from nodes.storage.journal import SqliteJournal
+from nodes.storage.interface import Journal
 
 if TYPE_CHECKING:
     from nodes.hazelcast.map import MessageMap
@@ -37,7 +37,7 @@ class AppendHandler:
 
     def __init__(
         self,
-        journal: SqliteJournal,
+        journal: Journal,
         replicator: Replicator,
         barrier: ReadBarrier,
         retention: RetentionJob,

@@ -28,7 +28,7 @@ from nodes.handlers.consistency import ReadBarrier
 from nodes.replication.core.effects import AppendOutcome, FinishAppend
 from nodes.replication.core.state import merge, to_wire
 from nodes.replication.runtime import Replicator
-from nodes.storage.journal import SqliteJournal
+from nodes.storage.interface import Journal
 
 # Limits on the erasures of one commit, which takes 10 to 30 ms then, so that posts do not wait long behind it.
 PLAIN_AT_ONCE = 500
@@ -40,9 +40,7 @@ POLL_S = 0.05  # The pause between two looks during that wait.
 class ErasureHandler:
     """Erases the messages of clients, and removes the outdated records of internal topics."""
 
-    def __init__(
-        self, journal: SqliteJournal, replicator: Replicator, barrier: ReadBarrier, agreement: Agreement
-    ) -> None:
+    def __init__(self, journal: Journal, replicator: Replicator, barrier: ReadBarrier, agreement: Agreement) -> None:
         self._address = replicator.core.replica.own
         self._journal, self._replicator = journal, replicator
         self._barrier, self._agreement = barrier, agreement
@@ -104,7 +102,7 @@ async def topic_refusal(topics: Collection[str], agreement: Agreement) -> Failur
     return None
 
 
-async def room_refusal(journal: SqliteJournal) -> Failure | None:
+async def room_refusal(journal: Journal) -> Failure | None:
     """The refusal of a batch that would use up the reserve of a full disk.
 
     On such a disk it first waits for earlier batches to be settled, because they take six times the space until then.

@@ -8,7 +8,7 @@ from common import ids
 from common.protocol.admin import Health
 from common.topics import TopicSettings
 from nodes.retention import DAY_MS, DAY_S, GB
-from nodes.storage.journal import SqliteJournal
+from nodes.storage.interface import Journal
 from nodes.storage.values import HOUR_MS, DiskUsage
 
 # Smaller samples say little about the size of a message.
@@ -16,13 +16,13 @@ FORECAST_BYTES = 100_000_000
 FORECAST_SEALED_BYTES = 5_000_000
 
 
-async def health(journal: SqliteJournal, now_ms: int, topics: Mapping[str, TopicSettings]) -> Health:
+async def health(journal: Journal, now_ms: int, topics: Mapping[str, TopicSettings]) -> Health:
     """The clock of a node, and its disk forecast under the limits of these topics; raises StoreError."""
     size = await journal.size()
     return Health(now_ms, size.free_bytes, await _full_s(journal, size, now_ms, topics))
 
 
-async def _full_s(journal: SqliteJournal, size: DiskUsage, now_ms: int, topics: Mapping[str, TopicSettings]) -> int:
+async def _full_s(journal: Journal, size: DiskUsage, now_ms: int, topics: Mapping[str, TopicSettings]) -> int:
     """Seconds until the disk is full if messages keep arriving as in the last day; -1 if it will not be."""
     message_bytes = _message_bytes(size, sealing=journal.maintenance.sealing)
     if size.free_bytes < 0 or not message_bytes:  # one of them is unknown

@@ -14,7 +14,7 @@ from common.protocol.messages import PAGE_MESSAGES, TAIL_S, Arrived, BaseScanRep
 from common.telemetry.metrics import ms_since
 from nodes.handlers.consistency import ReadBarrier
 from nodes.replication.runtime import Replicator
-from nodes.storage.journal import SqliteJournal
+from nodes.storage.interface import Journal
 from nodes.storage.values import FeedPage, Matches
 
 if TYPE_CHECKING:
@@ -38,7 +38,7 @@ class ReadHandler:
         counts: the number of messages in pages that were read, by the source of their texts.
     """
 
-    def __init__(self, journal: SqliteJournal, replicator: Replicator, barrier: ReadBarrier, scanner: Searcher) -> None:
+    def __init__(self, journal: Journal, replicator: Replicator, barrier: ReadBarrier, scanner: Searcher) -> None:
         self._address = replicator.core.replica.own
         self._journal, self._replicator, self._barrier = journal, replicator, barrier
         self._scanner = scanner

@@ -13,7 +13,7 @@ from common.errors import Cause, StoreError
 from common.protocol.codec import Reply
 from common.protocol.messages import PENDING_S, Code, failure
 from nodes.replication.runtime import Replicator
-from nodes.storage.journal import SqliteJournal
+from nodes.storage.interface import Journal
 
 # Work is cancelled if no request asks for it within this time. The client of long work gets longer, up to the second
 # value, because more would be lost, and the client may be as slow as the node.
@@ -31,7 +31,7 @@ class _Work:
 class ResumableRequests:
     """The running requests of one node, by their tickets."""
 
-    def __init__(self, journal: SqliteJournal, replicator: Replicator) -> None:
+    def __init__(self, journal: Journal, replicator: Replicator) -> None:
         self._journal, self._core = journal, replicator.core
         self._address = replicator.core.replica.own
         self._running: dict[Hashable, _Work] = {}

@@ -5,12 +5,12 @@ from common.protocol.messages import REASON_CHARACTERS
 from common.topics import TopicSettings, is_internal
 from nodes.agreement import Agreement
 from nodes.retention import RetentionJob
-from nodes.storage.journal import SqliteJournal
+from nodes.storage.interface import Journal
 from nodes.storage.values import DiskUsage, TopicSize
 
 
 async def of_journal(
-    journal: SqliteJournal, size: DiskUsage, agreement: Agreement, retention: RetentionJob
+    journal: Journal, size: DiskUsage, agreement: Agreement, retention: RetentionJob
 ) -> tuple[TopicReport, ...]:
     """A report for `default`, and for each other topic that the node declares or stores, but no internal one.
 

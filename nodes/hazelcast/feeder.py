@@ -22,7 +22,7 @@ from common.protocol.content import Message
 from common.protocol.messages import PAGE_BYTES, PAGE_MESSAGES
 from nodes.hazelcast.client import MapClient, MapEntry
 from nodes.hazelcast.window import ENTRY_BYTES, Window
-from nodes.storage.journal import SqliteJournal
+from nodes.storage.interface import Journal
 
 MAPPED = ("",)  # the topics in the map: it has no authentication, so only `default`
 POLL_S = 0.5  # shortest pause when there is no work; messages that gather meanwhile are put at a fraction of the cost
@@ -59,7 +59,7 @@ class Source(NamedTuple):
         arrived: returns when the journal's last arrival is above a number, or earlier.
     """
 
-    journal: SqliteJournal
+    journal: Journal
     confirmed: Callable[[], Awaitable[None]]
     arrived: Callable[[int], Awaitable[None]] = lambda _number: asyncio.sleep(0)
 

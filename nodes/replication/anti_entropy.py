@@ -31,7 +31,7 @@ from common.protocol.replication import (
 from common.rpc.client import Network
 from nodes.replication.repair import SegmentRepair, damage_of
 from nodes.replication.runtime import Replicator
-from nodes.storage.journal import SqliteJournal
+from nodes.storage.interface import Journal
 from nodes.storage.values import HOUR_MS, last_id_of
 
 log = structlog.get_logger()
@@ -64,7 +64,7 @@ class AntiEntropy:
     def __init__(
         self,
         replicator: Replicator,
-        journal: SqliteJournal,
+        journal: Journal,
         transport: Network,
         *,
         now_ms: Callable[[], int] = ids.now_ms,

@@ -16,7 +16,7 @@ from common.protocol.replication import Record
 from common.protocol.transfer import FetchedRecords, FetchRecords
 from common.rpc.client import AsyncTransport, expected
 from nodes.replication.core.machine import Core
-from nodes.storage.journal import SqliteJournal
+from nodes.storage.interface import Journal
 from nodes.storage.values import ABOVE_ALL, IdRange, Range
 
 log = structlog.get_logger()
@@ -25,7 +25,7 @@ BACKOFF = Backoff(0.5, 30.0)  # before each attempt to repair the damaged segmen
 FETCH_S = 10.0  # timeout for one page of records
 
 
-def damage_of(journal: SqliteJournal) -> str:
+def damage_of(journal: Journal) -> str:
     """Describe the damaged segments of a journal for operators; empty if there are none."""
     if not (damaged := sorted(journal.repairs.damaged)):
         return ""
@@ -36,7 +36,7 @@ def damage_of(journal: SqliteJournal) -> str:
 class SegmentRepair:
     """Repairs this node's segments, also while it is not in sync, and serves records to peers that repair theirs."""
 
-    def __init__(self, core: Core, journal: SqliteJournal, transport: AsyncTransport) -> None:
+    def __init__(self, core: Core, journal: Journal, transport: AsyncTransport) -> None:
         self._core, self._journal, self._transport = core, journal, transport
         self._lock = asyncio.Lock()
 

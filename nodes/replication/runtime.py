@@ -40,7 +40,7 @@ from nodes.replication.core.effects import (
 )
 from nodes.replication.core.machine import Core, PeerRequest
 from nodes.replication.core.state import Phase, Versions
-from nodes.storage.journal import SqliteJournal
+from nodes.storage.interface import ReplicaLog
 
 log = structlog.get_logger()
 
@@ -69,7 +69,7 @@ class Replicator:
     def __init__(
         self,
         core: Core,
-        journal: SqliteJournal,
+        journal: ReplicaLog,
         network: Network,
         registries: Sequence[str],
         *,

@@ -17,7 +17,7 @@ from common.protocol.admin import Compact, Compacted, Inspect, Report, Sealing
 from common.rpc.client import AsyncTransport, expected
 from nodes.replication.core.state import Phase
 from nodes.replication.runtime import Replicator
-from nodes.storage.journal import SqliteJournal
+from nodes.storage.interface import Journal
 
 log = structlog.get_logger()
 
@@ -39,7 +39,7 @@ class SealingGate:
     def __init__(
         self,
         replicator: Replicator,
-        journal: SqliteJournal,
+        journal: Journal,
         transport: AsyncTransport,
         setting: bool | Literal["auto"],
     ) -> None:

@@ -25,8 +25,7 @@ from common.rpc.client import Network, expected
 from nodes.replication.core.state import Phase, Replica
 from nodes.replication.runtime import Replicator
 from nodes.replication.sealing import SealingGate
-from nodes.storage import recovery
-from nodes.storage.journal import SqliteJournal
+from nodes.storage.interface import Journal, JournalFiles, SnapshotContents
 from nodes.storage.values import covers
 
 log = structlog.get_logger()
@@ -49,7 +48,8 @@ class _Snapshot:
 class SnapshotSource:
     """Makes snapshots of the journal at a path, and serves them to joiners."""
 
-    def __init__(self, journal: Path) -> None:
+    def __init__(self, journal: Path, files: JournalFiles) -> None:
+        self._files = files
         self._journal = journal
         self._folder = Path(f"{journal}.snapshots")
         self._snapshots: dict[str, _Snapshot] = {}
@@ -61,12 +61,12 @@ class SnapshotSource:
             if len(self._snapshots) >= SNAPSHOTS:
                 return failure(Code.OVERLOADED, f"{SNAPSHOTS} snapshots are being read")
             name = secrets.token_hex(8)
-            database = self._folder / name / recovery.DATABASE
+            database = self._folder / name / self._files.DATABASE
             try:
-                manifest = await asyncio.to_thread(recovery.link, self._journal, database.parent)
+                manifest = await asyncio.to_thread(self._files.link, self._journal, database.parent)
             except (OSError, sqlite3.Error) as error:
                 raise StoreError(f"no snapshot could be made: {error}") from error
-            segments = {segment: recovery.segment_path(database, segment) for segment in manifest.segments}
+            segments = {segment: self._files.segment_path(database, segment) for segment in manifest.segments}
             self._snapshots[name] = _Snapshot({"": database, **segments})
         return SnapshotTaken(snapshot=name)
 
@@ -106,7 +106,7 @@ def _chunk_at(path: Path, offset: int) -> bytes:
 
 async def wait_for_source(
     replicator: Replicator,
-    journal: SqliteJournal,
+    journal: Journal,
     transport: Network,
     gate: SealingGate,
     *,
@@ -153,7 +153,8 @@ def _lag(replica: Replica) -> int:
 class Download:
     """Replaces the closed journal at a path by a snapshot of the node at `source`."""
 
-    def __init__(self, journal: Path, source: str, transport: Network) -> None:
+    def __init__(self, journal: Path, source: str, transport: Network, files: JournalFiles) -> None:
+        self._files = files
         self._journal, self._source, self._transport = journal, source, transport
         self._received_bytes = 0
 
@@ -170,9 +171,9 @@ class Download:
     async def run(self) -> bool:
         """Copy and install the snapshot; False if that failed."""
         try:
-            with recovery.drafted(self._journal) as draft:
+            with self._files.drafted(self._journal) as draft:
                 manifest = await self._copy(draft)
-                recovery.install(draft, self._journal)
+                self._files.install(draft, self._journal)
         except (PeerError, StoreError, OSError, sqlite3.Error) as error:
             log.warning("the files of another node could not be copied", peer=self._source, reason=str(error))
             return False
@@ -184,7 +185,7 @@ class Download:
         )
         return True
 
-    async def _copy(self, draft: Path) -> recovery.Manifest:
+    async def _copy(self, draft: Path) -> SnapshotContents:
         connected = asyncio.Event()  # a request alone would wait only briefly for a new connection
         self._transport.watch(self._source, lambda _address, _up: connected.set())
         await asyncio.wait_for(connected.wait(), CHUNK_S)
@@ -192,10 +193,10 @@ class Download:
         with draft.open("wb") as file:
             async for chunk in self._chunks(snapshot, ""):
                 file.write(chunk)
-        manifest = recovery.manifest_of(draft)
+        manifest = self._files.manifest_of(draft)
         for name in manifest.segments:
             data = b"".join([chunk async for chunk in self._chunks(snapshot, name)])
-            await asyncio.to_thread(recovery.write_segment, self._journal, name, data)
+            await asyncio.to_thread(self._files.write_segment, self._journal, name, data)
         return manifest
 
     async def _take(self, request: TakeSnapshot) -> str:

@@ -107,7 +107,7 @@ async def _download(options: Options, source: str, identity: IdKeeper, stopping:
     """Replace the closed journal by a copy of a peer's files, unless that fails or the process is stopped."""
     with contextlib.closing(PipelinedTransport(options.keys)) as transport:
         network = NetworkGate(identity, transport)
-        download, stop = transfer.Download(options.journal.resolve(), source, network), asyncio.Event()
+        download, stop = transfer.Download(options.journal.resolve(), source, network, recovery), asyncio.Event()
         server = Server(options.address, network.guard(download.handle), options.keys)
         listening = asyncio.create_task(server.serve(stop))
         copying = asyncio.create_task(download.run())
@@ -183,7 +183,7 @@ async def _serve(  # noqa: PLR0915 (it assembles the whole node, from top to bot
             retention=retention,
             logs_texts=settings.logs.texts,
         )
-        snapshots = transfer.SnapshotSource(options.journal.resolve())
+        snapshots = transfer.SnapshotSource(options.journal.resolve(), recovery)
         node.offer_snapshots(snapshots)
         server = Server(
             options.address,

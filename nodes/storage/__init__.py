@@ -1,7 +1,7 @@
 """The journal of a logging node: its records on disk.
 
-Queries read through `snapshot`, `batch` and `index`. Writers and operators use `journal`, `values`, `archive` and
-`recovery`. All other modules are private; see DESIGN.md.
+Queries read through `snapshot`, `batch` and `index`. The core knows only `interface` and `values`. The node's
+assembly and operators use `journal`, `archive` and `recovery`. All other modules are private; see DESIGN.md.
 """
 
 import os

@@ -43,7 +43,8 @@ MAY_IMPORT_LOKI = {  # who may import each of Loki's packages
 }
 
 CORE = (  # `registry/__main__.py` is no part of it: it validates the whole configuration, as each process does
-    *("registry/directory.py", "registry/gossip.py", "registry/in_sync.py", "nodes/replication/core/"),
+    *("registry/directory.py", "registry/gossip.py", "registry/in_sync.py"),
+    *("nodes/handlers/", "nodes/hazelcast/", "nodes/replication/"),
     *("common/client/", "common/cluster/", "common/protocol/", "common/rpc/", "common/process.py"),
 )
 FEATURES = {"alerts", "analysis", "formats", "ingest", "loki", "query"}
@@ -56,6 +57,7 @@ EARLIER_NAMES = {  # for other programs; they import upwards
 }
 READ_INTERFACE = {"nodes.storage.snapshot", "nodes.storage.batch", "nodes.storage.index"}
 STORAGE_INTERFACE = READ_INTERFACE | {
+    "nodes.storage.interface",
     "nodes.storage.journal",
     "nodes.storage.values",
     "nodes.storage.archive",
@@ -299,14 +301,14 @@ def test_the_query_engine_has_layers_and_only_its_entry_knows_the_shortcuts():
 
 
 def test_others_import_only_the_interface_of_storage():
-    """At most nine modules of storage are public; the rest can change without a look at any other package."""
+    """At most ten modules of storage are public; the rest can change without a look at any other package."""
     private = [
         (file, name)
         for file, name in imports()
         if name.startswith("nodes.storage") and not file.startswith(STORAGE) and name not in STORAGE_INTERFACE
     ]
 
-    assert len(STORAGE_INTERFACE) <= 9
+    assert len(STORAGE_INTERFACE) <= 10
     assert [] == private
 
 

@@ -15,6 +15,7 @@ from common.protocol.transfer import ReadSnapshot, TakeSnapshot
 from common.rpc.client import PipelinedTransport
 from common.rpc.server import Server
 from nodes.replication.transfer import SNAPSHOTS, Download, SnapshotSource
+from nodes.storage import recovery
 from nodes.storage.db.files import segments_of
 from scripts.launcher.ports import free_addresses
 from tests.support.nodes.driven_core import A, B, set_of
@@ -28,7 +29,7 @@ ENTRIES[:28] = [entry._replace(topic="t" * 64) for entry in ENTRIES[:28]]  # giv
 @contextlib.asynccontextmanager
 async def offered(folder):
     """A download into `joiner` from a node with a segment and rows, which it merges after each snapshot."""
-    (address,), stop, source = free_addresses(1), asyncio.Event(), SnapshotSource(folder / "source")
+    (address,), stop, source = free_addresses(1), asyncio.Event(), SnapshotSource(folder / "source", recovery)
     with opened(folder / "source", address) as journal, contextlib.closing(PipelinedTransport()) as transport:
         journal.maintenance.sealing = True
         await journal.commit([range_of(ENTRIES[:28])], set_of(9, A))
@@ -45,7 +46,7 @@ async def offered(folder):
 
         serving = asyncio.create_task(Server(address, handle).serve(stop))
         try:
-            yield Download(folder / "joiner", address, transport), source, journal
+            yield Download(folder / "joiner", address, transport, recovery), source, journal
         finally:
             stop.set()
             await serving
