@@ -19,7 +19,7 @@ from nodes.storage.log import tombstones
 from nodes.storage.log.reader import Log
 from nodes.storage.maintenance.jobs import JobHost
 from nodes.storage.segments import catalog
-from nodes.storage.segments.catalog import Tier
+from nodes.storage.segments.catalog import SEALED
 from nodes.storage.values import Stored, covers
 from nodes.storage.write import retention
 
@@ -50,18 +50,24 @@ async def is_redundant(journal: JobHost, messages: Iterable[Stored]) -> bool:
     remaining = iter(messages)
     verified = set[str]()
 
-    def are_redundant(log: Log, batch: Sequence[Stored]) -> bool:
-        for segment in log.containing([stored.record.id for stored in batch], [Tier.FILE]):
-            if segment.name not in verified:  # A look-up alone would read only its ids.
+    def verify_next(log: Log, batch: Sequence[Stored]) -> bool:
+        """Compare one more file or object that may have these messages with its hash; False if none is left."""
+        for segment in log.containing([stored.record.id for stored in batch], SEALED):
+            if segment.name not in verified:
                 log.segments.verify(segment.name)
                 log.segments.require_intact(segment.name)
+                log.file_reader(segment).require(None)  # This downloads and checks an object without an intact copy.
                 verified.add(segment.name)
-        return not lacking(log, batch)
+                return True
+        return False
 
     try:
         while batch := await journal.in_thread(lambda: list(itertools.islice(remaining, BATCH_MESSAGES))):
-            if not await journal.in_background(partial(are_redundant, batch=batch)):
+            if await journal.in_background(partial(lacking, messages=batch)):
                 return False
+            # That look-up has read only ids. Each segment gets a read of its own, because a read holds its downloads.
+            while await journal.in_background(partial(verify_next, batch=batch)):
+                pass
     except DamagedError:
         return False
     return True
