@@ -480,7 +480,6 @@ async def test_a_burst_counts_with_its_sealed_size(is_full, limit_bytes, has_exc
     assert 100 * is_full == cluster.count("debug")
 
 
-@pytest.mark.slow
 async def test_each_topic_has_its_own_age():
     """The others have no limit, no messages, or no declaration."""
     own = {"": KEEP, **{f"topic-{days}": TopicSettings(retention_days=days) for days in range(1, 11)}}

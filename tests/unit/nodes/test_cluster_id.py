@@ -106,7 +106,6 @@ def test_a_journal_at_another_address_forgets_its_peers(tmp_path):
     assert started(tmp_path / "a", profile(B, B)).opened.in_sync is None
 
 
-@pytest.mark.slow
 def test_an_archive_belongs_to_its_family_and_to_a_cluster_that_has_its_records(tmp_path):
     """A journal that is restored from it is of that family."""
     (tmp_path / "bucket").mkdir()

@@ -94,7 +94,6 @@ async def test_a_size_limit_removes_only_what_every_node_finds_in_excess(order):
         assert [IDS[0]] == node.removed_until
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("own", "peer"), [("", IDS[1]), (IDS[1], "")])
 @in_virtual_time
 async def test_nothing_is_removed_while_one_node_has_room(own, peer):

@@ -218,7 +218,6 @@ async def test_a_replica_that_does_not_answer_is_skipped():
             assert 1 == (await verified(first)).repaired
 
 
-@pytest.mark.slow
 async def test_a_changed_text_changes_the_digest_and_is_not_overwritten():
     """A text that changed on a disk makes the digests differ, and each replica keeps its own."""
     async with on() as (first, second):

@@ -100,7 +100,6 @@ async def test_packed_erasures_are_copied(tmp_path):
         assert {ENTRIES[0].id} == copy.erased
 
 
-@pytest.mark.slow
 async def test_snapshots_are_limited_and_removed_when_unread(tmp_path):
     """They take space and keep erased texts. Only their own files can be read."""
     async with offered(tmp_path) as (_, source, _):

@@ -153,7 +153,6 @@ async def test_an_import_of_a_merged_id_is_no_new_message_although_it_has_no_key
     await check_shows(journal, [A, B, C])
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("tier", ["rows", "blocks"])
 async def test_a_batch_from_a_clock_that_is_days_ahead_makes_no_key_expire(tier):
     journal = await holding(tier, sent(11, keyed(A), B))

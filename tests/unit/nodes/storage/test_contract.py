@@ -239,7 +239,6 @@ async def test_of_two_messages_with_one_key_the_higher_term_stays(journal, order
     assert ranges == [await journal.load(origin, 0, 1) for origin in (21, 22, 23)]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("first", [0, 1])
 async def test_a_key_may_be_used_again_after_a_day(journal, first):
     """The times of the messages decide, not the order in which a journal gets them: a daily report is never dropped."""

@@ -40,7 +40,6 @@ async def sealed(sizes, *, rows=1_000, topic="app", is_ordered=True):
         ([300] * 600, 200, False),
     ],
 )
-@pytest.mark.slow
 async def test_what_is_left_just_fits(sizes, rows, is_ordered):
     """The files are rewritten to check that."""
     journal, _ = await sealed(sizes, rows=rows, is_ordered=is_ordered)
@@ -85,7 +84,6 @@ async def test_repeated_text_does_not_inflate_the_messages_beside_it(repeats):
     assert "" == await journal.find_excess("app", 125_000, seals=True)
 
 
-@pytest.mark.slow
 async def test_erased_messages_stop_counting_at_once():
     """They are few and large, and their file is not rewritten yet."""
     journal, message_ids = await sealed([1] * 50 + [20_000] * 4)
@@ -121,7 +119,6 @@ async def test_a_lost_newest_file_does_not_stop_retention(topic):
     assert message_ids[100] < await journal.find_excess(topic, 150_000, seals=True) < message_ids[200]
 
 
-@pytest.mark.slow
 async def test_a_lost_file_at_the_limit_does_not_keep_older_ones():
     """It cannot be divided, so it stays whole."""
     journal, message_ids = await sealed([1_000] * 300, rows=100)
@@ -135,7 +132,6 @@ async def test_a_lost_file_at_the_limit_does_not_keep_older_ones():
     assert message_ids[100:] == [message.id for message in await messages_in(journal)]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("count", "is_spared"), [(100, True), (101, False)])
 async def test_default_spares_its_newest_minute_up_to_a_segment(count, is_spared):
     """A flood of it is bounded like any other, but never leaves it empty."""

@@ -84,7 +84,6 @@ async def test_a_key_outlives_its_message_until_it_is_a_day_old(tier):
     assert {"b", "c"} == (await journal.find_keys(["a", "b", "c"])).keys()
 
 
-@pytest.mark.slow
 @in_each_tier
 async def test_a_message_stays_until_the_last_of_its_records_has_expired(tier):
     journal = new_journal(tier)

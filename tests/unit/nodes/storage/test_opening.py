@@ -180,7 +180,6 @@ async def test_a_journal_with_messages_adopts_what_it_lacks(path):
         assert imported == (await messages_in(journal))[:100]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("fault", ["in use", "another cluster", "an empty file", "damaged", "no journal of its format"])
 def test_messages_that_cannot_be_adopted_are_left_where_they_are(path, logged, fault):
     """A start that would show an empty log fails with the cure; another cluster's messages are none of its own."""

@@ -184,7 +184,6 @@ async def test_retention_does_not_decide_again_about_what_is_pending(tier):
     assert [cutoff(4, D)] == await journal.plan_cutoffs(D.id)
 
 
-@pytest.mark.slow
 async def test_retention_passes_an_unreadable_file_and_fails_only_if_nothing_else_is_due():
     journal = await holding("files", sent(11, A, C, E))
     journal.tables.folder.files.clear()

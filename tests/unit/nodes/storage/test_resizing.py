@@ -64,7 +64,6 @@ async def test_a_rebuilt_journal_without_its_first_sector_still_gives_its_vector
     assert len(ENTRIES) == len(list(remains.messages()))
 
 
-@pytest.mark.slow
 async def test_rows_that_a_damaged_tree_has_lost_stay_for_the_repair(path):
     await leave_earlier_journal(path)
     with closing(sqlite3.connect(path)) as connection:

@@ -62,7 +62,6 @@ async def test_a_cutoff_leaves_the_other_topics(tier, topic):
         await check_journal(journal)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("tier", ["rows", "files"])
 async def test_aliases_and_twins_expire_with_their_own_topic(tier):
     """Each message has a second record of another origin, and each origin's cut-off is needed to remove it."""
@@ -93,7 +92,6 @@ async def test_a_cutoff_replaces_only_earlier_ones_of_its_topic():
     assert [] == await texts(journal)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("tier", ["rows", "blocks", "files"])
 async def test_a_plan_weighs_and_touches_only_its_topic(tier):
     """The catalog entries of the other topics stay as they are."""
@@ -120,7 +118,6 @@ async def test_the_last_release_can_still_insert_cutoffs_and_aliases(tmp_path):
         assert [("",)] == connection.execute("SELECT topic FROM cutoffs").fetchall()
 
 
-@pytest.mark.slow
 async def test_only_the_keys_of_removed_messages_are_forgotten_early():
     """The oldest go first, and only as far as they take too much room."""
     journal, ranges = new_journal("files"), []

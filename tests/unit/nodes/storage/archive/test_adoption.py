@@ -60,7 +60,6 @@ async def test_an_object_brings_back_no_message_that_is_erased_merged_or_expired
     assert twin.id in archived_ids(tmp_path)
 
 
-@pytest.mark.slow
 async def test_a_node_keeps_its_own_version_of_an_id_and_the_records_of_both_origins(memory_node):
     """It has A with another text, B with a key, C in another topic, and D under another record. E is the same."""
     await uploader(memory_node, [A, B, C, D, E])
@@ -76,7 +75,6 @@ async def test_a_node_keeps_its_own_version_of_an_id_and_the_records_of_both_ori
     await check_journal(second.journal)
 
 
-@pytest.mark.slow
 async def test_an_object_takes_over_its_part_of_a_block_and_followers_learn_which_numbers_are_gone(memory_node):
     await uploader(memory_node, [A, B])
     second = await following(memory_node, sent(11, A, B, C), sizes=SIZES)
@@ -102,7 +100,6 @@ async def test_an_object_takes_over_a_sealed_message_whose_repetition_is_not_res
     await check_settles_to(second.journal, [A, B])
 
 
-@pytest.mark.slow
 async def test_an_object_waits_until_the_node_has_had_all_of_its_records_for_a_while_and_seals(memory_node):
     await uploader(memory_node, [A, B])
     second = await following(memory_node, sent(11, A), settle_s=3)
@@ -125,7 +122,6 @@ async def with_missed_erasure(memory_node, **options):
     return first, second
 
 
-@pytest.mark.slow
 async def test_a_replaced_object_is_kept_for_a_while_if_the_node_lacks_its_erasure(memory_node):
     """Then the node follows the archive, and reports that until it has the erasure."""
     first, second = await with_missed_erasure(memory_node)
@@ -170,7 +166,6 @@ async def test_a_copy_with_an_erased_message_is_not_put_back_and_leaves_the_disk
     assert objects(tmp_path)[0].stat().st_size == second.local_bytes()
 
 
-@pytest.mark.slow
 async def test_an_uploader_keeps_the_messages_of_an_object_that_it_cannot_adopt_and_uploads_only_others(
     memory_node, tmp_path
 ):
@@ -203,7 +198,6 @@ async def test_a_message_that_was_uploaded_again_with_a_key_is_shown_once_after_
     assert "key" == (await first.journal.load(11, 0, 1)).records[0].key
 
 
-@pytest.mark.slow
 async def test_a_replaced_object_stays_in_the_bucket_while_its_successor_is_damaged(memory_node, tmp_path):
     """It is the only readable copy of its other messages."""
     first, second = await with_missed_erasure(memory_node)
@@ -256,7 +250,6 @@ async def test_a_message_that_two_nodes_have_stored_in_different_terms_is_taken_
     assert [A] == await everything(second.journal)
 
 
-@pytest.mark.slow
 async def test_a_file_that_spans_an_object_but_shares_no_id_with_it_keeps_its_messages(memory_node):
     await uploader(memory_node, [B, D])
     second = await following(memory_node, sent(12, A, E))
@@ -269,7 +262,6 @@ async def test_a_file_that_spans_an_object_but_shares_no_id_with_it_keeps_its_me
     assert [A, B, C, D, E] == await everything(second.journal)
 
 
-@pytest.mark.slow
 async def test_a_node_that_has_missed_the_uploads_adopts_their_merged_objects_from_its_file(memory_node, monkeypatch):
     """Each object is downloaded in a wave of its own, and gets a copy."""
     monkeypatch.setattr(archiver, "WAVE_BYTES", 1)

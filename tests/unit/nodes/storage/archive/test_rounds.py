@@ -23,7 +23,6 @@ async def uploader(node, entries=ENTRIES, **options):
     return first
 
 
-@pytest.mark.slow
 async def test_only_the_leader_uploads_and_then_only_a_full_segment_until_the_interval_ends(memory_node, tmp_path):
     first = memory_node("first", local_bytes=ROOMY)
     entries = messages(21)
@@ -45,7 +44,6 @@ async def test_only_the_leader_uploads_and_then_only_a_full_segment_until_the_in
     assert 21 == await archived_after_a_round()
 
 
-@pytest.mark.slow
 async def test_an_erasure_is_published_at_once_and_its_old_object_stays_for_the_grace_period(memory_node, tmp_path):
     first = await uploader(memory_node)
     (old,) = objects(tmp_path)
@@ -78,7 +76,6 @@ async def test_a_sweep_deletes_orphans_and_leaves_foreign_files(memory_node, tmp
     assert [listed.name, "notes.txt"] == [file.name for file in objects(tmp_path)]
 
 
-@pytest.mark.slow
 async def test_a_node_that_lacks_archived_records_does_not_upload_and_says_so(memory_node, tmp_path):
     """Not even its erasures, because it may belong to another cluster of the same name."""
     first = await uploader(memory_node)
@@ -160,7 +157,6 @@ async def test_a_lost_object_is_reported_until_it_is_put_back(node, tmp_path):
     assert ENTRIES == await everything(first.journal)
 
 
-@pytest.mark.slow
 async def test_the_objects_of_an_internal_topic_stay_while_a_node_is_away(memory_node, tmp_path):
     """That node may have missed a compaction, and would then lack the copies."""
     entries = [message._replace(topic="_alerts") for message in ENTRIES]

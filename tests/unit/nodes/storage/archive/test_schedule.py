@@ -274,7 +274,6 @@ async def test_a_node_that_has_adopted_nothing_starts_anew_with_a_replaced_archi
     assert [] == first.journal.tables.query("SELECT * FROM slots")
 
 
-@pytest.mark.slow
 async def test_a_node_whose_messages_are_in_a_vanished_archive_keeps_its_copies_and_says_so(memory_node, tmp_path):
     first = await uploader(memory_node, local_bytes=ROOMY)
     shutil.rmtree(tmp_path / "bucket" / manifest.MANIFESTS)

@@ -267,7 +267,6 @@ async def test_an_object_that_has_expired_whole_is_removed_unread_but_not_one_th
 # Uploads
 
 
-@pytest.mark.slow
 async def test_an_upload_takes_the_oldest_confirmed_messages_that_no_object_has(monkeypatch):
     journal = await holding("files", sent(11, A, B), sent(12, C), sent(11, D, after=2))
     await journal.commit([sent(12, E, after=1)], None)
@@ -314,7 +313,6 @@ async def test_uploaded_messages_keep_their_order_of_arrival_within_the_numbers_
     assert "app" == newer.segment.topic
 
 
-@pytest.mark.slow
 async def test_a_spool_is_replaced_only_for_an_erasure_or_its_loss(memory_node, tmp_path):
     """An upload that spools a topic keeps the time of the last complete one."""
     first = memory_node("first")

@@ -240,7 +240,6 @@ async def test_the_object_of_an_upload_that_has_lost_its_manifest_is_deleted(mem
     assert ids_of(A, B) == archived_ids(tmp_path)
 
 
-@pytest.mark.slow
 async def test_a_sweep_creates_a_manifest_before_it_deletes_and_lists_the_bucket_page_by_page(
     memory_node, tmp_path, monkeypatch
 ):
@@ -359,7 +358,6 @@ async def test_an_erased_message_leaves_the_spool_and_the_others_get_an_object_w
     assert not (await first.head()).spool
 
 
-@pytest.mark.slow
 async def test_a_sweep_leaves_the_spool_and_a_lost_one_fails_restores_until_it_is_replaced(memory_node, tmp_path):
     first = await with_spool(memory_node, quiet := in_topic("quiet", A))
     head = await first.head()
@@ -379,7 +377,6 @@ async def test_a_sweep_leaves_the_spool_and_a_lost_one_fails_restores_until_it_i
     assert [*quiet, *ENTRIES[15:]] == await everything(await restored_journal(tmp_path))
 
 
-@pytest.mark.slow
 async def test_the_cutoff_of_a_compaction_reaches_the_bucket_together_with_its_copies(memory_node, tmp_path):
     """An erasure causes the manifest, long before the next upload."""
     original, copy = in_topic("_own", A, C)

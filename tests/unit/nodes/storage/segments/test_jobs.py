@@ -237,7 +237,6 @@ async def test_a_merged_file_inherits_the_cutoffs_and_the_unindexed_keys_of_any_
     assert ENTRIES[1:3] == await everything(journal)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("obstacle", ["damaged", "unfinished"])
 async def test_a_file_is_not_merged_while_it_is_damaged_or_the_sealer_fills_it(obstacle):
     journal, names = await with_two_files()
@@ -417,7 +416,6 @@ async def test_a_damaged_file_is_passed_over_when_keys_are_indexed():
 # Missing files
 
 
-@pytest.mark.slow
 async def test_a_cutoff_that_divides_a_missing_file_is_reported_and_applied_when_the_file_is_back():
     journal, name = await with_file(range_of(ENTRIES[:2]))
     data = journal.tables.folder.files[name]

@@ -77,7 +77,6 @@ async def test_a_missing_file_holds_up_only_its_own_erasures():
     assert await journal.maintenance.has_unsettled()
 
 
-@pytest.mark.slow
 async def test_retention_cannot_divide_a_missing_file_but_passes_it():
     journal, (older, _) = await with_two_files()
     journal = lose(journal, older)
