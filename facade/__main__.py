@@ -23,6 +23,7 @@ from facade.assembly import Assembly
 from facade.scheduler import Scheduler
 from facade.server.certificate import RELOAD_S, CertificateFiles
 from facade.server.server import HttpServer
+from facade.server.waitress_server import WaitressServer
 
 log = structlog.get_logger()
 
@@ -32,10 +33,11 @@ SENDING_S = 2.0  # A facade that stops gives each request this long beyond its d
 @click.command()
 @click.option("--port", type=click.IntRange(1, 65_535), help="Port to listen on instead of that in [facade] address.")
 @click.option("--workers", type=click.IntRange(1, 64), help="Number of worker processes, instead of [facade] workers.")
+@config.server_option()
 @config_option
-def main(port: int | None, workers: int | None, path: Path) -> None:
+def main(port: int | None, workers: int | None, path: Path, server: str | None = None) -> None:
     """Store and read messages over HTTP."""
-    settings = config.load(path, os.environ)
+    settings = config.load(path, config.with_server(os.environ, server))
     process.write_as_owner_of(path.parent / settings.storage.directory)
     logs.set_shows_writes(shown=settings.logs_writes)
     connections = process.connections_for_clients(settings.limits.connections)  # no more than there are descriptors
@@ -50,7 +52,7 @@ def main(port: int | None, workers: int | None, path: Path) -> None:
 
     # The socket is opened before any worker is forked, so that all workers share it.
     listening = worker_processes.listen(host, port or configured_port)
-    log.info("listening", address=own, tls=certificates is not None)
+    log.info("listening", address=own, tls=certificates is not None, server=settings.facade.server)
     for warning in warnings:
         log.warning(warning)
     work = partial(
@@ -112,21 +114,25 @@ def _serve(
     )
     tls = (lambda: certificates.current.context) if certificates else None
     requests = settings.facade.threads + settings.facade.streams
-    serving = HttpServer(
-        scheduler,
-        facade.app,
-        listening,
-        requests=requests,
-        limits=settings.limits,
-        tls=tls,
-        on_lone_post=facade.look_up_early,
-    )
+    serving: HttpServer | WaitressServer
+    if settings.facade.server == "waitress":
+        serving = WaitressServer(scheduler, facade.app, listening, requests=requests, limits=settings.limits)
+    else:
+        serving = HttpServer(
+            scheduler,
+            facade.app,
+            listening,
+            requests=requests,
+            limits=settings.limits,
+            tls=tls,
+            on_lone_post=facade.look_up_early,
+        )
     facade.metrics.add(partial(_load, serving))
     # Event streams never end on their own, so `on_stop` ends them.
     serving.run(stop, drain_s=settings.facade.deadline_s + SENDING_S, on_stop=facade.subscriptions.stop)
 
 
-def _load(serving: HttpServer) -> Iterator[Metric]:
+def _load(serving: HttpServer | WaitressServer) -> Iterator[Metric]:
     """The metrics of the requests that are queued or were refused."""
     yield GaugeMetricFamily("threefold_http_queue_length", "Requests that wait for their turn", len(serving.queue))
     yield CounterMetricFamily("threefold_http_refused", "Requests refused because too many waited", serving.refused)

@@ -38,12 +38,12 @@ _engine = click.option("--engine", type=click.Choice(ENGINES), help="Overrides [
 
 
 def _with_cluster(command: Callable[..., None]) -> Callable[..., None]:
-    """Pass the cluster to a subcommand, which accepts `--engine` like its group."""
+    """Pass the cluster to a subcommand, which accepts `--engine` like its group; `up` also accepts `--server`."""
 
     @_engine
     @wraps(command)
-    def run(engine: str | None, **arguments: Any) -> None:
-        with contextlib.closing(click.get_current_context().obj(engine)) as cluster:
+    def run(engine: str | None, server: str | None = None, **arguments: Any) -> None:
+        with contextlib.closing(click.get_current_context().obj(engine, server)) as cluster:
             process.write_as_owner_of(cluster.folder)
             command(cluster, **arguments)
 
@@ -61,16 +61,22 @@ def _refuse_served(cluster: Cluster) -> None:
 @click.group(cls=CommandGroup)
 @config_option
 @_engine
+@config.server_option()
 @click.pass_context
-def main(context: click.Context, path: Path, engine: str | None) -> None:
+def main(context: click.Context, path: Path, engine: str | None, server: str | None = None) -> None:
     """Run a whole cluster on this machine, or maintain a cluster of `threefold serve`."""
     here = Path(config.NAME)
     if path == config.CHECKOUT and os.path.isfile(here) and not here.samefile(path):  # noqa: PTH113
         click.echo(f"note: this is the cluster of {path}; for the one in this folder, add --config {here}", err=True)
-    context.obj = lambda later_engine: Cluster(path, engine=later_engine or engine)
+    if server and context.invoked_subcommand != "up":
+        raise click.UsageError(f"--server applies to up, not to {context.invoked_subcommand}")
+    context.obj = lambda later_engine, later_server: Cluster(
+        path, engine=later_engine or engine, server=later_server or server
+    )
 
 
 @main.command()
+@config.server_option()
 @_with_cluster
 def up(cluster: Cluster) -> None:
     """Start all processes that are not running. Return when the cluster is ready."""

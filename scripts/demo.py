@@ -71,7 +71,8 @@ class _Hook(BaseHTTPRequestHandler):
     type=click.Choice(["hazelcast", "embedded"]),
     help="Storage engine; default: hazelcast if it can run on this machine.",
 )
-def main(keep: bool, engine: str | None) -> None:
+@config.server_option(default="waitress", help="HTTP server; default: waitress.")
+def main(keep: bool, engine: str | None, server: str = "waitress") -> None:
     """Start a temporary cluster, kill two of its nodes under load, and exit with 1 if a message or an alert is lost."""
     console = Console()
     process.exit_on_signal("demo")
@@ -81,7 +82,7 @@ def main(keep: bool, engine: str | None) -> None:
         receiver = stack.enter_context(Receiver())
         write_config(folder / "config.toml", more=f'[notify.demo]\nkind = "webhook"\nurl = "{receiver.url}"\n')
         environ = config.without_overrides(os.environ)  # they are those of another cluster
-        cluster = Cluster(folder / "config.toml", environ=environ, engine=engine or _engine(console))
+        cluster = Cluster(folder / "config.toml", environ=environ, engine=engine or _engine(console), server=server)
         stack.callback(cluster.close)
         stack.callback(cluster.down)
         try:
@@ -101,7 +102,7 @@ def run_demo(cluster: Cluster, console: Console) -> str:
     began_s = time.monotonic()
     cluster.up(console.print)
     cluster.wait_for_members(console.print)
-    console.print(f"ready in {time.monotonic() - began_s:.1f} s")
+    console.print(f"ready in {time.monotonic() - began_s:.1f} s, on the {cluster.settings.facade.server} server")
     with Client(cluster.settings.facade.address, proxy_loopback=False) as client:
         console.rule(f"2. post {MESSAGES} messages: which node received which?")
         sent = _post(client, cluster, console, range(1, MESSAGES + 1))

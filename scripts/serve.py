@@ -106,6 +106,7 @@ _folder = click.Path(file_okay=False, path_type=Path)
     type=click.Choice(ENGINES),
     help="Default: [storage] engine, else hazelcast if the extra `cluster` is installed, else embedded.",
 )
+@config.server_option()
 @click.option("--secrets", type=_folder, help="Folder made by `threefold keys init`: enables encryption and tokens.")
 @click.option(
     "--require-token/--no-require-token",
@@ -130,6 +131,7 @@ def main(
     port: int,
     data: Path | None,
     engine: str | None,
+    server: str | None = None,
     secrets: Path | None,
     require_token: bool | None = None,
     collector_token: Path | None = None,
@@ -151,7 +153,8 @@ def main(
     this_host, others = _addresses(host, peers, port)
     founder = _founder(founder, others, port) if founder else ""
     old_address = _address("--moved-from", moved_from, port) if moved_from else ""
-    given = certificate.with_files(config.load(path, os.environ), path.parent, tls)  # the user's settings
+    given = config.load(path, config.with_server(os.environ, server))  # the user's settings
+    given = certificate.with_files(given, path.parent, tls)
     if given.serve.host:
         raise FatalError(f"{path} was written by `threefold serve`: use --data {path.parent} instead of --config")
     folder = choose_folder(path, expanded(data) if data else None, journal_name(ports_of(this_host).node))

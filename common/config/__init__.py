@@ -18,9 +18,11 @@ from common.config.loading import (
     load,
     overrides,
     readable,
+    server_option,
     state_folder,
     tables_in,
     variable_of,
+    with_server,
     without_overrides,
 )
 from common.config.schema import HIDDEN, Config, Facade, all_tables, by_heading, certificate_copy, is_secret, metrics_of
@@ -60,9 +62,11 @@ __all__ = [
     "metrics_of",
     "overrides",
     "readable",
+    "server_option",
     "state_folder",
     "tables_in",
     "variable_of",
+    "with_server",
     "with_service_ips",
     "without_overrides",
 ]

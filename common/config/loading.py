@@ -187,6 +187,14 @@ def overrides(environ: Mapping[str, str]) -> tuple[Override, ...]:
     return tuple(by_name.values())
 
 
+def with_server(environ: Mapping[str, str], server: str | None) -> Mapping[str, str]:
+    """The environment in which `--server`, if it is given, overrides `[facade] server`."""
+    if server is None:
+        return environ
+    variable = variable_of("facade", "server")
+    return {name: text for name, text in environ.items() if name.upper() != variable} | {variable: server}
+
+
 def without_overrides(environ: Mapping[str, str]) -> dict[str, str]:
     """The environment without any setting, for a cluster that must not depend on the one that is configured."""
     return {name: text for name, text in environ.items() if not name.upper().startswith(PREFIX)}
@@ -198,6 +206,12 @@ def _warn_once(variable: str, meant: str) -> None:
     log.warning("ignoring an environment variable that is not a setting", variable=variable, settings_are_like=meant)
 
 
+server_option = functools.partial(
+    click.option,
+    "--server",
+    type=click.Choice(["built-in", "waitress"]),
+    help="HTTP server, instead of [facade] server. Waitress has no HTTPS and no WebSockets.",
+)
 config_option = click.option(
     "--config",
     "path",

@@ -5,7 +5,7 @@
 
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Annotated, Any, TypeVar
+from typing import Annotated, Any, Literal, TypeVar
 
 from msgspec import Meta, Struct
 from msgspec.structs import fields
@@ -61,6 +61,9 @@ class Facade(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """The HTTP server."""
 
     address: Annotated[Address, Meta(description="host:port at which the server listens")] = "127.0.0.1:5000"
+    server: Annotated[
+        Literal["built-in", "waitress"], Meta(description="the HTTP server; waitress has no HTTPS and no WebSockets")
+    ] = "built-in"
     tls_cert: Annotated[
         Location, Meta(description="PEM certificate, then its chain: turns on HTTPS; relative to config.toml's folder")
     ] = ""

@@ -236,6 +236,11 @@ def _refuse_inconsistent(config: Config) -> None:
         )
     _refuse_oversized_map(config.hazelcast)
     _refuse_half_of_tls(config.facade)
+    if config.facade.has_tls and config.facade.server == "waitress":
+        raise ConfigError(
+            'waitress cannot serve HTTPS: use [facade] server = "built-in" or `--server built-in`, '
+            "or terminate TLS in a proxy and remove tls_cert and tls_key"
+        )
     if 0 < len(config.metrics.logging_service) < len(nodes):
         raise ConfigError(
             f"[service_ips] logging-service has {len(nodes)} addresses and [metrics] logging-service has "

@@ -5,5 +5,5 @@ that feeds its bytes to a `parser`. Each complete request then runs the WSGI app
 handlers are plain synchronous code although the whole server has one thread.
 
 When another WSGI server hosts the facade, `bridge` and `waitress_host` take the place of these: they hand each request
-from that server's threads to the loop.
+from that server's threads to the loop. `waitress_server` starts waitress' own server in that way.
 """

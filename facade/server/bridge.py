@@ -1,4 +1,4 @@
-"""The bridge from the threads of a WSGI server to the facade's event loop, which runs in a thread of its own."""
+"""The bridge from the threads of a WSGI server to the facade's event loop."""
 
 import atexit
 import io
@@ -23,9 +23,10 @@ class Bridge:
     """A thread-safe WSGI application that runs each request of another one as a greenlet on the loop.
 
     Args:
-        scheduler: runs the requests; from now on it belongs to the thread of the bridge.
+        scheduler: runs the requests.
         limits: the limits on URL, headers and body.
         watch_client: for the environment of a request, returns a function that tells whether its client has left.
+        loop_thread: the thread that runs the scheduler. By default, the bridge starts one, and `close` ends it.
     """
 
     def __init__(
@@ -35,15 +36,17 @@ class Bridge:
         limits: Limits,
         *,
         watch_client: Callable[[WSGIEnvironment], Callable[[], bool]],
+        loop_thread: threading.Thread | None = None,
     ) -> None:
         self._scheduler = scheduler
         self._application = application
         self._limits = limits
         self._watch_client = watch_client
         self._stop = scheduler.event()
-        self._thread = threading.Thread(target=self._stop.wait, name="facade", daemon=True)
-        self._thread.start()
-        atexit.register(self.close)
+        self._thread = loop_thread or threading.Thread(target=self._stop.wait, name="facade", daemon=True)
+        if loop_thread is None:
+            self._thread.start()
+            atexit.register(self.close)
 
     def __call__(self, environ: WSGIEnvironment, start_response: StartResponse) -> Iterable[bytes]:
         """Answer a request; the calling thread waits meanwhile."""
@@ -51,7 +54,9 @@ class Bridge:
         limits = limits_for(environ.get("PATH_INFO", ""), self._limits)
         body = _read_within(environ, limits)  # in this thread, because it may wait for the client
         if isinstance(body, Rejection):
-            return self._reject(environ, start_response, body, limits)
+            status, headers, chunks = reject(environ, body, limits)
+            start_response(status, headers)
+            return chunks
         environ = environ | {
             "wsgi.input": io.BytesIO(body),
             "CONTENT_LENGTH": str(len(body)),
@@ -77,18 +82,6 @@ class Bridge:
         atexit.unregister(self.close)
         self._scheduler.loop.call_soon_threadsafe(self._stop.set)
         self._thread.join(EXIT_S)
-
-    def _reject(
-        self, environ: WSGIEnvironment, start_response: StartResponse, rejection: Rejection, limits: Limits
-    ) -> list[bytes]:
-        source = request_context.from_headers(environ.get("HTTP_X_REQUEST_ID"), environ.get("HTTP_TRACEPARENT"))
-        path = environ.get("PATH_INFO", "")
-        content_type = environ.get("CONTENT_TYPE")
-        with request_context.use(source):
-            headers, body = error_response(path, content_type, rejection.code, rejection.message(limits))
-        headers += [*problem.SECURITY, ("X-Request-ID", source.request_id)]
-        start_response(f"{rejection.code} {rejection.reason}", [*headers, ("Content-Length", str(len(body)))])
-        return [] if environ["REQUEST_METHOD"] == "HEAD" else [body]
 
 
 class Exchange:
@@ -177,6 +170,20 @@ class Exchange:
         finally:
             if hasattr(body, "close"):
                 body.close()
+
+
+def reject(
+    environ: WSGIEnvironment, rejection: Rejection, limits: Limits
+) -> tuple[str, list[tuple[str, str]], list[bytes]]:
+    """The status, headers and body of the response to a rejected request."""
+    source = request_context.from_headers(environ.get("HTTP_X_REQUEST_ID"), environ.get("HTTP_TRACEPARENT"))
+    path = environ.get("PATH_INFO", "")
+    content_type = environ.get("CONTENT_TYPE")
+    with request_context.use(source):
+        headers, body = error_response(path, content_type, rejection.code, rejection.message(limits))
+    headers += [*problem.SECURITY, ("X-Request-ID", source.request_id), ("Content-Length", str(len(body)))]
+    chunks = [] if environ["REQUEST_METHOD"] == "HEAD" else [body]
+    return f"{rejection.code} {rejection.reason}", headers, chunks
 
 
 def _read_within(environ: WSGIEnvironment, limits: Limits) -> bytes | Rejection:

@@ -31,6 +31,7 @@ from scripts.launcher.ping import ask_facade
 
 Progress = Callable[[str], None]
 ENGINES = ("hazelcast", "embedded")
+DEFAULT_SERVER = config.Facade().server
 UP_S = 120.0  # timeout of a start; 5 s measured on 2 cores, 60 s beside several other clusters
 MEET_S = 45.0  # how long a launch waits for the Hazelcast members to form one cluster; it usually takes 5 s
 PING_S = 0.25  # timeout of a ping on this machine
@@ -90,6 +91,7 @@ class Cluster:
         path: the config.toml.
         environ: the environment of the processes; its settings override those of the file.
         engine: overrides `[storage] engine`; a running cluster keeps its engine.
+        server: overrides `[facade] server`.
         more: processes in addition to those in the file.
         within: returns a command prefix for a process, for example to run it in a network namespace.
 
@@ -107,13 +109,15 @@ class Cluster:
         *,
         environ: Mapping[str, str] = os.environ,
         engine: str | None = None,
+        server: str | None = None,
         more: Iterable[ProcessSpec] = (),
         within: Callable[[ProcessSpec], tuple[str, ...]] = lambda _spec: (),
     ) -> None:
         self._within = within
         self._environ = environ
         self.path = path.resolve()
-        self.settings = config.load(self.path, environ)
+        self._server = server
+        self.settings = config.load(self.path, config.with_server(environ, server))
         running = [arguments for arguments, _ in processes.running() if str(self.path) in arguments]
         engines = (arguments[arguments.index("--engine") + 1] for arguments in running if "--engine" in arguments)
         self.engine = next(engines, engine or self.settings.storage.engine)
@@ -127,9 +131,11 @@ class Cluster:
         """Start all processes that do not run, and wait until all are ready.
 
         Raises:
-            FatalError: a port is taken, or a process ended or was not ready within UP_S.
+            FatalError: a port is taken, a process ended or was not ready within UP_S, or another server runs than the
+                one that was asked for.
         """
         self._known = self._find_all()
+        self._refuse_other_server()
         self._start([spec for spec in self.specs if _identity(spec.arguments) not in self._known], progress)
 
     def wait_for_members(self, progress: Progress, *, timeout_s: float = MEET_S) -> None:
@@ -376,7 +382,19 @@ class Cluster:
         for index, address in enumerate(settings.service_ips.logging_service):
             command = ("nodes", "logging", *_at(address), "--engine", self.engine, *file)
             yield ProcessSpec(f"logging-{index + 1}", address, command, members[index] if launch else None)
-        yield ProcessSpec("facade", settings.facade.address, ("facade", *file))
+        is_default = settings.facade.server == DEFAULT_SERVER and not self._server
+        server = () if is_default else ("--server", settings.facade.server)
+        yield ProcessSpec("facade", settings.facade.address, ("facade", *server, *file))
+
+    def _refuse_other_server(self) -> None:
+        """Raise FatalError if the facade runs already, but not on the server that `--server` asks for."""
+        if not self._server:
+            return
+        for arguments, _ in processes.running():
+            identity = _identity(arguments)
+            running = dict(pairwise(arguments)).get("--server", DEFAULT_SERVER)
+            if identity == _identity(("facade", "--config", str(self.path))) and running != self._server:
+                raise FatalError(f"the cluster runs on the {running} server: stop it with `cluster down` first")
 
     def _logging(self, numbers: Iterable[int]) -> list[ProcessSpec]:
         wanted = sorted(set(numbers))

@@ -33,6 +33,7 @@ def test_the_demo_reports_no_loss_and_leaves_no_process(runtime, tmp_path):
     assert 0 == ended.returncode, ended.stdout + ended.stderr
     assert re.search(r"longest gap that a client saw at the kill: \d+ ms", ended.stdout)
     assert re.search(r"\d+ acknowledged, \d+ read, 0 lost, 0 doubled, with two of three nodes dead", ended.stdout)
+    assert "on the waitress server" in ended.stdout
     assert "payment 4711 failed" in ended.stdout
     assert re.search(r"the alert arrived after [\d.]+ s, with two of three nodes dead", ended.stdout)
     assert [] == [one.pid for one in psutil.process_iter(["cmdline"]) if str(tmp_path) in str(one.info["cmdline"])]
@@ -52,6 +53,7 @@ def test_the_demo_without_java_uses_the_embedded_engine_and_its_cluster_can_be_k
         with client(kept.settings.facade.address) as reader:
             assert "msg1" in reader.read()
         with urllib.request.urlopen(url.replace("/facade", "/v1/alerts"), timeout=30) as answer:
+            assert "waitress" == answer.headers["Server"]
             assert [] == json.load(answer)["alerts"], "the receiver has ended, so no rule may be left"
         subprocess.run([program, "--config", path, "cluster", "down"], check=True, capture_output=True, timeout=60)
         assert not Path(path).parent.exists()

@@ -204,10 +204,15 @@ def serving_http(
 
 @contextmanager
 def facade_on(server, path, *, stderr=subprocess.DEVNULL, **environ):
-    """The address and the process of a facade with the configuration at `path`, on "built-in" or "waitress"."""
+    """The address and the process of a facade with the configuration at `path`.
+
+    `server` is "built-in", "--server waitress", or "waitress" for `waitress-serve`.
+    """
     (address,) = free_addresses(1)
+    program = [sys.executable, "-m", "facade", "--port", str(split(address)[1])]
     command = {
-        "built-in": [sys.executable, "-m", "facade", "--port", str(split(address)[1])],
+        "built-in": program,
+        "--server waitress": [*program, "--server", "waitress"],
         "waitress": [
             Path(sys.executable).with_name("waitress-serve"),
             f"--listen={address}",

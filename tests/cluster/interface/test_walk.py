@@ -6,6 +6,7 @@ import subprocess
 import time
 
 import pytest
+import urllib3
 
 from scripts.launcher.cluster import Cluster
 from scripts.launcher.ports import write_config
@@ -82,7 +83,8 @@ def test_the_readme_shows_an_excerpt():
 
 
 @pytest.mark.needs("curl")
-def test_the_walk_through_prints_what_the_page_shows(cluster_of_reader, tmp_path):
+@pytest.mark.parametrize("on_waitress", [True, False], ids=["waitress", "default"])
+def test_the_walk_through_prints_what_the_page_shows(cluster_of_reader, tmp_path, on_waitress):
     """Each command exits with 0, and prints the documented lines in the same order."""
     facade = cluster_of_reader.settings.facade.address
     hazelcast = cluster_of_reader.settings.hazelcast
@@ -96,7 +98,11 @@ def test_the_walk_through_prints_what_the_page_shows(cluster_of_reader, tmp_path
     for command, output in commands:
         typed = command.replace("localhost:5000", facade).replace("data/logs", str(tmp_path / "data" / "logs"))
         typed = typed.replace("microservice localhost:5703", f"{hazelcast.cluster_name} {hazelcast.clients[2]}")
+        if not on_waitress:
+            typed = typed.replace(" --server waitress", "")
         if "test_shut_down" in command:
+            server = urllib3.request("GET", f"http://{facade}/livez", timeout=60.0).headers.get("Server")
+            assert on_waitress == (server == "waitress")
             wait_for_all_nodes(cluster_of_reader)
         ends_s = time.monotonic() + (60 if LOOKS.search(command) else 0)
         while found := difference(typed, output, environ):

@@ -1,4 +1,4 @@
-"""The HTTP contract on both servers of the facade: the built-in one, and `waitress-serve` with its default options."""
+"""The HTTP contract on the built-in server, on `--server waitress`, and on `waitress-serve` with its defaults."""
 
 import contextlib
 import gzip
@@ -51,7 +51,7 @@ class Served:
         eventually(lambda: count == metric_values(self("GET", "/metrics").data.decode())["threefold_streams_open"])
 
 
-@pytest.fixture(scope="module", params=["built-in", "waitress"])
+@pytest.fixture(scope="module", params=["built-in", "--server waitress", "waitress"])
 def call(request, module_host, tmp_path_factory):
     """A facade on each server."""
     file = tmp_path_factory.mktemp("tokens") / "tokens.toml"

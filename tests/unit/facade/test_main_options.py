@@ -6,13 +6,23 @@ from unittest.mock import Mock
 import pytest
 
 from common import config, idle_memory
+from common.errors import ConfigError
 from facade import __main__ as program
 
 
 @pytest.fixture
 def start(tmp_path, monkeypatch):
     """Runs the program with a configuration and options, and returns its parts."""
-    names = ("Assembly", "CertificateFiles", "HttpServer", "Scheduler", "logs", "signal", "worker_processes")
+    names = (
+        "Assembly",
+        "CertificateFiles",
+        "HttpServer",
+        "Scheduler",
+        "WaitressServer",
+        "logs",
+        "signal",
+        "worker_processes",
+    )
     parts = SimpleNamespace(**{name: Mock() for name in names})
     parts.CertificateFiles.return_value.warnings = ["it expires soon"]
     for name in names:
@@ -31,6 +41,26 @@ def test_options_overrule_the_configured_port_and_workers(start):
     workers.listen.assert_called_once_with("127.0.0.1", 6_000)
     assert 3 == workers.run.call_args.args[0]
     assert workers.listen.return_value.close == workers.run.call_args.kwargs["on_stop"]
+
+
+@pytest.mark.parametrize(
+    ("text", "options", "on_waitress"),
+    [
+        ("", [], False),
+        ("", ["--server", "waitress"], True),
+        ('server = "waitress"', [], True),
+        ('server = "waitress"', ["--server", "built-in"], False),
+    ],
+)
+def test_the_flag_or_else_the_setting_chooses_the_server(start, text, options, on_waitress):
+    parts = start(f"[facade]\n{text}", *options)
+    assert on_waitress == parts.WaitressServer.return_value.run.called
+    assert on_waitress != parts.HttpServer.called
+
+
+def test_waitress_is_refused_with_a_certificate(start):
+    with pytest.raises(ConfigError, match="waitress cannot serve HTTPS"):
+        start('[facade]\ntls_cert = "cert.pem"\ntls_key = "key.pem"', "--server", "waitress")
 
 
 def test_a_facade_has_room_for_its_streams_and_lets_requests_finish_when_it_stops(start):

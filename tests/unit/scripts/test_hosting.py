@@ -60,6 +60,18 @@ def test_a_running_host_passes_on_an_edit_of_its_destinations(host):
     assert ["ops"] == list(config.load(host.data / "serve.toml").notify)
 
 
+def test_only_a_host_on_waitress_stores_the_key_that_earlier_releases_do_not_know(host):
+    host.start("--server", "waitress")
+    assert "waitress" == config.load(host.data / "serve.toml").facade.server
+    host.start()
+    assert "server" not in config.tables_in(host.data / "serve.toml").get("facade", {})
+
+
+def test_a_host_with_https_does_not_start_on_waitress(host):
+    assert "cannot serve HTTPS" in host.run("serve", "--server", "waitress", "--tls-cert", "c", "--tls-key", "k")
+    assert [] == host.forks.events
+
+
 def test_secrets_without_any_token_do_not_make_an_open_host(host):
     secret.write_secret(host.folder)
     assert secret.TOKENS in host.run("serve", "--secrets", host.folder)

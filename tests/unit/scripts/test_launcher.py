@@ -337,3 +337,10 @@ def test_a_confirmation_succeeds_at_one_node_and_names_another_that_is_too_old(m
 
 def test_a_removal_needs_a_host_of_serve(machine):
     assert "no running `threefold serve`" in str(machine.run("remove", "10.0.0.2").exception)
+
+
+def test_up_does_not_report_success_for_a_server_that_it_has_not_started(machine):
+    assert "up already" in machine.run("up", "--server", "built-in").stdout
+    for arguments in (["--server", "waitress", "up"], ["up", "--server", "waitress"]):
+        assert "runs on the built-in server" in str(machine.run(*arguments).exception)
+    assert "--server applies to up" in machine.run("--server", "waitress", "status").output
