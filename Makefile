@@ -11,7 +11,7 @@ INSTALL = $$(command -v uv || echo $(BIN)/uv) pip install --quiet --python $(BIN
 export PYTHONDONTWRITEBYTECODE :=
 
 .PHONY: install demo test test-all test-rest suite-quick suite-rest suite-simulated suite-alone coverage check
-.PHONY: quick-walk quick-parts idle-checks static lint types
+.PHONY: idle-checks static lint types
 .PHONY: javascript simulate audit sbom torture soak fuzz measure bench image systemd docs manifests screenshots lock clean
 
 install: $(INSTALLED)
@@ -41,19 +41,20 @@ demo: $(INSTALLED)
 
 # Tests run in several processes, because some wait while others compute.
 PROCESSES ?= 4
-# Unit tests wait little, and each process imports the project, so a machine with up to two cores gets only three.
+# Unit tests wait little, and each process collects all tests, so a machine with up to two cores gets only three.
 QUICK_PROCESSES ?= $(if $(filter 1 2,$(shell getconf _NPROCESSORS_ONLN)),3,4)
 PYTEST = $(BIN)/python -m pytest --quiet
+# By default pytest ends by deleting the temporary folders of earlier runs, which takes minutes after the long suite.
+QUICK = $(PYTEST) --numprocesses $(QUICK_PROCESSES) -o tmp_path_retention_policy=failed -o tmp_path_retention_count=100
 # Without a number, --jobs starts all targets at once.
 SIDE_BY_SIDE := --no-print-directory --jobs
 
 # Format, lint, unit tests, some simulator seeds and the walk of docs/start/failover.md.
-test: $(CHECKABLE)
-	@$(MAKE) $(SIDE_BY_SIDE) lint suite-quick
+test: lint suite-quick
 
 # `make test` with the type checker in place of the walk, so without Java.
-check: $(CHECKABLE)
-	@$(MAKE) $(SIDE_BY_SIDE) static quick-parts
+check: static
+	$(QUICK) --deselect tests/cluster
 
 # Everything, as in CI.
 test-all:
@@ -69,36 +70,18 @@ test-rest: $(TESTABLE)
 idle-checks: $(TESTABLE)
 	@nice -n 19 $(MAKE) --no-print-directory --keep-going types javascript audit
 
-suite-quick: quick-walk quick-parts
-
-# The walk mostly waits for its cluster, so it has a process of its own.
-quick-walk: $(CHECKABLE)
-	@$(PYTEST) --costs 0 --assert=plain $(ONLY_OWN_FOLDERS) tests/cluster/interface/test_walk.py
-
-# Each process takes a part of the files. With pytest-xdist each would import them all, and report every test to a
-# further process, which costs more than most of these tests do.
-quick-parts: $(addprefix quick-part-,$(shell seq $(QUICK_PROCESSES)))
-
-# pytest takes 20 s to rewrite all assertions so that they show their values. So only failed tests run that way, a second
-# time, and the part fails whatever their result is then.
-# On CI the first run prints the local variables, because a failure may not repeat.
-QUICK_PART = $(PYTEST) --suite quick --part $*/$(QUICK_PROCESSES) --costs 0 -o console_output_style=classic \
-	-o cache_dir=.pytest_cache/part-$* -p no:logging $(ONLY_OWN_FOLDERS) tests/unit tests/simulation
-# By default pytest ends by deleting the temporary folders of earlier runs, which takes minutes after the long suite.
-ONLY_OWN_FOLDERS := -o tmp_path_retention_policy=failed -o tmp_path_retention_count=100
-quick-part-%: $(CHECKABLE)
-	@$(QUICK_PART) --cache-clear --assert=plain --tb=short $(if $(CI),--showlocals) || \
-		{ test $$? = 1 && $(QUICK_PART) --last-failed --last-failed-no-failures none; false; }
+suite-quick: $(CHECKABLE)
+	$(QUICK)
 
 suite-rest: $(TESTABLE)
-	$(PYTEST) --suite rest --numprocesses $(PROCESSES) --costs 30
+	$(PYTEST) tests --ignore tests/simulation -m 'slow and not alone' --numprocesses $(PROCESSES) --durations 30
 
 # Simulations do not depend on wall-clock time, so they run at a low priority beside the real clusters.
 suite-simulated: $(CHECKABLE)
-	nice -n 10 $(PYTEST) --suite simulated --numprocesses 2 --timeout 1500
+	nice -n 10 $(PYTEST) tests/simulation -m 'slow and not alone' --numprocesses 2 --timeout 1500
 
 suite-alone: $(TESTABLE)
-	$(PYTEST) --suite alone
+	$(PYTEST) tests -m 'slow and alone'
 
 # Branch coverage, with the threshold in pyproject.toml. CI leaves it out, because tracing doubles the time of the tests.
 coverage: $(TESTABLE)

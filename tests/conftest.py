@@ -6,7 +6,6 @@ import os
 import signal
 import weakref
 from contextlib import ExitStack
-from functools import cache
 from unittest.mock import patch
 
 import greenlet
@@ -20,12 +19,9 @@ from nodes.query import hooks
 from scripts.prepare import prepare
 from tests.support.clusters import restore, running_cluster
 from tests.support.forking import templates
-from tests.support.selection import suites
+from tests.support.selection import requirements
 from tests.support.selection.cases import mark_unsampled_as_slow
-from tests.support.selection.costs import Costs
 from tests.support.selection.groups import GroupScheduling, NetworkLock, engines_of, sort_key
-from tests.support.selection.requirements import MissingRequirements
-from tests.support.selection.rows import JoinedRows
 from tests.support.sqlite_speed import disable_memory_statistics
 
 # Tests whose processes count for `make coverage`. Measuring is slow, and the others show nothing new.
@@ -50,8 +46,6 @@ if not Coverage.current():  # It may have its database open.
 # By default structlog highlights each traceback with its variables, which takes about a second.
 structlog.dev.ConsoleRenderer.get_active().exception_formatter = structlog.dev.plain_traceback
 
-missing = MissingRequirements()
-
 # The same examples each time, and no failure because the machine is busy.
 hypothesis.settings.register_profile(
     "steady", derandomize=True, deadline=None, suppress_health_check=[hypothesis.HealthCheck.too_slow]
@@ -59,30 +53,12 @@ hypothesis.settings.register_profile(
 hypothesis.settings.load_profile("steady")
 
 
-def pytest_addoption(parser):
-    parser.addoption("--costs", type=int, default=10, metavar="N", help="show the N tests and files with most CPU time")
-    parser.addoption("--suite", choices=suites.NAMES, help="only one suite; `make test` runs quick")
-    parser.addoption("--part", type=suites.Part.of, metavar="K/N", help="only the K-th of N parts of the files")
-
-
 def pytest_configure(config):
-    config.pluginmanager.register(Costs(config))
+    """Without a path or `-m`, run the quick tests. A `-m` in pyproject.toml would also hide tests of a named file."""
+    if config.args_source is pytest.Config.ArgsSource.TESTPATHS and not config.option.markexpr:
+        config.option.markexpr = "not slow"
+    config.pluginmanager.register(requirements)
     config.pluginmanager.register(NetworkLock())
-    if config.getoption("part"):
-        config.pluginmanager.register(JoinedRows())
-
-
-def pytest_ignore_collect(collection_path, config):
-    """Do not import the files of other suites or parts: that takes time, and their libraries may not be installed."""
-    if not collection_path.match("test_*.py"):
-        return None
-    suite = config.getoption("suite")
-    if suite and not suites.may_have_tests(suite, collection_path, config.rootpath):
-        return True
-    part = config.getoption("part")
-    if part and not part.has(collection_path, config.rootpath):
-        return True
-    return None
 
 
 @pytest.hookimpl(wrapper=True)
@@ -95,22 +71,20 @@ def pytest_make_collect_report(collector):
         return (yield)
 
 
+@pytest.hookimpl(tryfirst=True)  # before `-m` reads the marks
 def pytest_collection_modifyitems(config, items):
-    """Leave out tests of another suite and those that this machine cannot run, and put the longest groups first."""
-    if suite := config.getoption("suite"):
-        mark_unsampled_as_slow(items)
-        suites.check_none_is_lost(items, config.rootpath)
-        items[:] = [item for item in items if suites.suite_of(item) == suite]
-    items[:] = missing.select(items)
-    if hasattr(config, "workeroutput"):
-        config.workeroutput["missing"] = dict(missing.left_out)
+    """Mark all tests outside `testpaths` as slow, and put the longest groups first."""
+    quick_paths = tuple(config.getini("testpaths"))
+    for item in items:
+        if not item.nodeid.startswith(quick_paths):
+            item.add_marker("slow")
+    mark_unsampled_as_slow(items)
     items.sort(key=sort_key)
 
 
-def pytest_collection_finish(session):
-    """All modules, tests and hooks are known now, so they need not be visited again and again."""
+def pytest_collection_finish():
+    """Modules and tests live to the end, so the garbage collector need not visit them again."""
     gc.freeze()
-    session.gethookproxy = cache(session.gethookproxy)
 
 
 @pytest.hookimpl(optionalhook=True)
@@ -119,22 +93,10 @@ def pytest_xdist_make_scheduler(config, log):
     return GroupScheduling(config, log)
 
 
-@pytest.hookimpl(optionalhook=True)
-def pytest_testnodedown(node):
-    """Take from a process of pytest-xdist what it left out: each of them collects all tests."""
-    missing.left_out.update(getattr(node, "workeroutput", {}).get("missing", {}) if not missing.left_out else {})
-
-
 def pytest_sessionfinish():
     """Save the coverage of this process now: pytest-xdist kills a process that takes over 10 s to exit."""
     if measuring := Coverage.current():
         measuring.save()
-
-
-def pytest_terminal_summary(terminalreporter):
-    """Say in one line what was not tested."""
-    if sentence := missing.sentence():
-        terminalreporter.write_line(sentence, yellow=True)
 
 
 @pytest.fixture(autouse=True, scope="session")
@@ -209,7 +171,7 @@ def pytest_runtest_teardown(nextitem):
     """End the clusters that the next test does not use; `sort_key` puts tests of one cluster next to each other."""
     shared.end_all_but(engines_of(nextitem) if nextitem else ())
     if nextitem and nextitem.nodeid.startswith("tests/unit/"):
-        templates.end()  # `Costs` is slower while this process has children
+        templates.end()  # A unit test starts without child processes.
 
 
 @pytest.fixture(autouse=True, scope="session")

@@ -49,6 +49,7 @@ def test_a_cluster_survives_fuzzing(embedded_cluster):
     assert msgspec.json.encode(document)
 
 
+@pytest.mark.needs("atheris")
 def test_the_decoders_survive_a_coverage_guided_run():
     """Inputs that reach new branches of the decoders raise nothing but InvalidMessageError."""
     outcome = coverage_guided.run(seconds=300, inputs=20_000, seed=SEED)

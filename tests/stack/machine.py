@@ -15,7 +15,7 @@ from pathlib import Path
 from common.hostport import split
 from tests.support.waiting import eventually
 
-NEEDS = ("go", "javac", "node", "shippers/usr/sbin/nginx")
+NEEDS = ("django", "gunicorn", "go", "javac", "node", "shippers/usr/sbin/nginx")
 HOST = socket.gethostname()
 
 

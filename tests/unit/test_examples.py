@@ -83,6 +83,7 @@ def test_the_image_has_every_package_and_no_secret():
     assert {"**/*.key", "**/cluster.secret", "**/tokens.toml"} <= set(lines[last_exception:])
 
 
+@pytest.mark.slow
 @pytest.mark.needs("kubectl")
 def test_pods_find_the_secrets_that_the_documented_command_makes(tmp_path):
     """Kustomize puts them into a Secret, which is mounted where `--secrets` points."""
@@ -99,6 +100,7 @@ def test_pods_find_the_secrets_that_the_documented_command_makes(tmp_path):
     assert options_of(CONTAINER["args"])["secrets"] == Path(mount["mountPath"])
 
 
+@pytest.mark.slow
 @pytest.mark.needs("logrotate")
 def test_logs_are_rotated_while_they_are_written(tmp_path):
     """The example copies and empties each log; the process appends at its begin, and no line is lost or cut."""
@@ -119,6 +121,7 @@ def test_logs_are_rotated_while_they_are_written(tmp_path):
     assert b"line 1\n" == gzip.decompress((tmp_path / "node.log.2.gz").read_bytes())
 
 
+@pytest.mark.slow
 @pytest.mark.needs("curl")
 @pytest.mark.parametrize(
     ("statuses", "code", "requests"),
@@ -164,12 +167,14 @@ def run(*command):
     return ended.returncode, ended.stdout + ended.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.needs("systemd-analyze")
 def test_systemd_accepts_the_units(runnable):
     """It knows every key and every value."""
     assert (0, "") == run("systemd-analyze", "verify", "--man=no", *runnable)
 
 
+@pytest.mark.slow
 @pytest.mark.needs("systemd-analyze")
 def test_the_exposure_of_each_unit_is_low(runnable):
     """As systemd rates it, of 100."""
@@ -178,6 +183,7 @@ def test_the_exposure_of_each_unit_is_low(runnable):
         assert 0 == code, output
 
 
+@pytest.mark.slow
 @pytest.mark.needs("systemd-sysusers")
 def test_the_account_can_be_made(tmp_path):
     """It is that of the units, has their folder as its home, and no shell."""

@@ -15,6 +15,8 @@ from common.ids import text_of_ms
 from tests.cluster.loki import reference
 from tests.cluster.loki.records import END_MS, SPAN_MS, START_MS
 
+pytestmark = pytest.mark.needs("mcp_grafana")
+
 # Without the first flag, the program reports its usage to its makers.
 FLAGS = ["--usage-stats=disabled", "--enabled-tools=loki", "--disable-write"]
 PROXY = "/api/datasources/proxy/uid/t"

@@ -44,6 +44,7 @@ def test_the_examples_of_bodies_are_accepted(own_host):
     assert "preview" == answers["/v1/erasures"]["kind"]  # Trying it out erases nothing.
 
 
+@pytest.mark.needs("schemathesis")
 def test_a_running_facade_answers_as_the_document_says(own_host, tmp_path):
     """All responses to the requests that schemathesis generates, valid and invalid ones, are as documented."""
     found = schemathesis_report(own_host.settings.facade.address, tmp_path / "report.json", EXAMPLES)

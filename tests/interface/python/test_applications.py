@@ -183,6 +183,7 @@ def test_every_record_is_stored_once(host, start, run_id, name):
     assert RECORDS == stored(host, run_id)
 
 
+@pytest.mark.needs("django", "gunicorn", "uvicorn")
 @pytest.mark.parametrize("name", SERVERS)
 def test_a_web_application_logs_until_it_is_stopped(host, start, run_id, name):
     """Django's own record of an exception is stored, too, and so are the last records before the exit."""

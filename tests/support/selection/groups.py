@@ -1,4 +1,7 @@
-"""Groups of tests: each runs in one process of pytest-xdist, one test after the other."""
+"""Groups of tests: each runs in one process of pytest-xdist, one test after the other.
+
+The mark `xdist_group` would do this, but pytest-xdist 3.8 ignores it under pytest 9.2.
+"""
 
 import fcntl
 import os

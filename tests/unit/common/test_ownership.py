@@ -12,7 +12,7 @@ from scripts.launcher.processes import ROOT
 from tests.support.waiting import eventually
 
 NOBODY = 65_534
-pytestmark = pytest.mark.needs("root")
+pytestmark = [pytest.mark.slow, pytest.mark.needs("root")]
 
 
 @pytest.fixture

@@ -25,6 +25,7 @@ def run_on(model, *arguments, **environ):
     )
 
 
+@pytest.mark.slow
 @emulated
 @pytest.mark.parametrize(
     "program", ["nodes logging --port 5002", "scripts.cli serve", "scripts.restore s3://logs/production"]
@@ -40,6 +41,7 @@ def test_a_program_that_needs_pyarrow_refuses_an_old_processor(program, tmp_path
     assert [] == list(tmp_path.rglob("*.sqlite"))
 
 
+@pytest.mark.slow
 @emulated
 def test_the_oldest_accepted_processor_runs_pyarrow():
     """So the check asks for all that the installed version needs."""

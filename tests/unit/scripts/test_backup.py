@@ -484,6 +484,7 @@ def test_a_start_removes_the_copy_that_a_killed_command_has_left(host, suffix):
 
 
 @slow
+@pytest.mark.slow
 @pytest.mark.needs("mount", "root")
 @pytest.mark.parametrize("command", [("repair", "--yes", "--from"), ("restore", "--replace")])
 def test_recovery_on_a_full_disk_uses_the_reserve_or_asks_for_space(host, command):

@@ -9,7 +9,7 @@ import pytest
 
 from scripts.launcher import processes
 
-pytestmark = pytest.mark.needs("root")
+pytestmark = [pytest.mark.slow, pytest.mark.needs("root")]
 USER = 61_234
 
 

@@ -62,6 +62,7 @@ def with_clock(url, ahead_ms):
     return Destinations(settings, Path(), {}, lambda: ids.now_ms() + ahead_ms)
 
 
+@pytest.mark.slow
 @pytest.mark.needs(ALERTMANAGER)
 def test_alertmanager_pages_once_for_ten_hosts_and_resolves_them(alertmanager):
     """They arrive in two requests, and sending them again pages nobody."""
@@ -81,6 +82,7 @@ def test_alertmanager_pages_once_for_ten_hosts_and_resolves_them(alertmanager):
     assert all(any(alert["status"] == "resolved" for alert in later["alerts"]) for later in pager.notifications[1:])
 
 
+@pytest.mark.slow
 @pytest.mark.needs(ALERTMANAGER)
 def test_alertmanager_pages_for_groups_that_have_waited_and_end_within_its_group_wait(alertmanager):
     url, pager = alertmanager
@@ -93,6 +95,7 @@ def test_alertmanager_pages_for_groups_that_have_waited_and_end_within_its_group
     assert [alert["status"] for alert in page["alerts"]] == ["firing"] * 50
 
 
+@pytest.mark.slow
 @pytest.mark.needs(ALERTMANAGER)
 def test_alertmanager_knows_the_state_although_our_clock_is_wrong(alertmanager):
     url, _ = alertmanager
@@ -102,6 +105,7 @@ def test_alertmanager_knows_the_state_although_our_clock_is_wrong(alertmanager):
             assert active == len(get(f"{url}/api/v2/alerts").json())
 
 
+@pytest.mark.slow
 @pytest.mark.needs(NTFY)
 def test_ntfy_shows_groups_summaries_and_ends_and_explains_its_limit(tmp_path):
     (address,) = free_addresses(1)

@@ -104,6 +104,7 @@ async def test_a_lock_of_another_program_fails_one_commit(path):
         assert not journal.health.broken.is_set()
 
 
+@pytest.mark.slow
 @pytest.mark.needs("mount", "root")
 async def test_a_full_disk_fails_one_commit(small_disk):
     """Nothing of the failed commit is stored, and commits succeed once there is room again."""
@@ -136,6 +137,7 @@ def test_a_limit_on_the_file_size_fails_one_commit(path):
     assert ["the journal failed: disk I/O error", "1 False", "1001 2"] == run_in_process(path, steps).splitlines()
 
 
+@pytest.mark.slow
 @pytest.mark.needs("strace")
 def test_a_failed_flush_breaks_the_journal(path):
     """Later flushes may succeed although pages are not on the disk, so nothing is tried again."""

@@ -19,7 +19,7 @@ from tests.support.disks import fill, small_disk
 from tests.support.nodes.journals import check_journal, commit_own, range_of, sealed_texts
 from tests.support.versions import unpack
 
-pytestmark = pytest.mark.needs("mount", "root")
+pytestmark = [pytest.mark.slow, pytest.mark.needs("mount", "root")]
 
 
 @pytest.fixture

@@ -93,6 +93,7 @@ def test_random_rotations_kills_and_outages(machine, seed):
     assert [] == machine.losses()
 
 
+@pytest.mark.slow
 @pytest.mark.needs("logrotate")
 @pytest.mark.parametrize("method", ["copytruncate", "create", "renamecopy\ncreate"])
 def test_real_logrotate_compresses_twice_in_an_outage(machine, tmp_path, method):
@@ -129,7 +130,7 @@ def zstd(data):
         ("app-2026-11-24T08-00-00.000.log.gz", gzip.compress),
         ("app.1.log", bytes),
         ("old/app.log.1.xz", lambda data: lzma.compress(data, preset=0)),
-        pytest.param("app.log.1.zst", zstd, marks=pytest.mark.needs("zstd")),
+        pytest.param("app.log.1.zst", zstd, marks=[pytest.mark.slow, pytest.mark.needs("zstd")]),
     ],
 )
 def test_the_rest_is_found_in_a_copy(machine, name, compress):

@@ -12,7 +12,7 @@ from scripts.client.collector.reports import Reports
 from scripts.client.collector.state import State, StateError
 from tests.unit.scripts.collector.fakes import MemoryState
 
-pytestmark = pytest.mark.needs("root")
+pytestmark = [pytest.mark.slow, pytest.mark.needs("root")]
 SERVICE = 61_234
 
 
