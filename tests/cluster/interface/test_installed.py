@@ -204,6 +204,7 @@ logging.warning("installed")
 """
 
 
+@pytest.mark.needs("hatchling", "uv")
 def test_the_client_is_a_distribution_of_its_own(tmp_path):
     """It has one typed package, and needs only urllib3: nothing of the server, and nothing of Unix."""
     site, info = tmp_path / "site", f"threefold_client-{VERSION}.dist-info"

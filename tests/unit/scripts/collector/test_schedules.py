@@ -1,6 +1,6 @@
 """Random schedules of writes, rotations under arbitrary names, kills, outages and a full disk.
 
-More seeds: SCHEDULES=500 pytest -m '' tests/unit/scripts/collector/test_schedules.py
+More seeds: SCHEDULES=500 pytest tests/unit/scripts/collector/test_schedules.py
 """
 
 import os
