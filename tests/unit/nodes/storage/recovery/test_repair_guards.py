@@ -1,5 +1,6 @@
 """A repair gives up only what is really lost, and keeps what it replaces."""
 
+import json
 import shutil
 from unittest.mock import Mock
 
@@ -7,13 +8,19 @@ import pytest
 
 from common.cluster.ids import ClusterId
 from common.errors import DamagedError, FatalError, StoreError
+from common.memory import ROOMY
 from common.protocol.identity import Certainty
 from nodes.storage.archive import copies, manifest
+from nodes.storage.archive.bucket import Bucket
+from nodes.storage.db import tables
 from nodes.storage.db.connections import exclusive
 from nodes.storage.db.folder import Folder
 from nodes.storage.maintenance import proof
-from nodes.storage.recovery.repair import RepairSources, planned
+from nodes.storage.recovery import contents
+from nodes.storage.recovery.repair import RepairReport, RepairSources, planned
+from nodes.storage.recovery.repair.catch_up import CatchUp
 from nodes.storage.recovery.repair.draft import DraftJournal
+from nodes.storage.recovery.repair.salvage import Salvage
 from nodes.storage.values import Stored
 from tests.unit.nodes.storage.archive.nodes import objects
 from tests.unit.nodes.storage.recovery.journals import A, B, C, erasure, on_disk
@@ -163,3 +170,19 @@ async def test_an_intact_manifest_is_not_overwritten(tmp_path, lost, intact):
 
     assert host.bucket.get(manifest.name_of(lost))
     assert before == host.bucket.get(manifest.name_of(intact))
+
+
+@pytest.mark.parametrize("difference", ["", "data_folder", "copy_id", "archive_url"])
+async def test_the_backup_of_a_copy_erases_nothing_in_its_original(tmp_path, difference):
+    bucket = Bucket((tmp_path / "bucket").as_uri())
+    label = {"data_folder": tmp_path.as_uri(), "archive_url": f"{bucket.url}/"}
+    if difference:
+        label[difference] = "other"
+    backup = await on_disk(tmp_path / "backup", sent(11, A, erasure(A)))
+    with contents.connected(backup, "rw") as connection:
+        tables.set_meta(connection, {contents.LABEL: json.dumps(label)})
+    draft = DraftJournal(tmp_path / contents.DATABASE, await holding("rows", sent(11, A)))
+    draft.folder.path = tmp_path / "segments"  # The backup is opened in a copy beside this folder.
+    await CatchUp(draft, Salvage(backup), bucket, ROOMY, RepairReport()).run({11: 1})
+
+    assert ([A] if difference else []) == await everything(draft.journal)
