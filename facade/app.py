@@ -14,21 +14,21 @@ from common.errors import ThreefoldError
 from common.query.loki.origins import Origin
 from common.query.loki.settings import LOKI_LABELS
 from common.security.tokens import Scope
-from facade.api import middleware, openapi, responses
+from facade import openapi
+from facade.api import middleware, responses
 from facade.api import topics as request_topics
 from facade.api.documents import REVALIDATE
 from facade.api.responses import Document, MakeDocument, StreamSemaphore
 from facade.api.route import Operation
 from facade.api.running import RunningQueries
-from facade.api.services import Services
 from facade.auth.access import Access
 from facade.auth.cluster_tokens import ClusterTokens
 from facade.auth.origins import Origins
 from facade.client.client import Client
+from facade.features import ROUTES, AllServices
 from facade.ingest.encoding.maker import MessageMaker
 from facade.ingest.sink import Sink
 from facade.query.client.subscriptions import Subscriptions
-from facade.routes import ROUTES
 from facade.status.metrics import FacadeMetrics
 
 
@@ -79,16 +79,18 @@ def create_app(
     # An open stream must notice soon that its token was revoked. Without tokens, it wakes only to keep itself alive.
     check_interval_s = responses.CHECK_INTERVAL_S if access.may_be_revoked else responses.KEEP_ALIVE_S
     documents = {**documents, "/openapi.json": lambda _: Document(openapi.description(), headers=REVALIDATE)}
-    services = Services(
-        client,
-        subscriptions,
-        streams,
-        documents,
-        metrics,
-        maker,
-        sink or Sink(client, maker),
-        check_interval_s,
-        topics,
+    sink = sink or Sink(client, maker)
+    services = AllServices(
+        client=client,
+        subscriptions=subscriptions,
+        streams=streams,
+        documents=documents,
+        metrics=metrics,
+        maker=maker,
+        sink=sink,
+        check_interval_s=check_interval_s,
+        topics=topics,
+        formats=sink.formats,
         destinations={} if destinations is None else destinations,
         cluster_tokens=cluster_tokens,
         access=access,
@@ -114,7 +116,7 @@ def create_app(
 class _ProvideServices:
     """Middleware that gives each request the services of its application."""
 
-    services: Services
+    services: AllServices
 
     def process_request(self, request: falcon.Request, _response: falcon.Response, /) -> None:
         request.context.services = self.services
@@ -132,7 +134,7 @@ def _router() -> CompiledRouter:
 
 def _respond(operation: Operation, request: falcon.Request, response: falcon.Response, /, **path_params: str) -> None:
     """Call a handler with services that reach only the topics of the request, so that no handler can forget them."""
-    services: Services = request.context.services
+    services: AllServices = request.context.services
     selects = operation.selects_topics and (services.has_topics or not operation.ignores_topic)
     topics = request_topics.selected(services.topics, request) if selects else request.context.topics
     with services.queries.tracking(request) if operation.scope is Scope.READ else nullcontext():

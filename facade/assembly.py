@@ -5,7 +5,8 @@ from collections.abc import Iterator, Sequence
 from functools import partial
 from pathlib import Path
 
-from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
+import msgspec
+from prometheus_client.core import GaugeMetricFamily, Metric
 
 from common import config, home, hostport, memory
 from common.client import token_copy
@@ -17,22 +18,26 @@ from common.cluster.releases import ReleaseCheckingTransport
 from common.cluster.roster import Roster, RosterFile
 from common.config.live import DestinationKinds, LiveConfig
 from common.formats.lines.catalog import FormatCatalog
+from common.protocol.messages import PAGE_MESSAGES
 from common.rpc.client import PooledTransport, WaitingTransport
 from common.security import keyring
 from common.security.tokens import Tokens
-from common.topics import shown_name
-from facade.api.documents import client_limits, facade_documents
+from common.telemetry.request_context import REQUEST_ID_CHARACTERS
+from facade.api.documents import facade_documents
 from facade.api.page import page_documents
 from facade.api.responses import StreamSemaphore
 from facade.api.running import RunningQueries
+from facade.api.schema import ClientLimits
 from facade.app import create_app
 from facade.auth.access import Access
 from facade.auth.cluster_tokens import POLL_S, ClusterTokens
 from facade.auth.origins import Origins
 from facade.auth.sso import SingleSignOn
 from facade.client.client import Client
+from facade.features import status_parts
 from facade.ingest.encoding.maker import MessageMaker
 from facade.ingest.filters.topic import Filters
+from facade.ingest.metrics import dropped_records, unmatched_records
 from facade.ingest.sink import Sink
 from facade.query.client.subscriptions import Subscriptions
 from facade.query.saved.owners import OwnerBinder
@@ -111,6 +116,7 @@ class Assembly:
             listed_address = hosts.roster.own
         collector = StatusCollector(
             client,
+            parts=status_parts(client),
             own=listed_address,
             settings=settings.shared(),
             warnings=warnings,
@@ -159,8 +165,8 @@ class Assembly:
             has_peers=lambda: bool(hosts and len(hosts.roster.active) > 1),
         )
         metrics.add(partial(_open_streams, streams))
-        metrics.add(partial(_dropped_records, filters))
-        metrics.add(partial(_unmatched_records, self.sink.formats))
+        metrics.add(partial(dropped_records, filters))
+        metrics.add(partial(unmatched_records, self.sink.formats))
 
         # The background work.
         client.connection.watch(stop)
@@ -198,19 +204,16 @@ def _origins(settings: config.Config, own: str | None) -> Origins:
     )
 
 
-def _dropped_records(filters: Filters) -> Iterator[Metric]:
-    family = CounterMetricFamily("threefold_dropped_records", "Records that a drop query has found", labels=["topic"])
-    for topic, count in filters.dropped.items():
-        family.add_metric([shown_name(topic)], count)
-    yield family
-
-
-def _unmatched_records(formats: FormatCatalog) -> Iterator[Metric]:
-    family = CounterMetricFamily("threefold_unmatched_records", "Records that did not fit a format", labels=["format"])
-    for name, count in formats.unmatched.items():
-        family.add_metric([name], count)
-    yield family
-
-
 def _open_streams(streams: StreamSemaphore) -> Iterator[Metric]:
     yield GaugeMetricFamily("threefold_streams_open", "Open streams", streams.open)
+
+
+def client_limits(settings: config.Config) -> ClientLimits:
+    return ClientLimits(
+        **msgspec.structs.asdict(settings.limits),
+        page_messages=PAGE_MESSAGES,
+        idempotency_key_characters=settings.limits.key_characters,
+        request_id_characters=REQUEST_ID_CHARACTERS,
+        deadline_s=settings.facade.deadline_s,
+        streams=settings.facade.streams,
+    )

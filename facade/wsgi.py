@@ -18,7 +18,7 @@ from common.files import version_of
 from common.telemetry import logs, tracing
 from facade import problem
 from facade.assembly import Assembly
-from facade.routes import error_response
+from facade.features import error_response
 from facade.scheduler import Scheduler
 from facade.server.bridge import Bridge
 from facade.server.waitress_host import WaitressHost

@@ -18,6 +18,7 @@ from common.cluster.roster import RosterFile
 from common.config import config_option
 from common.errors import FatalError
 from common.protocol.admin import ConfirmLimits
+from facade.alerts.status import AlertStatusPart
 from facade.status.collector import StatusCollector
 from facade.status.topics import cluster_command
 from scripts.export import connected
@@ -118,7 +119,9 @@ def _warnings(cluster: Cluster) -> list[str]:
     with connected(cluster.settings, cluster.path.parent) as client:
         server_address = cluster.settings.facade.address  # it runs on this machine, and has its clock
         command_of = partial(cluster_command, cluster.settings, cluster.path)
-        return StatusCollector(client, own=server_address, command_of=command_of, answer_s=ANSWER_S).collect().warnings
+        parts = [AlertStatusPart(client, answer_s=ANSWER_S)]
+        collector = StatusCollector(client, parts=parts, own=server_address, command_of=command_of, answer_s=ANSWER_S)
+        return collector.collect().warnings
 
 
 @main.command()

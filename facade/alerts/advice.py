@@ -16,9 +16,8 @@ from common.protocol.messages import Page
 from common.query.protocol.search import upgraded_search
 from common.query.protocol.tables import Answer, Tabulated, decoded_plan
 from facade.alerts.schema import Alert
-from facade.api.services import Services
-from facade.query import selection as query
-from facade.query import table
+from facade.alerts.services import AlertServices
+from facade.query import search_params, table
 from facade.query.advisor import answers, missing, omissions, suggestions, unreadable
 from facade.query.advisor.findings import Correction, Findings, RecentFinding, UnreadableExample
 from facade.query.advisor.guesses import quotes
@@ -37,7 +36,7 @@ def is_unproven(alert: Alert) -> bool:
     return not alert.last_matched or (alert.computed and not alert.last_fired)
 
 
-def check(services: Services, rule: Rule, must_end: Callable[[], bool]) -> Findings:
+def check(services: AlertServices, rule: Rule, must_end: Callable[[], bool]) -> Findings:
     """The correction of a rule, or else a field that no message has."""
     findings = _mistakes(services.within(rule.topics), rule, must_end)
     if len(services.rule_advice) >= 2 * MOST_RULES:  # previews and edits leave outdated entries
@@ -46,7 +45,7 @@ def check(services: Services, rule: Rule, must_end: Callable[[], bool]) -> Findi
     return findings
 
 
-def check_all(services: Services, rules: Sequence[Rule], must_end: Callable[[], bool]) -> dict[str, Findings]:
+def check_all(services: AlertServices, rules: Sequence[Rule], must_end: Callable[[], bool]) -> dict[str, Findings]:
     """The findings of `check` for some rules by name. Those that were checked longest ago are checked again."""
     known = services.rule_advice
     began_s = time.monotonic()
@@ -58,7 +57,7 @@ def check_all(services: Services, rules: Sequence[Rule], must_end: Callable[[], 
     return {rule.name: known.get(rule, _UNCHECKED)[1] for rule in rules}
 
 
-def for_preview(services: Services, rule: Rule, matches: int, must_end: Callable[[], bool]) -> Findings:
+def for_preview(services: AlertServices, rule: Rule, matches: int, must_end: Callable[[], bool]) -> Findings:
     """The findings that the query of a rule would get as a table or as a search."""
     within = services.within(rule.topics)
     if rule.plan:
@@ -66,17 +65,17 @@ def for_preview(services: Services, rule: Rule, matches: int, must_end: Callable
         counted = Answer([Tabulated(rows=b"[]", messages=matches)])
         findings = answers.for_plan(within, question.messages, question.table.plan, counted, must_end)
     else:
-        wanted = query.Query(search=rule.search, given={"q": rule.query})
+        wanted = search_params.Query(search=rule.search, given={"q": rule.query})
         findings = answers.for_search(within, wanted, answers.SearchOutcome(matches > 0), must_end)
         findings = findings or missing.field_of_groups(within, rule.search, rule.by, must_end)
     return findings or omitted(services, rule, must_end)
 
 
-def omitted(services: Services, rule: Rule, must_end: Callable[[], bool]) -> Findings:
+def omitted(services: AlertServices, rule: Rule, must_end: Callable[[], bool]) -> Findings:
     return omissions.for_rule(services.within(rule.topics).client, rule.search, must_end)
 
 
-def recent(services: Services, rule: Rule, must_end: Callable[[], bool]) -> Findings:
+def recent(services: AlertServices, rule: Rule, must_end: Callable[[], bool]) -> Findings:
     """What keeps a rule quiet without its evaluator knowing: an unreadable value, or a missing field of its table.
 
     A rule with neither comparisons nor `stats` costs no request.
@@ -86,7 +85,7 @@ def recent(services: Services, rule: Rule, must_end: Callable[[], bool]) -> Find
     if plan:
         search = answers.with_conditions_of(plan, search)
     from_ms = ids.now_ms() - max(rule.window_ms, RECENT_MS)
-    wanted = query.Query(after=ids.last_id(from_ms - 1), search=search, given={"from": ids.text_of_ms(from_ms)})
+    wanted = search_params.Query(after=ids.last_id(from_ms - 1), search=search, given={"from": ids.text_of_ms(from_ms)})
     findings = unreadable.for_comparisons(services.client, wanted, must_end)
     findings = [finding for finding in findings if isinstance(finding, UnreadableExample)]
     if findings or not plan:
@@ -96,8 +95,8 @@ def recent(services: Services, rule: Rule, must_end: Callable[[], bool]) -> Find
     return [RecentFinding(from_ms, finding) for finding in findings] or answers.for_stages(plan)
 
 
-def _mistakes(services: Services, rule: Rule, must_end: Callable[[], bool]) -> Findings:
-    log = StoredLog(services, query.Query(), must_end)
+def _mistakes(services: AlertServices, rule: Rule, must_end: Callable[[], bool]) -> Findings:
+    log = StoredLog(services, search_params.Query(), must_end)
     is_empty = log.finds("*") is False  # every field is missing then
     by = () if is_empty else rule.by
     suggestion = suggestions.for_rule(services, rule.query, must_end, by=by, is_table=bool(rule.plan))
@@ -109,12 +108,12 @@ def _mistakes(services: Services, rule: Rule, must_end: Callable[[], bool]) -> F
         return []
     search = upgraded_search(rule.search)
     if rule.plan:
-        return missing.field_of_plan(services, query.Query(search=search), decoded_plan(rule.plan), must_end)
-    wanted = query.Query(search=search, given={"q": rule.query})
+        return missing.field_of_plan(services, search_params.Query(search=search), decoded_plan(rule.plan), must_end)
+    wanted = search_params.Query(search=search, given={"q": rule.query})
     return answers.for_text(wanted) or answers.for_names(services, wanted, must_end, has_matches=False)
 
 
-def _has_match(services: Services, wanted: query.Query) -> bool:
+def _has_match(services: AlertServices, wanted: search_params.Query) -> bool:
     """True if the first reply to a search has a match. The rest of the range is not searched."""
     with (
         suppress(ServiceError, CostlyQueryError),

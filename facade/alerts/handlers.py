@@ -25,8 +25,7 @@ from common.query.protocol.search import staged_of, upgraded_search
 from common.telemetry.metrics import Timing
 from common.topics import is_within
 from facade.alerts import advice as advisor
-from facade.alerts import digest, entries, preview, previous_release, validation, views
-from facade.alerts import evaluator as alerts
+from facade.alerts import digest, entries, evaluator, preview, previous_release, validation, views
 from facade.alerts.schema import (
     Alert,
     AlertDestination,
@@ -39,11 +38,10 @@ from facade.alerts.schema import (
     RetireRequest,
 )
 from facade.alerts.senders import Senders, WatchFacts
-from facade.api import json_body, topics
-from facade.api.services import Services
+from facade.alerts.services import AlertServices
+from facade.api import json_body, query_string, topics
 from facade.client import objects
 from facade.client.client import Client
-from facade.query import selection as query
 from facade.query.advisor import suggestions
 from facade.query.advisor.findings import Correction, Findings, hint_of
 
@@ -63,10 +61,10 @@ class _StoredRules(NamedTuple):
     retirements: GroupTable[Retirement]
 
 
-def list_all(services: Services, request: falcon.Request, response: falcon.Response) -> None:
-    query.refuse_unknown(request.params, ("topic",))
+def list_all(services: AlertServices, request: falcon.Request, response: falcon.Response) -> None:
+    query_string.refuse_unknown(request.params, ("topic",))
     stored = _read(services.client, request.context.timing)
-    address, report = alerts.evaluator(services.client) or (None, None)  # None if no node evaluates the rules
+    address, report = evaluator.evaluator(services.client) or (None, None)  # None if no node evaluates the rules
     states = {state.name: state for state in report.rules} if report else {}
     listed = [
         views.alert(request, entry, entry.rule, stored.mutes.of(entry), report, known=states.get(name))
@@ -81,10 +79,10 @@ def list_all(services: Services, request: falcon.Request, response: falcon.Respo
     json_body.answer(response, AlertList(listed, destinations, address))
 
 
-def get(services: Services, request: falcon.Request, response: falcon.Response, name: str) -> None:
+def get(services: AlertServices, request: falcon.Request, response: falcon.Response, name: str) -> None:
     """Answer with one rule, its state, its firing groups and its history."""
     entry, rule, stored = _find(services, request, name)
-    report = alerts.report(services.client, name)
+    report = evaluator.report(services.client, name)
     alert = views.alert_in_detail(request, entry, rule, stored.mutes.of(entry), report)
     retired = views.retired_groups(request, rule, stored.retirements.of(entry))
     alert = replace(alert, retired_groups=retired or msgspec.UNSET)
@@ -99,9 +97,9 @@ def get(services: Services, request: falcon.Request, response: falcon.Response, 
     json_body.answer(response, alert)
 
 
-def put(services: Services, request: falcon.Request, response: falcon.Response, name: str) -> None:
+def put(services: AlertServices, request: falcon.Request, response: falcon.Response, name: str) -> None:
     """Make or change a rule. Both take effect at the end of the log, so for every post after the response."""
-    query.refuse_unknown(request.params, ("dry_run", "topic"))
+    query_string.refuse_unknown(request.params, ("dry_run", "topic"))
     dry_run = request.params.get("dry_run", "false")
     if dry_run not in ("true", "false"):
         raise RequestError("dry_run must be true or false")
@@ -134,21 +132,21 @@ def put(services: Services, request: falcon.Request, response: falcon.Response, 
             objects.write(client, RULES, entry, timing)
             log.info("alert rule stored", rule=name, change=change, client=request.context.client)
 
-    report = None if change == "created" or (is_dry_run and change == "changed") else alerts.report(client, name)
+    report = None if change == "created" or (is_dry_run and change == "changed") else evaluator.report(client, name)
     alert = views.alert(request, entry, rule, stored.mutes.of(entry), report, known=views.state_of(report, name))
     alert = _checked(services, request, alert, rule)
     if rule.kind is RuleKind.ABSENT and change != "unchanged":
         # Warn of senders that have already stopped. That needs the state of the old rule, even in a dry run.
         old_report = report
         if change == "changed" and not old_report:
-            old_report = alerts.report(client, name)
+            old_report = evaluator.report(client, name)
         stopped = _senders(services, request, entry, rule, stored, report=old_report).stopped()
         alert = _with_warning(alert, stopped.warning)
     # Without a report, `views.alert` claims that no node evaluates the rules, although none may have been asked.
     json_body.answer(response, replace(alert, change=change, error=alert.error if report else None))
 
 
-def delete(services: Services, request: falcon.Request, response: falcon.Response, name: str) -> None:
+def delete(services: AlertServices, request: falcon.Request, response: falcon.Response, name: str) -> None:
     """Remove a rule. A later rule of this name starts anew."""
     entry, rule, _ = _find(services, request, name)
     removal = RuleEntry(name=name, version=new_version(entry), rule=None, removed_topics=rule.topics)
@@ -158,7 +156,7 @@ def delete(services: Services, request: falcon.Request, response: falcon.Respons
     response.status = falcon.HTTP_204
 
 
-def mute(services: Services, request: falcon.Request, response: falcon.Response, name: str) -> None:
+def mute(services: AlertServices, request: falcon.Request, response: falcon.Response, name: str) -> None:
     """Hold back the notifications of a rule or of one group for some time, or end that."""
     body = json_body.decode(request, MuteRequest, '{"for": "2h"}')
     duration_ms = validation.duration_ms(body.duration, "a mute")
@@ -181,7 +179,7 @@ def mute(services: Services, request: falcon.Request, response: falcon.Response,
     log.info("alert rule muted", rule=name, seconds=duration_ms / 1_000, client=request.context.client)
 
 
-def retire(services: Services, request: falcon.Request, response: falcon.Response, name: str) -> None:
+def retire(services: AlertServices, request: falcon.Request, response: falcon.Response, name: str) -> None:
     """Stop watching one group until it has a new match."""
     body = json_body.decode(request, RetireRequest, '{"group": {"host": "web-1"}}')
     entry, rule, stored = _find(services, request, name)
@@ -203,15 +201,15 @@ def retire(services: Services, request: falcon.Request, response: falcon.Respons
     log.info("alert group retired", rule=name, client=request.context.client)
 
 
-def send_test(services: Services, request: falcon.Request, response: falcon.Response, name: str) -> None:
+def send_test(services: AlertServices, request: falcon.Request, response: falcon.Response, name: str) -> None:
     """Have a test notification sent to each destination of a rule."""
     _find(services, request, name)
-    json_body.answer(response, AlertTest([*map(views.delivery, alerts.send_test(services.client, name))]))
+    json_body.answer(response, AlertTest([*map(views.delivery, evaluator.send_test(services.client, name))]))
 
 
-def show_preview(services: Services, request: falcon.Request, response: falcon.Response, name: str) -> None:
+def show_preview(services: AlertServices, request: falcon.Request, response: falcon.Response, name: str) -> None:
     """Answer with when the rule in the body would have fired. It needs no destination yet."""
-    query.refuse_unknown(request.params, ("topic",))
+    query_string.refuse_unknown(request.params, ("topic",))
     rule = _rule(services, request, name)
     if rule.notify:
         validation.check_destinations(rule.notify, services.destinations)
@@ -231,19 +229,19 @@ def show_preview(services: Services, request: falcon.Request, response: falcon.R
     json_body.answer(response, replace(answer, suggestion=suggestion, hint=hint_of(findings) or msgspec.UNSET))
 
 
-def _survey(services: Services, request: falcon.Request, rule: Rule) -> AlertSenders:
+def _survey(services: AlertServices, request: falcon.Request, rule: Rule) -> AlertSenders:
     """The groups that an absence rule would watch if it were stored now, in place of any rule with its name."""
     stored = _read(services.client, request.context.timing)
     old = stored.entries.get(rule.name)
     if not (old and old.rule and is_within(old.rule.topics, services.client.topics)):
         old = None
     entry = entries.with_rule(old, _spelled_as_stored(rule, old), new_version(old), "", ids.now_ms())
-    report = alerts.report(services.client, rule.name) if old else None
+    report = evaluator.report(services.client, rule.name) if old else None
     return _senders(services, request, entry, rule, stored, report=report).survey()
 
 
 def _senders(
-    services: Services,
+    services: AlertServices,
     request: falcon.Request,
     entry: RuleEntry,
     rule: Rule,
@@ -255,7 +253,9 @@ def _senders(
     return Senders(services.client, rule, watch, request.context.timing, request.context.must_end)
 
 
-def _checked(services: Services, request: falcon.Request, alert: Alert, rule: Rule, recent: Findings = ()) -> Alert:
+def _checked(
+    services: AlertServices, request: falcon.Request, alert: Alert, rule: Rule, recent: Findings = ()
+) -> Alert:
     """A rule with its suggestion, or else with the `recent` findings, or else with any other about its query."""
     must_end = request.context.must_end
     findings = advisor.check(services, rule, must_end) if advisor.is_unproven(alert) else ()
@@ -276,7 +276,7 @@ def _with_warning(alert: Alert, warning: str) -> Alert:
     return replace(alert, warning=f"{alert.warning or ''} {warning}".strip() or msgspec.UNSET)
 
 
-def _rule(services: Services, request: falcon.Request, name: str) -> Rule:
+def _rule(services: AlertServices, request: falcon.Request, name: str) -> Rule:
     """The rule in the body, which reads no other topics than the request may."""
     body = json_body.decode(request, AlertRequest, _RULE_EXAMPLE)
     rule_topics = services.client.topics
@@ -309,9 +309,9 @@ def _read(client: Client, timing: Timing) -> _StoredRules:
     return _StoredRules(rules.entries, GroupTable(GroupMute, paced(texts)), GroupTable(Retirement, paced(texts)))
 
 
-def _find(services: Services, request: falcon.Request, name: str) -> tuple[RuleEntry, Rule, _StoredRules]:
+def _find(services: AlertServices, request: falcon.Request, name: str) -> tuple[RuleEntry, Rule, _StoredRules]:
     """The rule with a name, its entry, and all that is stored; raises MissingError unless the request may see it."""
-    query.refuse_unknown(request.params, ("topic",))
+    query_string.refuse_unknown(request.params, ("topic",))
     stored = _read(services.client, request.context.timing)
     entry = stored.entries.get(validation.rule_name(name))
     if entry and entry.rule is None and entry.author and is_within(entry.removed_topics, services.client.topics):
@@ -323,7 +323,7 @@ def _find(services: Services, request: falcon.Request, name: str) -> tuple[RuleE
 
 
 def _amend(
-    services: Services,
+    services: AlertServices,
     request: falcon.Request,
     amendment: RuleEntry | GroupMute | Retirement,
     *,
@@ -332,7 +332,7 @@ def _amend(
     """Store a mute or a retirement. Returns the rule as it is then, with a hint if the expected group did not fire."""
     client = services.client
     name = amendment.name
-    report = alerts.report(client, name)
+    report = evaluator.report(client, name)
     if isinstance(amendment, RuleEntry):
         objects.write(client, RULES, amendment, request.context.timing)
     else:

@@ -7,7 +7,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from common.alerts.notifications import Occasion
 from common.alerts.rules import Severity
 from common.query.schema import Cell
-from facade.api.schema import Hint
+from facade.query.schema import Hint
 
 Change = Literal["created", "changed", "unchanged"]
 Duration = Annotated[str, Meta(examples=["5m"])] | float  # a text such as 1h30m, or seconds

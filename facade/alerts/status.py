@@ -2,19 +2,24 @@
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Collection, Container, Iterator, Sequence
+import time
+from collections.abc import Callable, Collection, Container, Iterator, Mapping, Sequence
+from functools import partial
 from operator import attrgetter
 from typing import NamedTuple
 
 from prometheus_client.core import GaugeMetricFamily, Metric
 
-from common.alerts.protocol import AlertReport, RuleReport
+from common import ids
+from common.alerts.protocol import AlertReport, InspectAlerts, RuleReport
 from common.alerts.stored_rules import RULES
 from common.durations import rough_duration
 from common.errors import ServiceError
+from common.protocol.admin import Report
 from common.telemetry.metrics import Timing, gauges
 from facade.client import objects
 from facade.client.client import Client
+from facade.status.collector import ANSWER_S, SILENCE_S
 from facade.status.inquiry import Inquiry
 from facade.status.judgement import some_names
 
@@ -47,6 +52,58 @@ class AlertStatus(NamedTuple):
     problem: str = ""
     heartbeat_error: str = ""
     store_error: str = ""
+
+
+class AlertStatusPart:
+    """The `StatusPart` of alerts. It asks nothing until a logging node reports that it stores rules.
+
+    The arguments are those of `StatusCollector`.
+
+    Attributes:
+        last: the state of the rules at the last collection.
+    """
+
+    def __init__(
+        self,
+        client: Client,
+        *,
+        answer_s: float = ANSWER_S,
+        clock: Callable[[], float] = time.perf_counter,
+        now_ms: Callable[[], int] = ids.now_ms,
+    ) -> None:
+        inquiry = Inquiry(
+            client, InspectAlerts(), AlertReport, answer_s=answer_s, silence_s=SILENCE_S, clock=clock, now_ms=now_ms
+        )
+        self._inquiry = AlertInquiry(client, inquiry, answer_s=answer_s, clock=clock)
+        self._scheduler = client.scheduler
+        self._now_ms = now_ms
+        self._has_rules = False  # according to the last reports of logging nodes
+        self.last = AlertStatus()
+
+    def begin(self, messages_nodes: Collection[str], listed: Container[str]) -> Callable[[Mapping[str, Report]], None]:
+        ask = partial(self._inquiry.status, messages_nodes, listed)
+        pending = self._scheduler.started(ask) if self._has_rules else None
+
+        def finish(reports: Mapping[str, Report]) -> None:
+            if reports:
+                self._has_rules = any(report.has_alerts for report in reports.values())
+            if pending:
+                self.last = self._scheduler.wait(pending)
+            elif self._has_rules:  # This collection is the first to learn that there are rules.
+                self.last = ask()
+            else:
+                self.last = AlertStatus()
+
+        return finish
+
+    def why_not_safe(self) -> str:
+        return why_unevaluated(self.last)
+
+    def warnings(self) -> Iterator[str]:
+        return alert_warnings(self.last, self._now_ms())
+
+    def metrics(self) -> Iterator[Metric]:
+        return alert_metrics(self.last)
 
 
 class AlertInquiry:

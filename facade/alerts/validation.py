@@ -23,8 +23,8 @@ from common.query.stages.stats import Stats
 from common.query.tree import EVERYTHING, And, Builtin, Contains, Or
 from common.topics import Topics
 from facade.alerts.schema import AlertRequest, Scalar
-from facade.query import selection as query
-from facade.query import table
+from facade.api import query_string
+from facade.query import search_params, table
 
 DAY_MS = 86_400_000
 LONGEST_MS = 366 * DAY_MS  # A cooldown, an absence, `new` and a mute last at most this long.
@@ -70,7 +70,7 @@ def rule(
     else:
         by = _dimensions(names(body.by))
         plan = ""
-        search = query.search({"q": text}, has_topics=has_topics, formats=formats)
+        search = search_params.search({"q": text}, has_topics=has_topics, formats=formats)
     if search_cost(search) > MOST_COST:
         raise CostlyQueryError("the query is too costly for a rule, which tests every new message")
     window_ms = duration_ms(body.window, "window", 1_000, LATE_MS)
@@ -97,7 +97,7 @@ def rule(
         per_frame=bool(body.per_frame),
         per_kind=bool(body.per_kind),
         changes_at="" if body.changes is None else _time_of_day(body.changes),
-        tz="" if body.changes is None else query.time_zone({"tz": body.tz or "UTC"}),
+        tz="" if body.changes is None else query_string.time_zone({"tz": body.tz or "UTC"}),
     )
 
 
@@ -151,7 +151,7 @@ def names(given: str | list[str] | None) -> tuple[str, ...]:
     """The distinct names in a list, or in a text with commas."""
     if not given:
         return ()
-    return tuple(dict.fromkeys(name.strip() for text in query.as_list(given) for name in text.split(",")))
+    return tuple(dict.fromkeys(name.strip() for text in query_string.as_list(given) for name in text.split(",")))
 
 
 def duration_ms(given: str | float | None, member: str, least_ms: int = 0, most_ms: int = LONGEST_MS) -> int:

@@ -13,7 +13,7 @@ from common.alerts.protocol import AlertReport, Delivery, Notified, RuleCaveats,
 from common.alerts.rules import Group, GroupMute, Retirement, Rule, RuleEntry, RuleKind
 from common.client.objects import KEEP_MS
 from common.topics import is_within, shown_name
-from facade.alerts import evaluator as alerts
+from facade.alerts import evaluator
 from facade.alerts.schema import Alert, AlertDelivery, AlertGroup, AlertMute, AlertNotification, AlertRetirement
 
 # Other rules fire for "any" row or new kind of message, because clients of 0.3.0 fail on a list with a fourth kind.
@@ -50,7 +50,7 @@ def alert(
     else:
         shown_state = "ok"
 
-    error: str | None = alerts.NO_EVALUATOR
+    error: str | None = evaluator.NO_EVALUATOR
     if report:
         error = state.error or report.problem or None
 

@@ -18,17 +18,18 @@ from common.errors import RequestError
 from common.protocol.messages import Page
 from common.query.protocol.tables import Tabulate
 from common.telemetry.metrics import Timing
-from facade.analysis.patterns import as_one_query
-from facade.api.schema import Advised
-from facade.api.services import Services
+from facade.api import query_string
 from facade.client.client import Client
-from facade.query import selection as query
+from facade.query import search_params
 from facade.query.advisor import answers, suggestions
 from facade.query.advisor.answers import SearchOutcome
 from facade.query.advisor.findings import members_of
 from facade.query.client.tables import tabulate
+from facade.query.patterns import as_one_query
+from facade.query.schema import Advised
+from facade.query.services import QueryServices
 
-PARAMETERS = ("from", "to", "tz", *query.SEARCH)
+PARAMETERS = ("from", "to", "tz", *search_params.SEARCH)
 HISTORY_S = 30.0  # No further earlier day is begun after this time, because proxies close a connection after 60 s.
 
 # A struct cannot inherit fields from two others.
@@ -42,22 +43,22 @@ ChangeList = msgspec.defstruct(
 
 
 @suggestions.corrects_errors
-def list_changes(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+def list_changes(services: QueryServices, request: falcon.Request, response: falcon.Response) -> None:
     context = request.context
-    query.refuse_unknown(request.params, PARAMETERS)
-    given = query.options(request.params)
+    query_string.refuse_unknown(request.params, PARAMETERS)
+    given = search_params.options(request.params)
     now_ns = time.time_ns()
     now_ms = now_ns // 1_000_000
-    until_ms = query.ms_of(given["to"], "to", now_ns) if "to" in given else now_ms
-    since_ms = query.ms_of(given["from"], "from", now_ns) if "from" in given else max(1, until_ms - HOUR_MS)
+    until_ms = query_string.ms_of(given["to"], "to", now_ns) if "to" in given else now_ms
+    since_ms = query_string.ms_of(given["from"], "from", now_ns) if "from" in given else max(1, until_ms - HOUR_MS)
     if since_ms >= until_ms:
         raise RequestError("`from` must be earlier than `to` (default: now), as in from=2h&to=1h")
-    tz = query.time_zone(given)
+    tz = query_string.time_zone(given)
 
     selection = {name: value for name, value in request.params.items() if name != "tz"}
     if not services.has_topics:
-        selection.pop(query.TOPIC, None)  # A row's query cannot name it, because `@topic` is a field.
-    wanted = query.parse(selection, now_ns, has_topics=services.has_topics, formats=services.formats)
+        selection.pop(query_string.TOPIC, None)  # A row's query cannot name it, because `@topic` is a field.
+    wanted = search_params.parse(selection, now_ns, has_topics=services.has_topics, formats=services.formats)
     prefix = as_one_query(wanted.given)
     question = ChangeQuestion(since_ms, until_ms, now_ms, wanted.search, times.zone_of(tz) if tz else UTC, prefix or "")
     report = changes_of(services.client, question, context.timing, context.must_end)

@@ -6,9 +6,7 @@ from typing import Any
 import falcon
 import msgspec
 
-from common import config
-from common.protocol.messages import PAGE_MESSAGES, State
-from common.telemetry.request_context import REQUEST_ID_CHARACTERS
+from common.protocol.messages import State
 from facade import coding, problem
 from facade.api.responses import Document, MakeDocument
 from facade.api.schema import ClientLimits
@@ -95,17 +93,6 @@ def constant(document: Document) -> MakeDocument:
 def failure(status: int, message: str, **more: Any) -> Document:
     return Document(
         problem.body(status, message, **more), problem.MEDIA_TYPE, status, headers=dict(problem.headers(status))
-    )
-
-
-def client_limits(settings: config.Config) -> ClientLimits:
-    return ClientLimits(
-        **msgspec.structs.asdict(settings.limits),
-        page_messages=PAGE_MESSAGES,
-        idempotency_key_characters=settings.limits.key_characters,
-        request_id_characters=REQUEST_ID_CHARACTERS,
-        deadline_s=settings.facade.deadline_s,
-        streams=settings.facade.streams,
     )
 
 

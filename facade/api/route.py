@@ -1,4 +1,4 @@
-"""The types of the route table in `facade.routes`."""
+"""The types of the route table in `facade.features`."""
 
 from collections.abc import Callable, Mapping
 from dataclasses import KW_ONLY, dataclass, field
@@ -6,11 +6,27 @@ from typing import Annotated, Any
 
 from msgspec import Meta
 
+from common.protocol.content import NAME_CHARACTERS, UUID
+from common.protocol.messages import PAGE_MESSAGES
 from common.security.tokens import Scope
 from common.topics import NAME as TOPIC_NAME
 
 Named = dict[str, tuple[Any, str]]  # type and description by name
 
+# The types of parameters and headers that several features have.
+TimeParameter = Annotated[  # other forms are taken, too: common.times
+    str,
+    Meta(
+        extra_json_schema={
+            "anyOf": [{"format": "date-time"}, {"pattern": "^1[0-9]{9}$"}, {"pattern": "^[1-9][0-9]{0,3}[smhdw]$"}]
+        },
+        examples=["2026-11-24T08:00:00Z", "1795507200", "1h"],
+    ),
+]
+CursorParameter = Annotated[str, Meta(pattern=f"^({UUID})?$")]
+NameParameter = Annotated[str, Meta(max_length=NAME_CHARACTERS)]
+PageSize = Annotated[int, Meta(ge=1, le=PAGE_MESSAGES)]
+NODE_HEADER: Named = {"X-Logging-Node": (str, "host:port of the logging node that answered")}
 TOPICS: Named = {  # see `Operation.selects_topics`
     "topic": (
         Annotated[str, Meta(pattern=f"^{TOPIC_NAME}(,{TOPIC_NAME})*$", examples=["default"])],
@@ -80,6 +96,7 @@ class Route:
     """One path.
 
     Args:
+        in_path: the parameters that the path has in braces.
         in_history: its requests count towards the rate and latency in `/v1/history`.
         unqueued: it is answered at once under any load. Only for paths without parameters.
         any_host: it is answered for every `Host`, because probes use names of their own.
@@ -92,6 +109,7 @@ class Route:
     def __init__(
         self,
         *,
+        in_path: Named | None = None,
         in_history: bool = False,
         unqueued: bool = False,
         any_host: bool = False,
@@ -100,6 +118,7 @@ class Route:
         errors: ErrorFormat | None = None,
         **operations: Operation,
     ) -> None:
+        self.in_path = in_path or {}
         self.in_history = in_history
         self.unqueued = unqueued
         self.any_host = any_host

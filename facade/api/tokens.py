@@ -11,17 +11,14 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from common import ids
 from common.errors import MissingError, RequestError
-from common.files import CHECK_INTERVAL_S
 from common.security.tokens import KEY_BYTES, MOST_TOKENS, NAME, Digest, Scope, Scopes, Token, TokenEntry
 from common.topics import MOST_TOPICS, shown_name
-from facade.api import json_body
+from facade.api import json_body, query_string
 from facade.api.route import Named, Operation, Route
 from facade.api.services import Services
 from facade.auth.cluster_tokens import MAX_AGE_S, ClusterTokens
 from facade.client.client import Client
 from facade.coding import JSON
-from facade.query import selection as query
-from facade.query.saved import owners
 from facade.status.agreement import missed_revocations
 
 log = structlog.get_logger()
@@ -60,23 +57,11 @@ class TokenList(Struct, frozen=True):
     )
 
 
-class HandOverRequest(Struct, frozen=True, forbid_unknown_fields=True):
-    """The token whose saved searches get a new owner."""
-
-    previous: Annotated[str, Meta(pattern=NAME, description="Its name; it may have been removed", examples=["ci"])]
-
-
-class HandedOver(Struct, frozen=True):
-    """What has got a new owner."""
-
-    searches: Annotated[list[str], Meta(description="The names of the saved searches")]
-
-
 def list_all(services: Services, request: falcon.Request, response: falcon.Response) -> None:
     if services.cluster_tokens is None:
         json_body.answer(response, TokenList([], _NO_TOKENS))
     else:
-        tokens = _listed(_refreshed(services, request))
+        tokens = _listed(refreshed_tokens(services, request))
         absent = _absent_nodes(services.client)
         json_body.answer(response, TokenList(tokens, missed_revocations(absent) if absent else UNSET))
 
@@ -84,7 +69,7 @@ def list_all(services: Services, request: falcon.Request, response: falcon.Respo
 def put(services: Services, request: falcon.Request, response: falcon.Response, token_name: str) -> None:
     """Add a token. A repeated request changes nothing."""
     token = _new_token(services, request, token_name)
-    cluster = _refreshed(services, request)
+    cluster = refreshed_tokens(services, request)
     valid = cluster.tokens.current()  # from the token file and from the cluster
     stored = [entry.token for entry in cluster.entries.values()]  # in the cluster, including the revoked ones
     is_repeated = token in valid and token in stored
@@ -103,7 +88,7 @@ def put(services: Services, request: falcon.Request, response: falcon.Response, 
 
 def delete(services: Services, request: falcon.Request, response: falcon.Response, token_name: str) -> None:
     """Revoke every token with a name, in the cluster and in this facade's file. A repeated request changes nothing."""
-    cluster = _refreshed(services, request)
+    cluster = refreshed_tokens(services, request)
     known = (*cluster.tokens.current(), *(entry.token for entry in cluster.entries.values()))
     named = {token for token in known if token.name == token_name}
     if not named:
@@ -119,23 +104,9 @@ def delete(services: Services, request: falcon.Request, response: falcon.Respons
     _confirm(services, cluster, response, token_name)
 
 
-def hand_over(services: Services, request: falcon.Request, response: falcon.Response, token_name: str) -> None:
-    """Make a token the owner of the saved searches of another one. A repeated request changes nothing."""
-    previous = json_body.decode(request, HandOverRequest, '{"previous": "ci"}').previous
-    cluster = _refreshed(services, request)
-    services.client.scheduler.sleep(CHECK_INTERVAL_S)  # the token may have just been written to the token file
-    valid = cluster.tokens.current()
-    if not any(token.name == token_name for token in valid):
-        raise MissingError(f"there is no valid token {token_name[:64]}; add it first, and copy the file to this host")
-    names = owners.hand_over(services.client, valid, previous, token_name, request.context.timing)
-    log.info(
-        "searches handed over", name=token_name, previous=previous, count=len(names), client=request.context.client
-    )
-    json_body.answer(response, HandedOver(names))
-
-
-def _refreshed(services: Services, request: falcon.Request) -> ClusterTokens:
-    query.refuse_unknown(request.params, ())
+def refreshed_tokens(services: Services, request: falcon.Request) -> ClusterTokens:
+    """The cluster's tokens, read anew. Raises if the request has parameters, or if this server checks no tokens."""
+    query_string.refuse_unknown(request.params, ())
     if services.cluster_tokens is None:
         raise MissingError(_NO_TOKENS)
     services.cluster_tokens.refresh()
@@ -204,12 +175,13 @@ def _listed(cluster: ClusterTokens, name: str | None = None) -> list[ListedToken
 
 
 _TOKENS = {JSON: TokenList}
-TOKEN_IN_PATHS: Named = {"token_name": (Annotated[str, Meta(pattern=NAME, examples=["ci-2"])], "Name of a token")}
+TOKEN_IN_PATH: Named = {"token_name": (Annotated[str, Meta(pattern=NAME, examples=["ci-2"])], "Name of a token")}
 TOKEN_ROUTES = {
     "/v1/tokens": Route(
         get=Operation(list_all, Scope.ADMIN, "listTokens", "Valid and revoked tokens", {200: _TOKENS}, (400, 503)),
     ),
     "/v1/tokens/{token_name}": Route(
+        in_path=TOKEN_IN_PATH,
         put=Operation(
             put,
             Scope.ADMIN,
@@ -221,17 +193,6 @@ TOKEN_ROUTES = {
         ),
         delete=Operation(
             delete, Scope.ADMIN, "revokeToken", "Revoke a token in the whole cluster", {200: _TOKENS}, (400, 404, 503)
-        ),
-    ),
-    "/v1/tokens/{token_name}/searches": Route(
-        post=Operation(
-            hand_over,
-            Scope.ADMIN,
-            "handOverSearches",
-            "Make a token the owner of another token's saved searches",
-            {200: {JSON: HandedOver}},
-            (400, 404, 413, 503),
-            {JSON: HandOverRequest},
         ),
     ),
 }

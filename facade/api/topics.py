@@ -6,11 +6,14 @@ import falcon
 import msgspec
 
 from common.errors import RequestError
+from common.security.tokens import Scope
 from common.topics import Topics, shown_name, stored_name
 from facade.api.documents import NO_STORE
+from facade.api.query_string import topic_names
+from facade.api.route import Operation, Route
 from facade.api.schema import TopicEntry, TopicList
 from facade.api.services import Services
-from facade.query.selection import topic_names
+from facade.coding import JSON
 
 
 def list_topics(services: Services, request: falcon.Request, response: falcon.Response) -> None:
@@ -58,3 +61,10 @@ def named_in_body(services: Services, request: falcon.Request, names: Collection
     limit = services.client.topics
     known = readable(services.topics, request) if limit is None else limit
     return tuple(resolve(known, request, name) for name in names)
+
+
+TOPIC_ROUTES = {
+    "/v1/topics": Route(
+        get=Operation(list_topics, Scope.READ, "listTopics", "The topics that may be read", {200: {JSON: TopicList}}),
+    ),
+}

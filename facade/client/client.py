@@ -22,6 +22,7 @@ from common.protocol.messages import (
     PAGE_MESSAGES,
     TAIL_S,
     Arrived,
+    BaseScan,
     Describe,
     Description,
     Erase,
@@ -33,7 +34,6 @@ from common.protocol.messages import (
     Tailed,
 )
 from common.protocol.search import Search
-from common.query.protocol.scans import Count, ScanRequest
 from common.rpc.client import Transport
 from common.telemetry.metrics import Timing
 from common.topics import Topics, intersection
@@ -176,9 +176,9 @@ class Client:
         policy = structs.replace(self._policy, attempt_timeout_s=BATCH_SHARE * self._policy.deadline_s)
         return self.ask(LOGGING, Erase(ids=message_ids, topics=topics), Erased, policy=policy, timing=timing)
 
-    def page(self, after: str, *, limit: int = PAGE_MESSAGES, timing: Timing | None = None) -> Page:
-        """The first messages after an id, from any logging node; raises UnavailableError."""
-        return self.ask(LOGGING, Read(after=after, limit=limit), Page, timing=timing)
+    def page(self, after: str, *, limit: int = PAGE_MESSAGES, first: str = "", timing: Timing | None = None) -> Page:
+        """The first messages after an id, from any logging node, preferably `first`; raises UnavailableError."""
+        return self.ask(LOGGING, Read(after=after, limit=limit), Page, first=first, timing=timing)
 
     def intact_page(self, after: str) -> Page:
         """Like `page`, without the damaged segments, which `Page.skipped` names."""
@@ -219,13 +219,14 @@ class Client:
             LOGGING, Tail(journal=journal, after=after, prefetch=prefetch), Tailed, first=node, policy=policy
         )
 
-    def scan(self, request: ScanRequest, expect: type[ReplyType], timing: Timing, *, first: str = "") -> ReplyType:
+    def scan(self, request: BaseScan, expect: type[ReplyType], timing: Timing, *, first: str = "") -> ReplyType:
         """One reply to a search, a count or a survey, preferably from the node `first`; raises UnavailableError.
 
         Only a precomputed count begins at the messages service, whose short timeout would make a second node repeat
         the work of a scan.
         """
-        if isinstance(request, Count) and not request.needs_scan and not first:
+        is_precomputed = not request.needs_scan and not isinstance(request, Read)
+        if is_precomputed and not first:
             with contextlib.suppress(UnavailableError):
                 return self.ask(MESSAGES, request, expect, policy=ONE_ROUND, timing=timing)
         return self.ask(LOGGING, request, expect, timing=timing, first=first)

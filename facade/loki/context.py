@@ -8,16 +8,16 @@ import falcon
 from common.client.progress import LONGEST_QUESTION_S
 from common.errors import RequestError, ServiceError
 from facade.api import topics
-from facade.api.services import Services
+from facade.api.query_string import TOPIC, topic_names
 from facade.ingest.api.upload import TENANT_HEADER
 from facade.loki.logql.source import LogSource
 from facade.loki.parameters import Parameters
-from facade.query.selection import TOPIC, topic_names
+from facade.loki.services import LokiServices
 from facade.scheduler import connection_closed
 
 
-def for_tenants(services: Services, request: falcon.Request, given: Parameters) -> Services:
-    """Services for the topics that both the tenant header and the form name. Raises RequestError for unknown ones.
+def for_tenants(services: LokiServices, request: falcon.Request, given: Parameters) -> LokiServices:
+    """LokiServices for the topics that both the tenant header and the form name. Raises RequestError for unknown ones.
 
     Without declared topics the header is ignored, as it is in a push.
     """
@@ -29,7 +29,7 @@ def for_tenants(services: Services, request: falcon.Request, given: Parameters) 
 
 
 @contextmanager
-def reading(services: Services, request: falcon.Request, *, lists_labels: bool = False) -> Iterator[LogSource]:
+def reading(services: LokiServices, request: falcon.Request, *, lists_labels: bool = False) -> Iterator[LogSource]:
     """Access to the log that ends at the deadline, when the client leaves, or when its token is revoked.
 
     A request that `lists_labels` has its own queue, so that the slow panels of a dashboard do not block its variables.

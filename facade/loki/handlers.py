@@ -11,8 +11,7 @@ from common import VERSION, durations, ids
 from common.durations import NS_PER_MS
 from common.errors import RequestError
 from common.query.loki.stages import LogQuery
-from facade.api.responses import CHUNK_BYTES, joined
-from facade.api.services import Services
+from facade.api.responses import CHUNK_BYTES, joined, stream
 from facade.loki import encoding
 from facade.loki.context import for_tenants, reading
 from facade.loki.logql import detection, hints, label_lists, parser, volumes
@@ -42,13 +41,13 @@ from facade.loki.schema import (
     LokiResult,
     LokiStats,
 )
-from facade.query.handlers import stream
+from facade.loki.services import LokiServices
 
 # Clients choose features by the version, so we report the Loki release that this API was compared with.
 LOKI_VERSION = "3.7.6"
 
 
-def query_range(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+def query_range(services: LokiServices, request: falcon.Request, response: falcon.Response) -> None:
     """Answer a log query with streams, and a metric query with a matrix."""
     given = _begin(services, request)
     services = for_tenants(services, request, given)
@@ -64,7 +63,7 @@ def query_range(services: Services, request: falcon.Request, response: falcon.Re
         _send(source, request, response, _envelope(source, data), pieces)
 
 
-def query(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+def query(services: LokiServices, request: falcon.Request, response: falcon.Response) -> None:
     """Answer a metric query with a vector, or with a scalar if it has only numbers."""
     given = _begin(services, request)
     tree = parser.parse(given.query())
@@ -81,7 +80,7 @@ def query(services: Services, request: falcon.Request, response: falcon.Response
         _send(source, request, response, _envelope(source, data), pieces)
 
 
-def labels(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+def labels(services: LokiServices, request: falcon.Request, response: falcon.Response) -> None:
     given = _begin(services, request)
     selector = _selector(given.text("query"))
     span = given.list_range()
@@ -90,7 +89,7 @@ def labels(services: Services, request: falcon.Request, response: falcon.Respons
         _send_list(source, request, response, names)
 
 
-def label_values(services: Services, request: falcon.Request, response: falcon.Response, label: str) -> None:
+def label_values(services: LokiServices, request: falcon.Request, response: falcon.Response, label: str) -> None:
     checked_label(label)
     given = _begin(services, request)
     selector = _selector(given.text("query"))
@@ -99,7 +98,7 @@ def label_values(services: Services, request: falcon.Request, response: falcon.R
         _send_list(source, request, response, label_lists.values(source, label, selector, span.after, span.before))
 
 
-def series(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+def series(services: LokiServices, request: falcon.Request, response: falcon.Response) -> None:
     given = _begin(services, request)
     selectors = map(_selector, given.all("match[]") + given.all("match") or [""])
     span = given.list_range()
@@ -107,7 +106,7 @@ def series(services: Services, request: falcon.Request, response: falcon.Respons
         _send_list(source, request, response, label_lists.streams(source, selectors, span.after, span.before))
 
 
-def index_stats(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+def index_stats(services: LokiServices, request: falcon.Request, response: falcon.Response) -> None:
     given = _begin(services, request)
     selector = LogQuery(_log_query(given.text("query")).selector)
     span = given.time_range()
@@ -116,7 +115,9 @@ def index_stats(services: Services, request: falcon.Request, response: falcon.Re
     _send_whole(response, LokiStats(streams=streams, chunks=streams, bytes=size, entries=lines))
 
 
-def volume(services: Services, request: falcon.Request, response: falcon.Response, *, in_steps: bool = False) -> None:
+def volume(
+    services: LokiServices, request: falcon.Request, response: falcon.Response, *, in_steps: bool = False
+) -> None:
     """Answer with the bytes of the largest series in the whole range, or in each step."""
     given = _begin(services, request)
     selector = _selector(given.query())
@@ -142,7 +143,7 @@ def volume(services: Services, request: falcon.Request, response: falcon.Respons
         _send(source, request, response, _envelope(source, data), pieces)
 
 
-def detected_labels(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+def detected_labels(services: LokiServices, request: falcon.Request, response: falcon.Response) -> None:
     given = _begin(services, request)
     selector = _selector(given.text("query"))
     span = given.list_range()
@@ -153,7 +154,7 @@ def detected_labels(services: Services, request: falcon.Request, response: falco
         _send(source, request, response, LokiLabels([]), encoding.separated(items))
 
 
-def detected_fields(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+def detected_fields(services: LokiServices, request: falcon.Request, response: falcon.Response) -> None:
     given = _begin(services, request)
     limit = _field_limit(given)
     with reading(for_tenants(services, request, given), request) as source:
@@ -165,7 +166,9 @@ def detected_fields(services: Services, request: falcon.Request, response: falco
         _send(source, request, response, LokiFields([], limit), encoding.separated(map(encode, items)))
 
 
-def detected_field_values(services: Services, request: falcon.Request, response: falcon.Response, label: str) -> None:
+def detected_field_values(
+    services: LokiServices, request: falcon.Request, response: falcon.Response, label: str
+) -> None:
     given = _begin(services, request)
     name = checked_label(label)
     limit = _field_limit(given)
@@ -175,11 +178,11 @@ def detected_field_values(services: Services, request: falcon.Request, response:
         _send(source, request, response, LokiFieldValues([], limit), encoding.separated(map(encode, values)))
 
 
-def build_info(_services: Services, _request: falcon.Request, response: falcon.Response) -> None:
+def build_info(_services: LokiServices, _request: falcon.Request, response: falcon.Response) -> None:
     _send_whole(response, LokiBuild(version=LOKI_VERSION, revision=f"threefold-{VERSION}"))
 
 
-def _begin(services: Services, request: falcon.Request) -> Parameters:
+def _begin(services: LokiServices, request: falcon.Request) -> Parameters:
     """The parameters of a request, as soon as its query can be parsed without blocking the loop."""
     parser.wait_until_built(services.client.scheduler)
     return Parameters(request)

@@ -6,8 +6,8 @@ import falcon
 from msgspec import Meta, Struct
 
 from common.errors import RequestError, ServiceError
-from facade.api.services import Services
 from facade.coding import JSON, type_and_charset
+from facade.ingest.api.services import IngestServices
 from facade.ingest.api.upload import joins_lines, reads_lines, store_batch
 from facade.ingest.protocols import table
 
@@ -18,7 +18,7 @@ class LokiPush(Struct, frozen=True):
     streams: Annotated[list[Any], Meta(description="Each has its labels in `stream`, and its lines in `values`")]
 
 
-def push(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+def push(services: IngestServices, request: falcon.Request, response: falcon.Response) -> None:
     """Store the lines. As in Loki, success is 204, and after a 400 for some lines the others are stored."""
     is_json = type_and_charset(request.content_type)[0] == JSON
     options = table.FormatOptions(

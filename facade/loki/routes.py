@@ -1,4 +1,4 @@
-"""The entries of Loki's read API in the route table."""
+"""The routes of Loki's API."""
 
 from collections.abc import Callable
 from dataclasses import replace
@@ -10,14 +10,15 @@ from msgspec import Meta
 from common.query.labels import LABEL_NAME
 from common.security.tokens import Scope
 from facade.api.route import TOPICS, Named, Operation, Route
-from facade.coding import JSON
+from facade.coding import JSON, PROTOBUF
+from facade.ingest.api.routes import INTO_TOPIC, MULTILINE, PARSE, TENANT, WRITE_FAILS, WRITE_HEADERS
 from facade.ingest.api.upload import TENANT_HEADER
-from facade.loki import handlers
+from facade.loki import handlers, push
 from facade.loki.parameters import DEFAULT_FIELDS, DEFAULT_LINES, DEFAULT_VOLUMES, FLAGS_HEADER, MOST_ITEMS, MOST_LINES
 from facade.loki.schema import LokiBuild, LokiFields, LokiFieldValues, LokiLabels, LokiList, LokiResult, LokiStats
 from facade.loki.tail import tail
 
-LOKI_IN_PATHS: Named = {
+_IN_PATH: Named = {
     "label": (Annotated[str, Meta(pattern=f"^{LABEL_NAME}$", examples=["service_name"])], "Name of a label"),
 }
 _QUERY: Named = {"query": (str, 'LogQL, such as `sum(rate({job="web"}[5m]))`')}
@@ -47,6 +48,9 @@ _SAMPLE: Named = {
     "limit": (_Items, f"Maximum fields or values, by default {DEFAULT_FIELDS}"),
     "field_limit": (_Items, "An older name of `limit`"),
 }
+
+_PUSHED_TIME = {"time": (Literal["auto", "sender"], "`sender` keeps each pushed time, whatever time its line has")}
+_PUSHED_LABELS = {"labels": (Literal["stream", "fields"], "With `fields`, LogQL needs no parser for these lines")}
 _TENANTS: Named = {TENANT_HEADER: (str, "Only these topics, separated by `|`; ignored if none is declared")}
 _FLAGS: Named = {FLAGS_HEADER: (str, "`categorize-labels` lists the other fields apart from the labels")}
 
@@ -73,10 +77,27 @@ def _route(
         headers=headers,
         required=required,
     )
-    return Route(offers_basic=True, get=get, post=replace(get, id=""))
+    return Route(offers_basic=True, in_path=_IN_PATH, get=get, post=replace(get, id=""))
 
 
 LOKI_ROUTES = {
+    "/loki/api/v1/push": Route(
+        in_history=True,
+        for_shippers=True,
+        offers_basic=True,
+        post=Operation(
+            push.push,
+            Scope.WRITE,
+            "lokiPush",
+            "Store the lines of a Loki push request",
+            {204: {}},
+            WRITE_FAILS,
+            {JSON: push.LokiPush, PROTOBUF: bytes},
+            query=PARSE | _PUSHED_TIME | _PUSHED_LABELS | MULTILINE | INTO_TOPIC,
+            headers=TENANT,
+            response_headers=WRITE_HEADERS,
+        ),
+    ),
     "/loki/api/v1/query_range": _route(
         handlers.query_range,
         "lokiQueryRange",

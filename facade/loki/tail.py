@@ -12,7 +12,6 @@ from common.errors import RequestError, ServiceError
 from common.protocol.position import NOW
 from facade.api import websocket
 from facade.api.responses import KEEP_ALIVE_S, joined
-from facade.api.services import Services
 from facade.loki import encoding
 from facade.loki.context import for_tenants, reading
 from facade.loki.logql import parser
@@ -20,19 +19,20 @@ from facade.loki.logql.lines import LineScanner, StreamEntry
 from facade.loki.logql.pipeline import LogPipeline
 from facade.loki.logql.source import LogSource
 from facade.loki.parameters import CATEGORIZE, Parameters, wants_categories
+from facade.loki.services import LokiServices
 from facade.query.feed import Feed
 from facade.scheduler import CONNECTION_CLOSED
 
 PING = b""
 
 
-def tail(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+def tail(services: LokiServices, request: falcon.Request, response: falcon.Response) -> None:
     given = Parameters(request)
     services = for_tenants(services, request, given)
     websocket.accept(request, response, _follow(services, request, given), services.streams)
 
 
-def _follow(services: Services, request: falcon.Request, given: Parameters) -> Generator[bytes, None, None]:
+def _follow(services: LokiServices, request: falcon.Request, given: Parameters) -> Generator[bytes, None, None]:
     """The messages of the WebSocket. The position is fixed before the history is read, so no line falls between them.
 
     Raises:

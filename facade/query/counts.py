@@ -32,16 +32,17 @@ from common.query.sketch import PERCENT
 from common.query.steps import ALL_MS, SHORTEST_COUNTED_MS, step_at
 from common.telemetry.metrics import Timing
 from common.times import zone_of
-from facade.analysis.patterns import PatternSearch
-from facade.api.responses import SEARCH_S
-from facade.api.schema import CountedStep, Counts
+from facade.api import query_string
 from facade.client.client import Client
-from facade.query import selection as query
+from facade.query import search_params
 from facade.query.client.scans import DividedScan, Merger
 from facade.query.groups import Listing, merge_similar, plain_step_of, step_of
+from facade.query.paging import SEARCH_S
+from facade.query.patterns import PatternSearch
+from facade.query.schema import CountedStep, Counts
 
 OWN_PARAMETERS = ("step", "by", "top", "tz", "of", "percentiles", "group", "sort", "bins")
-PARAMETERS = (*OWN_PARAMETERS, "after", "from", "to", *query.SEARCH)
+PARAMETERS = (*OWN_PARAMETERS, "after", "from", "to", *search_params.SEARCH)
 PERCENTILES = f"{PERCENT}(,{PERCENT}){{0,9}}"
 SORT = f"messages|{STATISTIC}"
 STEP_POINTS = 2_000_000  # The groups of a step keep at most this many exact numbers. Beyond it, they become sketches.
@@ -55,7 +56,7 @@ class _LossyDivisionError(Exception):
 class Question(NamedTuple):
     """What a client asks: which messages, the request to the nodes, `step` as it was given, and how to list groups."""
 
-    messages: query.Query
+    messages: search_params.Query
     request: Count
     step: str
     listing: Listing
@@ -75,24 +76,26 @@ class _Grouping(NamedTuple):
     group: tuple[str, ...] = ()
 
 
-def parse(parameters: query.Parameters, *, has_topics: bool = False, formats: FormatCatalog | None = None) -> Question:
+def parse(
+    parameters: query_string.Parameters, *, has_topics: bool = False, formats: FormatCatalog | None = None
+) -> Question:
     """What the parameters ask for.
 
     Raises:
         RequestError: a parameter is unknown or not valid; the error names it and what is allowed.
     """
-    query.refuse_unknown(parameters, PARAMETERS)
-    given = query.options(parameters)
+    query_string.refuse_unknown(parameters, PARAMETERS)
+    given = search_params.options(parameters)
     step = given.get("step", "1h")
-    step_ms = ALL_MS if step == "all" else query.step(step, SHORTEST_COUNTED_MS)
+    step_ms = ALL_MS if step == "all" else search_params.step(step, SHORTEST_COUNTED_MS)
     grouping = _grouping(given, has_topics=has_topics)
     sort = _sort(given, has_groups=bool(grouping.form))
     bins = _bins(given)
     percentiles = _percentiles(given, sort)
-    tz = query.time_zone(given)
+    tz = query_string.time_zone(given)
     selection = {name: value for name, value in parameters.items() if name not in OWN_PARAMETERS}
-    wanted = query.parse(selection, has_topics=has_topics, formats=formats)
-    listing = Listing(grouping.form, grouping.group, query.number(given, "top", COUNTED_VALUES), percentiles)
+    wanted = search_params.parse(selection, has_topics=has_topics, formats=formats)
+    listing = Listing(grouping.form, grouping.group, query_string.number(given, "top", COUNTED_VALUES), percentiles)
 
     final = None
     if listing.merges:
@@ -113,7 +116,7 @@ def parse(parameters: query.Parameters, *, has_topics: bool = False, formats: Fo
         by=() if by_level else grouping.by,
         by_level=by_level,
         top=top,
-        of=query.field_name(given, "of"),
+        of=search_params.field_name(given, "of"),
         tz=tz,
         group=grouping.group,
         sort="" if sort == "messages" else sort,

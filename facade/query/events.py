@@ -9,12 +9,13 @@ import msgspec
 from common import ids
 from common.errors import CostlyQueryError
 from common.protocol.messages import Page
-from facade.api.responses import CHECK_INTERVAL_S, KEEP_ALIVE_S, joined, pages
+from facade.api.responses import CHECK_INTERVAL_S, KEEP_ALIVE_S, joined
 from facade.query.client.scans import DividedScan
 from facade.query.client.subscriptions import FeedDelivery
 from facade.query.feed import Feed, encoded
+from facade.query.paging import pages
 from facade.query.presenter import Presenter
-from facade.query.selection import Query
+from facade.query.search_params import Query
 
 RETRY = b"retry: 1000\n\n"
 TRUNCATED = b"event: truncated\n\n"  # This event has no data, because existing clients would take that for a message.

@@ -15,19 +15,20 @@ from common.protocol.search import Search
 from common.query.cost import INLINE_WORK, STEP_WORK
 from common.query.protocol.search import search_cost
 from common.telemetry.metrics import Timing
-from facade.api.responses import SEARCH_S, aborting, is_full, joined
-from facade.api.schema import MessageBody
+from facade.api.responses import aborting, joined
 from facade.auth.seal import NO_SEAL, Seal
 from facade.client.client import Client
-from facade.query import selection as query
+from facade.query import search_params
 from facade.query.client.subscriptions import FeedDelivery, Subscription, Subscriptions, TopicSubscriptions
+from facade.query.paging import SEARCH_S, is_full
 from facade.query.presenter import Presenter
+from facade.query.schema import MessageBody
 from facade.scheduler import Event
 
 WAIT_S = 60  # The parameter `wait` is at most this, because proxies close a connection that is silent for longer.
 POLL_S = 2.0  # a reader that waits asks again after this time, because its signal is lost when a node dies
-PAGE_PARAMETERS = ("position", "since", "limit", "wait", "with", *query.SEARCH)
-STREAM_PARAMETERS = ("position", "since", "with", *query.SEARCH)
+PAGE_PARAMETERS = ("position", "since", "limit", "wait", "with", *search_params.SEARCH)
+STREAM_PARAMETERS = ("position", "since", "with", *search_params.SEARCH)
 
 
 class Feed:

@@ -11,29 +11,30 @@ from common.query.protocol.scans import Survey, Surveyed
 from common.query.reducers.summaries import FIELD_NAMES, Summary, most_common
 from common.query.text import NOTES
 from common.telemetry.metrics import Timing
-from facade.api.responses import SEARCH_S
-from facade.api.schema import FieldList, ListedField, ListedValue
+from facade.api import query_string
 from facade.client.client import Client
-from facade.query import selection as query
+from facade.query import search_params
 from facade.query.client.scans import DividedScan
 from facade.query.client.surveys import FieldMerger
+from facade.query.paging import SEARCH_S
+from facade.query.schema import FieldList, ListedField, ListedValue
 
 OWN_PARAMETERS = ("name", "top")
-PARAMETERS = (*OWN_PARAMETERS, "from", "to", *query.SEARCH)
+PARAMETERS = (*OWN_PARAMETERS, "from", "to", *search_params.SEARCH)
 TOP = 10  # A response lists this many values of each field by default.
 
 
 def parse(
-    parameters: query.Parameters, *, has_topics: bool = False, formats: FormatCatalog | None = None
-) -> tuple[query.Query, Survey, int]:
+    parameters: query_string.Parameters, *, has_topics: bool = False, formats: FormatCatalog | None = None
+) -> tuple[search_params.Query, Survey, int]:
     """Which messages are meant, the request to the nodes, and the number of values to list; raises RequestError."""
-    query.refuse_unknown(parameters, PARAMETERS)
-    given = query.options(parameters)
+    query_string.refuse_unknown(parameters, PARAMETERS)
+    given = search_params.options(parameters)
     selection = {name: value for name, value in parameters.items() if name not in OWN_PARAMETERS}
-    wanted = query.parse(selection, has_topics=has_topics, formats=formats)
-    name = query.field_name(given, "name")
+    wanted = search_params.parse(selection, has_topics=has_topics, formats=formats)
+    name = search_params.field_name(given, "name")
     request = Survey(after=wanted.after, before=wanted.before, search=wanted.search, name=name)
-    return wanted, request, query.number(given, "top", TOP)
+    return wanted, request, query_string.number(given, "top", TOP)
 
 
 def survey(

@@ -11,7 +11,7 @@ from common.query.dimensions import PATTERN, VALUE_CHARACTERS, characters_of, ke
 from common.query.protocol.summaries import SentSummary
 from common.query.reducers.summaries import REST, Summary
 from common.query.reducers.templates import Paced
-from facade.api.schema import Bin, CountedGroup, CountedRest, CountedStep
+from facade.query.schema import Bin, CountedGroup, CountedRest, CountedStep
 
 
 class Listing(NamedTuple):

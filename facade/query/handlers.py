@@ -12,31 +12,21 @@ from common.protocol.messages import Page
 from common.protocol.position import BEGINNING, NOW, PREFIX
 from common.query.protocol.search import stages_of
 from facade import coding
-from facade.analysis import patterns
-from facade.api import responses, schema
-from facade.api.schema import EVENTS
-from facade.api.services import Services
-from facade.query import counts, events, feed, fields
-from facade.query import selection as query
+from facade.api import query_string
+from facade.api.responses import stream
+from facade.query import counts, events, feed, fields, paging, search_params
 from facade.query.advisor import answers, suggestions
 from facade.query.advisor.answers import SearchOutcome
 from facade.query.advisor.findings import members_of
 from facade.query.client.scans import DividedScan
 from facade.query.presenter import Presenter, message_body
+from facade.query.schema import EVENTS, MessagePage
+from facade.query.services import QueryServices
 from facade.scheduler import CONNECTION_CLOSED
 
 
-def get_logs(services: Services, request: falcon.Request, response: falcon.Response) -> None:
-    """Stream all messages in the order of their ids; the first page is read before the status is sent."""
-    scan = DividedScan(services.client, query.Query().request(), Page, request.context.timing)
-    first = next(scan)
-    response.content_type = falcon.MEDIA_JSON
-    response.set_header("X-Logging-Node", first.node)
-    stream(request, response, responses.logs(services.client, scan, first), services.streams if first.next else None)
-
-
 @suggestions.corrects_errors
-def list_messages(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+def list_messages(services: QueryServices, request: falcon.Request, response: falcon.Response) -> None:
     """Answer with a page, with all matching messages as NDJSON, or with new ones as server-sent events."""
     last_event_id = request.get_header("Last-Event-ID")
     response.append_header("Vary", "Accept, Accept-Encoding")
@@ -54,20 +44,20 @@ def list_messages(services: Services, request: falcon.Request, response: falcon.
             services,
             request,
             response,
-            query.parse(request.params, has_topics=services.has_topics, formats=services.formats),
+            search_params.parse(request.params, has_topics=services.has_topics, formats=services.formats),
         )
     else:
         _page(
             services,
             request,
             response,
-            query.parse(request.params, has_topics=services.has_topics, formats=services.formats),
+            search_params.parse(request.params, has_topics=services.has_topics, formats=services.formats),
         )
 
 
-def get_message(services: Services, request: falcon.Request, response: falcon.Response, message_id: str) -> None:
+def get_message(services: QueryServices, request: falcon.Request, response: falcon.Response, message_id: str) -> None:
     """Answer with one message, or with 404."""
-    entry, node = services.client.find(query.message_id(message_id, "the id"), request.context.timing)
+    entry, node = services.client.find(query_string.message_id(message_id, "the id"), request.context.timing)
     response.set_header("X-Logging-Node", node)
     if entry is None:
         raise MissingError(f"there is no message {message_id}")
@@ -76,7 +66,7 @@ def get_message(services: Services, request: falcon.Request, response: falcon.Re
 
 
 @suggestions.corrects_errors
-def count_messages(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+def count_messages(services: QueryServices, request: falcon.Request, response: falcon.Response) -> None:
     """Answer with the counts of each step of time, and with the first hint that applies."""
     context = request.context
     question = counts.parse(request.params, has_topics=services.has_topics, formats=services.formats)
@@ -87,42 +77,33 @@ def count_messages(services: Services, request: falcon.Request, response: falcon
 
 
 @suggestions.corrects_errors
-def list_fields(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+def list_fields(services: QueryServices, request: falcon.Request, response: falcon.Response) -> None:
     wanted, survey, top = fields.parse(request.params, has_topics=services.has_topics, formats=services.formats)
     answer = fields.survey(services.client, survey, top, request.context.timing, request.context.must_end)
     findings = answers.for_search(services, wanted, SearchOutcome(answer.messages > 0), request.context.must_end)
     response.data = msgspec.json.encode(replace(answer, **members_of(findings)))
 
 
-@suggestions.corrects_errors
-def list_patterns(services: Services, request: falcon.Request, response: falcon.Response) -> None:
-    question = patterns.parse(request.params, has_topics=services.has_topics, formats=services.formats)
-    answer = patterns.PatternSearch(services.client, request.context.timing, request.context.must_end).answer(question)
-    outcome = SearchOutcome(answer.messages > 0 or answer.approximate)
-    findings = answers.for_search(services, question.messages, outcome, request.context.must_end)
-    response.data = msgspec.json.encode(replace(answer, **members_of(findings)))
-
-
-def _presenter(services: Services, wanted: query.Query) -> Presenter:
+def _presenter(services: QueryServices, wanted: search_params.Query) -> Presenter:
     return Presenter(services.client.scheduler, wanted.extras, wanted.search, services.default_topic)
 
 
 def _from_position(
-    services: Services, request: falcon.Request, response: falcon.Response, form: str | None, last: str | None
+    services: QueryServices, request: falcon.Request, response: falcon.Response, form: str | None, last: str | None
 ) -> None:
     """Answer with the messages that were stored after a position, as events, as NDJSON or as a JSON page.
 
     `form` is the preferred media type. `last` is the Last-Event-ID of a client that reconnects, and takes precedence
     over the position in the parameters.
     """
-    params = query.options(request.params)
+    params = search_params.options(request.params)
     name = "since" if "since" in params else "position"
     if params.keys() >= {"position", "since"}:
         raise RequestError("since is the earlier name of position: give one of them, such as position=now")
     if form in (EVENTS, coding.NDJSON):
-        query.refuse_unknown(params, feed.STREAM_PARAMETERS, f" with {name} for {form}")
+        query_string.refuse_unknown(params, feed.STREAM_PARAMETERS, f" with {name} for {form}")
     else:
-        query.refuse_unknown(params, feed.PAGE_PARAMETERS, f" with {name}")
+        query_string.refuse_unknown(params, feed.PAGE_PARAMETERS, f" with {name}")
 
     seal = request.context.seal()  # It decodes the position of this client, and encodes the next one.
     position = feed.position(last, "Last-Event-ID", seal) if last else feed.position(params[name], name, seal)
@@ -141,7 +122,7 @@ def _from_position(
         stream(request, response, reader.lines(lambda: response.set_header("X-Truncated", "true")), services.streams)
         return
 
-    limit = query.limit(params)
+    limit = search_params.limit(params)
     wait_s = feed.wait_s(params)
     page = reader.page(limit)
     if wait_s and not (page.entries or page.truncated):
@@ -156,7 +137,7 @@ def _from_position(
     response.append_link(f"/v1/messages?{urlencode({**request.params, name: following}, doseq=True)}", "next")
 
     messages = list(reader.presenter.bodies(page.entries))
-    wanted = query.Query(search=reader.search, given=request.params)
+    wanted = search_params.Query(search=reader.search, given=request.params)
     # Only a reader's first request gets the hints that cost requests to the nodes, because it may poll often.
     if position in (BEGINNING, NOW):
         advice = members_of(
@@ -165,12 +146,12 @@ def _from_position(
     else:
         advice = members_of(answers.for_poll(services, wanted))
     unmatched = reader.unmatched if stages_of(reader.search) else msgspec.UNSET
-    answer = schema.MessagePage(messages, following, page.more, page.truncated or msgspec.UNSET, unmatched, **advice)
+    answer = MessagePage(messages, following, page.more, page.truncated or msgspec.UNSET, unmatched, **advice)
     response.data = msgspec.json.encode(answer)
 
 
 def _feed(
-    services: Services, request: falcon.Request, position: str, params: dict[str, str], *, is_live: bool
+    services: QueryServices, request: falcon.Request, position: str, params: dict[str, str], *, is_live: bool
 ) -> feed.Feed:
     must_end = request.context.must_end
     if is_live:
@@ -179,8 +160,8 @@ def _feed(
         services.client,
         services.subscriptions,
         position,
-        query.search(request.params, has_topics=services.has_topics, formats=services.formats),
-        extras=query.extras(params),
+        search_params.search(request.params, has_topics=services.has_topics, formats=services.formats),
+        extras=search_params.extras(params),
         default_topic=services.default_topic,
         seal=request.context.seal(),
         must_end=must_end,
@@ -189,70 +170,51 @@ def _feed(
     )
 
 
-def _page(services: Services, request: falcon.Request, response: falcon.Response, wanted: query.Query) -> None:
+def _page(
+    services: QueryServices, request: falcon.Request, response: falcon.Response, wanted: search_params.Query
+) -> None:
     """Answer with one JSON page. A search may need several replies of the nodes to fill it."""
     limit = wanted.limit
     context = request.context
     with DividedScan(services.client, wanted.request(limit), Page, context.timing, wanted=limit) as scan:
-        page = responses.fill_page(scan, limit, context.must_end) if wanted.search else next(scan)
+        page = paging.fill_page(scan, limit, context.must_end) if wanted.search else next(scan)
     response.set_header("X-Logging-Node", page.node)
     messages = list(_presenter(services, wanted).bodies(page.entries))
     outcome = SearchOutcome(bool(messages), page.next, scan.is_readable, scan.omits_nothing)
     advice = members_of(answers.for_search(services, wanted, outcome, context.must_end))
-    answer = schema.MessagePage(messages, page.next, unmatched=scan.unmatched(page.next), **advice)
+    answer = MessagePage(messages, page.next, unmatched=scan.unmatched(page.next), **advice)
     response.data = msgspec.json.encode(answer)
     if page.next:
         response.append_link(f"/v1/messages?{wanted.following(page.next)}", "next")
 
 
-def _everything(services: Services, request: falcon.Request, response: falcon.Response, wanted: query.Query) -> None:
+def _everything(
+    services: QueryServices, request: falcon.Request, response: falcon.Response, wanted: search_params.Query
+) -> None:
     """Stream all matches as NDJSON. The first page is read before the status is sent, so that its errors get one."""
     scan = DividedScan(services.client, wanted.request(), Page, request.context.timing)
     first = next(scan)  # no split runs ahead before the next page is requested
     presenter = _presenter(services, wanted)
     response.set_header("X-Logging-Node", first.node)
     response.content_type = coding.NDJSON
-    stream(request, response, responses.ndjson(scan, first, presenter), services.streams)
+    stream(request, response, paging.ndjson(scan, first, presenter), services.streams)
 
 
-def _follow(services: Services, request: falcon.Request, response: falcon.Response, last: str | None) -> None:
+def _follow(services: QueryServices, request: falcon.Request, response: falcon.Response, last: str | None) -> None:
     """Send new messages as server-sent events, beginning after the message `last` or `after`, if one is given."""
-    params = query.options(request.params)
-    query.refuse_unknown(params, ("after", "with", *query.SEARCH), f" for {EVENTS}")
+    params = search_params.options(request.params)
+    query_string.refuse_unknown(params, ("after", "with", *search_params.SEARCH), f" for {EVENTS}")
     given = last or params.get("after")
-    after = query.message_id(given, "Last-Event-ID" if last else "after") if given else None
+    after = query_string.message_id(given, "Last-Event-ID" if last else "after") if given else None
     reader = _feed(services, request, NOW, params, is_live=True)
     chunks = events.by_id(reader, after=after, reconnected=last is not None, check_interval_s=services.check_interval_s)
     _send_events(services, request, response, chunks)
 
 
 def _send_events(
-    services: Services, request: falcon.Request, response: falcon.Response, chunks: Generator[bytes, None, None]
+    services: QueryServices, request: falcon.Request, response: falcon.Response, chunks: Generator[bytes, None, None]
 ) -> None:
     response.content_type = EVENTS
     response.cache_control = ["no-store"]
     response.set_header("X-Accel-Buffering", "no")  # else nginx holds events back until 4 KiB have come
     stream(request, response, events.with_refusal(chunks), services.streams)
-
-
-def stream(
-    request: falcon.Request,
-    response: falcon.Response,
-    chunks: Generator[bytes, None, None],
-    streams: responses.StreamSemaphore | None,
-) -> None:
-    """Stream chunks, as gzip if the client asks for it; nothing for HEAD, whose response has no length either.
-
-    Raises:
-        OverloadError: `streams` admits no further stream. If `streams` is None, this stream is not counted.
-    """
-    if request.method == "HEAD":
-        response.stream = iter(())
-        return
-    if streams:
-        streams.admit()
-    compress = coding.accepts(request.get_header("Accept-Encoding"), coding.GZIP)
-    release = streams.release if streams else lambda: None
-    response.stream = responses.Stream(coding.compressed(chunks) if compress else chunks, release)
-    if compress:  # only now: an error in the first chunk is answered without a coding
-        response.set_header("Content-Encoding", coding.GZIP)

@@ -10,10 +10,9 @@ from common.query import reference
 from common.query.completion import complete
 from common.query.outline import outline
 from common.query.syntax.conditions import QUERY_CHARACTERS
-from facade.api import json_body
-from facade.api.services import Services
-from facade.query import selection as query
+from facade.api import json_body, query_string
 from facade.query.advisor import suggestions
+from facade.query.services import QueryServices
 
 
 class LanguageEntry(Struct, frozen=True):
@@ -34,26 +33,26 @@ class Language(Struct, frozen=True):
     scalars: Annotated[list[LanguageEntry], Meta(description="The functions of formulas")]
 
 
-def get_outline(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+def get_outline(services: QueryServices, request: falcon.Request, response: falcon.Response) -> None:
     text = _query_of(request)
     with suggestions.correcting(services, {"q": text}, request.context.must_end, reads_stages=True):
         json_body.answer(response, outline(text, has_topics=services.has_topics, formats=services.formats))
 
 
-def get_completions(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+def get_completions(services: QueryServices, request: falcon.Request, response: falcon.Response) -> None:
     json_body.answer(response, complete(_query_of(request), has_topics=services.has_topics, formats=services.formats))
 
 
-def get_language(_services: Services, request: falcon.Request, response: falcon.Response) -> None:
-    query.refuse_unknown(request.params, (query.TOPIC,))
+def get_language(_services: QueryServices, request: falcon.Request, response: falcon.Response) -> None:
+    query_string.refuse_unknown(request.params, (query_string.TOPIC,))
     groups = (reference.row_stages(), reference.table_stages(), reference.aggregates(), reference.scalars())
     entries = ([LanguageEntry(*entry) for entry in group] for group in groups)
     json_body.answer(response, Language(*entries))
 
 
 def _query_of(request: falcon.Request) -> str:
-    query.refuse_unknown(request.params, ("q", query.TOPIC))
-    text = query.single({"q": request.params.get("q", "")})["q"]
+    query_string.refuse_unknown(request.params, ("q", query_string.TOPIC))
+    text = query_string.single({"q": request.params.get("q", "")})["q"]
     if len(text) > QUERY_CHARACTERS:
         raise QueryError(f"a query has at most {QUERY_CHARACTERS} characters", QUERY_CHARACTERS)
     return text

@@ -20,17 +20,16 @@ from common.query.plan import SEARCH_STAGES, StagedQuery, combined
 from common.query.protocol.search import encoded_search, staged_of, stages_of
 from common.query.protocol.tables import PLAN_CHARACTERS, Answer, Tabulate, Tabulated, encoded_plan
 from common.query.tree import EVERYTHING
-from facade.api import topics
-from facade.api.responses import CHUNK_BYTES
-from facade.api.schema import TableBody
-from facade.api.services import Services
-from facade.query import selection as query
+from facade.api import query_string, topics
+from facade.api.responses import CHUNK_BYTES, stream
+from facade.query import search_params
 from facade.query.advisor import answers, suggestions
 from facade.query.advisor.findings import members_of
 from facade.query.client.tables import tabulate
-from facade.query.handlers import stream
+from facade.query.schema import TableBody
+from facade.query.services import QueryServices
 
-PARAMETERS = ("step", "tz", "from", "to", *query.SEARCH)
+PARAMETERS = ("step", "tz", "from", "to", *search_params.SEARCH)
 DEFAULT_QUERY = "| stats count()"
 FORM = "application/x-www-form-urlencoded"
 BODY_BYTES = 65_536
@@ -42,45 +41,45 @@ _decode_body = msgspec.json.Decoder(dict[str, str | int | float | list[str] | No
 class TableQuestion(NamedTuple):
     """What a client asks: which messages, the parsed query, and the request to a node."""
 
-    messages: query.Query
+    messages: search_params.Query
     table: TableQuery
     request: Tabulate
 
 
-def get(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+def get(services: QueryServices, request: falcon.Request, response: falcon.Response) -> None:
     _answer(services, request, response, request.params)
 
 
-def post(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+def post(services: QueryServices, request: falcon.Request, response: falcon.Response) -> None:
     """Like `get`, with further parameters in a JSON object or a form."""
     in_body = _parameters_in(request.bounded_stream.read(BODY_BYTES + 1))
-    if twice := sorted(in_body.keys() & request.params.keys() - {query.TOPIC}):
+    if twice := sorted(in_body.keys() & request.params.keys() - {query_string.TOPIC}):
         raise RequestError(f"{twice[0][:40]} is given both in the URL and in the body")
-    if query.TOPIC in in_body:
-        services = services.within(topics.named_in_body(services, request, query.topic_names(in_body)))
+    if query_string.TOPIC in in_body:
+        services = services.within(topics.named_in_body(services, request, query_string.topic_names(in_body)))
     request.context.parameters = {**request.params, **in_body}
     _answer(services, request, response, request.context.parameters)
 
 
 def parse(
-    parameters: query.Parameters, *, has_topics: bool = False, formats: FormatCatalog | None = None
+    parameters: query_string.Parameters, *, has_topics: bool = False, formats: FormatCatalog | None = None
 ) -> TableQuestion:
     """What the parameters ask for. If `q` is repeated, the last one has the table, and the others narrow its search.
 
     Raises:
         RequestError: a parameter is unknown or not valid; the error names it and what is allowed.
     """
-    query.refuse_unknown(parameters, PARAMETERS)
-    given = query.options(parameters)
+    query_string.refuse_unknown(parameters, PARAMETERS)
+    given = search_params.options(parameters)
     step = given.get("step") or "all"
-    step_ms = 0 if step == "all" else query.step(step)
-    tz = query.time_zone(given)
-    *narrowing, text = query.as_list(parameters.get("q", DEFAULT_QUERY))
+    step_ms = 0 if step == "all" else search_params.step(step)
+    tz = query_string.time_zone(given)
+    *narrowing, text = query_string.as_list(parameters.get("q", DEFAULT_QUERY))
     table = parse_table(text, step_ms=step_ms, tz=tz, has_topics=has_topics, formats=formats)
 
     # Join the search of the other parameters with the part of the last query that selects messages.
     selection = {name: value for name, value in parameters.items() if name not in ("step", "tz")}
-    wanted = query.parse(selection | {"q": narrowing}, has_topics=has_topics, formats=formats)
+    wanted = search_params.parse(selection | {"q": narrowing}, has_topics=has_topics, formats=formats)
     narrowed = staged_of(wanted.search)
     whole = combined([narrowed if narrowed.stages else narrowed.condition, table.search])
     if isinstance(whole, StagedQuery) and whole.is_too_long:
@@ -97,7 +96,7 @@ def parse(
     return TableQuestion(wanted, table, request)
 
 
-def _parameters_in(body: bytes) -> query.Parameters:
+def _parameters_in(body: bytes) -> query_string.Parameters:
     """The parameters in a body. Its media type is ignored, because `curl -d` calls JSON a form."""
     if len(body) > BODY_BYTES:
         raise TooLargeError(f"the body has over {BODY_BYTES} bytes, which is the limit")
@@ -122,7 +121,9 @@ def _parameters_in(body: bytes) -> query.Parameters:
     return {name: values[0] if len(values) == 1 else values for name, values in lists.items()}
 
 
-def _answer(services: Services, request: falcon.Request, response: falcon.Response, given: query.Parameters) -> None:
+def _answer(
+    services: QueryServices, request: falcon.Request, response: falcon.Response, given: query_string.Parameters
+) -> None:
     """Compute the table that the parameters ask for. One page is sent whole, and several are streamed."""
     context = request.context
     with suggestions.correcting(services, given, context.must_end, reads_stages=True):
@@ -145,7 +146,11 @@ def _answer(services: Services, request: falcon.Request, response: falcon.Respon
 
 
 def _without_rows(
-    services: Services, question: TableQuestion, given: query.Parameters, answer: Answer, must_end: Callable[[], bool]
+    services: QueryServices,
+    question: TableQuestion,
+    given: query_string.Parameters,
+    answer: Answer,
+    must_end: Callable[[], bool],
 ) -> TableBody:
     plan = question.table.plan
     columns = list(plan.schema().shown)
@@ -162,7 +167,7 @@ def _without_rows(
 
 
 def _chunks(
-    services: Services, without_rows: TableBody, pages: Sequence[Tabulated], memory: ExitStack
+    services: QueryServices, without_rows: TableBody, pages: Sequence[Tabulated], memory: ExitStack
 ) -> Generator[bytes, None, None]:
     """The JSON of a table. Its rows are copied as the node has encoded them.
 

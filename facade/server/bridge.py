@@ -11,7 +11,7 @@ from wsgiref.types import StartResponse, WSGIEnvironment
 from common.settings import Limits
 from common.telemetry import request_context
 from facade import problem
-from facade.routes import error_response
+from facade.features import error_response
 from facade.scheduler import CONNECTION_CLOSED, Scheduler
 from facade.server.parser import Rejection, limits_for, query_in_utf_8
 

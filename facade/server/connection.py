@@ -24,8 +24,8 @@ from common.telemetry import logs, request_context
 from facade import problem
 from facade.api.responses import Stream
 from facade.api.websocket import UPGRADE
+from facade.features import error_response, route_of
 from facade.peer import PEER, HttpPeer
-from facade.routes import error_response, route_of
 from facade.scheduler import CONNECTION_CLOSED, Scheduler
 from facade.server.parser import Parser, Rejection
 

@@ -16,7 +16,7 @@ import structlog
 from common.errors import FatalError
 from common.security.tokens import Scope
 from common.settings import Limits
-from facade.routes import ROUTES
+from facade.features import ROUTES
 from facade.scheduler import Event, Scheduler
 from facade.server.connection import Connection
 from facade.server.parser import BODY_SLOTS, DEFAULT, Rejection

@@ -13,14 +13,12 @@ import msgspec
 import structlog
 
 from common import VERSION, ids
-from common.alerts.protocol import AlertReport, InspectAlerts
 from common.client.health import NodeCounts
 from common.errors import ForeignError
 from common.protocol.admin import HEALTH, Health, Inspect, LeaseInfo, Leases, ListLeases, Report, TopicReport
 from common.protocol.identity import Profile
 from common.protocol.messages import Lookup, LookupResult
 from common.telemetry.metrics import quantile
-from facade.alerts.status import AlertInquiry, AlertStatus, alert_warnings, why_unevaluated
 from facade.client.client import Client
 from facade.scheduler import SingleFlight
 from facade.status import recovery, topics
@@ -42,6 +40,7 @@ from facade.status.judgement import (
     sealing_warnings,
     why_not_safe,
 )
+from facade.status.part import StatusPart
 from facade.status.schema import (
     ClusterStatus,
     HazelcastStatus,
@@ -149,6 +148,7 @@ class StatusCollector:
 
     Args:
         client: has the registries, and knows what this facade observed of each node.
+        parts: what features add to the status.
         own: host:port of this facade.
         settings: the `Config.shared` of this facade, which are compared with those of the logging nodes.
         warnings: about unprotected interfaces of this facade, which precede those about the cluster.
@@ -161,13 +161,14 @@ class StatusCollector:
 
     Attributes:
         last: the last status, without events; None before the first collection.
-        topics, alerts: the state of the topics and of the alert rules at the last collection.
+        topics: the state of the topics at the last collection.
     """
 
     def __init__(
         self,
         client: Client,
         *,
+        parts: Sequence[StatusPart] = (),
         own: str = "",
         settings: Mapping[str, str] | None = None,
         warnings: Sequence[str] = (),
@@ -191,7 +192,7 @@ class StatusCollector:
         self.request_rate = RequestRate()
         self.last: ClusterStatus | None = None
         self.topics: list[TopicReport] = []
-        self.alerts = AlertStatus()
+        self.parts = parts
         self._events: deque[StatusEvent] = deque(maxlen=EVENTS)
         self._shared = SingleFlight(self._scheduler, self._with_events, clock=clock)
         self._since: dict[str, _ObservedStatus] = {}  # by address
@@ -205,10 +206,6 @@ class StatusCollector:
         self._ask_reports: Inquiry[Report] = inquiry(Inspect(), Report, silence_s=SILENCE_S)
         # A late answer says little about a clock.
         self._ask_healths: Inquiry[LookupResult] = inquiry(Lookup(name=HEALTH), LookupResult, silence_s=answer_s)
-        self._ask_alerts = AlertInquiry(
-            client, inquiry(InspectAlerts(), AlertReport, silence_s=SILENCE_S), answer_s=answer_s, clock=clock
-        )
-        self._has_alerts = False  # according to the last reports of logging nodes
         self._foreign: dict[str, ForeignError] = {}  # the refusals of this collection, by address
         self._collected_fingerprint: object = None  # as it was at the last collection
         self._quiet_until_s = float("-inf")
@@ -261,12 +258,11 @@ class StatusCollector:
         addresses.extend(registries)
         listed = {lease.address for lease in self._leases.values() if lease.listed and lease.alive}
         listed.update(registries)
-        # Healths and alerts are asked in the background, so that the three inquiries share one waiting time.
+        # Healths and the parts of features are asked in the background, so that all inquiries share one waiting time.
         logging_addresses = [lease.address for lease in self._leases_of(LOGGING)]
         pending_healths = self._scheduler.started(partial(self._ask_healths.replies, logging_addresses))
         messages_addresses = [lease.address for lease in self._leases_of(MESSAGES)]
-        ask_alerts = partial(self._ask_alerts.status, messages_addresses, listed)
-        pending_alerts = self._scheduler.started(ask_alerts) if self._has_alerts else None
+        pending_parts = [part.begin(messages_addresses, listed) for part in self.parts]
         self._ask_reports.silence_s = SINGLE_SILENCE_S if self._is_single_host() else SILENCE_S
         answers = self._ask_reports.replies(addresses, listed=listed)
         healths = self._scheduler.wait(pending_healths)
@@ -280,14 +276,8 @@ class StatusCollector:
         reports = {node.address: answers[node.address].reply for node in nodes if node.address in answers}
         profiles = {address: answer.reply.profile for address, answer in answers.items() if answer.reply.profile}
 
-        if reports:
-            self._has_alerts = any(report.has_alerts for report in reports.values())
-        if pending_alerts:
-            self.alerts = self._scheduler.wait(pending_alerts)
-        elif self._has_alerts:  # This collection is the first to learn that there are rules.
-            self.alerts = ask_alerts()
-        else:
-            self.alerts = AlertStatus()
+        for finish_part in pending_parts:
+            finish_part(reports)
 
         verdict = self._judge(nodes, reports, profiles, registry_answers=bool(registries))
 
@@ -344,7 +334,7 @@ class StatusCollector:
                 *member_warnings(steady),
                 *feeder_warnings(nodes, steady),
                 *map_warnings(reports),
-                *alert_warnings(self.alerts, self._now_ms()),
+                *(warning for part in self.parts for warning in part.warnings()),
             ],
             events=[],
         )
@@ -364,8 +354,9 @@ class StatusCollector:
         one_copy = self._is_single_host() and not conflicts and is_one_copy(nodes, registry_answers=registry_answers)
         if problem and not one_copy:
             return _Verdict(safe=False, one_copy=False, reason=problem)
-        if alert_problem := why_unevaluated(self.alerts):
-            return _Verdict(safe=False, one_copy=False, reason=alert_problem)
+        for part in self.parts:
+            if reason := part.why_not_safe():
+                return _Verdict(safe=False, one_copy=False, reason=reason)
         if one_copy:
             return _Verdict(safe=False, one_copy=True, reason=ONE_COPY)
         return _Verdict(safe=True, one_copy=False, reason=SAFE)

@@ -10,7 +10,6 @@ from prometheus_client.registry import Collector
 
 from common.cluster.topic_metrics import topic_metrics
 from common.telemetry.metrics import RequestMetrics, gauges, new_registry
-from facade.alerts.status import alert_metrics
 from facade.client.client import Client
 from facade.status.collector import StatusCollector
 
@@ -117,7 +116,7 @@ def _of_client(client: Client) -> Iterator[Metric]:
 
 
 def _of_cluster(collector: StatusCollector) -> Iterator[Metric]:
-    """From the last status: the number of warnings, the clock and the disk of each node, the topics and the alerts."""
+    """From the last status: the number of warnings, each node's clock and disk, the topics and the features."""
     status = collector.last
     if status:
         yield GaugeMetricFamily(
@@ -133,4 +132,5 @@ def _of_cluster(collector: StatusCollector) -> Iterator[Metric]:
     }
     yield from gauges(_NODE_GAUGES, "node", rows)
     yield from topic_metrics(collector.topics)
-    yield from alert_metrics(collector.alerts)
+    for part in collector.parts:
+        yield from part.metrics()

@@ -10,10 +10,10 @@ from msgspec import structs
 
 from common import ids
 from common.cluster.settings import LIMIT_KEYS, UNDECLARED, as_written, differences, settings_in_force, spell_limit
-from common.config import Config, TopicSettings
 from common.protocol.admin import AbsentHost, ConfirmedLimit, Report, TopicReport
 from common.protocol.messages import State
-from common.topics import shown_name
+from common.settings import CoreConfig
+from common.topics import TopicSettings, shown_name
 from facade.status.judgement import describe_difference, some_names, words
 from facade.status.schema import TopicStatus
 
@@ -86,7 +86,7 @@ def statuses(topics: Sequence[TopicReport]) -> list[TopicStatus]:
     ]
 
 
-def cluster_command(settings: Config, path: Path, arguments: Sequence[str]) -> str:
+def cluster_command(settings: CoreConfig, path: Path, arguments: Sequence[str]) -> str:
     """A command line of `threefold cluster` that finds the cluster whose configuration file is at `path`."""
     if settings.serve.host:
         return plain_command([*arguments, "--data", str(path.absolute().parent)])

@@ -12,11 +12,13 @@ from common.client.discovery import Discovery
 from common.client.log import RetryPolicy
 from common.protocol.content import Message
 from common.protocol.messages import Lookup
-from facade.api.documents import client_limits, facade_documents
+from facade.api.documents import facade_documents
 from facade.api.responses import StreamSemaphore
 from facade.api.running import RunningQueries
 from facade.app import create_app
+from facade.assembly import client_limits
 from facade.client.client import Client
+from facade.features import status_parts
 from facade.ingest.encoding.maker import MessageMaker
 from facade.ingest.sink import Sink
 from facade.query.client.subscriptions import Subscriptions
@@ -94,7 +96,7 @@ class MemorySystem:
         self.transport = MemoryTransport(handlers, sleep=self.advance)
         self._threaded = threaded
         self.client = self.new_client()
-        self.collector = StatusCollector(self.client)
+        self.collector = StatusCollector(self.client, parts=status_parts(self.client))
         self.metrics = FacadeMetrics(self.collector)
 
     def new_client(self):

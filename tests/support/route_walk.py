@@ -11,7 +11,7 @@ from urllib.parse import parse_qs, quote, urlencode
 from common import ids
 from common.protocol.content import UUID, Message
 from facade.api.page import PAGES
-from facade.routes import ROUTES
+from facade.features import ROUTES
 
 BEGIN_MS = ids.now_ms() - 36 * 3_600_000  # so that the summary of `GET /facade` stays `1 day ago`
 

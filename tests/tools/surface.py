@@ -14,7 +14,7 @@ import click
 import msgspec
 
 from common import config
-from facade.api import openapi
+from facade import openapi
 from scripts import api, cli, client
 from scripts.client import api as earlier_api
 from scripts.launcher.processes import ROOT

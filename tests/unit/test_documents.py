@@ -16,7 +16,7 @@ from common.query import sources
 from common.telemetry.request_context import REQUEST_ID_CHARACTERS
 from facade import problem
 from facade.__main__ import main as facade_main
-from facade.api.openapi import OPERATIONS
+from facade.openapi import OPERATIONS
 from facade.server.connection import IDLE_S
 from facade.status.schema import StatusEvent
 from nodes.__main__ import main as nodes_main

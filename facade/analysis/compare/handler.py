@@ -22,17 +22,18 @@ from facade.analysis.compare.counting import ClusterSource, Period
 from facade.analysis.compare.model import FEWEST_MATCHES, LEAST_RATIO, Against, Model, Shares
 from facade.analysis.compare.ranking import Candidate, Ranking
 from facade.analysis.compare.statistics import CLEAR, MatchCounts, excess_score
-from facade.api.schema import Advised
-from facade.api.services import Services
+from facade.api import query_string
 from facade.client.client import Client
-from facade.query import selection as query
+from facade.query import search_params
 from facade.query.advisor import answers, suggestions
 from facade.query.advisor.answers import SearchOutcome
 from facade.query.advisor.findings import members_of
 from facade.query.client.scans import DividedScan
+from facade.query.schema import Advised
+from facade.query.services import QueryServices
 
 OWN_PARAMETERS = ("against", "top", "by")
-PARAMETERS = (*OWN_PARAMETERS, "from", "to", *query.SEARCH)
+PARAMETERS = (*OWN_PARAMETERS, "from", "to", *search_params.SEARCH)
 TOP = 10  # A response has at most this many findings by default.
 EARLIER_LENGTHS = 3  # The time before is this many times as long as the range. A longer one adds little certainty.
 SHORTEST_EARLIER_MS = 600_000
@@ -86,14 +87,14 @@ class Comparison(Advised, frozen=True):
 class CompareQuestion(NamedTuple):
     """What a client asks: the selection, whether the time before counts, and the limit on the findings."""
 
-    messages: query.Query
+    messages: search_params.Query
     uses_history: bool
     top: int
     by_kind: bool = False
 
 
 @suggestions.corrects_errors
-def compare_messages(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+def compare_messages(services: QueryServices, request: falcon.Request, response: falcon.Response) -> None:
     client = services.client
     context = request.context
     has_topics = services.has_topics
@@ -112,13 +113,13 @@ def compare_messages(services: Services, request: falcon.Request, response: falc
 
 
 def parse(
-    parameters: query.Parameters, *, has_topics: bool = False, formats: FormatCatalog | None = None
+    parameters: query_string.Parameters, *, has_topics: bool = False, formats: FormatCatalog | None = None
 ) -> CompareQuestion:
     """What the parameters ask for; raises RequestError."""
-    query.refuse_unknown(parameters, PARAMETERS)
-    given = query.options(parameters)
+    query_string.refuse_unknown(parameters, PARAMETERS)
+    given = search_params.options(parameters)
     selection = {name: value for name, value in parameters.items() if name not in OWN_PARAMETERS}
-    wanted = query.parse(selection, has_topics=has_topics, formats=formats)
+    wanted = search_params.parse(selection, has_topics=has_topics, formats=formats)
     against = given.get("against", "both")
     if against not in ("both", "others"):
         raise RequestError(f"against must be both or others, not {against[:40]!r}")
@@ -127,7 +128,7 @@ def parse(
     by = given.get("by") or "pattern"
     if by not in ("pattern", "kind"):
         raise RequestError(f"for a comparison, by must be pattern or kind, not {by[:40]!r}")
-    return CompareQuestion(wanted, against == "both", query.number(given, "top", TOP), by_kind=by == "kind")
+    return CompareQuestion(wanted, against == "both", query_string.number(given, "top", TOP), by_kind=by == "kind")
 
 
 def compare(client: Client, question: CompareQuestion, source: ClusterSource, timing: Timing) -> Comparison:

@@ -39,18 +39,18 @@ from facade.analysis.sources.remedies import (
 from facade.analysis.sources.sample import CONTAINER_FIELDS, FILE_FIELDS, SampledLine, sampled_lines
 from facade.analysis.sources.senders import misdated_lines, service_remedy, zone_remedy
 from facade.analysis.sources.uncollected import UncollectedLog, find_uncollected
-from facade.api import responses
-from facade.api.schema import Advised
-from facade.api.services import Services
+from facade.api import query_string
 from facade.ingest.turns import Turns
-from facade.query import selection as query
+from facade.query import paging, search_params
 from facade.query.advisor import answers, suggestions
 from facade.query.advisor.answers import SearchOutcome
 from facade.query.advisor.findings import members_of
 from facade.query.client.scans import DividedScan
 from facade.query.client.tables import tabulate
+from facade.query.schema import Advised
+from facade.query.services import QueryServices
 
-PARAMETERS = ("top", "from", "to", *query.SEARCH)
+PARAMETERS = ("top", "from", "to", *search_params.SEARCH)
 TOP = 100  # A response lists this many sources by default.
 SAMPLE_LINES = 50
 SAMPLES_AT_ONCE = 4
@@ -113,12 +113,12 @@ class _SourceCounts:
 
 
 @suggestions.corrects_errors
-def list_sources(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+def list_sources(services: QueryServices, request: falcon.Request, response: falcon.Response) -> None:
     context = request.context
-    query.refuse_unknown(request.params, PARAMETERS)
-    top = query.number(query.options(request.params), "top", TOP)
+    query_string.refuse_unknown(request.params, PARAMETERS)
+    top = query_string.number(search_params.options(request.params), "top", TOP)
     selection = {name: value for name, value in request.params.items() if name != "top"}
-    wanted = query.parse(selection, has_topics=services.has_topics, formats=services.formats)
+    wanted = search_params.parse(selection, has_topics=services.has_topics, formats=services.formats)
     answer = SourceSurvey(services, wanted, context.timing, context.must_end).answer(top)
     findings = answers.for_search(services, wanted, SearchOutcome(answer.messages > 0), context.must_end)
     response.data = msgspec.json.encode(replace(answer, **members_of(findings)))
@@ -127,7 +127,9 @@ def list_sources(services: Services, request: falcon.Request, response: falcon.R
 class SourceSurvey:
     """Answers one request; raises UnavailableError and RequestError."""
 
-    def __init__(self, services: Services, wanted: query.Query, timing: Timing, must_end: Callable[[], bool]) -> None:
+    def __init__(
+        self, services: QueryServices, wanted: search_params.Query, timing: Timing, must_end: Callable[[], bool]
+    ) -> None:
         self._services = services
         self._client = services.client
         self._catalog = services.formats
@@ -202,9 +204,11 @@ class SourceSurvey:
         staged = staged_of(wanted.search)
         search = encoded_search(combined([staged if staged.stages else staged.condition, condition]))
         before = ids.first_id(self._counts[key].newest_ms + 1)
-        newest = query.Query(wanted.after, min(before, wanted.before or before), newest_first=True, search=search)
+        newest = search_params.Query(
+            wanted.after, min(before, wanted.before or before), newest_first=True, search=search
+        )
         with DividedScan(self._client, newest.request(SAMPLE_LINES), Page, self._timing, wanted=SAMPLE_LINES) as scan:
-            return responses.fill_page(scan, SAMPLE_LINES, self._must_end).entries
+            return paging.fill_page(scan, SAMPLE_LINES, self._must_end).entries
 
     def _query(self, key: _SourceKey) -> str:
         """The terms that tell a source from the others that were counted."""

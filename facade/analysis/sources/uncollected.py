@@ -10,9 +10,9 @@ from msgspec import Meta, Struct
 from common.query import parser
 from common.query.protocol.tables import Tabulate, encoded_plan
 from common.telemetry.metrics import Timing
-from facade.api.services import Services
-from facade.query import selection as query
+from facade.query import search_params
 from facade.query.client.tables import tabulate
+from facade.query.services import QueryServices
 
 MOST_HOSTS = 10_000
 MOST_LOGS = 2_000
@@ -45,11 +45,11 @@ class _DiscoveryReport(Struct):
 
 
 def find_uncollected(
-    services: Services, wanted: query.Query, timing: Timing, must_end: Callable[[], bool]
+    services: QueryServices, wanted: search_params.Query, timing: Timing, must_end: Callable[[], bool]
 ) -> tuple[list[UncollectedLog], list[str]]:
     """The logs in each host's latest report, and notes about what is left out. Only the topics of `wanted` apply."""
     topics = {name: value for name, value in wanted.sent.items() if name == "topic"}
-    reports = query.parse({**topics, **_REPORTS}, has_topics=services.has_topics)
+    reports = search_params.parse({**topics, **_REPORTS}, has_topics=services.has_topics)
     request = Tabulate(after=reports.after, search=reports.search, plan=encoded_plan(parser.parse_table(_TABLE).plan))
     logs: list[UncollectedLog] = []
     unlisted = 0

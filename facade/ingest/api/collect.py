@@ -8,13 +8,13 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from common.durations import NS_PER_MS
 from common.errors import KeyConflictError
-from facade.api.schema import DroppedCount
-from facade.api.services import Services
+from facade.api import query_string
 from facade.ingest.api.ingest import added_fields, timestamps_of
+from facade.ingest.api.schema import DroppedCount
+from facade.ingest.api.services import IngestServices
 from facade.ingest.api.upload import drop_conditions, open_upload_with_random_keys, other_parameters, set_dropped_header
 from facade.ingest.protocols.chunks import ChunkReader, ChunkResult
 from facade.ingest.protocols.table import Format, FormatOptions
-from facade.query import selection as query
 
 
 class CollectResult(Struct, frozen=True):
@@ -26,11 +26,11 @@ class CollectResult(Struct, frozen=True):
     dropped: DroppedCount | UnsetType = UNSET
 
 
-def post(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+def post(services: IngestServices, request: falcon.Request, response: falcon.Response) -> None:
     """Store the complete entries of each chunk. After a 503, the same request stores the rest."""
     params = other_parameters(services.topics, request, repeatable="drop")
-    query.refuse_unknown(params, ("field.NAME", "tz", "drop", "since", "parse"))
-    since_ns = query.ms_of(params["since"], "since", None) * NS_PER_MS if "since" in params else 0
+    query_string.refuse_unknown(params, ("field.NAME", "tz", "drop", "since", "parse"))
+    since_ns = query_string.ms_of(params["since"], "since", None) * NS_PER_MS if "since" in params else 0
     options = FormatOptions(
         default_fields=added_fields(request),
         timestamps=timestamps_of(params),

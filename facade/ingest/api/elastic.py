@@ -24,9 +24,9 @@ from msgspec import Meta, Struct
 
 from common.errors import KeyConflictError, MissingError, RequestError, ServiceError
 from facade.api import middleware
-from facade.api.services import Services
 from facade.client.posts import Acknowledgement, Outcome
 from facade.coding import JSON
+from facade.ingest.api.services import IngestServices
 from facade.ingest.api.upload import open_upload, reads_lines, set_headers
 from facade.ingest.filters.dropping import Dropped
 from facade.ingest.protocols import table
@@ -79,12 +79,12 @@ class BulkResponse(Struct, frozen=True):
     items: Annotated[list[Any], Meta(description="For each action, in order: its `status`, and `_id` or `error`")]
 
 
-def handshake(_services: Services, _request: falcon.Request, response: falcon.Response) -> None:
+def handshake(_services: IngestServices, _request: falcon.Request, response: falcon.Response) -> None:
     """Answer with the version of Elasticsearch whose protocol is spoken."""
     _respond(response, _CHECKS[""])
 
 
-def bulk(services: Services, request: falcon.Request, response: falcon.Response, index: str = "") -> None:
+def bulk(services: IngestServices, request: falcon.Request, response: falcon.Response, index: str = "") -> None:
     """Store the documents, and answer with a result for each action. The module's docstring explains the shippers."""
     began_s = time.monotonic()
     options = FormatOptions(reads_lines=reads_lines(request), index=index)
@@ -111,7 +111,9 @@ def bulk(services: Services, request: falcon.Request, response: falcon.Response,
         _respond(response, body)
 
 
-def other(services: Services, request: falcon.Request, response: falcon.Response, index: str, rest: str = "") -> None:
+def other(
+    services: IngestServices, request: falcon.Request, response: falcon.Response, index: str, rest: str = ""
+) -> None:
     """Store a single document, answer a shipper's check or setup, or explain that the rest of the API does not exist.
 
     `index` is the first segment of the path below /elastic, and `rest` is what follows it.
@@ -167,7 +169,9 @@ def _nodes(request: falcon.Request) -> dict[str, Any]:
     return {"cluster_name": "threefold", "nodes": {"threefold": node}}
 
 
-def _store_one(services: Services, request: falcon.Request, response: falcon.Response, action: BulkAction) -> None:
+def _store_one(
+    services: IngestServices, request: falcon.Request, response: falcon.Response, action: BulkAction
+) -> None:
     options = FormatOptions(reads_lines=reads_lines(request), index=action.target, document_id=action.id)
     with open_upload(services, request, table.ELASTIC_DOCUMENT, options) as (upload, documents):
         batch = upload.store_indexed(documents)

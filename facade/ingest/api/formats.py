@@ -7,7 +7,7 @@ import msgspec
 from msgspec import Meta, Struct
 
 from common.formats.lines.description import FormatDescription
-from facade.api.services import Services
+from facade.ingest.api.services import IngestServices
 
 
 class FormatList(Struct, frozen=True):
@@ -17,6 +17,6 @@ class FormatList(Struct, frozen=True):
     detect_formats: Annotated[bool, Meta(description="The setting `[storage] detect_formats`")] = False
 
 
-def get(services: Services, _request: falcon.Request, response: falcon.Response) -> None:
+def get(services: IngestServices, _request: falcon.Request, response: falcon.Response) -> None:
     catalog = services.sink.formats
     response.data = msgspec.json.encode(FormatList(dict(catalog.configured), catalog.detects))

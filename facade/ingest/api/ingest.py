@@ -12,10 +12,10 @@ from common.errors import CrossSiteError, RequestError, ServiceError, TooLargeEr
 from common.formats.timestamps import Timestamps
 from common.times import zone_of
 from facade import problem
-from facade.api import middleware
-from facade.api.schema import DroppedCount
-from facade.api.services import Services
+from facade.api import middleware, query_string
 from facade.auth.origins import is_of_browser
+from facade.ingest.api.schema import DroppedCount
+from facade.ingest.api.services import IngestServices
 from facade.ingest.api.upload import SYSLOG_NG, drop_conditions, other_parameters, reads_lines, store_batch
 from facade.ingest.protocols import table, urlencoded
 from facade.ingest.protocols.inference import Inference
@@ -23,7 +23,7 @@ from facade.ingest.protocols.logfile import LineCounts
 from facade.ingest.protocols.table import Format, FormatOptions
 from facade.ingest.records import MemberNames
 from facade.ingest.sending.batch import BatchOutcome
-from facade.query import selection as query
+from facade.query import search_params
 
 PARAMETERS = ("field.NAME", "tz", "msg_field", "time_field", "parse", "drop")
 
@@ -40,16 +40,18 @@ class IngestCount(Struct, frozen=True):
     unmatched: Annotated[int, Meta(description="Number of records that do not fit their format")] | UnsetType = UNSET
 
 
-def post(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+def post(services: IngestServices, request: falcon.Request, response: falcon.Response) -> None:
     """Store the records of the body, and answer with their number."""
     params = other_parameters(services.topics, request, repeatable="drop")
-    query.refuse_unknown(params, PARAMETERS)
+    query_string.refuse_unknown(params, PARAMETERS)
     if request.get_header("Idempotency-Key") is not None:
         raise RequestError(
             "/v1/ingest has no Idempotency-Key; use /v1/messages or `threefold send --parse --retry 60s`"
         )
     timestamps = timestamps_of(params)
-    member_names = MemberNames(query.field_name(params, "msg_field"), query.field_name(params, "time_field"))
+    member_names = MemberNames(
+        search_params.field_name(params, "msg_field"), search_params.field_name(params, "time_field")
+    )
     counts = LineCounts()
     options = FormatOptions(
         request.content_type,
@@ -63,21 +65,21 @@ def post(services: Services, request: falcon.Request, response: falcon.Response)
     _respond(request, response, store_batch(services, request, response, table.DETECTED, options), counts)
 
 
-def get(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+def get(services: IngestServices, request: falcon.Request, response: falcon.Response) -> None:
     """Store the record that Python's HTTPHandler puts into the query, unless it is told to use POST."""
     if request.method != "GET" or not urlencoded.is_of_handler(request.params):
         raise falcon.HTTPMethodNotAllowed(["POST"])
     if is_of_browser(request.get_header):  # any page can cause a GET, without revealing its origin
         raise CrossSiteError("a browser must use POST to store messages")
     params = _without_topic(request) if any(services.topics) else request.params
-    form = {name: value for name, value in query.single(params).items() if not name.startswith("field.")}
+    form = {name: value for name, value in query_string.single(params).items() if not name.startswith("field.")}
     record = Inference().of_object(urlencoded.record_in(form))
     options = FormatOptions(default_fields=added_fields(request), reads_lines=reads_lines(request))
     batch = store_batch(services, request, response, Format(lambda *_: [record]), options)
     _respond(request, response, batch, LineCounts())
 
 
-def _without_topic(request: falcon.Request) -> query.Parameters:
+def _without_topic(request: falcon.Request) -> query_string.Parameters:
     """Separate the `topic` of the URL from a record's attribute `topic`, in the query of Python's HTTPHandler.
 
     The handler appends the attributes of a record to its URL, beginning with `name`. This returns the parameters with

@@ -1,4 +1,4 @@
-"""`POST /facade` and `POST /v1/messages`."""
+"""`POST /v1/messages`: one message, or a batch."""
 
 import itertools
 from collections.abc import Iterator, Mapping
@@ -10,9 +10,10 @@ import msgspec
 from common import ids
 from common.errors import RequestError
 from common.protocol.content import NAME_CHARACTERS
-from facade.api import middleware, schema
-from facade.api.services import Services
+from facade.api import middleware, query_string
 from facade.client.posts import Acknowledgement
+from facade.ingest.api.schema import StoredMessage
+from facade.ingest.api.services import IngestServices
 from facade.ingest.api.upload import open_upload, other_parameters, set_dropped_header, set_headers
 from facade.ingest.filters.dropping import Dropped
 from facade.ingest.protocols import native, table
@@ -20,7 +21,6 @@ from facade.ingest.protocols.table import FormatOptions
 from facade.ingest.records import ExactRecord, LogRecord, MemberNames
 from facade.ingest.sending import retries
 from facade.ingest.sending.batch import BatchOutcome
-from facade.query import selection as query
 
 RESULTS_BYTES = 3_000  # Fluent Bit takes a response of over 4,096 bytes, with its headers, as a failure, and retries
 RESULTS_THAT_FIT = 80  # more results are always longer than that
@@ -29,16 +29,7 @@ FAILURES = 5  # results in a response that only counts the stored messages
 _ACCEPTED = (Acknowledgement, Dropped)  # the outcomes that are no failures
 
 
-def post_facade(services: Services, request: falcon.Request, response: falcon.Response) -> None:
-    """Store one message; the response is sent when it is stored."""
-    options = FormatOptions(request.content_type, reads_lines=False)
-    with open_upload(services, request, table.MESSAGE, options) as (upload, record):
-        record.key = native.key_of(request.get_header("Idempotency-Key"), record.key, services.maker.limits)
-        stored = upload.store_one(record, retries.same_text)
-    _acknowledge(response, stored, schema.StoredReply("success", stored.id))
-
-
-def post(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+def post(services: IngestServices, request: falcon.Request, response: falcon.Response) -> None:
     """Store one message, or a batch."""
     params = other_parameters(services.topics, request)
     key = request.get_header("Idempotency-Key")
@@ -48,7 +39,7 @@ def post(services: Services, request: falcon.Request, response: falcon.Response)
         if isinstance(parsed, (LogRecord, ExactRecord)):
             parsed.key = native.key_of(key, parsed.key, services.maker.limits)
             stored = upload.store_one(parsed, retries.same_line if member_names else None)
-            _acknowledge(response, stored, schema.StoredMessage(stored.id, ids.time_text(stored.id)))
+            acknowledge(response, stored, StoredMessage(stored.id, ids.time_text(stored.id)))
             response.status = falcon.HTTP_201  # also for a dropped one: to clients, 200 means the results of a batch
             if isinstance(stored, Acknowledgement):
                 response.location = f"/v1/messages/{stored.id}"
@@ -76,7 +67,7 @@ def _member_names(params: Mapping[str, str]) -> MemberNames | None:
     Raises:
         RequestError: a parameter is unknown or invalid, or time_field or key_field is given without msg_field.
     """
-    query.refuse_unknown(params, ("msg_field", "time_field", "key_field", "results"))
+    query_string.refuse_unknown(params, ("msg_field", "time_field", "key_field", "results"))
     if params.get("results", "all") != "all":
         raise RequestError("results must be `all`, which returns a result for every record")
     msg_field = params.get("msg_field", "")
@@ -92,7 +83,8 @@ def _member_names(params: Mapping[str, str]) -> MemberNames | None:
     return MemberNames(msg_field, time_field, key_field) if msg_field else None
 
 
-def _acknowledge(response: falcon.Response, stored: Acknowledgement | Dropped, body: msgspec.Struct) -> None:
+def acknowledge(response: falcon.Response, stored: Acknowledgement | Dropped, body: msgspec.Struct) -> None:
+    """Respond to the post of one message with `body`, and say whether it was stored, replayed or dropped."""
     if isinstance(stored, Dropped):
         set_dropped_header(response, 1)
         body = msgspec.structs.replace(body, dropped=True)

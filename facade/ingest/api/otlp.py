@@ -8,13 +8,13 @@ from google.protobuf import json_format
 from opentelemetry.proto.collector.logs.v1 import logs_service_pb2
 
 from common.errors import ServiceError
-from facade.api.services import Services
 from facade.coding import JSON, PROTOBUF, type_and_charset
+from facade.ingest.api.services import IngestServices
 from facade.ingest.api.upload import joins_lines, reads_lines, store_batch
 from facade.ingest.protocols import table
 
 
-def post(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+def post(services: IngestServices, request: falcon.Request, response: falcon.Response) -> None:
     """Store the records; the response counts those that are not valid."""
     options = table.FormatOptions(request.content_type, reads_lines(request), joins_lines=joins_lines(request))
     batch = store_batch(services, request, response, table.OTLP, options)

@@ -12,15 +12,14 @@ from common.query.cost import TimeBudget
 from common.query.dropping import parse_drop
 from common.query.tree import Condition
 from common.topics import MOST_DROP_QUERIES, shown_name
-from facade.api import topics
-from facade.api.services import Services
+from facade.api import query_string, topics
+from facade.ingest.api.services import IngestServices
 from facade.ingest.parsing.choice import FormatChoice
 from facade.ingest.protocols.table import Format, FormatOptions
 from facade.ingest.records import Item
 from facade.ingest.sending.batch import BatchOutcome
 from facade.ingest.sink import Body, Producer, Upload
 from facade.peer import PEER
-from facade.query import selection as query
 
 TENANT_HEADER = "X-Scope-OrgID"  # the tenant of Loki, which its shippers have a setting for
 DROPPED_HEADER = "X-Dropped-Records"
@@ -36,7 +35,7 @@ T = TypeVar("T")
 
 
 def store_batch(
-    services: Services,
+    services: IngestServices,
     request: falcon.Request,
     response: falcon.Response,
     body_format: Format[Iterable[Item]],
@@ -52,7 +51,7 @@ def store_batch(
 
 
 def open_upload_with_random_keys(
-    services: Services, request: falcon.Request, body_format: Format[T], options: FormatOptions
+    services: IngestServices, request: falcon.Request, body_format: Format[T], options: FormatOptions
 ) -> AbstractContextManager[tuple[Upload, T]]:
     """`Sink.open` with keys that all tokens share, so that a retry with a new token is still a replay."""
     producer = Producer("", _TopicChoice(services.topics, request).topic, request.context.timing)
@@ -60,7 +59,7 @@ def open_upload_with_random_keys(
 
 
 def open_upload(
-    services: Services, request: falcon.Request, body_format: Format[T], options: FormatOptions
+    services: IngestServices, request: falcon.Request, body_format: Format[T], options: FormatOptions
 ) -> AbstractContextManager[tuple[Upload, T]]:
     """`Sink.open` for a request."""
     return services.sink.open(
@@ -79,13 +78,13 @@ def set_dropped_header(response: falcon.Response, dropped: int) -> None:
         response.set_header(DROPPED_HEADER, str(dropped))
 
 
-def drop_conditions(services: Services, request: falcon.Request) -> tuple[Condition, ...]:
+def drop_conditions(services: IngestServices, request: falcon.Request) -> tuple[Condition, ...]:
     """The conditions of the parameter `drop`; raises RequestError."""
     given = request.params.get("drop", [])
     queries = (given,) if isinstance(given, str) else tuple(given)
     if len(queries) > MOST_DROP_QUERIES:
         raise RequestError(f"drop may be given {MOST_DROP_QUERIES} times; join queries with OR")
-    budget = TimeBudget(query.PARSE_S)  # for all queries together
+    budget = TimeBudget(query_string.PARSE_S)  # for all queries together
     conditions = []
     for number, text in enumerate(queries, 1):
         try:
@@ -119,13 +118,13 @@ def other_parameters(declared: Collection[str], request: falcon.Request, *, repe
     given = dict(request.params)
     if repeatable:
         given.pop(repeatable, None)
-    params = query.single(given)
+    params = query_string.single(given)
     if "topic" in params:
         topics.resolve(declared, request, params.pop("topic"))
     return params
 
 
-def _with_formats(services: Services, request: falcon.Request, options: FormatOptions) -> FormatOptions:
+def _with_formats(services: IngestServices, request: falcon.Request, options: FormatOptions) -> FormatOptions:
     """The options with the configured line formats, and the one that `parse` names; raises RequestError."""
     catalog = services.sink.formats
     name = str(request.params.get("parse", "auto"))
@@ -142,7 +141,7 @@ def _body(request: falcon.Request) -> Body:
     return Body(request.bounded_stream.read, request.content_length or 0, request.env.get("HTTP_CONTENT_ENCODING"))
 
 
-def _producer(services: Services, request: falcon.Request) -> Producer:
+def _producer(services: IngestServices, request: falcon.Request) -> Producer:
     """The sender of a request. For a shipper, it also has what is needed to recognise a repeat of the request."""
     context = request.context
     topic_of = _TopicChoice(services.topics, request).topic

@@ -17,9 +17,8 @@ from common.query.schema import TIME, Schema
 from common.query.stages.limit import Limit
 from common.query.stages.where import Where
 from common.query.tree import EVERYTHING, Condition, Or, terms
-from facade.api.schema import Counts
-from facade.api.services import Services
-from facade.query import selection as query
+from facade.api import query_string
+from facade.query import search_params
 from facade.query.advisor import missing, omissions, screening, suggestions, unreadable
 from facade.query.advisor.findings import (
     Ambiguity,
@@ -33,6 +32,8 @@ from facade.query.advisor.findings import (
 )
 from facade.query.advisor.lookups import range_of
 from facade.query.counts import Question
+from facade.query.schema import Counts
+from facade.query.services import QueryServices
 
 
 class SearchOutcome(NamedTuple):
@@ -50,20 +51,20 @@ class SearchOutcome(NamedTuple):
 
 
 def for_search(
-    services: Services, wanted: query.Query, outcome: SearchOutcome, must_end: Callable[[], bool]
+    services: QueryServices, wanted: search_params.Query, outcome: SearchOutcome, must_end: Callable[[], bool]
 ) -> Findings:
     findings = _mistakes(services, wanted, outcome, must_end) or _omissions(services, wanted, outcome, must_end)
     return _with_suggestion(services, wanted.sent or wanted.given, outcome, findings, must_end)
 
 
-def for_poll(services: Services, wanted: query.Query) -> Findings:
+def for_poll(services: QueryServices, wanted: search_params.Query) -> Findings:
     """Only the findings that cost no request, for a reader that may ask often."""
-    return suggestions.for_spelling(services, query.as_list(wanted.given.get("q", []))) or for_text(wanted)
+    return suggestions.for_spelling(services, query_string.as_list(wanted.given.get("q", []))) or for_text(wanted)
 
 
 def for_count(
-    services: Services,
-    parameters: query.Parameters,
+    services: QueryServices,
+    parameters: query_string.Parameters,
     question: Question,
     answer: Counts,
     outcome: SearchOutcome,
@@ -84,9 +85,9 @@ def for_count(
 
 
 def for_table(
-    services: Services,
-    parameters: query.Parameters,
-    wanted: query.Query,
+    services: QueryServices,
+    parameters: query_string.Parameters,
+    wanted: search_params.Query,
     plan: Plan,
     answer: Answer,
     *,
@@ -94,7 +95,7 @@ def for_table(
 ) -> Findings:
     findings = for_plan(services, wanted, plan, answer, must_end)
     step = str(parameters.get("step") or "all")
-    if not findings and step != "all" and query.step(step) != plan.step_ms:
+    if not findings and step != "all" and search_params.step(step) != plan.step_ms:
         findings = [Ambiguity(Pitfall.IGNORED_STEP, step)]
     # A plan that keeps all its rows shows a message without the field as null. Any other may hide it.
     lacks_values = not {"service", "host"}.isdisjoint(stored_subjects(plan.stages)) and (
@@ -107,7 +108,7 @@ def for_table(
 
 
 def for_plan(
-    services: Services, wanted: query.Query, plan: Plan, answer: Answer, must_end: Callable[[], bool]
+    services: QueryServices, wanted: search_params.Query, plan: Plan, answer: Answer, must_end: Callable[[], bool]
 ) -> Findings:
     """The findings about a table, without a suggestion."""
     wanted = replace(wanted, search=with_conditions_of(plan, wanted.search))
@@ -126,19 +127,21 @@ def for_plan(
     return for_stages(plan) or _omissions(services, wanted, outcome, must_end)
 
 
-def for_text(wanted: query.Query) -> Findings:
+def for_text(wanted: search_params.Query) -> Findings:
     """What the parameters alone show."""
     if "to" in wanted.given:
         whole = range_of(wanted.given)
         if ids.time_ms(whole.before) <= ids.time_ms(whole.after or ids.first_id(0)):
             return [Ambiguity(Pitfall.REVERSED_RANGE)]
-    ambiguity = screening.screen(wanted.search, *query.as_list(wanted.given.get("q", []))).ambiguity
+    ambiguity = screening.screen(wanted.search, *query_string.as_list(wanted.given.get("q", []))).ambiguity
     return [ambiguity] if ambiguity else []
 
 
-def for_names(services: Services, wanted: query.Query, must_end: Callable[[], bool], *, has_matches: bool) -> Findings:
+def for_names(
+    services: QueryServices, wanted: search_params.Query, must_end: Callable[[], bool], *, has_matches: bool
+) -> Findings:
     """An unknown topic, or a field that no message has."""
-    suspicions = screening.screen(wanted.search, *query.as_list(wanted.given.get("q", [])))
+    suspicions = screening.screen(wanted.search, *query_string.as_list(wanted.given.get("q", [])))
     if suspicions.topics and (findings := missing.topic(services, suspicions.topics)):
         return findings
     names = suspicions.optional_fields if has_matches else suspicions.fields
@@ -176,7 +179,7 @@ def _terms_on_stored_messages(plan: Plan) -> Iterator[Condition]:
 
 
 def _mistakes(
-    services: Services, wanted: query.Query, outcome: SearchOutcome, must_end: Callable[[], bool]
+    services: QueryServices, wanted: search_params.Query, outcome: SearchOutcome, must_end: Callable[[], bool]
 ) -> Findings:
     findings = for_text(wanted)
     if not findings and not _is_in_the_middle(wanted.given, outcome):
@@ -187,24 +190,28 @@ def _mistakes(
 
 
 def _omissions(
-    services: Services, wanted: query.Query, outcome: SearchOutcome, must_end: Callable[[], bool]
+    services: QueryServices, wanted: search_params.Query, outcome: SearchOutcome, must_end: Callable[[], bool]
 ) -> Findings:
     is_ruled_out = outcome.omits_nothing and "after" not in wanted.given  # A cursor hides a part of the range.
-    if is_ruled_out or _is_in_the_middle(wanted.given, outcome) or not any(query.as_list(wanted.given.get("q", []))):
+    if (
+        is_ruled_out
+        or _is_in_the_middle(wanted.given, outcome)
+        or not any(query_string.as_list(wanted.given.get("q", [])))
+    ):
         return []
     return omissions.for_search(services.client, wanted, must_end, has_matches=outcome.has_matches, end=outcome.end)
 
 
 def _with_suggestion(
-    services: Services,
-    parameters: query.Parameters,
+    services: QueryServices,
+    parameters: query_string.Parameters,
     outcome: SearchOutcome,
     findings: Findings,
     must_end: Callable[[], bool],
     *,
     lacks_values: bool = False,
 ) -> Findings:
-    texts = query.as_list(parameters.get("q", []))
+    texts = query_string.as_list(parameters.get("q", []))
     has_reason = findings or lacks_values or services.formats.configured or screening.may_need_suggestion(*texts)
     if not has_reason or _is_in_the_middle(parameters, outcome):
         return findings
@@ -215,7 +222,7 @@ def _with_suggestion(
     )
 
 
-def _is_in_the_middle(parameters: query.Parameters, outcome: SearchOutcome) -> bool:
+def _is_in_the_middle(parameters: query_string.Parameters, outcome: SearchOutcome) -> bool:
     """True for a response between the first and the last. Only those two get the checks of the whole range."""
     return bool(outcome.end) and "after" in parameters
 

@@ -13,11 +13,11 @@ from common.errors import QueryError
 from common.query.outline import MARK, outline
 from common.query.parser import is_pipeline
 from common.query.text import composed
-from facade.api.services import Services
-from facade.query import selection as query
+from facade.api import query_string
 from facade.query.advisor.findings import Correction
 from facade.query.advisor.guesses import CHARACTERS, CorrectedQuery, quotes
 from facade.query.advisor.lookups import StoredLog, range_of
+from facade.query.services import QueryServices
 
 BRIEF_S = 0.05  # For an answer with matches, a search of this check starts no further request after this time.
 
@@ -33,15 +33,15 @@ _TERM = re.compile(
 
 
 def correction(
-    services: Services,
-    parameters: query.Parameters,
+    services: QueryServices,
+    parameters: query_string.Parameters,
     must_end: Callable[[], bool],
     *,
     has_matches: bool | None,
     reads_stages: bool,
 ) -> Correction | None:
     """The query with both spellings; None unless that changes its matches. See `suggestions.for_answer`."""
-    *others, text = query.as_list(parameters.get("q", ""))
+    *others, text = query_string.as_list(parameters.get("q", ""))
     if text.isascii() or len(text) > CHARACTERS:
         return None
     mark = MARK if is_pipeline(text) else ""

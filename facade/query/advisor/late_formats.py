@@ -23,13 +23,13 @@ from common.query.outline import MARK, outline
 from common.query.parser import is_pipeline
 from common.query.stages.format import format_stage
 from common.query.tree import Builtin
-from facade.api.services import Services
+from facade.api import query_string
 from facade.ingest.parsing.naming import names_in
-from facade.query import selection as query
 from facade.query.advisor.findings import Correction, MissedServices
 from facade.query.advisor.guesses import CorrectedQuery, quotes
 from facade.query.advisor.guesses.formats import LEVEL_NAME, UnformattedQuery, unformatted
 from facade.query.advisor.lookups import StoredLog, range_of
+from facade.query.services import QueryServices
 
 KEPT_S = 60.0  # For so long, a check that has found nothing is not repeated for an answer that looks right.
 KEPT_CHECKS = 1_000
@@ -37,8 +37,8 @@ MOST_SEARCHES = 6  # limit on the searches for a line, in one check
 
 
 def correction(
-    services: Services,
-    parameters: query.Parameters,
+    services: QueryServices,
+    parameters: query_string.Parameters,
     must_end: Callable[[], bool],
     *,
     has_matches: bool | None,
@@ -49,7 +49,7 @@ def correction(
 
     `lacks_field` says that no message has a field which the query names. For the others, see `suggestions.for_answer`.
     """
-    *others, text = query.as_list(parameters.get("q", ""))
+    *others, text = query_string.as_list(parameters.get("q", ""))
     has_named_services = any(description.services for description in services.formats.configured.values())
     may_apply = lacks_field or has_named_services or "service" in text  # Otherwise the query is not parsed again.
     typed = unformatted(text, has_topics=services.has_topics, reads_stages=reads_stages) if may_apply else None
@@ -161,7 +161,7 @@ def _lacking_name(
 
 
 def _suggestion(
-    services: Services,
+    services: QueryServices,
     text: str,
     typed: UnformattedQuery,
     line_format: CompiledFormat,

@@ -15,11 +15,11 @@ from common.query.protocol.search import encoded_search
 from common.query.text import NOTES, folded
 from common.query.tree import Builtin, Contains, Equals
 from common.telemetry.metrics import Timing
-from facade.api.services import Services
-from facade.query import fields
-from facade.query import selection as query
+from facade.api import query_string
+from facade.query import fields, search_params
 from facade.query.advisor.guesses.draft import LogFacts
 from facade.query.client.scans import DividedScan
+from facade.query.services import QueryServices
 
 CHECK_S = 2.0  # No search of one StoredLog goes on after this time.
 PROBE_S = 0.5  # A search whose answer is not essential leaves the rest of that time to the others.
@@ -30,7 +30,7 @@ SEEN_FIELDS = 1_000  # A facade remembers one message for each of at most this m
 class StoredLog(LogFacts):
     """The messages in the time range of `whole`. An answer is None if no node gives it in time."""
 
-    def __init__(self, services: Services, whole: query.Query, must_end: Callable[[], bool]) -> None:
+    def __init__(self, services: QueryServices, whole: search_params.Query, must_end: Callable[[], bool]) -> None:
         self._services = services
         self._whole = whole
         self._must_end = must_end
@@ -49,7 +49,7 @@ class StoredLog(LogFacts):
         return self._fields[name]
 
     def has_field_at_any_time(self, name: str) -> bool:
-        return bool(self._has_field(name, query.Query(), self._soon_s()))
+        return bool(self._has_field(name, search_params.Query(), self._soon_s()))
 
     def has_field_in_range(self, name: str) -> bool | None:
         return self._has_field(name, self._whole, self._ends_s)
@@ -62,7 +62,9 @@ class StoredLog(LogFacts):
     def has_match(self, search: str, ends_s: float | None = None) -> bool | None:
         """Like `finds`, but by default it may take all the remaining time."""
         try:
-            parsed = query.search({"q": search}, has_topics=self._services.has_topics, formats=self._services.formats)
+            parsed = search_params.search(
+                {"q": search}, has_topics=self._services.has_topics, formats=self._services.formats
+            )
         except RequestError:
             return None
         newest = self._newest(self._whole, parsed, ends_s or self._ends_s)
@@ -70,7 +72,7 @@ class StoredLog(LogFacts):
 
     def newest(self, search: str) -> DecodedMessage | None:
         """The newest match of a valid search, if one is found soon."""
-        parsed = query.search({"q": search}, has_topics=self._services.has_topics)
+        parsed = search_params.search({"q": search}, has_topics=self._services.has_topics)
         entries = self._newest_entries(self._whole, parsed, self._soon_s())
         return DecodedMessage(entries[0].msg, entries[0].fields) if entries else None
 
@@ -86,7 +88,9 @@ class StoredLog(LogFacts):
 
     def has_service(self, name: str, /) -> bool | None:
         """Also true for a service that has messages only at other times."""
-        newest = self._newest(query.Query(), encoded_search(Equals(Builtin.SERVICE, folded(name))), self._soon_s())
+        newest = self._newest(
+            search_params.Query(), encoded_search(Equals(Builtin.SERVICE, folded(name))), self._soon_s()
+        )
         return None if newest is None else bool(newest)
 
     def service_names(self) -> Sequence[str]:
@@ -99,7 +103,7 @@ class StoredLog(LogFacts):
     def _soon_s(self) -> float:
         return min(self._ends_s, time.monotonic() + PROBE_S)
 
-    def _has_field(self, name: str, whole: query.Query, ends_s: float) -> bool | None:
+    def _has_field(self, name: str, whole: search_params.Query, ends_s: float) -> bool | None:
         """A field that was seen in the range needs no request."""
         seen = self._services.seen_fields
         key = self._services.client.topics, name
@@ -112,12 +116,12 @@ class StoredLog(LogFacts):
             seen[key] = newest
         return None if newest is None else bool(newest)
 
-    def _newest(self, whole: query.Query, search: Search, ends_s: float) -> str | None:
+    def _newest(self, whole: search_params.Query, search: Search, ends_s: float) -> str | None:
         """The id of the newest match; "" if there is none, and None if that is unknown."""
         entries = self._newest_entries(whole, search, ends_s)
         return None if entries is None else next((entry.id for entry in entries), "")
 
-    def _newest_entries(self, whole: query.Query, search: Search, ends_s: float) -> Sequence[Message] | None:
+    def _newest_entries(self, whole: search_params.Query, search: Search, ends_s: float) -> Sequence[Message] | None:
         if time.monotonic() >= ends_s or self._must_end():
             return None
         request = replace(whole, newest_first=True, search=search).request(1)
@@ -130,6 +134,6 @@ class StoredLog(LogFacts):
         return None
 
 
-def range_of(parameters: query.Parameters) -> query.Query:
+def range_of(parameters: query_string.Parameters) -> search_params.Query:
     """A query for the whole time range of a request, without its search and its cursor."""
-    return query.parse({name: parameters[name] for name in ("from", "to") if name in parameters})
+    return search_params.parse({name: parameters[name] for name in ("from", "to") if name in parameters})

@@ -27,7 +27,7 @@ from facade.query.advisor.findings import Findings, OmittedPair, OmittedServerEr
 from facade.query.advisor.guesses import quotes
 from facade.query.advisor.lookups import range_of
 from facade.query.client.scans import DividedScan
-from facade.query.selection import Query
+from facade.query.search_params import Query
 
 SEARCH_S = 1.0  # After a search without matches, an example is sought for this long. Otherwise it gets one request.
 BEYOND_PAGE_MS = 3_600_000  # The newest page looks for omissions up to this long before its oldest message.

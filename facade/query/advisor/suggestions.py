@@ -14,10 +14,8 @@ import falcon
 from common.errors import QueryError, RequestError
 from common.query.outline import outline
 from common.query.syntax.conditions import QUERY_CHARACTERS
-from facade.api import json_body
-from facade.api.schema import Advised
-from facade.api.services import Services
-from facade.query import selection as query
+from facade.api import json_body, query_string
+from facade.query import search_params
 from facade.query.advisor import escapes, guesses, late_formats, screening
 from facade.query.advisor.findings import (
     Ambiguity,
@@ -34,19 +32,21 @@ from facade.query.advisor.findings import (
 from facade.query.advisor.guesses import CorrectedQuery, doubts, quotes, rewrites, terms
 from facade.query.advisor.guesses.draft import Draft
 from facade.query.advisor.lookups import StoredLog, range_of
+from facade.query.schema import Advised
+from facade.query.services import QueryServices
 
-Handler = Callable[[Services, falcon.Request, falcon.Response], None]
+Handler = Callable[[QueryServices, falcon.Request, falcon.Response], None]
 
 _PLAIN_SOURCE = re.compile(r"(?<![\w@.])(?:service|host)\b")
 _NEGATION_OR_CHOICE = re.compile(r"(?<![^\s(])(?:-[^\s>-]|NOT\b|OR\b)|![=~]")
 _spelling = functools.lru_cache(maxsize=256)(guesses.corrected)
 
 
-def get(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+def get(services: QueryServices, request: falcon.Request, response: falcon.Response) -> None:
     """`GET /v1/suggestion`: the correction of any text that a person has typed."""
-    query.refuse_unknown(request.params, ("q", "from", "to", query.TOPIC))
-    query.options(request.params)
-    text = query.single({"q": request.params.get("q", "")})["q"]
+    query_string.refuse_unknown(request.params, ("q", "from", "to", query_string.TOPIC))
+    search_params.options(request.params)
+    text = query_string.single({"q": request.params.get("q", "")})["q"]
     if len(text) > QUERY_CHARACTERS:
         raise RequestError(f"a query has at most {QUERY_CHARACTERS} characters, and this one has {len(text)}")
     must_end = request.context.must_end
@@ -65,8 +65,8 @@ def get(services: Services, request: falcon.Request, response: falcon.Response) 
 
 
 def for_answer(
-    services: Services,
-    parameters: query.Parameters,
+    services: QueryServices,
+    parameters: query_string.Parameters,
     findings: Findings,
     must_end: Callable[[], bool],
     *,
@@ -79,7 +79,7 @@ def for_answer(
     `has_matches` is None if the answer covers only a part of the range, and has no match. `lacks_values` says that some
     matches lack a field that they are grouped by. `reads_stages` is as in `guesses.corrected`.
     """
-    *others, text = query.as_list(parameters.get("q", ""))
+    *others, text = query_string.as_list(parameters.get("q", ""))
     spelling = _spelling(text, has_topics=services.has_topics, reads_stages=reads_stages)
     if not spelling:
         lacks_field = any(isinstance(finding, MissingField) for finding in findings)
@@ -104,7 +104,7 @@ def for_answer(
     return [*findings, correction] if correction else findings
 
 
-def for_spelling(services: Services, texts: Sequence[str]) -> Findings:
+def for_spelling(services: QueryServices, texts: Sequence[str]) -> Findings:
     """The first of some searches that is spelled as in another tool. It costs no request."""
     for text in texts:
         if meant := _spelling(text, has_topics=services.has_topics):
@@ -113,11 +113,11 @@ def for_spelling(services: Services, texts: Sequence[str]) -> Findings:
 
 
 def for_rule(
-    services: Services, text: str, must_end: Callable[[], bool], *, by: Sequence[str] = (), is_table: bool = False
+    services: QueryServices, text: str, must_end: Callable[[], bool], *, by: Sequence[str] = (), is_table: bool = False
 ) -> CorrectedQuery | None:
     """The correction of a rule's query and its `by`, in the form to store. The query need not be valid."""
     correct = functools.partial(guesses.corrected, text, has_topics=services.has_topics, reads_stages=is_table)
-    log = StoredLog(services, query.Query(), must_end)
+    log = StoredLog(services, search_params.Query(), must_end)
     suggestion = correct(log, columns={"by": ",".join(by)} if by and not is_table else None)
     if not suggestion and (spelling := correct()) and not log.finds(text):
         suggestion = spelling  # A rule may wait for a field that no message has yet.
@@ -128,7 +128,11 @@ def for_rule(
 
 @contextmanager
 def correcting(
-    services: Services, parameters: query.Parameters, must_end: Callable[[], bool], *, reads_stages: bool = False
+    services: QueryServices,
+    parameters: query_string.Parameters,
+    must_end: Callable[[], bool],
+    *,
+    reads_stages: bool = False,
 ) -> Iterator[None]:
     """Add the suggestion to a QueryError that is raised inside."""
     try:
@@ -144,7 +148,7 @@ def corrects_errors(handler: Handler) -> Handler:
     """Decorate a handler whose parameter `q` is a search with `correcting`."""
 
     @functools.wraps(handler)
-    def handle(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+    def handle(services: QueryServices, request: falcon.Request, response: falcon.Response) -> None:
         try:
             handler(services, request, response)
         except QueryError:
@@ -157,14 +161,14 @@ def corrects_errors(handler: Handler) -> Handler:
 
 
 def _correction(
-    services: Services,
-    parameters: query.Parameters,
+    services: QueryServices,
+    parameters: query_string.Parameters,
     must_end: Callable[[], bool],
     *,
     has_matches: bool | None,
     reads_stages: bool,
 ) -> Correction | None:
-    *others, text = query.as_list(parameters.get("q", ""))
+    *others, text = query_string.as_list(parameters.get("q", ""))
     has_topics = services.has_topics
     new_log = functools.partial(StoredLog, services, range_of(parameters), must_end)
     correct = functools.partial(
@@ -201,7 +205,9 @@ def _correction(
     return Correction(suggestion, may_run)
 
 
-def _misses_program(services: Services, parameters: query.Parameters, text: str, must_end: Callable[[], bool]) -> bool:
+def _misses_program(
+    services: QueryServices, parameters: query_string.Parameters, text: str, must_end: Callable[[], bool]
+) -> bool:
     """True if a query takes a program for a service, although its lines are stored under other names."""
     term = re.search(rewrites.SERVICE_TERM, quotes.hidden(text))
     return bool(term and terms.log_of_program(term, Draft(StoredLog(services, range_of(parameters), must_end))))
@@ -240,7 +246,7 @@ def _search_of(text: str, *, has_topics: bool) -> str:
     return text
 
 
-def _columns(parameters: query.Parameters) -> Mapping[str, str]:
+def _columns(parameters: query_string.Parameters) -> Mapping[str, str]:
     """The parameters of a count that name fields. A list in `by` has alternatives, which need not all exist."""
     columns = {name: str(parameters[name]) for name in ("by", "group", "of") if parameters.get(name)}
     if "," in columns.get("by", ""):
@@ -249,7 +255,7 @@ def _columns(parameters: query.Parameters) -> Mapping[str, str]:
 
 
 def _for_unknown_names(
-    services: Services, parameters: query.Parameters, text: str, must_end: Callable[[], bool]
+    services: QueryServices, parameters: query_string.Parameters, text: str, must_end: Callable[[], bool]
 ) -> Findings:
     """The first `name:value` that has no correction, because there is no such field."""
     log = StoredLog(services, range_of(parameters), must_end)

@@ -28,7 +28,7 @@ from facade.client.client import Client
 from facade.query.advisor.findings import FieldUse, Findings, UncheckedValues, UnreadableExample
 from facade.query.client.scans import DividedScan
 from facade.query.presenter import after_stages
-from facade.query.selection import Query
+from facade.query.search_params import Query
 
 SEARCH_S = 2.0  # An example is sought for at most this long.
 

@@ -42,9 +42,17 @@ from common.query.steps import ALL_MS
 from common.telemetry.metrics import Timing
 from common.topics import Topics, shown_name, stored_name
 from facade import coding, problem
-from facade.api import json_body, middleware, responses, topics
+from facade.api import json_body, middleware, query_string, responses, topics
 from facade.api.documents import NO_STORE
-from facade.api.schema import (
+from facade.client.client import Client
+from facade.query import search_params
+from facade.query.advisor import answers
+from facade.query.advisor.answers import SearchOutcome
+from facade.query.advisor.findings import hint_of
+from facade.query.client.scans import DividedScan
+from facade.query.erasure import matched_fields
+from facade.query.erasure import records as erasure_records
+from facade.query.erasure.schema import (
     ErasureByIds,
     ErasureList,
     ErasureOutcome,
@@ -53,16 +61,8 @@ from facade.api.schema import (
     ErasureRequest,
     TopicMatches,
 )
-from facade.api.services import Services
-from facade.client.client import Client
-from facade.query import selection as query
-from facade.query.advisor import answers
-from facade.query.advisor.answers import SearchOutcome
-from facade.query.advisor.findings import hint_of
-from facade.query.client.scans import DividedScan
-from facade.query.erasure import matched_fields
-from facade.query.erasure import records as erasure_records
 from facade.query.presenter import message_body
+from facade.query.services import QueryServices
 
 log = structlog.get_logger()
 
@@ -89,7 +89,7 @@ class _Matches:
         by_topic: their number in each topic that has any.
     """
 
-    wanted: query.Query
+    wanted: search_params.Query
     sample: list[Message]
     by_topic: dict[str, int]
 
@@ -97,7 +97,7 @@ class _Matches:
         return sum(self.by_topic.values())
 
 
-def post(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+def post(services: QueryServices, request: falcon.Request, response: falcon.Response) -> None:
     """Answer with a preview; if the request is confirmed, erase the matches."""
     response.set_headers(NO_STORE)
     try:
@@ -155,12 +155,12 @@ def _answer_when_done(
         response.data = msgspec.json.encode(record)
 
 
-def get(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+def get(services: QueryServices, request: falcon.Request, response: falcon.Response) -> None:
     """Answer with a page of the records of erasures, the newest first."""
-    query.refuse_unknown(request.params, ("after", "limit", "mode", "topic"))
-    given = query.options(request.params)
-    limit = query.limit(given)
-    after = query.message_id(given["after"], "after") if given.get("after") else ""
+    query_string.refuse_unknown(request.params, ("after", "limit", "mode", "topic"))
+    given = search_params.options(request.params)
+    limit = search_params.limit(given)
+    after = query_string.message_id(given["after"], "after") if given.get("after") else ""
     client = services.client
     timing = request.context.timing
     match request.params.get("mode", "query"):
@@ -178,9 +178,9 @@ def get(services: Services, request: falcon.Request, response: falcon.Response) 
     response.set_headers(NO_STORE)
 
 
-def erase_message(services: Services, request: falcon.Request, response: falcon.Response, message_id: str) -> None:
+def erase_message(services: QueryServices, request: falcon.Request, response: falcon.Response, message_id: str) -> None:
     """Erase one message; 404 if there never was one."""
-    message_id = query.message_id(message_id, "the id")
+    message_id = query_string.message_id(message_id, "the id")
     if refusal := _refusal_of_copy(services):
         raise refusal
     erased = services.client.erase(message_id, request.context.timing)
@@ -193,12 +193,12 @@ def erase_message(services: Services, request: falcon.Request, response: falcon.
     response.status = falcon.HTTP_204
 
 
-def erase_by_ids(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+def erase_by_ids(services: QueryServices, request: falcon.Request, response: falcon.Response) -> None:
     """Erase a list of messages, and name the ids that are unknown."""
     if request.params.keys() - {"topic"}:
         raise RequestError(f"an erasure takes its ids in the body, such as {_IDS_EXAMPLE}")
     body = json_body.decode(request, ErasureByIds, _IDS_EXAMPLE)
-    wanted = tuple(dict.fromkeys(query.message_id(text, "each of ids") for text in body.ids))
+    wanted = tuple(dict.fromkeys(query_string.message_id(text, "each of ids") for text in body.ids))
     if refusal := _refusal_of_copy(services):
         raise refusal
     unknown = set[str]()
@@ -211,7 +211,7 @@ def erase_by_ids(services: Services, request: falcon.Request, response: falcon.R
     json_body.answer(response, outcome)
 
 
-def _refusal_of_copy(services: Services) -> NotErasableError | None:
+def _refusal_of_copy(services: QueryServices) -> NotErasableError | None:
     """The refusal of a host in doubt that has peers, because they would remove the messages from the archive for it."""
     if not (services.doubt and services.has_peers()):
         return None
@@ -222,7 +222,7 @@ def _refusal_of_copy(services: Services) -> NotErasableError | None:
     )
 
 
-def _warning(services: Services) -> str | UnsetType:
+def _warning(services: QueryServices) -> str | UnsetType:
     return f"erased messages may stay in the archive: {services.doubt}" if services.doubt else UNSET
 
 
@@ -254,18 +254,18 @@ def _body(request: falcon.Request) -> ErasureRequest:
         raise RequestError(f"the body must be like {_EXAMPLE}: {without_pattern(error)[:200]}") from error
 
 
-def _topics(services: Services, request: falcon.Request, body: ErasureRequest) -> Topics:
+def _topics(services: QueryServices, request: falcon.Request, body: ErasureRequest) -> Topics:
     if body.topic is UNSET:
         return None
-    return topics.named_in_body(services, request, query.topic_names({"topic": body.topic}))
+    return topics.named_in_body(services, request, query_string.topic_names({"topic": body.topic}))
 
 
-def _is_broad(wanted: query.Query, stored_topics: Iterable[str]) -> bool:
+def _is_broad(wanted: search_params.Query, stored_topics: Iterable[str]) -> bool:
     """True if a search matches an empty message in any of these topics."""
     return any(Matcher(wanted.search).matches(Message("", "", topic=topic)) for topic in stored_topics)
 
 
-def _selection(body: ErasureRequest, services: Services) -> tuple[query.Query, int]:
+def _selection(body: ErasureRequest, services: QueryServices) -> tuple[search_params.Query, int]:
     """The messages that a body selects, and how many of them it allows to be erased."""
     if body.query is not UNSET and body.q is not UNSET:
         raise RequestError("q is another name of query: give one of them")
@@ -277,8 +277,8 @@ def _selection(body: ErasureRequest, services: Services) -> tuple[query.Query, i
         given["to"] = str(body.until)
 
     # Without topics, @topic is a field. Other facades may declare topics, so refuse a query that could mean either.
-    wanted = query.parse(given, has_topics=True, formats=services.formats)
-    if not services.has_topics and wanted.search != query.search(given, formats=services.formats):
+    wanted = search_params.parse(given, has_topics=True, formats=services.formats)
+    if not services.has_topics and wanted.search != search_params.search(given, formats=services.formats):
         raise RequestError('this server has no [topics], so it cannot erase by @topic; for a field, write "@topic"')
     if not wanted.search:
         raise RequestError(f"an erasure needs a query with a condition, such as {_EXAMPLE}")
@@ -303,7 +303,7 @@ def _selection(body: ErasureRequest, services: Services) -> tuple[query.Query, i
     return wanted, min(messages, MOST_MESSAGES)
 
 
-def _confirmation(body: ErasureRequest, client: Client, wanted: query.Query, messages: int) -> str:
+def _confirmation(body: ErasureRequest, client: Client, wanted: search_params.Query, messages: int) -> str:
     """A token that binds an erasure to its preview. It only guards against mistakes, so it needs no secret."""
     bounds = f"c1.{wanted.after}.{wanted.before}.{messages}"
     asked = (bounds, wanted.search, client.topics and sorted(client.topics), str(body.since), str(body.until))
@@ -313,7 +313,7 @@ def _confirmation(body: ErasureRequest, client: Client, wanted: query.Query, mes
 # The preview
 
 
-def _find(client: Client, wanted: query.Query, timing: Timing, must_end: Callable[[], bool]) -> _Matches:
+def _find(client: Client, wanted: search_params.Query, timing: Timing, must_end: Callable[[], bool]) -> _Matches:
     """Search the newest matches, and count all of them. Unlike other reads, it never ends early."""
     sample: list[Message] = []
     with DividedScan(client, replace(wanted.request(SAMPLE), newest_first=True), Page, timing, wanted=SAMPLE) as pages:
@@ -400,7 +400,7 @@ def _refusal(body: ErasureRequest, matches: _Matches, refusals: dict[str, str]) 
 
 def _preview(
     body: ErasureRequest,
-    services: Services,
+    services: QueryServices,
     matches: _Matches,
     refusals: dict[str, str],
     request: falcon.Request,
@@ -464,7 +464,7 @@ def _erase(
     yield erasure_records.record_end(client, record, is_complete=True)
 
 
-def _pages(client: Client, wanted: query.Query) -> Generator[Page, None, None]:
+def _pages(client: Client, wanted: search_params.Query) -> Generator[Page, None, None]:
     """The pages of a search. After a failure it resumes at its cursor; it gives up after ATTEMPTS in a row."""
     after: str | None = wanted.after
     failures = 0

@@ -16,9 +16,9 @@ from common.batches import batched
 from common.protocol.messages import LIST_BYTES, PAGE_MESSAGES, Page, Read
 from common.telemetry.metrics import Timing
 from common.topics import ERASED_IDS_TOPIC, ERASURES_TOPIC, Topics, shown_name, stored_name
-from facade.api.schema import ErasureRecord
 from facade.client.client import Client
 from facade.query.client.scans import DividedScan
+from facade.query.erasure.schema import ErasureRecord
 
 
 class _ErasureBegin(Struct, tag="begin"):

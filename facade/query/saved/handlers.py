@@ -20,12 +20,11 @@ from common.query.parts import read_pipeline
 from common.query.saved_searches import SEARCHES, SearchEntry, StoredSearch
 from common.security.tokens import Scope
 from common.topics import is_within, shown_name
-from facade.api import json_body, topics
-from facade.api.services import Services
+from facade.api import json_body, query_string, topics
 from facade.client import objects
-from facade.query import selection as query
-from facade.query import table
+from facade.query import search_params, table
 from facade.query.saved import owners
+from facade.query.services import QueryServices
 
 log = structlog.get_logger()
 
@@ -75,7 +74,7 @@ class SavedSearchList(Struct, frozen=True):
     searches: list[SavedSearch]
 
 
-def list_all(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+def list_all(services: QueryServices, request: falcon.Request, response: falcon.Response) -> None:
     visible = [
         _presented(name, entry.search)
         for name, entry in sorted(_read(services, request).items())
@@ -84,12 +83,12 @@ def list_all(services: Services, request: falcon.Request, response: falcon.Respo
     json_body.answer(response, SavedSearchList(visible))
 
 
-def get(services: Services, request: falcon.Request, response: falcon.Response, search_name: str) -> None:
+def get(services: QueryServices, request: falcon.Request, response: falcon.Response, search_name: str) -> None:
     _, search = _find(services, request, search_name)
     json_body.answer(response, _presented(search_name, search))
 
 
-def put(services: Services, request: falcon.Request, response: falcon.Response, search_name: str) -> None:
+def put(services: QueryServices, request: falcon.Request, response: falcon.Response, search_name: str) -> None:
     """Create or replace a search."""
     if not re.fullmatch(NAME, search_name):
         raise RequestError(
@@ -113,7 +112,7 @@ def put(services: Services, request: falcon.Request, response: falcon.Response, 
     json_body.answer(response, _presented(search_name, search))
 
 
-def delete(services: Services, request: falcon.Request, response: falcon.Response, search_name: str) -> None:
+def delete(services: QueryServices, request: falcon.Request, response: falcon.Response, search_name: str) -> None:
     old, search = _find(services, request, search_name)
     _require_owner_or_admin(request, search_name, search)
     objects.write(services.client, SEARCHES, SearchEntry(search_name, new_version(old), None), request.context.timing)
@@ -121,12 +120,12 @@ def delete(services: Services, request: falcon.Request, response: falcon.Respons
     response.status = falcon.HTTP_204
 
 
-def _validated(services: Services, request: falcon.Request) -> StoredSearch:
+def _validated(services: QueryServices, request: falcon.Request) -> StoredSearch:
     """The search in the body, which reads no other topics than the request may."""
     body = json_body.decode(request, SavedSearchRequest, _EXAMPLE)
     search_topics = services.client.topics
     if body.topic is not None:
-        search_topics = topics.named_in_body(services, request, query.topic_names({"topic": body.topic}) or [""])
+        search_topics = topics.named_in_body(services, request, query_string.topic_names({"topic": body.topic}) or [""])
     _check_query(body.query, has_topics=services.has_topics)
     if body.view.keys() & {"q", "topic"}:
         raise RequestError(f"the query and the topic go beside the view, not into it, as in {_EXAMPLE}")
@@ -138,7 +137,7 @@ def _validated(services: Services, request: falcon.Request) -> StoredSearch:
 
 def _check_query(text: str, *, has_topics: bool) -> None:
     if not is_stored_table(text, has_topics=has_topics):
-        query.search({"q": text}, has_topics=has_topics)
+        search_params.search({"q": text}, has_topics=has_topics)
         return
     needs_step = read_pipeline(text, has_topics=has_topics).has_step
     step = "1m" if needs_step else "all"  # the page chooses one that fits its range
@@ -156,12 +155,12 @@ def _require_owner_or_admin(request: falcon.Request, name: str, search: StoredSe
     raise ForbiddenError(f"only {allowed} may change the search {name!r}; you can save a copy under another name")
 
 
-def _read(services: Services, request: falcon.Request) -> dict[str, SearchEntry]:
-    query.refuse_unknown(request.params, ("topic",))
+def _read(services: QueryServices, request: falcon.Request) -> dict[str, SearchEntry]:
+    query_string.refuse_unknown(request.params, ("topic",))
     return objects.read(services.client, SEARCHES, request.context.timing)
 
 
-def _find(services: Services, request: falcon.Request, name: str) -> tuple[SearchEntry, StoredSearch]:
+def _find(services: QueryServices, request: falcon.Request, name: str) -> tuple[SearchEntry, StoredSearch]:
     entry = _read(services, request).get(name)
     if entry is None or entry.search is None or not is_within(entry.search.topics, services.client.topics):
         raise MissingError(f"there is no saved search {name[:120]!r}")

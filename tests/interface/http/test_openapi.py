@@ -9,7 +9,7 @@ import msgspec
 import pytest
 import urllib3
 
-from facade.api.openapi import OPERATIONS
+from facade.openapi import OPERATIONS
 from scripts.launcher.processes import ROOT
 from tests.support.host import running_host
 from tests.support.receiver import Receiver

@@ -13,7 +13,7 @@ import urllib3
 
 from common.hostport import split
 from common.security.tokens import Scope, Token, digest_of
-from facade.api.openapi import OPERATIONS
+from facade.openapi import OPERATIONS
 from scripts import tokens
 from tests.support.clusters import fill
 from tests.support.servers import facade_on, metric_values

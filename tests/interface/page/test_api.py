@@ -3,7 +3,7 @@
 import pytest
 from playwright.sync_api import expect
 
-from facade.api.openapi import OPERATIONS
+from facade.openapi import OPERATIONS
 from tests.support.page import CHROMIUM, url
 from tests.support.proxy import below
 

@@ -13,10 +13,10 @@ from common.protocol.content import Message
 from common.query import parser
 from facade.alerts import validation
 from facade.alerts.schema import AlertRequest
+from facade.api import query_string
 from facade.loki.logql import literals
 from facade.loki.parameters import Parameters, TimeRange
 from facade.query import counts, feed, table
-from facade.query import selection as query
 from scripts import cli
 from tests.support.javascript import results_in_page
 from tests.support.selection.cases import quick_only
@@ -59,7 +59,7 @@ def loki_since_ms(text):
 DAY_MS, YEAR_MS = 86_400_000, 31_536_000_000
 # For each door: a function that reads a text as milliseconds, and the shortest and longest duration that it allows.
 DOORS = {
-    "from and to": (lambda text: NOW_MS - query.ms_of(text, "from", NOW_MS * 10**6), 0, YEAR_MS),
+    "from and to": (lambda text: NOW_MS - query_string.ms_of(text, "from", NOW_MS * 10**6), 0, YEAR_MS),
     "step of counts": (lambda text: counts.parse({"step": text}).request.step_ms, 1_000, YEAR_MS),
     "step of a table": (lambda text: table.parse({"step": text}).table.plan.step_ms, 1, YEAR_MS),
     "wait": (lambda text: 1_000 * feed.wait_s({"wait": text}), 0, 60_000),

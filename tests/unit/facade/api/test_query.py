@@ -1,4 +1,4 @@
-"""Tests of facade.query.selection: the parameters of a read."""
+"""Tests of facade.query.search_params: the parameters of a read."""
 
 import pytest
 
@@ -8,7 +8,8 @@ from common.protocol.content import NAME_CHARACTERS, Message, canonical
 from common.protocol.search import CONTAINS_CHARACTERS, FIELDS, Search
 from common.query.protocol.search import Matcher
 from common.query.syntax.conditions import TERMS
-from facade.query import selection as query
+from facade.api import query_string
+from facade.query import search_params
 
 ID = "01a20d87-7b0a-70c1-9ffa-9ccb986e879e"
 HIGHER_ID = "01a20d88-7b0a-70c1-9ffa-9ccb986e879e"
@@ -50,7 +51,7 @@ def test_the_next_page_has_the_same_parameters():
     """Only the cursor differs."""
     given = {"limit": "5", "from": "2026-11-24T08:00:00Z", "after": ID}
 
-    following = query.parse(given).following(HIGHER_ID)
+    following = search_params.parse(given).following(HIGHER_ID)
     assert f"limit=5&from=2026-11-24T08%3A00%3A00.000Z&after={HIGHER_ID}" == following
 
 
@@ -72,7 +73,7 @@ def test_the_next_page_has_the_same_parameters():
 def test_an_invalid_parameter_is_named(given, message):
     """The error names the parameter and what is allowed."""
     with pytest.raises(RequestError, match=message):
-        query.parse(given)
+        search_params.parse(given)
 
 
 @pytest.mark.parametrize("moment", ["0001-01-01T00:00:00Z", "9999-12-31T23:59:59Z", "1969-12-31T23:59:59+14:00"])
@@ -84,14 +85,14 @@ def test_times_that_no_id_can_have_are_accepted(moment):
 
 def test_a_parameter_may_be_given_only_once():
     """With two values it is not clear which one is meant."""
-    assert {"limit": "5"} == query.single({"limit": "5"})
+    assert {"limit": "5"} == query_string.single({"limit": "5"})
     with pytest.raises(RequestError, match="limit is given 2 times"):
-        query.single({"limit": ["5", "6"]})
+        query_string.single({"limit": ["5", "6"]})
 
 
 def bounds(given):
     """What `after`, `before`, `limit` and `newest_first` are for these parameters."""
-    found = query.parse(given)
+    found = search_params.parse(given)
     return found.after, found.before, found.limit, found.newest_first
 
 
@@ -112,32 +113,32 @@ NOW_NS = 1_795_510_800 * 10**9  # 2026-11-24T09:00:00Z
 def test_times_are_taken_as_people_type_them(text, expected):
     """The next page has the same bounds, however long it takes to ask for it."""
     for name in ("from", "to"):
-        assert expected == query.parse({name: text}, NOW_NS).given[name]
+        assert expected == search_params.parse({name: text}, NOW_NS).given[name]
 
 
 @pytest.mark.parametrize("text", ["2026-11-24", "20261124", "2026-11-24T08:00:00", "14:30", "today", "24.11.2026"])
 def test_a_time_without_an_offset_is_asked_for_it(text):
     """A facade does not know the time zone of its client."""
     with pytest.raises(RequestError, match="from has no offset from UTC"):
-        query.parse({"from": text})
+        search_params.parse({"from": text})
 
 
 def test_a_cursor_outside_of_the_range_does_not_widen_it():
     bounds = {"from": "2026-11-24T08:00:00Z", "to": "2026-11-24T09:00:00Z"}
-    whole = query.parse(bounds)
-    assert whole.after == query.parse(bounds | {"after": ids.first_id(1)}).after
-    assert whole.before == query.parse(bounds | {"after": ids.last_id(ids.HIGHEST_MS), "order": "desc"}).before
+    whole = search_params.parse(bounds)
+    assert whole.after == search_params.parse(bounds | {"after": ids.first_id(1)}).after
+    assert whole.before == search_params.parse(bounds | {"after": ids.last_id(ids.HIGHEST_MS), "order": "desc"}).before
 
 
 def test_topics_may_be_repeated_and_have_commas():
-    assert ["web", "db", "audit"] == query.topic_names({"topic": ["web,db", "web", "audit"]})
+    assert ["web", "db", "audit"] == query_string.topic_names({"topic": ["web,db", "web", "audit"]})
 
 
 @pytest.mark.parametrize(
     ("limit", "parameters_of"),
     [
         (FIELDS, lambda count: {f"field.f{number}": "a" for number in range(count)}),
-        (query.QUERIES, lambda count: {"q": ["disk"] * count}),
+        (search_params.QUERIES, lambda count: {"q": ["disk"] * count}),
         (TERMS, lambda count: {"contains": ["a"] * (count - 1), "field.host": "web"}),
         (CONTAINS_CHARACTERS, lambda count: {"contains": "a" * count}),
         (CONTAINS_CHARACTERS, lambda count: {"field.host": "a" * count}),
@@ -146,26 +147,28 @@ def test_topics_may_be_repeated_and_have_commas():
     ids=["fields", "queries", "terms", "text", "value", "name"],
 )
 def test_a_search_may_reach_each_limit_but_not_exceed_it(limit, parameters_of):
-    query.search(parameters_of(limit))
+    search_params.search(parameters_of(limit))
     with pytest.raises(RequestError, match=str(limit)):
-        query.search(parameters_of(limit + 1))
+        search_params.search(parameters_of(limit + 1))
 
 
 def test_each_of_several_texts_counts():
-    assert query.search({"contains": ["disk", "full"]}) != query.search({"contains": ["disk", "empty"]})
+    assert search_params.search({"contains": ["disk", "full"]}) != search_params.search({"contains": ["disk", "empty"]})
 
 
 def test_a_wait_without_a_position_is_refused():
     with pytest.raises(RequestError, match="needs a position"):
-        query.parse({"wait": "10"})
+        search_params.parse({"wait": "10"})
 
 
 def test_the_next_page_repeats_a_repeated_parameter():
-    assert query.parse({"q": ["a", "b"]}).following(ID) == f"q=a&q=b&after={ID}"
+    assert search_params.parse({"q": ["a", "b"]}).following(ID) == f"q=a&q=b&after={ID}"
 
 
 def test_the_request_to_a_node_has_the_bounds_the_order_and_the_search():
-    wanted = query.parse({"from": "2020-01-01Z", "after": ID, "order": "desc", "contains": "disk", "with": "level,"})
+    wanted = search_params.parse(
+        {"from": "2020-01-01Z", "after": ID, "order": "desc", "contains": "disk", "with": "level,"}
+    )
     request = wanted.request(5)
     assert request.after == wanted.after != ""
     assert request.before == ID
@@ -185,32 +188,32 @@ def test_the_request_to_a_node_has_the_bounds_the_order_and_the_search():
     ],
 )
 def test_a_message_needs_the_text_and_one_value_of_each_field(text, fields, matches):
-    search = query.search({"contains": "DISK", "field.host": ["a", "B"], "field.zone": "x"})
+    search = search_params.search({"contains": "DISK", "field.host": ["a", "B"], "field.zone": "x"})
     assert Matcher(search).matches(Message(ID, text, canonical(fields))) == matches
 
 
 def test_an_empty_query_or_text_adds_no_condition():
-    assert query.search({"q": "", "contains": "disk"}) == Search("disk")
-    assert query.search({"q": "disk", "contains": ["", ""]}) == query.search({"q": "disk"})
+    assert search_params.search({"q": "", "contains": "disk"}) == Search("disk")
+    assert search_params.search({"q": "disk", "contains": ["", ""]}) == search_params.search({"q": "disk"})
 
 
 @pytest.mark.parametrize("has_topics", [False, True])
 def test_a_query_can_name_a_topic_only_if_topics_are_declared(has_topics):
-    search = query.parse({"q": "@topic=web"}, has_topics=has_topics).search
+    search = search_params.parse({"q": "@topic=web"}, has_topics=has_topics).search
     assert Matcher(search).matches(Message(ID, "a", topic="web")) == has_topics
 
 
 def test_only_a_search_takes_field_filters_and_it_does_not_advertise_topics():
-    query.refuse_unknown({"field.host": "a"}, query.SEARCH)
+    query_string.refuse_unknown({"field.host": "a"}, search_params.SEARCH)
     with pytest.raises(RequestError, match=r"'field\.host' here; known: q, topic$"):
-        query.refuse_unknown({"field.host": "a"}, ("q", "topic"), " here")
+        query_string.refuse_unknown({"field.host": "a"}, ("q", "topic"), " here")
     with pytest.raises(RequestError, match=r"field\.NAME$"):
-        query.refuse_unknown({"field": "a"}, query.SEARCH)
+        query_string.refuse_unknown({"field": "a"}, search_params.SEARCH)
 
 
 def test_the_name_of_a_field_may_reach_its_limit_but_not_exceed_it():
     name = "a" * NAME_CHARACTERS
-    assert query.field_name({"by": name}, "by") == name
-    assert query.field_name({}, "by") == ""
+    assert search_params.field_name({"by": name}, "by") == name
+    assert search_params.field_name({}, "by") == ""
     with pytest.raises(RequestError, match="by must be"):
-        query.field_name({"by": name + "a"}, "by")
+        search_params.field_name({"by": name + "a"}, "by")

@@ -18,11 +18,11 @@ from common.protocol.search import NO_SEARCH, Search
 from common.telemetry.metrics import Timing
 from facade.api import responses
 from facade.api.responses import Stream, StreamSemaphore
-from facade.query import events
+from facade.query import events, paging
 from facade.query.client.scans import DividedScan
 from facade.query.feed import Feed
 from facade.query.presenter import Presenter, message_body
-from facade.query.selection import Query
+from facade.query.search_params import Query
 from facade.scheduler import connection_closed
 from tests.support.facade import MemorySystem
 from tests.support.memory_node import MemoryNode
@@ -176,8 +176,8 @@ def test_a_page_of_a_search_is_filled_until_its_deadline(system):
     system.store(entries)
     for node in system.nodes.values():
         node.journal.scan_s = 0.0
-    found = responses.fill_page(scan_of(system, "disk"), 900, clock=lambda: 0.0)
-    late = responses.fill_page(scan_of(system, "disk"), 900, clock=iter([0.0, 3.0]).__next__)
+    found = paging.fill_page(scan_of(system, "disk"), 900, clock=lambda: 0.0)
+    late = paging.fill_page(scan_of(system, "disk"), 900, clock=iter([0.0, 3.0]).__next__)
 
     assert [entry.id for entry in entries[:900]] == [one.id for one in found.entries]
     assert entries[899].id == found.next
@@ -212,7 +212,7 @@ def test_a_long_search_without_a_match_sends_its_progress(system, subscriptions)
         node.scan = partial(ended_scan, second.id)
     for seconds, body in ((0.0, b""), (1.0, b"\n")):
         scan, presenter = scan_of(system, "disk"), Presenter(system.scheduler, frozenset(), Search())
-        nothing = responses.ndjson(scan, next(scan), presenter, clock=itertools.count(0, seconds).__next__)
+        nothing = paging.ndjson(scan, next(scan), presenter, clock=itertools.count(0, seconds).__next__)
         assert body == b"".join(Stream(nothing, lambda: None))
     chunks = events_by_id(
         system.client,
@@ -236,7 +236,7 @@ async def ended_scan(cursor, request):
 def test_a_page_of_a_search_is_limited_in_bytes(system):
     """It ends with the message that reaches the limit."""
     entries = [system.store_message("x" * 60_000) for _ in range(40)]
-    page = responses.fill_page(scan_of(system, "x"), 1_000)
+    page = paging.fill_page(scan_of(system, "x"), 1_000)
     assert 18 == len(page.entries)
     assert entries[17].id == page.next
 
@@ -257,7 +257,7 @@ def test_a_search_that_fails_midway_answers_with_its_matches_and_a_cursor():
         merger.add(Page(entries=(match,), next=cursor, node="a:1"))
         raise UnavailableError("logging-service", "all nodes died")
 
-    page = responses.fill_page(SimpleNamespace(merge=merge), 10)
+    page = paging.fill_page(SimpleNamespace(merge=merge), 10)
     assert (match,) == page.entries
     assert cursor == page.next
 
@@ -269,9 +269,9 @@ def test_a_stream_that_cannot_go_on_breaks_its_connection(error):
 
 
 def test_a_page_is_full_at_its_limit_of_messages_or_of_bytes():
-    assert not responses.is_full([Message("", "x" * (PAGE_BYTES - 1))], 2)
-    assert responses.is_full([Message("", "x" * PAGE_BYTES)], 2)
-    assert responses.is_full([Message("", "x")] * 2, 2)
+    assert not paging.is_full([Message("", "x" * (PAGE_BYTES - 1))], 2)
+    assert paging.is_full([Message("", "x" * PAGE_BYTES)], 2)
+    assert paging.is_full([Message("", "x")] * 2, 2)
 
 
 def test_later_chunks_of_a_stream_still_learn_that_their_client_has_left():
@@ -300,7 +300,7 @@ def test_a_page_names_the_node_of_its_first_reply_and_is_full_at_exactly_its_byt
         merger.add(Page(entries=(), next=ids.first_id(0), node="a:1"))
         merger.add(Page(entries=(full, beyond), next=None, node="b:1"))
 
-    page = responses.fill_page(SimpleNamespace(merge=merge), 10)
+    page = paging.fill_page(SimpleNamespace(merge=merge), 10)
     assert page.node == "a:1"
     assert page.next == full.id
     assert len(page.entries) == 1
@@ -345,10 +345,10 @@ class TimedScan:
         (0.0, ["a", "", "b"], b'"a"\n"b"\n'),
         (1.0, ["a", "b", "c"], b'"a"\n"b"\n"c"\n'),
         (1.0, ["a", "", "b", ""], b'"a"\n\n"b"\n'),
-        (0.6 * responses.EMPTY_LINE_S, ["a", "", "", "", "b"], b'"a"\n\n"b"\n'),
+        (0.6 * paging.EMPTY_LINE_S, ["a", "", "", "", "b"], b'"a"\n\n"b"\n'),
     ],
 )
 def test_a_stream_of_lines_has_an_empty_line_only_after_a_while_without_matches(seconds, texts, body):
     scan = TimedScan(seconds, *texts)
     presenter = Mock(bodies=lambda entries: [entry.msg for entry in entries])
-    assert b"".join(responses.ndjson(scan, next(scan), presenter, clock=lambda: scan.now_s)) == body
+    assert b"".join(paging.ndjson(scan, next(scan), presenter, clock=lambda: scan.now_s)) == body

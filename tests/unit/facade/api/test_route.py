@@ -6,7 +6,7 @@ import pytest
 
 from common.security.tokens import Scope
 from facade.api.route import TOPICS, Operation, Route
-from facade.routes import error_response, route_of
+from facade.features import error_response, route_of
 
 
 def test_an_undeclared_method_needs_the_permission_of_get_or_else_of_the_first_method():

@@ -1,4 +1,4 @@
-"""Tests of facade.routes: the scope of each route, and what holds for all that store messages."""
+"""Tests of facade.features: the scope of each route, and what holds for all that store messages."""
 
 import re
 
@@ -6,7 +6,7 @@ import pytest
 
 from common.security.tokens import Scope, Token, Tokens, digest_of
 from facade.auth.access import Access
-from facade.routes import ROUTES
+from facade.features import ROUTES
 from scripts import tokens
 from tests.support import route_walk
 from tests.support.facade import NODES

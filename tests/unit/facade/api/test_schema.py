@@ -5,7 +5,9 @@ import pytest
 
 from common import ids
 from common.config import Limits
-from facade.api.schema import BatchResult, Id, MessageBody, NewMessage, StoredMessage
+from facade.api.schema import Id
+from facade.ingest.api.schema import BatchResult, NewMessage, StoredMessage
+from facade.query.schema import MessageBody
 
 ID = "01a20c21-40b9-743e-8cff-65c316df4a96"
 

@@ -5,13 +5,13 @@ from unittest.mock import Mock
 
 import pytest
 
-from facade.api.services import Services
+from facade.features import AllServices
 
 
 @pytest.mark.parametrize("topics", [("audit",), ("",), ()])
 def test_both_reads_and_live_messages_are_narrowed_to_the_topics(topics):
     """An empty limit allows no topic. Only None stands for all."""
-    services = Services(**{field.name: Mock() for field in fields(Services)})
+    services = AllServices(**{field.name: Mock() for field in fields(AllServices)})
     narrowed = services.within(topics)
 
     services.client.within.assert_called_once_with(topics)

@@ -16,8 +16,8 @@ from facade.auth import cookie
 from facade.auth.access import SIGNED_IN_STREAM_S, Access
 from facade.auth.origins import Origins
 from facade.auth.sso import SingleSignOn
+from facade.features import ROUTES
 from facade.query.client.subscriptions import Subscriptions
-from facade.routes import ROUTES
 from scripts import tokens
 from tests.support.manual import blocks
 from tests.support.waiting import ManualClock

@@ -13,7 +13,7 @@ from facade.auth.access import SIGNED_IN_STREAM_S, Access, has_credentials
 from facade.auth.origins import Origins
 from facade.auth.principal import Principal
 from facade.auth.sso import SingleSignOn
-from facade.routes import ROUTES
+from facade.features import ROUTES
 from scripts import tokens
 from tests.support.waiting import ManualClock
 

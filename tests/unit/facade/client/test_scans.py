@@ -12,7 +12,7 @@ from common.protocol.messages import Page, Read
 from common.query.protocol.tables import Tabulate, Tabulated
 from common.telemetry.metrics import Timing
 from facade.client.client import ScanLoad
-from facade.query import selection as query
+from facade.query import search_params
 from facade.query.client import scans
 from facade.query.client.scans import DividedScan, Merger, rest_of
 from facade.query.client.tables import fetch_table
@@ -97,7 +97,7 @@ class SlowNodes:
         return replace(page, **changes)
 
     def divided(self, *, newest_first=False, **options):
-        search = query.search({"q": '| extract "<word>"'})
+        search = search_params.search({"q": '| extract "<word>"'})
         return DividedScan(self, Read(after="", limit=9, search=search, newest_first=newest_first), Page, **options)
 
 

@@ -248,7 +248,7 @@ def test_an_evaluator_without_rules_and_without_a_problem_is_believed(cluster):
 def test_an_evaluator_with_a_problem_still_reports_its_rules(cluster):
     cluster.alerts = AlertReport(node=MESSAGES, is_evaluating=True, rules=cluster.alerts.rules, problem="it is slow")
     assert cluster.collector.collect().warnings == ["alerts do not work: it is slow"]
-    assert cluster.collector.alerts.reports == cluster.alerts.rules
+    assert cluster.alert_part.last.reports == cluster.alerts.rules
 
 
 def test_the_warnings_about_rules_end_when_the_nodes_have_no_rules_any_more(cluster):
@@ -257,7 +257,7 @@ def test_the_warnings_about_rules_end_when_the_nodes_have_no_rules_any_more(clus
     cluster.reports |= dict.fromkeys(NODES, replica_report())
     cluster.collector.collect()
     assert cluster.collector.collect().safe
-    assert cluster.collector.alerts == AlertStatus()
+    assert cluster.alert_part.last == AlertStatus()
 
 
 def test_one_node_that_knows_of_rules_suffices(cluster):

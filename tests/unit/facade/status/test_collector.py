@@ -29,6 +29,7 @@ from common.protocol.identity import Profile
 from common.protocol.messages import Lookup, State
 from common.rpc.client import PooledTransport, WaitingTransport
 from common.security.tokens import digest_of
+from facade.alerts.status import AlertStatusPart
 from facade.client.client import Client
 from facade.scheduler import Scheduler
 from facade.status.collector import (
@@ -73,9 +74,9 @@ class MemoryCluster:
             {address: self._process(address) for address in self.reports}, sleep=lambda _: None
         )
         self.client = Client(Scheduler(), self.transport, [REGISTRY, OTHER_REGISTRY], POLICY)
-        self.collector = StatusCollector(
-            self.client, own=FACADE, clock=lambda: self.now_s, now_ms=lambda: int(1_000 * self.now_s)
-        )
+        clocks = {"clock": lambda: self.now_s, "now_ms": lambda: int(1_000 * self.now_s)}
+        self.alert_part = AlertStatusPart(self.client, **clocks)
+        self.collector = StatusCollector(self.client, parts=[self.alert_part], own=FACADE, **clocks)
 
     def _process(self, address):
         async def answer(request):

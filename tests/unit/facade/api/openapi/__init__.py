@@ -1,1 +1,1 @@
-"""Tests of facade.api.openapi."""
+"""Tests of facade.openapi."""

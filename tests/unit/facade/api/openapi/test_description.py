@@ -1,4 +1,4 @@
-"""Tests of facade.api.openapi: the OpenAPI document is valid and complete."""
+"""Tests of facade.openapi: the OpenAPI document is valid and complete."""
 
 import json
 import os
@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from facade.api import openapi
+from facade import openapi
 
 # If rfc3987_syntax is installed (the SBOM tool brings it), importing jsonschema compiles 39 grammars for a format that
 # the document does not use. Under coverage that takes 10 s of CPU time, and over a minute on a busy machine.

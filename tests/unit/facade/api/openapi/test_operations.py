@@ -1,4 +1,4 @@
-"""Tests of facade.api.openapi: the table of operations describes what a facade does."""
+"""Tests of facade.openapi: the table of operations describes what a facade does."""
 
 import json
 
@@ -8,9 +8,10 @@ import pytest
 from common.config import Limits
 from common.errors import RequestError
 from facade import coding
-from facade.api.openapi import IN_PATHS, OPERATIONS
+from facade.features import ROUTES
 from facade.ingest.protocols import native
-from facade.query import selection as query
+from facade.openapi import OPERATIONS
+from facade.query import search_params
 
 MESSAGES = OPERATIONS["/v1/messages"]
 
@@ -65,10 +66,10 @@ def test_the_parameters_are_those_that_a_facade_knows():
     parameters = MESSAGES["get"].query
     kind, _ = parameters["limit"]
 
-    assert {*query.PARAMETERS} == {*parameters}
+    assert {*search_params.PARAMETERS} == {*parameters}
     for limit in (0, 1, 1_000, 1_001):
         try:
-            accepted = query.parse({"limit": str(limit)}).limit == limit
+            accepted = search_params.parse({"limit": str(limit)}).limit == limit
         except RequestError:
             accepted = False
         assert accepted == fits(limit, kind)
@@ -81,5 +82,5 @@ def test_a_link_leads_to_an_operation_with_its_parameters():
 
     assert ["getMessage", "getSearch", "getAlert"] == [target for target, _ in links]
     for target, needs in links:
-        assert {name for name in IN_PATHS if f"{{{name}}}" in paths[target]} == {*needs}
+        assert {name for name in ROUTES[paths[target]].in_path if f"{{{name}}}" in paths[target]} == {*needs}
     assert sum(map(len, OPERATIONS.values())) == len(paths)

@@ -10,7 +10,7 @@ from common.query.protocol.search import Matcher
 from facade.analysis.compare import counting
 from facade.analysis.compare.model import Trait
 from facade.analysis.compare.terms import Terms
-from facade.query import selection as query
+from facade.query import search_params
 from nodes.query.reducers import samples
 from tests.unit.facade.api.read.conftest import BEGIN_MS
 
@@ -186,7 +186,7 @@ def test_a_term_selects_its_value_whatever_it_contains(name):
         "x" * 5_000,
     ]:
         term = Terms(has_topics=False).query((Trait(name, text),))
-        matcher = Matcher(query.search({"q": term}))
+        matcher = Matcher(search_params.search({"q": term}))
         messages = [Message(ids.first_id(1), "text", json.dumps({name: value})) for value in (text, "other")]
         assert term.isprintable() is True
         assert [matcher.matches(message) for message in messages] == [True, False]

@@ -14,7 +14,7 @@ from facade.analysis.compare import counting
 from facade.analysis.compare.counting import ClusterSource, Period
 from facade.analysis.compare.model import Against
 from facade.analysis.compare.statistics import MatchCounts
-from facade.query import selection as query
+from facade.query import search_params
 from tests.unit.facade.api.read.scripted import ScriptedNode, surveyed, values
 
 RANGE = Period(1_000, 4_000)
@@ -34,7 +34,7 @@ def sampled(virtual_scheduler):
     def sample(*replies, q="disk", against=Against.OTHERS, has_topics=False, must_end=bool, memory_bytes=10**6):
         node = ScriptedNode(virtual_scheduler, *replies, NO_ROWS)
         node.memory = SimpleNamespace(sample_bytes=memory_bytes)
-        source = ClusterSource(node, query.search({"q": q}), Timing(), must_end, has_topics=has_topics)
+        source = ClusterSource(node, search_params.search({"q": q}), Timing(), must_end, has_topics=has_topics)
         source.periods = [RANGE]
         source.total = MatchCounts(100, 100)
         source.sample(against)
@@ -141,13 +141,13 @@ def test_a_sample_of_many_dimensions_has_fewer_messages(sampled, monkeypatch):
 def test_the_others_are_sampled_with_the_stages_of_a_search_but_without_its_filters(sampled):
     request = sampled(survey({}), q='disk | extract "<a>" | a=1').requests[-1]
 
-    assert request.search == query.search({"q": '| extract "<a>"'})
+    assert request.search == search_params.search({"q": '| extract "<a>"'})
 
 
 def test_a_selection_keeps_its_stages_if_one_of_them_removes_a_field(sampled):
     q = '> a=1 | extract "<c>" | rename a as b'
 
-    assert sampled(survey({}), q=q).requests[-1].selection == query.search({"q": q})
+    assert sampled(survey({}), q=q).requests[-1].selection == search_params.search({"q": q})
 
 
 def test_a_sample_that_fills_its_memory_covers_only_the_newest_part_of_the_range(sampled):

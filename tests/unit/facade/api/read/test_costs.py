@@ -8,7 +8,7 @@ from common.errors import CostlyQueryError
 from common.protocol.messages import Code, failure
 from common.query.parser import parse
 from common.query.tree import compiled
-from facade.query import selection as query
+from facade.query import search_params
 from facade.scheduler import CONNECTION_CLOSED
 from tests.support.costly import COSTLY_QUERY, long_text
 from tests.support.facade import MemorySystem
@@ -70,9 +70,9 @@ def test_a_slow_search_is_not_resumed_when_its_client_has_left(logged):
 @pytest.mark.slow
 def test_the_time_for_compiling_is_shared_by_the_queries_of_a_request():
     """The facade compiles patterns in its only thread. One query is always parsed."""
-    assert query.search({"q": COSTLY_QUERY}, parse_s=0.0)
+    assert search_params.search({"q": COSTLY_QUERY}, parse_s=0.0)
     with pytest.raises(CostlyQueryError, match="compile"):
-        query.search({"q": [COSTLY_QUERY, "msg~a"]}, parse_s=0.0)
+        search_params.search({"q": [COSTLY_QUERY, "msg~a"]}, parse_s=0.0)
 
 
 def test_long_words_and_wildcards_are_found(get, store):

@@ -5,7 +5,7 @@ import pytest
 from common.alerts.destinations.links import group_query
 from common.query import numbers, tree
 from common.query.protocol.search import upgraded_search
-from facade.query import selection as query
+from facade.query import search_params
 
 SHIPPED = [
     {"resource.service.name": "shop", "resource.host.name": "web-1", "host": "shop.example"},
@@ -56,12 +56,12 @@ def test_the_level_is_also_a_filter_by_the_name_of_its_dimension(store, get, fou
 @pytest.mark.parametrize("q", ["", "disk n=7", "a OR -502", 'n!=19.90 | extract "<a>" | 7'])
 def test_a_rule_of_0_3_0_finds_numbers(q, monkeypatch):
     """It need not be saved again."""
-    current = query.search({"q": q})
+    current = search_params.search({"q": q})
     with monkeypatch.context() as patch:
         patch.setattr(numbers, "word", lambda text: tree.Contains(tree.Builtin.ANY_TEXT, text))
         patch.setattr(numbers, "equality", tree.Equals)
         patch.setattr("common.query.membership.widened", lambda equality: equality)
-        stored = query.search({"q": q})
+        stored = search_params.search({"q": q})
 
     assert upgraded_search(stored) == upgraded_search(current) == current
 

@@ -19,8 +19,7 @@ from common.protocol.messages import Code, Page, Read
 from common.protocol.search import Search
 from common.query.protocol.scans import Count, Counted, ScanRequest
 from common.telemetry.metrics import Timing
-from facade.analysis import patterns
-from facade.query import counts
+from facade.query import counts, patterns
 from facade.query.client import scans
 from facade.query.client.scans import DividedScan
 from nodes.query.resources.memory import DEFAULT_MEMORY, QueryMemory

@@ -14,7 +14,7 @@ from common.query.dropping import parse_drop
 from common.query.protocol.scans import Count
 from common.query.protocol.search import Matcher
 from facade.ingest.filters.dropping import Dropper
-from facade.query import selection as query
+from facade.query import search_params
 from nodes.storage.values import SegmentLimits
 from tests.support.exceptions import EXCEPTIONS, python
 
@@ -55,7 +55,7 @@ def test_a_table_counts_each_kind(system, store, get, is_sealed):
 )
 def test_searches_and_followers_filter_alike(shared_get, search, expected):
     texts = [record["_msg"] for record in FEW]
-    follower = Matcher(query.search({"q": search}))
+    follower = Matcher(search_params.search({"q": search}))
 
     found = shared_get(FEW)("messages", q=search, **{"with": "matches"})["messages"]
 

@@ -4,7 +4,7 @@ import pytest
 
 from common import ids
 from common.query import masking
-from facade.analysis.pattern_titles import title_of
+from facade.query.pattern_titles import title_of
 from tests.unit.facade.api.read.conftest import BEGIN_MS
 
 TRACE = 'Traceback (most recent call last):\n  File "/app/db.py", line 7, in save\n    run()\n'

@@ -10,7 +10,7 @@ import pytest
 from common import ids
 from common.protocol.content import Message, canonical
 from common.query.protocol.search import Matcher
-from facade.query import selection as query
+from facade.query import search_params
 from tests.support.alert_world import START_MS, AlertWorld, new_id
 from tests.support.selection.cases import quick_only
 from tests.support.virtual_time import in_virtual_time
@@ -113,7 +113,7 @@ def test_a_question_has_one_answer(system, http, get, seed):
             assert expected == logql_result(http, PIPELINES[stages], function, window)
 
     shown = get("messages", q=search)["messages"]
-    followed = filter(Matcher(query.search({"q": search})).matches, stored)
+    followed = filter(Matcher(search_params.search({"q": search})).matches, stored)
     assert [message.id for message in followed] == [message["id"] for message in shown]
     texts = [str(message["fields"]["x"]) for message in shown]
     numbers = [Decimal(text) for text in texts if text.replace(".", "").isdigit()]

@@ -13,8 +13,7 @@ from common.protocol.content import Message, canonical
 from common.protocol.messages import Page
 from common.query.protocol.scans import Surveyed
 from common.query.protocol.summaries import SentSummary
-from facade.query import selection as query
-from facade.query import table
+from facade.query import search_params, table
 from facade.query.advisor import answers, lookups, omissions, screening, unreadable
 from facade.query.advisor.findings import FieldUse, hint_of
 from facade.query.advisor.missing import field as missing_field
@@ -56,11 +55,11 @@ def found(text="text", **fields):
 
 
 def asked(q, **parameters):
-    return query.parse({"q": q, **parameters})
+    return search_params.parse({"q": q, **parameters})
 
 
 def missing(services, *names, must_end=bool, **parameters):
-    return hint_of(missing_field(services, query.parse(parameters), names, FieldUse.STAGE, must_end))
+    return hint_of(missing_field(services, search_params.parse(parameters), names, FieldUse.STAGE, must_end))
 
 
 def leaves_after_one_request(services):
@@ -91,9 +90,11 @@ def test_a_query_that_may_mean_what_it_says_gets_no_hint(q):
 def test_a_range_of_one_millisecond_does_not_end_before_it_starts():
     start = ids.text_of_ms(BEGIN_MS)
 
-    assert answers.for_text(query.parse({"from": start, "to": ids.text_of_ms(BEGIN_MS + 1)})) == []
-    assert answers.for_text(query.parse({"to": start})) == []
-    assert "ends before" in hint_of(answers.for_text(query.parse({"from": start, "to": ids.text_of_ms(BEGIN_MS - 1)})))
+    assert answers.for_text(search_params.parse({"from": start, "to": ids.text_of_ms(BEGIN_MS + 1)})) == []
+    assert answers.for_text(search_params.parse({"to": start})) == []
+    assert "ends before" in hint_of(
+        answers.for_text(search_params.parse({"from": start, "to": ids.text_of_ms(BEGIN_MS - 1)}))
+    )
 
 
 def test_a_dimension_stands_for_its_stored_field_or_for_none():
@@ -113,8 +114,8 @@ def test_the_first_field_that_no_message_has_is_named(facade):
     assert first.newest_first
     assert first.limit == 1
     survey = services.client.ask.call_args.args[1]
-    assert survey.after == first.after == query.parse(RANGE).after
-    assert survey.before == first.before == query.parse(RANGE).before
+    assert survey.after == first.after == search_params.parse(RANGE).after
+    assert survey.before == first.before == search_params.parse(RANGE).before
 
 
 @pytest.mark.parametrize(
@@ -250,7 +251,7 @@ def test_an_omission_gets_only_the_advice_that_applies_to_its_example(facade):
     assert "5xx" not in hint
     [request] = services.client.requests
     assert request.newest_first
-    assert request.after == query.parse(RANGE).after
+    assert request.after == search_params.parse(RANGE).after
 
 
 @pytest.mark.parametrize(("order", "is_limited"), [("desc", True), ("asc", False)])

@@ -15,9 +15,7 @@ from common.query.protocol.scans import Classified, Counted, StepCount
 from common.query.protocol.summaries import FormCount, SentCaveats, SentNumbers, SentSummary
 from common.query.text import NOTES
 from common.telemetry.metrics import Timing
-from facade.analysis import patterns
-from facade.query import counts, fields
-from facade.query import selection as query
+from facade.query import counts, fields, patterns, search_params
 from tests.unit.facade.api.read.conftest import BEGIN_MS
 from tests.unit.facade.api.read.scripted import ScriptedNode, surveyed, values
 
@@ -305,9 +303,9 @@ def test_a_trend_covers_exactly_the_range(scripted):
     assert pattern.trend == [0, 0, 1, 0]
     assert pattern.level == LEVELS[0]
     [request] = node.requests
-    assert request.after == query.parse(bounds).after
-    assert request.before == query.parse(bounds).before
-    assert request.search == query.search({"q": "disk"})
+    assert request.after == search_params.parse(bounds).after
+    assert request.before == search_params.parse(bounds).before
+    assert request.search == search_params.search({"q": "disk"})
 
 
 def test_a_trend_without_bounds_lasts_from_the_oldest_to_the_newest_pattern(scripted):
@@ -385,11 +383,11 @@ def test_the_groups_of_a_count_are_named_from_its_whole_range_whatever_its_curso
     whole = {"q": "disk", "from": ids.text_of_ms(BEGIN_MS), "to": LATER}
     search = patterns.PatternSearch(node, Timing(), bool, clock=itertools.count().__next__)
 
-    assert search.names(query.parse(whole | {"after": WITHIN}), 1, {"disk"}) == {"disk": "disk"}
+    assert search.names(search_params.parse(whole | {"after": WITHIN}), 1, {"disk"}) == {"disk": "disk"}
     [request] = node.requests
-    assert request.after == query.parse(whole).after
-    assert request.before == query.parse(whole).before
-    assert request.search == query.search(whole)
+    assert request.after == search_params.parse(whole).after
+    assert request.before == search_params.parse(whole).before
+    assert request.search == search_params.search(whole)
 
 
 @pytest.mark.parametrize(

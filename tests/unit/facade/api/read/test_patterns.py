@@ -15,8 +15,7 @@ from common.query import masking
 from common.query.protocol.scans import Classify
 from common.query.protocol.search import Matcher
 from common.telemetry.metrics import Timing
-from facade.analysis import patterns
-from facade.query import selection as query
+from facade.query import patterns, search_params
 from nodes.query.evaluation import masking as column_forms
 from nodes.query.scanner import Scanner
 from nodes.storage.values import SegmentLimits
@@ -97,7 +96,7 @@ def test_each_query_finds_exactly_the_messages_of_its_pattern(system, store, get
         assert kind["first"] == messages[0]["time"]
         assert kind["last"] == messages[-1]["time"]
         assert kind["example"]["id"] == messages[-1]["id"]
-        follower = Matcher(query.search({"q": kind["query"]}))
+        follower = Matcher(search_params.search({"q": kind["query"]}))
         last = get(f"messages/{messages[-1]['id']}")  # without extracted fields
         assert follower.matches(Message(last["id"], last["msg"], json.dumps(last["fields"])))
         found += messages

@@ -7,8 +7,7 @@ import pytest
 
 from common import ids
 from common.protocol.content import Message
-from facade.query import presenter
-from facade.query import selection as query
+from facade.query import presenter, search_params
 from facade.query.presenter import Presenter, message_body
 
 ID = ids.first_id(1)
@@ -23,7 +22,7 @@ def decoded(body):
 @pytest.fixture
 def present(virtual_scheduler):
     def body_of(entry, *extras, q=""):
-        [body] = Presenter(virtual_scheduler, frozenset(extras), query.search({"q": q})).bodies([entry])
+        [body] = Presenter(virtual_scheduler, frozenset(extras), search_params.search({"q": q})).bodies([entry])
         return decoded(body)
 
     return body_of

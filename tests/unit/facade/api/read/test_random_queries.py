@@ -16,7 +16,7 @@ import pytest
 from common import ids
 from common.protocol.content import Message, canonical
 from common.query.protocol.search import Matcher
-from facade.query import selection as query
+from facade.query import search_params
 from tests.support.nodes.journals import commit_own, opened, range_of
 
 WORDS = ("disk", "DISK", "isk", "Straße", "STRASSE", "café", "cafe\u0301", "cafe", "İzmir", "izmir", "ΟΔΟΣ", "οδος")
@@ -169,7 +169,7 @@ def test_every_kind_of_read_agrees_with_a_naive_evaluator(system, get, tmp_path,
             paged = all_answers(get, "messages", "after", q=q, order=order, limit=90)
             assert sorted(expected, reverse=order == "desc") == [message["id"] for message in paged], q
             assert expected == [message["id"] for message in all_answers(get, "messages", "position", q=q)], q
-            assert expected == [m.id for m in filter(Matcher(query.search({"q": q})).matches, messages[1:])], q
+            assert expected == [m.id for m in filter(Matcher(search_params.search({"q": q})).matches, messages[1:])], q
 
             counted = Counter()
             for step in all_answers(get, "counts", "after", q=q, step="5m", by="@level"):

@@ -16,7 +16,7 @@ from common.query.kinds import keys, listing
 from common.query.protocol.scans import Classify, Count
 from common.query.protocol.search import Matcher
 from common.query.reducers.templates import Seen
-from facade.query import selection as query
+from facade.query import search_params
 from nodes.storage.values import SegmentLimits
 
 CART = {"method": "POST", "path": "/cart/17", "status": 500}
@@ -113,7 +113,7 @@ def test_many_different_paths_get_the_same_kinds_by_column_as_one_by_one(store, 
 
 def test_a_follower_finds_each_record_by_its_kind():
     for text, fields, kind in RECORDS:
-        follower = Matcher(query.search({"q": f"@record(kind) = {json.dumps(kind)}"}))
+        follower = Matcher(search_params.search({"q": f"@record(kind) = {json.dumps(kind)}"}))
         assert follower.matches(Message("", text, canonical(fields))), kind
         assert not follower.matches(Message("", "another text", ""))
 

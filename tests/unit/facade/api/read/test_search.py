@@ -9,8 +9,7 @@ import pytest
 from common import ids
 from common.protocol.content import Message
 from common.telemetry.metrics import Timing
-from facade.query import events, presenter
-from facade.query import selection as query
+from facade.query import events, presenter, search_params
 from facade.query.client.subscriptions import Subscriptions
 from facade.query.feed import Feed
 from facade.scheduler import CONNECTION_CLOSED
@@ -158,7 +157,9 @@ def test_a_live_stream_is_filtered_by_a_query():
     """Both while it catches up and when it shares the facade's reader."""
     system = MemorySystem(lambda *arguments: MemoryNode(*arguments, tail_s=0.05), threaded=True)
     options = {"must_end": lambda: False, "closed": None, "timing": Timing(), "extras": frozenset({"level"})}
-    feed = Feed(system.client, Subscriptions(system.client), "", query.search({"q": "level>=warn -cron"}), **options)
+    feed = Feed(
+        system.client, Subscriptions(system.client), "", search_params.search({"q": "level>=warn -cron"}), **options
+    )
     with closing(events.by_position(feed)) as chunks:
         for number in range(4):
             for text in ("INFO up", "ERROR cron", f"ERROR {number}"):

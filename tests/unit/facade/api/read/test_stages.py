@@ -6,8 +6,7 @@ from contextlib import closing
 import pytest
 
 from common.telemetry.metrics import Timing
-from facade.query import events
-from facade.query import selection as query
+from facade.query import events, search_params
 from facade.query.client.subscriptions import Subscriptions
 from facade.query.feed import Feed
 from tests.support.facade import MemorySystem
@@ -226,7 +225,7 @@ def test_a_wildcard_stays_within_a_word(get, store):
 def test_a_live_stream_has_the_extracted_fields():
     """Both while it catches up and when the facade filters it."""
     system = MemorySystem(lambda *arguments: MemoryNode(*arguments, tail_s=0.05), threaded=True)
-    search = query.search({"q": f"{TOOK} | ms>100"})
+    search = search_params.search({"q": f"{TOOK} | ms>100"})
     feed = Feed(system.client, Subscriptions(system.client), "", search, must_end=bool, closed=None, timing=Timing())
     with closing(events.by_position(feed)) as chunks:
         for number in range(4):

@@ -3,17 +3,19 @@
 from collections.abc import Container, Mapping
 from functools import cache
 from http import HTTPStatus
-from typing import Any
+from typing import Annotated, Any, Literal
 
 import msgspec
+from msgspec import UNSET, Meta, UnsetType
 
 from common import VERSION
 from common.security.tokens import Scope
 from facade import problem
 from facade.api.route import Named, Operation
-from facade.api.schema import Problem
 from facade.coding import JSON
-from facade.routes import IN_PATHS, ROUTES
+from facade.features import ROUTES
+from facade.ingest.api.schema import BatchResult, DroppedCount
+from facade.query.schema import Advised
 
 # A page of another site, a slow request, an unknown host, too large headers, a defect.
 OF_EVERY_PATH = (403, 408, 421, 431, 500)
@@ -24,6 +26,29 @@ OPERATIONS: Mapping[str, Mapping[str, Operation]] = {  # the documented ones, by
     for path, route in ROUTES.items()
     if (documented := {method: operation for method, operation in route.operations.items() if operation.id})
 }
+
+
+class Problem(Advised, frozen=True):
+    """The body of an error response (RFC 9457). Those of `/facade` have `status: "failure"` and no `detail`."""
+
+    type: Annotated[str, Meta(description="URI of the error type; `about:blank` if the HTTP status is enough")]
+    title: Annotated[str, Meta(description="Reason phrase of the HTTP status")]
+    status: Annotated[int | Literal["failure"], Meta(description="The HTTP status; `failure` from `/facade`")]
+    message: Annotated[str, Meta(description="The same as `detail`, for older clients")]
+    request_id: Annotated[str, Meta(description="Identifies the request in the logs")]
+    traceparent: Annotated[str, Meta(description="Trace of the request (W3C Trace Context)")]
+    detail: Annotated[str, Meta(description="One sentence: what is wrong, and what is allowed")] | UnsetType = UNSET
+    uuid: (
+        Annotated[str, Meta(description="Id of a message that was sent to a node and may still be stored")] | UnsetType
+    ) = UNSET
+    results: (
+        Annotated[list[BatchResult], Meta(description="Results of a batch that was not stored completely")] | UnsetType
+    ) = UNSET
+    stored: Annotated[int, Meta(description="Number of stored records of such a batch")] | UnsetType = UNSET
+    dropped: DroppedCount | UnsetType = UNSET
+    position: Annotated[int, Meta(description="Number of characters in `q` before the mistake")] | UnsetType = UNSET
+    draining: Annotated[bool, Meta(description="From `/readyz?verbose`")] | UnsetType = UNSET
+    logging_nodes: Annotated[dict[str, str], Meta(description="From `/readyz?verbose`")] | UnsetType = UNSET
 
 
 @cache
@@ -95,7 +120,7 @@ def _operation(path: str, operation: Operation, schemas: _Schemas) -> dict[str, 
     """The description of one method of one path."""
     # Schemas are collected in the order in which they are first described, so the body's come first.
     content = schemas.content(operation.body) if operation.body else None
-    in_path = {name: kind for name, kind in IN_PATHS.items() if f"{{{name}}}" in path}
+    in_path = {name: kind for name, kind in ROUTES[path].in_path.items() if f"{{{name}}}" in path}
     is_about_messages = ROUTES[path].in_history or operation.scope in (Scope.READ, Scope.WRITE)
     described: dict[str, Any] = {
         "operationId": operation.id,

@@ -1,15 +1,13 @@
-"""Parses the query parameters of `GET /v1/messages`. Pure."""
+"""Parses the parameters that select messages, as in `GET /v1/messages`. Pure."""
 
-import re
-import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from urllib.parse import urlencode
 
-from common import ids, times
+from common import ids
 from common.errors import CostlyQueryError, OverrunError, RequestError
 from common.formats.lines.catalog import FormatCatalog
-from common.protocol.content import NAME_CHARACTERS, UUID
+from common.protocol.content import NAME_CHARACTERS
 from common.protocol.messages import PAGE_MESSAGES, Read
 from common.protocol.search import CONTAINS_CHARACTERS, FIELDS, NO_SEARCH, TOO_LONG, TREE_CHARACTERS, Search
 from common.query import numbers, parser
@@ -20,19 +18,24 @@ from common.query.steps import StepLength, parse_step
 from common.query.syntax.conditions import TERMS
 from common.query.text import composed, folded
 from common.query.tree import EVERYTHING, Builtin, Condition, Contains, Equals, Or
+from facade.api.query_string import (
+    FIELD_PREFIX,
+    PARSE_S,
+    TOPIC,
+    Parameters,
+    as_list,
+    message_id,
+    ms_of,
+    number,
+    refuse_unknown,
+    single,
+)
 
 LIMIT = 100  # A page has this many messages by default.
-TOPIC = "topic"  # handlers ignore this parameter, because it has narrowed their client already (`Services.within`)
 SEARCH = ("q", "contains", "field.NAME", TOPIC)  # the parameters that select messages; each may be repeated
 EXTRAS = ("error", "level", "matches", "service", "text")  # what the parameter `with` can add to each message
 QUERIES = 4  # `q` may be given at most this many times.
-# No further `q` is parsed after this much processor time. Compiling the regular expressions of one may take 0.2 s.
-PARSE_S = 0.25
 PARAMETERS = ("after", "limit", "from", "to", "order", "position", "since", "wait", "with", *SEARCH)
-
-Parameters = Mapping[str, str | list[str]]  # a repeated parameter has a list
-
-_FIELD = "field."  # begins the name of a parameter that compares a field
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,7 +127,9 @@ def search(
     given = {name: as_list(value) for name, value in parameters.items()}
     queries = given.get("q", [])
     texts = given.get("contains", [""])
-    fields = {name.removeprefix(_FIELD): values for name, values in given.items() if name.startswith(_FIELD)}
+    fields = {
+        name.removeprefix(FIELD_PREFIX): values for name, values in given.items() if name.startswith(FIELD_PREFIX)
+    }
     pairs = tuple((name, value) for name, values in fields.items() for value in values)
 
     if len(fields) > FIELDS:
@@ -172,21 +177,10 @@ def _parsed(
     return conditions
 
 
-def as_list(value: str | list[str]) -> list[str]:
-    """The values of a parameter that may be given once or several times."""
-    return [value] if isinstance(value, str) else value
-
-
-def topic_names(parameters: Parameters) -> list[str]:
-    """The distinct names in the parameter `topic`, which may be repeated and have commas."""
-    names = [name for value in as_list(parameters.get(TOPIC, [])) for name in value.split(",")]
-    return list(dict.fromkeys(names))
-
-
 def options(parameters: Parameters) -> dict[str, str]:
     """The parameters besides those of the search; raises RequestError if one is repeated."""
     return single(
-        {name: value for name, value in parameters.items() if not (name in SEARCH or name.startswith(_FIELD))}
+        {name: value for name, value in parameters.items() if not (name in SEARCH or name.startswith(FIELD_PREFIX))}
     )
 
 
@@ -207,51 +201,6 @@ def field_name(given: Mapping[str, str], parameter: str) -> str:
     return name
 
 
-def refuse_unknown(given: Parameters, known: Sequence[str], where: str = "") -> None:
-    """Raise RequestError for a parameter that is not in `known`; `where` is added to the message."""
-    is_search = "field.NAME" in known
-    unknown = sorted(name for name in given if name not in known and not (is_search and name.startswith(_FIELD)))
-    if unknown:
-        listed = [name for name in known if name != TOPIC or not is_search]  # without topics, no response names them
-        raise RequestError(f"there is no parameter {unknown[0][:40]!r}{where}; known: {', '.join(listed)}")
-
-
-def single(given: Parameters) -> dict[str, str]:
-    """The same parameters, each with one value; raises RequestError if one is given more than once."""
-    values: dict[str, str] = {}
-    for name, value in given.items():
-        if not isinstance(value, str):
-            raise RequestError(f"{name[:40]} is given {len(value)} times")
-        values[name] = value
-    return values
-
-
-def message_id(text: str, name: str) -> str:
-    """A message id in lower case; raises RequestError, which refers to the parameter as `name`."""
-    lowered = text.lower()
-    if not re.fullmatch(UUID, lowered):
-        raise RequestError(f"{name} must be the id of a message, a UUID such as {ids.first_id(0)}")
-    return lowered
-
-
-def ms_of(text: str, name: str, now_ns: int | None) -> int:
-    """Milliseconds since 1970, rounded up: `from` then includes nothing earlier, and `to` excludes nothing earlier."""
-    try:
-        typed_ns = times.ns_of_typed(text, time.time_ns() if now_ns is None else now_ns)
-        rounded_up_ms = (typed_ns + 999_999) // 1_000_000
-        return min(max(rounded_up_ms, 1), ids.HIGHEST_MS)
-    except times.NoOffsetError as error:
-        raise RequestError(
-            f"{name} has no offset from UTC; end it with Z for UTC, "
-            "such as 2026-11-24T08:00Z, 2026-11-24Z or 14:30Z, or with an offset, such as %2B01:00"
-        ) from error
-    except (ValueError, OverflowError) as error:
-        raise RequestError(
-            f"{name} must be a time, such as 2026-11-24T08:00:00Z, 14:30Z for today, 1h for an hour ago, "
-            "or a number of seconds since 1970"
-        ) from error
-
-
 def step(text: str, shortest_ms: int = 1) -> StepLength:
     """The parameter `step`, unless that is `all`; raises RequestError."""
     try:
@@ -260,25 +209,6 @@ def step(text: str, shortest_ms: int = 1) -> StepLength:
         raise RequestError(str(error)) from error
 
 
-def time_zone(given: Mapping[str, str]) -> str:
-    """The name of the time zone in the parameter `tz`, or "" without it; raises RequestError."""
-    tz = given.get("tz", "")[:64]
-    if tz:
-        try:
-            times.zone_of(tz)
-        except ValueError as error:
-            raise RequestError(f"tz must be a time zone, such as Europe/Berlin or -05:00, not {tz!r}") from error
-    return tz
-
-
 def limit(given: Mapping[str, str]) -> int:
     """The limit on the messages of a page; raises RequestError."""
     return number(given, "limit", LIMIT)
-
-
-def number(given: Mapping[str, str], name: str, default: int) -> int:
-    """A parameter that is a number from 1 to PAGE_MESSAGES; raises RequestError."""
-    text = given.get(name, str(default))
-    if not re.fullmatch("[0-9]{1,4}", text) or not 1 <= int(text) <= PAGE_MESSAGES:
-        raise RequestError(f"{name} must be a number from 1 to {PAGE_MESSAGES}")
-    return int(text)

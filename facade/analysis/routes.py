@@ -1,0 +1,75 @@
+"""The routes of patterns, comparisons, changes and sources."""
+
+from typing import Literal
+
+from common.security.tokens import Scope
+from facade.analysis.changes import ChangeList, list_changes
+from facade.analysis.compare.handler import Comparison, Reference, compare_messages
+from facade.analysis.patterns import list_patterns
+from facade.analysis.sources.handler import SourceList, list_sources
+from facade.api.route import Operation, PageSize, Route, TimeParameter
+from facade.coding import JSON
+from facade.query.routes import SELECTION
+from facade.query.schema import PatternList
+
+ANALYSIS_ROUTES = {
+    "/v1/patterns": Route(
+        get=Operation(
+            list_patterns,
+            Scope.READ,
+            "listPatterns",
+            "The kinds of messages, each with its count, level, trend, example and query",
+            {200: {JSON: PatternList}},
+            (400, 414, 503),
+            query={
+                "new_since": (
+                    TimeParameter,
+                    "Only patterns that no match had before this time, not even before `from`",
+                ),
+                "by": (Literal["pattern", "kind"], "With `kind`, list the values of `@record(kind)`"),
+                "top": (PageSize, "Maximum patterns, by default 50"),
+                "sort": (Literal["count", "new"], "With `new`, the patterns with the latest `first_ever` come first"),
+                "with": (Literal["services"], "Add the services of each pattern, which takes a second scan"),
+                **SELECTION,
+            },
+        ),
+    ),
+    "/v1/compare": Route(
+        get=Operation(
+            compare_messages,
+            Scope.READ,
+            "compareMessages",
+            "The values and patterns that stand out in the matches, against the other messages and the time before",
+            {200: {JSON: Comparison}},
+            (400, 414, 503),
+            query={
+                "by": (Literal["pattern", "kind"], "With `kind`, compare by `@record(kind)`, and add titles"),
+                "against": (Reference, "With `others`, the time before `from` is ignored; by default `both`"),
+                "top": (PageSize, "Maximum findings, by default 10"),
+                **SELECTION,
+            },
+        ),
+    ),
+    "/v1/changes": Route(
+        get=Operation(
+            list_changes,
+            Scope.READ,
+            "listChanges",
+            "What has changed in a range of time, by default the last hour",
+            {200: {JSON: ChangeList}},
+            (400, 414, 503),
+            query={"tz": (str, "The zone for the same hours of earlier days, such as Europe/Berlin"), **SELECTION},
+        ),
+    ),
+    "/v1/sources": Route(
+        get=Operation(
+            list_sources,
+            Scope.READ,
+            "listSources",
+            "The services with their files or containers, how their lines are read, and what would read them better",
+            {200: {JSON: SourceList}},
+            (400, 414, 503),
+            query={"top": (PageSize, "Maximum sources, by default 100"), **SELECTION},
+        ),
+    ),
+}

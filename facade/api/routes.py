@@ -1,0 +1,81 @@
+"""The routes that describe a server and its cluster, the session of a browser, and the web pages."""
+
+from typing import Any
+
+from common.security.tokens import Scope
+from facade.api import documents
+from facade.api.page import PAGES
+from facade.api.route import Operation, Route
+from facade.api.schema import ClientLimits, HealthStatus
+from facade.api.session import SESSION_ROUTE
+from facade.coding import JSON, TEXT
+from facade.status.schema import ClusterStatus, RequestRateHistory
+
+SERVER_ROUTES = {
+    "/v1/cluster": Route(
+        unqueued=True,
+        get=Operation(
+            documents.get_document,
+            Scope.ADMIN,
+            "getCluster",
+            "Current status of the cluster",
+            {200: {JSON: ClusterStatus}},
+        ),
+    ),
+    "/v1/history": Route(
+        unqueued=True,
+        get=Operation(
+            documents.get_document, Scope.ADMIN, "getHistory", "Recent request rate", {200: {JSON: RequestRateHistory}}
+        ),
+    ),
+    "/v1/session": SESSION_ROUTE,
+    "/v1/limits": Route(
+        unqueued=True,
+        get=Operation(documents.get_document, None, "getLimits", "Limits on requests", {200: {JSON: ClientLimits}}),
+    ),
+    "/livez": Route(
+        unqueued=True,
+        any_host=True,
+        get=Operation(
+            documents.get_document, None, "live", "Liveness: the process is running", {200: {JSON: HealthStatus}}
+        ),
+    ),
+    "/readyz": Route(
+        unqueued=True,
+        any_host=True,
+        get=Operation(
+            documents.get_document,
+            None,
+            "ready",
+            "Readiness: a logging node is ready",
+            {200: {JSON: HealthStatus}},
+            (503,),
+            verbose_scope=Scope.ADMIN,
+            query={"verbose": (str, "If given, report the state of each logging node")},
+        ),
+    ),
+    "/ready": Route(
+        unqueued=True,
+        any_host=True,
+        get=Operation(
+            documents.get_document, None, "lokiReady", "Readiness at Loki's path", {200: {JSON: HealthStatus}}, (503,)
+        ),
+    ),
+    "/metrics": Route(
+        unqueued=True,
+        any_host=True,
+        get=Operation(
+            documents.get_metrics,
+            Scope.ADMIN,
+            "metrics",
+            "Metrics for Prometheus",
+            {200: {TEXT: str, "application/openmetrics-text": str}},
+        ),
+    ),
+    "/openapi.json": Route(
+        get=Operation(
+            documents.get_document, None, "openapi", "This description of the API", {200: {JSON: dict[str, Any]}}
+        ),
+    ),
+    **dict.fromkeys((*PAGES, "/assets/{name}"), Route(get=Operation(documents.get_document, None))),
+}

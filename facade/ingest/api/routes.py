@@ -1,0 +1,190 @@
+"""The routes that store messages."""
+
+from dataclasses import replace
+from functools import partial
+from typing import Annotated, Any, Literal
+
+from msgspec import Meta
+
+from common.config import Limits
+from common.query.syntax.conditions import QUERY_CHARACTERS
+from common.security.tokens import Scope
+from facade.api.route import NODE_HEADER, ErrorFormat, Named, NameParameter, Operation, Route, TimeParameter
+from facade.coding import JSON, NDJSON, PROTOBUF, TEXT
+from facade.ingest.api import collect, elastic, formats, ingest, messages, otlp, upload
+from facade.ingest.api.schema import (
+    BatchResults,
+    FieldName,
+    NewRecord,
+    OtlpRequest,
+    OtlpResponse,
+    OtlpStatus,
+    StoredMessage,
+    Text,
+)
+from facade.ingest.protocols.chunks import CollectRequest
+
+_Key = Annotated[
+    str,
+    Meta(
+        pattern='^("[!-~]{1,255}"|[!#-~][!-~]{0,254}|"[!-~]{0,253}[!#-~]|")$',
+        description="1 to 255 visible ASCII characters; a pair of quotes around them is not part of the key",
+    ),
+]
+MULTILINE = {"multiline": (bool, "Join the lines of a stack trace, which a shipper sends one by one")}
+_LineFormat = Annotated[str, Meta(examples=["auto", "haproxy"])]
+PARSE = {"parse": (_LineFormat, "`auto`, the name of a line format, or `none` to store each line verbatim")}
+_Batch = Annotated[list[NewRecord], Meta(min_length=1, max_length=Limits().batch_messages)]
+_NewLines = Annotated[NewRecord, Meta(description="One such object in each line")]
+_DROPPED: Named = {upload.DROPPED_HEADER: (int, "Number of records that a drop query has found, if any")}
+WRITE_HEADERS = NODE_HEADER | _DROPPED
+_DROP: Named = {
+    "drop": (
+        Annotated[str, Meta(max_length=QUERY_CHARACTERS, examples=["path=/healthz"])],
+        "Do not store the records that this query finds; if repeated, any of them",
+    )
+}
+KEY_HEADER: Named = {"Idempotency-Key": (_Key, "Repeating a post with the same key does not store the message again")}
+REPLAYED_HEADER: Named = {"Idempotent-Replayed": (Literal["true"], "The message was already stored under its key")}
+INTO_TOPIC: Named = {
+    "topic": (Annotated[str, Meta(examples=["default"])], "Store in this topic, which must be declared"),
+}
+TENANT: Named = {upload.TENANT_HEADER: (str, "Without `topic`: store in this topic if it is declared")}
+WRITE_FAILS = (400, 413, 415, 422, 503)
+
+POST_MESSAGES = Operation(
+    messages.post,
+    Scope.WRITE,
+    "postMessages",
+    "Store one message (201), or a batch (200) with a result for each message",
+    {201: {JSON: StoredMessage}, 200: {JSON: BatchResults}},
+    WRITE_FAILS,
+    {JSON: NewRecord | _Batch, NDJSON: _NewLines, TEXT: Text},
+    example={"msg": "disk full", "fields": {"level": "error", "host": "web-1"}},
+    query={
+        "msg_field": (FieldName, "The member that holds a record's text; all others become fields"),
+        "time_field": (NameParameter, "The member that holds a record's time; requires msg_field"),
+        "key_field": (NameParameter, "The member that holds a record's idempotency key; requires msg_field"),
+        "results": (Literal["all"], "A result for each record, however many there are"),
+        **INTO_TOPIC,
+    },
+    headers=KEY_HEADER | TENANT,
+    response_headers=WRITE_HEADERS | REPLAYED_HEADER,
+    links={"getMessage": {"message_id": "$response.body#/id"}},
+)
+
+INGEST_ROUTES = {
+    "/v1/logs": Route(
+        in_history=True,
+        for_shippers=True,
+        errors=ErrorFormat(otlp.failure, {JSON: OtlpStatus, PROTOBUF: bytes}),
+        post=Operation(
+            otlp.post,
+            Scope.WRITE,
+            "postLogs",
+            "Store OpenTelemetry log records (OTLP)",
+            {200: {JSON: OtlpResponse, PROTOBUF: bytes}},
+            WRITE_FAILS,
+            {JSON: OtlpRequest, PROTOBUF: bytes},
+            query=PARSE | MULTILINE | INTO_TOPIC,
+            headers=TENANT,
+            response_headers=WRITE_HEADERS,
+        ),
+    ),
+    "/v1/ingest": Route(
+        in_history=True,
+        for_shippers=True,
+        offers_basic=True,
+        post=Operation(
+            ingest.post,
+            Scope.WRITE,
+            "ingest",
+            "Store a log file, JSON records or a form; the format is detected",
+            {200: {JSON: ingest.IngestCount}},
+            (*WRITE_FAILS, 414),
+            {TEXT: Annotated[Any, Meta(description="Any media type is accepted", examples=["ERROR disk full"])]},
+            query={
+                "field.NAME": (str, "Adds the field NAME to each record that lacks it"),
+                "tz": (str, "The zone of times without an offset, such as Europe/Berlin; by default UTC"),
+                "msg_field": (NameParameter, "The member with the text, if it has an unusual name"),
+                "time_field": (NameParameter, "The member with the time, if it has an unusual name"),
+                **PARSE,
+                **_DROP,
+                **INTO_TOPIC,
+            },
+            headers=TENANT,
+            response_headers=WRITE_HEADERS,
+        ),
+        get=Operation(ingest.get, Scope.WRITE),  # only for Python's HTTPHandler
+    ),
+    "/v1/formats": Route(
+        get=Operation(
+            formats.get, Scope.WRITE, "listFormats", "The configured line formats", {200: {JSON: formats.FormatList}}
+        ),
+    ),
+    "/v1/collect": Route(
+        in_history=True,
+        offers_basic=True,
+        post=Operation(
+            collect.post,
+            Scope.WRITE,
+            "collect",
+            "Store chunks of growing files exactly once, for `threefold collect`",
+            {200: {JSON: collect.CollectResult}},
+            (*WRITE_FAILS, 414),
+            {JSON: CollectRequest},
+            query={
+                "field.NAME": (str, "Adds the field NAME to each record that lacks it"),
+                "tz": (str, "The zone of times without an offset, such as Europe/Berlin; by default UTC"),
+                "since": (TimeParameter, "Leaves out the backlog from before this time"),
+                "parse": (_LineFormat, "The name of a line format"),
+                **_DROP,
+                **INTO_TOPIC,
+            },
+            headers=TENANT,
+            response_headers=_DROPPED,
+        ),
+    ),
+}
+
+_IN_PATH: Named = {"index": (str, "The default index for actions without `_index`")}
+
+_elastic_route = partial(
+    Route, offers_basic=True, for_shippers=True, errors=ErrorFormat(elastic.failure, {JSON: dict[str, Any]})
+)
+_HANDSHAKE = Operation(
+    elastic.handshake, Scope.WRITE, "", "The version handshake of Elasticsearch", {200: {JSON: dict[str, Any]}}
+)
+_BULK = Operation(
+    elastic.bulk,
+    Scope.WRITE,
+    "",
+    "Store the documents of an Elasticsearch bulk request",
+    {200: {JSON: elastic.BulkResponse}},
+    (*WRITE_FAILS, 404),
+    {NDJSON: Annotated[Any, Meta(description="For each document, a line with its action and a line with itself")]},
+    query=PARSE | INTO_TOPIC,
+    headers=TENANT,
+    response_headers=WRITE_HEADERS,
+)
+_ELASTIC = Operation(elastic.other, Scope.WRITE)
+
+ELASTIC_ROUTES = {
+    "/elastic": _elastic_route(get=replace(_HANDSHAKE, id="elasticVersion")),
+    "/elastic/": _elastic_route(get=_HANDSHAKE),
+    "/elastic/_bulk": _elastic_route(
+        in_history=True,
+        post=replace(_BULK, id="elasticBulk"),
+        put=replace(_BULK, id="elasticPutBulk"),
+    ),
+    "/elastic/{index}/_bulk": _elastic_route(
+        in_path=_IN_PATH,
+        in_history=True,
+        post=replace(_BULK, id="elasticIndexBulk"),
+        put=replace(_BULK, id="elasticPutIndexBulk"),
+    ),
+    **dict.fromkeys(
+        ("/elastic/{index}", "/elastic/{index}/{rest:path}"),
+        _elastic_route(in_history=True, get=_ELASTIC, post=_ELASTIC, put=_ELASTIC, delete=_ELASTIC),
+    ),
+}

@@ -1,0 +1,132 @@
+"""`POST /facade` stores one text, and `GET /facade` returns all texts. Their route is at the end of this file.
+
+A post becomes a message in `facade.ingest.sink`, and is sent by `facade.client.posts`. A read fetches its pages with
+`facade.client.client`. For both, `common.client.log` asks a registry for the logging nodes, chooses one at random, and
+tries the next one after a timeout.
+"""
+
+from collections.abc import Generator, Iterator
+from typing import Annotated, Literal
+
+import falcon
+import msgspec
+import structlog
+from msgspec import UNSET, Meta, Struct, UnsetType
+
+from common.errors import ServiceError
+from common.protocol.content import Message
+from common.protocol.messages import Page
+from common.security.tokens import Scope
+from common.telemetry.metrics import Timing
+from facade.api import responses
+from facade.api.route import NODE_HEADER, TOPICS, Operation, Route
+from facade.api.schema import Id
+from facade.api.services import Services
+from facade.client.client import Client
+from facade.coding import JSON
+from facade.ingest.api.messages import acknowledge
+from facade.ingest.api.routes import INTO_TOPIC, KEY_HEADER, REPLAYED_HEADER, TENANT, WRITE_FAILS, WRITE_HEADERS
+from facade.ingest.api.schema import IsDropped, NewMessage
+from facade.ingest.api.services import IngestServices
+from facade.ingest.api.upload import open_upload
+from facade.ingest.protocols import native, table
+from facade.ingest.protocols.table import FormatOptions
+from facade.ingest.sending import retries
+
+log = structlog.get_logger()
+
+
+# This replaces the text of the messages node, so that the log can still be read. Clients of GET /facade may compare it.
+NO_DESCRIPTION = "messages-service is not available"
+
+
+class StoredReply(Struct, frozen=True):
+    """The response to `POST /facade`."""
+
+    status: Annotated[Literal["success"], Meta(description="Always `success`; any failure is a problem document")]
+    uuid: Id
+    dropped: IsDropped | UnsetType = UNSET
+
+
+class LogsReply(Struct, frozen=True):
+    """The response to `GET /facade`."""
+
+    logs: Annotated[list[str], Meta(description="The texts of all messages, in the order of their ids")]
+    message: Annotated[str, Meta(description="Description of the log from the messages node")]
+
+
+def post_facade(services: IngestServices, request: falcon.Request, response: falcon.Response) -> None:
+    """Store one message; the response is sent when it is stored."""
+    options = FormatOptions(request.content_type, reads_lines=False)
+    with open_upload(services, request, table.MESSAGE, options) as (upload, record):
+        record.key = native.key_of(request.get_header("Idempotency-Key"), record.key, services.maker.limits)
+        stored = upload.store_one(record, retries.same_text)
+    acknowledge(response, stored, StoredReply("success", stored.id))
+
+
+def get_facade(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+    """Stream all texts in the order of their ids."""
+    client = services.client
+    timing = request.context.timing
+    first = client.page("", timing=timing)  # It is read before the status is sent, so a failure here is a 503.
+    response.content_type = falcon.MEDIA_JSON
+    response.set_header("X-Logging-Node", first.node)
+    streams = services.streams if first.next else None  # A single page does not count towards the limit on streams.
+    responses.stream(request, response, _body(client, _messages(client, first, timing)), streams)
+
+
+def _messages(client: Client, page: Page, timing: Timing) -> Iterator[Message]:
+    """The messages of a page and of all later pages. The same node is asked again for as long as it answers."""
+    yield from page.entries
+    while page.next is not None:
+        with responses.aborting():
+            page = client.page(page.next, first=page.node, timing=timing)
+        yield from page.entries
+
+
+def _body(client: Client, messages: Iterator[Message]) -> Generator[bytes, None, None]:
+    """A `LogsReply` as JSON, in chunks, so that the whole log is never in memory."""
+    yield b'{"logs":['
+    yield from responses.joined(
+        (b"," if number else b"") + msgspec.json.encode(message.msg) for number, message in enumerate(messages)
+    )
+    yield b'],"message":' + msgspec.json.encode(_description(client)) + b"}"
+
+
+def _description(client: Client) -> str:
+    """The text of the messages service, or a replacement if it does not answer."""
+    try:
+        return client.description()
+    except ServiceError as error:
+        log.warning("the messages node does not answer, so its text is left out", reason=error)
+        return NO_DESCRIPTION
+
+
+PLAIN_ROUTES = {
+    "/facade": Route(
+        in_history=True,
+        post=Operation(
+            post_facade,
+            Scope.WRITE,
+            "post",
+            "Store one message",
+            {200: {JSON: StoredReply}},
+            WRITE_FAILS,
+            {JSON: NewMessage},
+            query=INTO_TOPIC,
+            headers=KEY_HEADER | TENANT,
+            response_headers=WRITE_HEADERS | REPLAYED_HEADER,
+        ),
+        get=Operation(
+            get_facade,
+            Scope.READ,
+            "read",
+            "All messages",
+            {200: {JSON: LogsReply}},
+            (400, 503),
+            ignores_topic=True,
+            query=TOPICS,
+            response_headers=NODE_HEADER,
+        ),
+    ),
+}

@@ -1,0 +1,538 @@
+"""Finds the kinds of the matching messages, for `GET /v1/patterns` and for counts by `@pattern`.
+
+The *form* of a message is its text with the variable parts, such as numbers, masked. The nodes count the messages of
+each form. The facade merges similar forms into one *template*, which clients see as a *pattern*. With `new_since`, it
+also scans the *history* before that time, and lists only the patterns that do not occur there.
+
+With `by=kind`, the keys of `common.query.kinds` take the place of the forms.
+"""
+
+import heapq
+import time
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass, field, replace
+from functools import partial
+from typing import NamedTuple
+
+from msgspec import UNSET, UnsetType
+
+from common import ids
+from common.errors import QueryError, RequestError
+from common.formats.lines.catalog import FormatCatalog
+from common.formats.wrappers import unwrapped
+from common.protocol.content import fields_of
+from common.query import masking, parser
+from common.query.dimensions import PATTERN, RECORD_KIND
+from common.query.kinds import keys, listing
+from common.query.levels import LEVELS
+from common.query.plan import StagedQuery
+from common.query.protocol.scans import Classified, Classify
+from common.query.protocol.summaries import FormCount
+from common.query.protocol.tables import Tabulate, encoded_plan
+from common.query.reducers import templates
+from common.query.reducers.templates import Paced, Seen
+from common.query.steps import trend_step_ms
+from common.query.syntax.conditions import QUERY_CHARACTERS, TERMS
+from common.query.tree import HasElement, Or
+from common.telemetry.metrics import Timing
+from facade.api import query_string
+from facade.client.client import Client
+from facade.query import search_params
+from facade.query.client.scans import DividedScan, Merger
+from facade.query.client.tables import tabulate
+from facade.query.pattern_titles import title_of
+from facade.query.presenter import root_cause_body, service_of
+from facade.query.schema import ListedPattern, PatternExample, PatternList, Trend
+
+OWN_PARAMETERS = ("new_since", "top", "sort", "with", "by")
+PARAMETERS = (*OWN_PARAMETERS, "from", "to", *search_params.SEARCH)
+TOP = 50  # A response lists this many patterns by default.
+# These are the time limits of the three steps of a request. Their sum stays below the 60 s after which proxies close a
+# silent connection.
+RANGE_S = 15.0
+HISTORY_S = 20.0
+EXAMPLES_S = 10.0
+NAMES_S = 4.0  # When the groups of a count are named, the scan and the examples each get this long.
+# With this many forms, a scan of the range ends, and one of the history only looks for recent ones.
+MOST_FORMS = 30_000
+MOST_CHARACTERS = 3_000_000  # The same happens when the forms have this many characters together.
+EXAMPLE_CHARACTERS = 4_000
+EXAMPLES_AT_ONCE = 4
+
+
+class PatternQuestion(NamedTuple):
+    """What a client asks.
+
+    Attributes:
+        messages: those that are counted.
+        history_end: the exclusive bound of the ids among which a pattern must not occur; "" to list all patterns.
+        top: limit on the patterns.
+        newest_first: choose and order the patterns by their first occurrence in the whole log.
+    """
+
+    messages: search_params.Query
+    history_end: str
+    top: int
+    newest_first: bool = False
+    with_services: bool = False
+    by_kind: bool = False
+
+
+def parse(
+    parameters: query_string.Parameters, *, has_topics: bool = False, formats: FormatCatalog | None = None
+) -> PatternQuestion:
+    """What the parameters ask for; raises RequestError."""
+    query_string.refuse_unknown(parameters, PARAMETERS)
+    given = search_params.options(parameters)
+    now_ns = time.time_ns()
+    selection = {name: value for name, value in parameters.items() if name not in OWN_PARAMETERS}
+    if not has_topics:
+        selection.pop(query_string.TOPIC, None)  # a pattern's query cannot name it, because `@topic` is a field
+    wanted = search_params.parse(selection, now_ns, has_topics=has_topics, formats=formats)
+    history_end = (
+        ids.first_id(query_string.ms_of(given["new_since"], "new_since", now_ns)) if given.get("new_since") else ""
+    )
+    sort = given.get("sort") or "count"
+    if sort not in ("count", "new"):
+        raise RequestError(f"sort must be count or new, not {sort[:40]!r}")
+    extras = given.get("with", "")
+    if extras not in ("", "services"):
+        raise RequestError(f"for patterns, with takes only services, not {extras[:40]!r}")
+    by = given.get("by") or "pattern"
+    if by not in ("pattern", "kind"):
+        raise RequestError(f"for patterns, by must be pattern or kind, not {by[:40]!r}")
+    top = query_string.number(given, "top", TOP)
+    return PatternQuestion(
+        wanted, history_end, top, newest_first=sort == "new", with_services=bool(extras), by_kind=by == "kind"
+    )
+
+
+@dataclass(slots=True)
+class _PatternTally:
+    """The messages of a form or a template.
+
+    Attributes:
+        level: the index in LEVELS of their highest level; -1 if none has a level.
+        first_ms, last_id: the time of the oldest one, and the id of the newest one.
+        trend: their number in each step of time, by the start of the step.
+    """
+
+    messages: int = 0
+    level: int = -1
+    first_ms: int = ids.HIGHEST_MS
+    last_id: str = ""
+    trend: Counter[int] = field(default_factory=Counter)
+
+    def add(self, other: "FormCount | _PatternTally") -> None:
+        """Add other messages, except for their trend."""
+        self.messages += other.messages
+        self.level = max(self.level, other.level)
+        self.first_ms = min(self.first_ms, other.first_ms)
+        self.last_id = max(self.last_id, other.last_id)
+
+
+class _FormMerger(Merger[Classified]):
+    """The messages of each form. Trends get longer steps as the range of times grows."""
+
+    def __init__(self, paced: Paced) -> None:
+        self.tallies: dict[str, _PatternTally] = {}
+        self._paced = paced
+        self._characters = 0  # of all forms together
+        self._first_ms = ids.HIGHEST_MS
+        self._last_ms = 0
+        self._step_ms = 1_000
+
+    def add(self, reply: Classified) -> None:
+        for counted in self._paced(reply.forms):
+            if counted.form not in self.tallies:
+                self.tallies[counted.form] = _PatternTally()
+                self._characters += len(counted.form)
+            tally = self.tallies[counted.form]
+            tally.add(counted)
+            self._first_ms = min(self._first_ms, counted.first_ms)
+            self._last_ms = max(self._last_ms, ids.time_ms(counted.last_id))
+            for step, messages in zip(counted.steps, counted.counts, strict=True):
+                # The reply numbers its steps. Convert to a time, and round that down to a step of this merger.
+                tally.trend[step * reply.step_ms // self._step_ms * self._step_ms] += messages
+        if not self.tallies:
+            return
+        step_ms = trend_step_ms(self._first_ms, self._last_ms)
+        if step_ms > self._step_ms:
+            self._step_ms = step_ms
+            for tally in self._paced(self.tallies.values()):
+                tally.trend = _coarser(tally.trend, step_ms)
+
+    def is_done(self) -> bool:
+        return _is_full(len(self.tallies), self._characters)
+
+
+class _HistoryMerger(Merger[Classified]):
+    """Collects the forms in the history. It stops once all `recent` forms have occurred, because then none is new."""
+
+    def __init__(self, recent: Iterable[str], paced: Paced) -> None:
+        self.earlier: dict[str, Seen] = {}
+        self.lacks_forms = False  # some that are not recent were dropped
+        self._unseen = set(recent)  # the recent forms that have not occurred in the history so far
+        self._paced = paced
+        self._characters = 0  # of all earlier forms together
+
+    def add(self, reply: Classified) -> None:
+        for form, messages, level, *_ in self._paced(reply.forms):
+            if known := self.earlier.get(form):
+                self.earlier[form] = Seen(known.messages + messages, max(known.level, level))
+            elif form in self._unseen or not _is_full(len(self.earlier), self._characters):
+                self.earlier[form] = Seen(messages, level)
+                self._characters += len(form)
+                self._unseen.discard(form)
+            else:
+                self.lacks_forms = True
+
+    def is_done(self) -> bool:
+        return not self._unseen
+
+
+class _Example(NamedTuple):
+    """A message as it is listed, with its unwrapped text and its field for errors; empty if it is unread."""
+
+    listed: PatternExample | None = None
+    text: str = ""
+    error: str = ""
+
+    @property
+    def words(self) -> str:
+        """The text from which its pattern takes the case of words."""
+        return f"{self.text[:EXAMPLE_CHARACTERS]} {self.error[:EXAMPLE_CHARACTERS]}"
+
+    def title(self, template: str) -> str:
+        """The headline of its row."""
+        category = keys.category_of(template)
+        if category == "pattern":
+            return title_of(template, self.text, self.error)
+        if category == "exception" and self.listed and self.listed.error:
+            return keys.with_code(self.listed.error.line, template)
+        return keys.shown(template)
+
+
+class PatternSearch:
+    """Finds the patterns for one request. Its methods raise UnavailableError."""
+
+    def __init__(
+        self,
+        client: Client,
+        timing: Timing,
+        must_end: Callable[[], bool],
+        *,
+        clock: Callable[[], float] = time.monotonic,
+    ) -> None:
+        self._client = client
+        self._timing = timing
+        self._must_end = must_end
+        self._clock = clock
+        self._paced = client.scheduler.paced
+        self._notes: list[str] = []  # on what was left out
+        self._unmatched: int | UnsetType = UNSET
+
+    @property
+    def is_partial(self) -> bool:
+        """True if it has left something out."""
+        return bool(self._notes)
+
+    def answer(self, question: PatternQuestion) -> PatternList:
+        """The patterns of the newest matches that can be examined within the limits."""
+        wanted = question.messages
+        history_end = question.history_end
+        # With `new_since`, the range starts no earlier than where the history ends.
+        after = max(wanted.after, ids.previous(history_end)) if history_end else wanted.after
+        classify = partial(Classify, search=wanted.search, kinds=question.by_kind)
+        tallies = self._tallies(classify(after=after, before=wanted.before), RANGE_S)
+        if history_end and tallies:
+            history = classify(before=history_end, dated=False)
+            forms_by_template = dict(self._new(tallies, history))
+        else:
+            counts = {form: tally.messages for form, tally in tallies.items()}
+            forms_by_template = dict(listing.merged(counts, self._paced))
+        totals = self._totals(forms_by_template, tallies)
+
+        def importance(template: str) -> tuple[int, int, str]:
+            """Among new patterns, a rare error is more important than frequent chatter."""
+            level = totals[template].level if history_end else 0
+            return level, totals[template].messages, template
+
+        first_ms = {template: total.first_ms for template, total in totals.items()}
+        if question.newest_first:
+            if after and totals and not history_end:
+                first_ms |= self._first_times(totals, classify(before=ids.first_id(ids.time_ms(after) + 1)))
+            chosen = heapq.nlargest(question.top, totals, key=lambda template: (first_ms[template], template))
+        else:
+            chosen = heapq.nlargest(question.top, totals, key=importance)
+            chosen.sort(key=lambda template: -totals[template].messages)
+
+        services: dict[str, list[str]] = {}
+        if question.with_services and chosen:
+            # The scan may have ended early, and a table has no time limit. So it reads no further back.
+            oldest_ms = min(totals[template].first_ms for template in chosen)
+            counted = replace(wanted, after=ids.last_id(oldest_ms - 1) if oldest_ms else "")
+            members = {template: forms_by_template[template] for template in chosen}
+            services = self._services(counted, members, RECORD_KIND if question.by_kind else PATTERN)
+
+        step_ms, steps = _steps(wanted, list(tallies.values()))
+        examples = self._examples([totals[template].last_id for template in chosen], EXAMPLES_S)
+        search = as_one_query(wanted.given)
+        listed = []
+        for template, example in self._paced(zip(chosen, examples, strict=True)):
+            total = totals[template]
+            trend = Counter[int]()
+            for form in self._paced(forms_by_template[template]):
+                trend.update(_coarser(tallies[form].trend, step_ms))
+            if question.by_kind:
+                term = self._kind_term(
+                    template, listing.excluded_from(template, forms_by_template, self._paced(tallies))
+                )
+            else:
+                term = f"{PATTERN}={_quoted(masking.spelled(template))}"
+            listed.append(
+                ListedPattern(
+                    pattern=keys.shown(template, example.words),
+                    query=self._query(term, search),
+                    messages=total.messages,
+                    level=LEVELS[total.level] if total.level >= 0 else None,
+                    trend=[trend[begin_ms] for begin_ms in steps],
+                    first=ids.text_of_ms(total.first_ms),
+                    last=ids.time_text(total.last_id),
+                    example=example.listed,
+                    title=example.title(template),
+                    services=services.get(template, UNSET),
+                    first_ever=ids.text_of_ms(first_ms[template]) if question.newest_first else UNSET,
+                    category=keys.category_of(template) if question.by_kind else UNSET,
+                )
+            )
+        return PatternList(
+            messages=sum(tally.messages for tally in tallies.values()),
+            trend=Trend(ids.text_of_ms(steps.start), step_ms // 1_000),
+            patterns=listed,
+            more_patterns=len(totals) > len(listed),
+            approximate=self.is_partial,
+            note=" ".join(dict.fromkeys(self._notes)) or UNSET,
+            unmatched=self._unmatched,
+        )
+
+    def names(self, wanted: search_params.Query, top: int, counted: set[str]) -> dict[str, str]:
+        """The pattern of each of some forms that a count has found.
+
+        A count may take several responses. Unless `is_partial`, they agree, because each looks at the whole range.
+        """
+        whole = search_params.parse({name: value for name, value in wanted.given.items() if name != "after"})
+        tallies = self._tallies(Classify(after=whole.after, before=whole.before, search=wanted.search), NAMES_S)
+        forms_by_template = dict(templates.merged(counted.union(tallies), self._paced))
+        totals = self._totals(forms_by_template, tallies)
+
+        # A pattern takes the case of its words from an example. Only the most frequent ones are worth that request.
+        frequent = heapq.nlargest(max(top, TOP), totals, key=lambda template: (totals[template].messages, template))
+        newest_ids = [totals[template].last_id for template in frequent]
+        examples = dict(zip(frequent, self._examples(newest_ids, NAMES_S), strict=True))
+
+        pattern_by_form: dict[str, str] = {}
+        for template, forms in self._paced(forms_by_template.items()):
+            pattern = masking.shown(template, examples.get(template, _Example()).words)
+            pattern_by_form.update(dict.fromkeys(forms, pattern))
+        return pattern_by_form
+
+    def _totals(self, members: dict[str, list[str]], tallies: dict[str, _PatternTally]) -> dict[str, _PatternTally]:
+        """The messages of each template that has any, without their trend."""
+        totals = defaultdict[str, _PatternTally](_PatternTally)
+        for template, similar in self._paced(members.items()):
+            for form in self._paced(filter(tallies.__contains__, similar)):
+                totals[template].add(tallies[form])
+        return totals
+
+    def _tallies(self, request: Classify, limit_s: float) -> dict[str, _PatternTally]:
+        """The messages of each form in a range. If a limit ends the scan early, a note says so."""
+        scan = DividedScan(self._client, request, Classified, self._timing)
+        merger = _FormMerger(self._paced)
+        cursor = scan.merge(merger, limit_s, self._must_end, self._clock, drains=False)
+        self._unmatched = scan.unmatched()
+        if cursor:
+            reason = "they have too many different texts" if merger.is_done() else "time ran out"
+            self._notes.append(
+                f"Only the messages since {ids.time_text(cursor)} were examined, because {reason}; "
+                "narrow the query or the time range."
+            )
+        return merger.tallies
+
+    def _first_times(self, wanted: Iterable[str], history: Classify) -> dict[str, int]:
+        """The time of the first message in the history that fits each of some templates, if there is one."""
+        scan = DividedScan(self._client, history, Classified, self._timing)
+        merger = _FormMerger(self._paced)
+        if cursor := scan.merge(merger, HISTORY_S, self._must_end, self._clock, drains=False):
+            self._notes.append(
+                f"Some patterns may be older: the messages before {ids.time_text(cursor)} were not examined; "
+                "narrow the query."
+            )
+        earlier = merger.tallies
+        oldest_first = defaultdict[str, list[str]](list)
+        for form in self._paced(sorted(earlier, key=lambda form: earlier[form].first_ms)):
+            oldest_first[listing.family_of(form)].append(form)
+        first_ms = {}
+        for template in self._paced(wanted):
+            similar = oldest_first[listing.family_of(template)] if listing.is_template(template) else [template]
+            first = listing.first_of(template, filter(earlier.__contains__, self._paced(similar)))
+            if first is not None:
+                first_ms[template] = earlier[first].first_ms
+        return first_ms
+
+    def _services(
+        self, wanted: search_params.Query, forms_by_template: dict[str, list[str]], dimension: str
+    ) -> dict[str, list[str]]:
+        """The services of the messages of each template, the most frequent first."""
+        template_of = {
+            keys.spelled(form): template for template, forms in forms_by_template.items() for form in self._paced(forms)
+        }
+        plan = encoded_plan(parser.parse_table(f"| stats count() by {dimension}, @service").plan)
+        request = Tabulate(after=wanted.after, before=wanted.before, search=wanted.search, plan=plan)
+        counts = {template: Counter[str]() for template in forms_by_template}
+        with tabulate(self._client, request, self._timing, self._must_end) as table:
+            for form, service, messages in self._paced(table.rows()):
+                if service is not None and form in template_of:
+                    counts[template_of[form]][service] += messages
+        return {template: [name for name, _ in names.most_common()] for template, names in counts.items()}
+
+    def _new(self, tallies: dict[str, _PatternTally], history: Classify) -> Iterator[tuple[str, list[str]]]:
+        """The templates of those forms whose kind does not occur in the history."""
+        scan = DividedScan(self._client, history, Classified, self._timing)
+        merger = _HistoryMerger(tallies, self._paced)
+        cursor = scan.merge(merger, HISTORY_S, self._must_end, self._clock, drains=False)
+        if merger.is_done():
+            return  # Every recent form occurs in the history.
+        if cursor:
+            self._notes.append(
+                f"Some patterns may not be new: there was no time to read further back than {ids.time_text(cursor)}"
+                "; narrow the query."
+            )
+        elif merger.lacks_forms:
+            self._notes.append(
+                "Some patterns may resemble old ones: the earlier messages have too many different texts."
+            )
+        recent = {form: Seen(tally.messages, tally.level) for form, tally in self._paced(tallies.items())}
+        for template, members in listing.new_among(recent, merger.earlier, self._paced):
+            if merger.lacks_forms and not keys.request_of(template):
+                # An old form that is unknown here might fit the template, so each form is listed by itself.
+                yield from ((form, [form]) for form in members)
+            else:
+                yield template, members
+
+    def _examples(self, message_ids: list[str], limit_s: float) -> list[_Example]:
+        """Fetch these messages, a few at a time. One that is gone, or not fetched within `limit_s`, is left empty."""
+        ends_s = self._clock() + limit_s
+
+        def example(message_id: str) -> _Example:
+            if self._must_end() or self._clock() >= ends_s:
+                return _Example()
+            message, _node = self._client.find(message_id)
+            if not message:
+                return _Example()
+            stored = message.msg[:EXAMPLE_CHARACTERS]
+            # The pattern is that of the text inside any wrapper, such as a JSON line. It is listed only if it differs.
+            text = unwrapped(message.msg)[0]
+            inner = text[:EXAMPLE_CHARACTERS]
+            fields = fields_of(message.fields)
+            listed = PatternExample(
+                id=message_id,
+                time=ids.time_text(message_id),
+                msg=stored,
+                text=UNSET if inner == stored else inner,
+                service=service_of(message.msg, fields),
+                error=root_cause_body(message.msg, fields),
+            )
+            return _Example(listed, text, masking.error_of(fields))
+
+        calls = [partial(example, message_id) for message_id in message_ids]
+        examples = []
+        for start in range(0, len(calls), EXAMPLES_AT_ONCE):
+            examples += self._client.scheduler.all(calls[start : start + EXAMPLES_AT_ONCE])
+        return examples
+
+    def _kind_term(self, template: str, excluded: list[str]) -> str:
+        """The condition for the kinds that fit a template, except those in `excluded`."""
+        term = f"{RECORD_KIND} = {_quoted(keys.spelled(template))}"
+        if not excluded:
+            return term
+        exact = f"{term} -{RECORD_KIND} = ({', '.join(_quoted(keys.spelled(key)) for key in excluded)})"
+        if len(exact) <= QUERY_CHARACTERS and len(excluded) <= TERMS // 2:  # The search has terms too.
+            return exact
+        self._notes.append(f"The query for {keys.shown(template)} also finds paths that it does not count.")
+        return term
+
+    def _query(self, term: str, search: str | None) -> str:
+        """A result of `as_one_query`, narrowed by a term."""
+        if search is not None and len(search) + len(term) <= QUERY_CHARACTERS:
+            return search + term
+        self._notes.append("The search is too long to be part of each query; give it as a second q.")
+        return term
+
+
+def as_one_query(given: query_string.Parameters) -> str | None:
+    """The search that some parameters describe, as a query that a term may follow; None if there is no such query."""
+    # Every piece ends with the separator that lets the next one follow.
+    conditions: list[str] = []
+    pipelines: list[str] = []  # the queries with stages
+    for name, value in given.items():
+        values = query_string.as_list(value)
+        if name == "q":
+            for text in filter(str.strip, values):
+                parsed = parser.parse(text)
+                if parser.is_pipeline(text):  # there, a filter that begins with a word needs its keyword
+                    pipelines.append(f"{text} | where ")
+                elif isinstance(parsed, StagedQuery):
+                    pipelines.append(f"{text} | ")
+                else:  # the space ends a word that has opened a parenthesis
+                    # A single `name=value` is an Or too, but needs no parentheses.
+                    has_choice = isinstance(parsed, Or) and not isinstance(parsed.operands[-1], HasElement)
+                    conditions.append(f"({text} ) " if has_choice else f"{text} ")
+        elif name == "contains":
+            conditions += [f"msg=*{_quoted(text)}* " for text in values if text]
+        elif name.startswith("field."):
+            equalities = (f"{_quoted(name.removeprefix('field.'))}={_quoted(text)}" for text in values)
+            conditions.append(f"({' OR '.join(equalities)}) ")
+    if topics := query_string.topic_names(given):
+        conditions.append(f"({' OR '.join(f'@topic={topic}' for topic in topics)}) ")
+
+    # The result is of use only if it still parses with a pattern's term after it, and has at most one pipeline.
+    combined = "".join([*pipelines, *conditions])
+    try:
+        parser.parse(f'{combined}@pattern=""')
+    except QueryError:
+        return None
+    return combined if len(pipelines) <= 1 else None
+
+
+def _is_full(number: int, characters: int) -> bool:
+    return number >= MOST_FORMS or characters >= MOST_CHARACTERS
+
+
+def _quoted(text: str) -> str:
+    return '"' + text.replace("\\", "\\\\").replace('"', '\\"') + '"'
+
+
+def _coarser(trend: Counter[int], step_ms: int) -> Counter[int]:
+    """The same trend in steps of `step_ms`."""
+    coarser = Counter[int]()
+    for time_ms, messages in trend.items():
+        coarser[time_ms - time_ms % step_ms] += messages
+    return coarser
+
+
+def _steps(wanted: search_params.Query, tallies: list[_PatternTally]) -> tuple[int, range]:
+    """The length and the starts of the steps of all trends. They cover the range, or without bounds the matches."""
+    times_ms = []
+    if wanted.after:
+        times_ms.append(ids.time_ms(wanted.after) + 1)
+    if wanted.before:
+        times_ms.append(ids.time_ms(wanted.before) - 1)
+    if tallies:
+        times_ms.append(min(tally.first_ms for tally in tallies))
+        times_ms.append(ids.time_ms(max(tally.last_id for tally in tallies)))
+    first_ms = min(times_ms, default=0)
+    last_ms = max(times_ms, default=0)
+    step_ms = trend_step_ms(first_ms, last_ms)
+    return step_ms, range(first_ms - first_ms % step_ms, last_ms + 1, step_ms)
