@@ -20,6 +20,7 @@ from common.security.tokens import Tokens
 from common.telemetry import logs
 from facade import workers as worker_processes
 from facade.assembly import Assembly
+from facade.features import ROUTES
 from facade.scheduler import Scheduler
 from facade.server.certificate import RELOAD_S, CertificateFiles
 from facade.server.server import HttpServer
@@ -116,12 +117,15 @@ def _serve(
     requests = settings.facade.threads + settings.facade.streams
     serving: HttpServer | WaitressServer
     if settings.facade.server == "waitress":
-        serving = WaitressServer(scheduler, facade.app, listening, requests=requests, limits=settings.limits)
+        serving = WaitressServer(
+            scheduler, facade.app, listening, routes=ROUTES, requests=requests, limits=settings.limits
+        )
     else:
         serving = HttpServer(
             scheduler,
             facade.app,
             listening,
+            routes=ROUTES,
             requests=requests,
             limits=settings.limits,
             tls=tls,

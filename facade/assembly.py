@@ -5,7 +5,6 @@ from collections.abc import Iterator, Sequence
 from functools import partial
 from pathlib import Path
 
-import msgspec
 from prometheus_client.core import GaugeMetricFamily, Metric
 
 from common import config, home, hostport, memory
@@ -18,16 +17,13 @@ from common.cluster.releases import ReleaseCheckingTransport
 from common.cluster.roster import Roster, RosterFile
 from common.config.live import DestinationKinds, LiveConfig
 from common.formats.lines.catalog import FormatCatalog
-from common.protocol.messages import PAGE_MESSAGES
 from common.rpc.client import PooledTransport, WaitingTransport
 from common.security import keyring
 from common.security.tokens import Tokens
-from common.telemetry.request_context import REQUEST_ID_CHARACTERS
-from facade.api.documents import facade_documents
+from facade.api.documents import client_limits, facade_documents
 from facade.api.page import page_documents
 from facade.api.responses import StreamSemaphore
 from facade.api.running import RunningQueries
-from facade.api.schema import ClientLimits
 from facade.app import create_app
 from facade.auth.access import Access
 from facade.auth.cluster_tokens import POLL_S, ClusterTokens
@@ -206,14 +202,3 @@ def _origins(settings: config.Config, own: str | None) -> Origins:
 
 def _open_streams(streams: StreamSemaphore) -> Iterator[Metric]:
     yield GaugeMetricFamily("threefold_streams_open", "Open streams", streams.open)
-
-
-def client_limits(settings: config.Config) -> ClientLimits:
-    return ClientLimits(
-        **msgspec.structs.asdict(settings.limits),
-        page_messages=PAGE_MESSAGES,
-        idempotency_key_characters=settings.limits.key_characters,
-        request_id_characters=REQUEST_ID_CHARACTERS,
-        deadline_s=settings.facade.deadline_s,
-        streams=settings.facade.streams,
-    )

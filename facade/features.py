@@ -1,18 +1,16 @@
 """Assembles the features of a facade: their routes, what their handlers work with, and their parts of the status.
 
 Routing, permissions, load exemptions, metrics and the OpenAPI document are derived from `ROUTES`. A new route belongs
-into the `routes.py` of its feature, and needs no change here.
+in the `routes.py` of its feature, and needs no change here.
 """
 
-from collections.abc import Mapping
 from dataclasses import dataclass
 
-from facade import problem
 from facade.alerts.routes import ALERT_ROUTES
 from facade.alerts.services import AlertServices
 from facade.alerts.status import AlertStatusPart
 from facade.analysis.routes import ANALYSIS_ROUTES
-from facade.api.route import Route
+from facade.api.route import Route, Routes
 from facade.api.routes import SERVER_ROUTES
 from facade.api.tokens import TOKEN_ROUTES
 from facade.api.topics import TOPIC_ROUTES
@@ -29,7 +27,7 @@ from facade.query.services import QueryServices
 from facade.status.part import StatusPart
 
 # The OpenAPI document and the page /api list the routes in this order.
-ROUTES: Mapping[str, Route] = {
+ROUTES: Routes = {
     **PLAIN_ROUTES,
     "/v1/messages": Route(in_history=True, for_shippers="msg_field", post=POST_MESSAGES, get=LIST_MESSAGES),
     **QUERY_ROUTES,
@@ -55,20 +53,3 @@ class AllServices(IngestServices, AlertServices, LokiServices, QueryServices):
 def status_parts(client: Client) -> list[StatusPart]:
     """What the features add to the status of the cluster."""
     return [AlertStatusPart(client)]
-
-
-def route_of(path: str) -> Route:
-    """The route by whose rules a server rejects a request that it has not routed; an empty one for other paths."""
-    path = f"/{path.lstrip('/')}"
-    return ROUTES.get("/elastic/" if path.startswith("/elastic/") else path) or Route()  # an index is a template
-
-
-def error_response(
-    path: str, content_type: str | None, status: int, message: str
-) -> tuple[list[tuple[str, str]], bytes]:
-    """The headers and the body of an error that a server sends itself, in the format of the route with this path."""
-    headers = dict(problem.headers(status))
-    body = problem.body(status, message, path=path)
-    if errors := route_of(path).errors:
-        headers["Content-Type"], body = errors.encode(content_type, status, message)
-    return list(headers.items()), body

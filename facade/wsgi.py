@@ -17,8 +17,9 @@ from common.errors import FatalError
 from common.files import version_of
 from common.telemetry import logs, tracing
 from facade import problem
+from facade.api.route import error_response
 from facade.assembly import Assembly
-from facade.features import error_response
+from facade.features import ROUTES
 from facade.scheduler import Scheduler
 from facade.server.bridge import Bridge
 from facade.server.waitress_host import WaitressHost
@@ -71,7 +72,7 @@ class _Facade:
         self._is_final = self._scheduler.event()  # a cluster that is configured by hand has no host to follow
         if not self._is_hand_configured:
             self._scheduler.repeat(FOLLOW_S, self._follow, self._is_final)
-        self.bridge = Bridge(self._scheduler, self._app, self._limits, watch_client=self._watch_client)
+        self.bridge = Bridge(self._scheduler, self._app, self._limits, routes=ROUTES, watch_client=self._watch_client)
 
     def _follow(self) -> None:
         """Assemble the facade anew if a host has appeared or changed its settings. Runs every FOLLOW_S."""
@@ -195,7 +196,7 @@ class _Facade:
             return []
         reason = f"there is no {data_folder.CONFIG} in the folder of {config.CONFIG_FILE} yet: start `threefold serve`"
         reason = "the settings of the host cannot be used: see the log of this server" if self._problem else reason
-        headers, body = error_response(environ.get("PATH_INFO", ""), environ.get("CONTENT_TYPE"), 503, reason)
+        headers, body = error_response(ROUTES, environ.get("PATH_INFO", ""), environ.get("CONTENT_TYPE"), 503, reason)
         start_response("503 Service Unavailable", [*headers, *problem.SECURITY, ("Content-Length", str(len(body)))])
         return [] if environ["REQUEST_METHOD"] == "HEAD" else [body]
 

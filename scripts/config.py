@@ -13,7 +13,7 @@ from common.config import config_option
 from common.errors import FatalError
 from common.process import printable
 from common.security import tokens
-from facade.server import certificate
+from facade import tls_settings
 from nodes.alerts.destinations import Destinations
 from scripts.client.printing import FORMATS, Format
 from scripts.shared import output, selection
@@ -127,7 +127,7 @@ def _check_files(settings: config.Config, folder: Path) -> None:
     """Raise FatalError if the tokens or the certificate cannot be used."""
     if settings.security.tokens:
         tokens.read(folder / settings.security.tokens)
-    certificate.check(settings, folder)
+    tls_settings.check(settings, folder)
 
 
 if __name__ == "__main__":

@@ -39,7 +39,7 @@ from common.files import matching
 from common.idle_memory import IdleMemory
 from common.rpc.client import SingleTransport
 from common.security import keyring
-from facade.server import certificate
+from facade import tls_settings
 from nodes.alerts.destinations import Destinations
 from nodes.storage import recovery
 from scripts.launcher import file_system, host_files, processes, reachability, secret
@@ -154,7 +154,7 @@ def main(
     founder = _founder(founder, others, port) if founder else ""
     old_address = _address("--moved-from", moved_from, port) if moved_from else ""
     given = config.load(path, config.with_server(os.environ, server))  # the user's settings
-    given = certificate.with_files(given, path.parent, tls)
+    given = tls_settings.with_files(given, path.parent, tls)
     if given.serve.host:
         raise FatalError(f"{path} was written by `threefold serve`: use --data {path.parent} instead of --config")
     folder = choose_folder(path, expanded(data) if data else None, journal_name(ports_of(this_host).node))

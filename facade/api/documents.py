@@ -1,12 +1,14 @@
 """The resources that describe a facade and its cluster: health, status, limits and metrics."""
 
 from collections.abc import Callable, Mapping
-from typing import Any
+from typing import Any, Protocol
 
 import falcon
 import msgspec
 
-from common.protocol.messages import State
+from common.protocol.messages import PAGE_MESSAGES, State
+from common.settings import Limits
+from common.telemetry.request_context import REQUEST_ID_CHARACTERS
 from facade import coding, problem
 from facade.api.responses import Document, MakeDocument
 from facade.api.schema import ClientLimits
@@ -93,6 +95,35 @@ def constant(document: Document) -> MakeDocument:
 def failure(status: int, message: str, **more: Any) -> Document:
     return Document(
         problem.body(status, message, **more), problem.MEDIA_TYPE, status, headers=dict(problem.headers(status))
+    )
+
+
+class _FacadeTable(Protocol):
+    @property
+    def deadline_s(self) -> float: ...
+
+    @property
+    def streams(self) -> int: ...
+
+
+class _LimitSettings(Protocol):
+    """What `/v1/limits` shows of `common.config.Config`, which also has the settings of all features."""
+
+    @property
+    def limits(self) -> Limits: ...
+
+    @property
+    def facade(self) -> _FacadeTable: ...
+
+
+def client_limits(settings: _LimitSettings) -> ClientLimits:
+    return ClientLimits(
+        **msgspec.structs.asdict(settings.limits),
+        page_messages=PAGE_MESSAGES,
+        idempotency_key_characters=settings.limits.key_characters,
+        request_id_characters=REQUEST_ID_CHARACTERS,
+        deadline_s=settings.facade.deadline_s,
+        streams=settings.facade.streams,
     )
 
 

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 
 from common import ids, times
 from common.errors import RequestError
-from common.protocol.content import UUID
+from common.protocol.content import NAME_CHARACTERS, UUID
 from common.protocol.messages import PAGE_MESSAGES
 
 TOPIC = "topic"  # handlers ignore this parameter, because it has narrowed their client already (`Services.within`)
@@ -91,3 +91,11 @@ def number(given: Mapping[str, str], name: str, default: int) -> int:
     if not re.fullmatch("[0-9]{1,4}", text) or not 1 <= int(text) <= PAGE_MESSAGES:
         raise RequestError(f"{name} must be a number from 1 to {PAGE_MESSAGES}")
     return int(text)
+
+
+def field_name(given: Mapping[str, str], parameter: str) -> str:
+    """The name of a field in a parameter, "" without it; raises RequestError."""
+    name = given.get(parameter, "")
+    if len(name) > NAME_CHARACTERS:
+        raise RequestError(f"{parameter} must be a field name of at most {NAME_CHARACTERS} characters, such as took_ms")
+    return name

@@ -10,6 +10,7 @@ from common.protocol.content import NAME_CHARACTERS, UUID
 from common.protocol.messages import PAGE_MESSAGES
 from common.security.tokens import Scope
 from common.topics import NAME as TOPIC_NAME
+from facade import problem
 
 Named = dict[str, tuple[Any, str]]  # type and description by name
 
@@ -140,3 +141,30 @@ class Route:
         """The scope that a request needs."""
         operation = self.operation(method)
         return operation.verbose_scope if verbose and operation.verbose_scope else operation.scope
+
+
+Routes = Mapping[str, Route]  # by the template of the path
+
+
+def unqueued_paths(routes: Routes) -> frozenset[str]:
+    """The paths that never wait in the queue of a server, such as those of health and status."""
+    return frozenset(path for path, route in routes.items() if route.unqueued)
+
+
+def route_of(routes: Routes, path: str) -> Route:
+    """The route by whose rules a server rejects a request that it has not routed; an empty one for other paths."""
+    path = path.lstrip("/")
+    folder, slash, _ = path.partition("/")
+    # A route such as `/elastic/` stands for all paths below it, which may be templates.
+    return routes.get(f"/{folder}{slash}") or routes.get(f"/{path}") or Route()
+
+
+def error_response(
+    routes: Routes, path: str, content_type: str | None, status: int, message: str
+) -> tuple[list[tuple[str, str]], bytes]:
+    """The headers and the body of an error that a server sends itself, in the format of the route with this path."""
+    headers = dict(problem.headers(status))
+    body = problem.body(status, message, path=path)
+    if errors := route_of(routes, path).errors:
+        headers["Content-Type"], body = errors.encode(content_type, status, message)
+    return list(headers.items()), body

@@ -1,9 +1,8 @@
-"""What a facade adds to `common.client`: blocking calls, batching, divided scans and shared followers.
+"""What a facade adds to `common.client`: blocking calls and batching.
 
 All requests of a facade share one `client.Client`. Its calls block only the calling greenlet, and because they are
-shared, they can combine work: concurrent posts travel as one request (`posts`, `batcher`), large batches queue behind a
-congestion window (`throttle`), and all live streams are fed by one reader (`subscriptions`). A long read goes the other
-way, and is divided among the nodes (`scans`).
+shared, they can combine work: concurrent posts travel as one request (`posts`, `batcher`), and large batches queue
+behind a congestion window (`throttle`).
 
 A *position* marks how far a reader has come in the order of arrival. It is a version vector: for each *origin*, which
 is one start of a node that accepted records, it has the highest sequence number that the reader has seen.

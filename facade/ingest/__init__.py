@@ -3,7 +3,8 @@
 `protocols` turn the body into records, and `pipeline` has the order of the steps that follow. `parsing` looks inside
 the text of each record, and takes from it the fields, the level and the time. `filters` mask values and drop noise.
 `encoding` gives each record its id and its key, and flattens its fields. `loki` adds the notes that restore a pushed
-line. `sending` collects the finished messages, and sends them once the whole body is decoded.
+line. `sending` collects the finished messages, and sends them once the whole body is decoded. Only `api`,
+which has the routes and their handlers, knows HTTP.
 
 Most steps exist twice, because Python code for each record is slow. The code for one record defines the result. The
 code for a *batch* gets the same result with operations on whole lists, and hands every special case back to the former.

@@ -1,1 +1,1 @@
-"""Loki's read API: requests and responses. The language is in `facade.loki.logql`."""
+"""Loki's API. Start with `routes`. The language is in `logql`, and `facade.ingest` stores what is pushed."""

@@ -1,4 +1,4 @@
-"""Reading messages: pages, feeds, counts, tables, fields, patterns and comparisons.
+"""Queries: pages, feeds, counts, tables, fields, saved searches and erasures. Start with `routes`.
 
 Most reads parse their parameters into a request, have the nodes scan the range, and merge the replies. A read that
 runs out of time answers with what it has, and with a cursor to continue or a note on what it left out. Messages are

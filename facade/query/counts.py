@@ -116,7 +116,7 @@ def parse(
         by=() if by_level else grouping.by,
         by_level=by_level,
         top=top,
-        of=search_params.field_name(given, "of"),
+        of=query_string.field_name(given, "of"),
         tz=tz,
         group=grouping.group,
         sort="" if sort == "messages" else sort,

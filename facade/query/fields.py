@@ -32,7 +32,7 @@ def parse(
     given = search_params.options(parameters)
     selection = {name: value for name, value in parameters.items() if name not in OWN_PARAMETERS}
     wanted = search_params.parse(selection, has_topics=has_topics, formats=formats)
-    name = search_params.field_name(given, "name")
+    name = query_string.field_name(given, "name")
     request = Survey(after=wanted.after, before=wanted.before, search=wanted.search, name=name)
     return wanted, request, query_string.number(given, "top", TOP)
 

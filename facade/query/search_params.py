@@ -193,14 +193,6 @@ def extras(given: Mapping[str, str]) -> frozenset[str]:
     return names
 
 
-def field_name(given: Mapping[str, str], parameter: str) -> str:
-    """The name of a field in a parameter, "" without it; raises RequestError."""
-    name = given.get(parameter, "")
-    if len(name) > NAME_CHARACTERS:
-        raise RequestError(f"{parameter} must be a field name of at most {NAME_CHARACTERS} characters, such as took_ms")
-    return name
-
-
 def step(text: str, shortest_ms: int = 1) -> StepLength:
     """The parameter `step`, unless that is `all`; raises RequestError."""
     try:

@@ -11,7 +11,7 @@ from wsgiref.types import StartResponse, WSGIEnvironment
 from common.settings import Limits
 from common.telemetry import request_context
 from facade import problem
-from facade.features import error_response
+from facade.api.route import Routes, error_response
 from facade.scheduler import CONNECTION_CLOSED, Scheduler
 from facade.server.parser import Rejection, limits_for, query_in_utf_8
 
@@ -25,6 +25,7 @@ class Bridge:
     Args:
         scheduler: runs the requests.
         limits: the limits on URL, headers and body.
+        routes: those of the application, for the format of errors.
         watch_client: for the environment of a request, returns a function that tells whether its client has left.
         loop_thread: the thread that runs the scheduler. By default, the bridge starts one, and `close` ends it.
     """
@@ -35,12 +36,14 @@ class Bridge:
         application: Callable[..., Any],
         limits: Limits,
         *,
+        routes: Routes,
         watch_client: Callable[[WSGIEnvironment], Callable[[], bool]],
         loop_thread: threading.Thread | None = None,
     ) -> None:
         self._scheduler = scheduler
         self._application = application
         self._limits = limits
+        self._routes = routes
         self._watch_client = watch_client
         self._stop = scheduler.event()
         self._thread = loop_thread or threading.Thread(target=self._stop.wait, name="facade", daemon=True)
@@ -54,7 +57,7 @@ class Bridge:
         limits = limits_for(environ.get("PATH_INFO", ""), self._limits)
         body = _read_within(environ, limits)  # in this thread, because it may wait for the client
         if isinstance(body, Rejection):
-            status, headers, chunks = reject(environ, body, limits)
+            status, headers, chunks = reject(self._routes, environ, body, limits)
             start_response(status, headers)
             return chunks
         environ = environ | {
@@ -173,14 +176,14 @@ class Exchange:
 
 
 def reject(
-    environ: WSGIEnvironment, rejection: Rejection, limits: Limits
+    routes: Routes, environ: WSGIEnvironment, rejection: Rejection, limits: Limits
 ) -> tuple[str, list[tuple[str, str]], list[bytes]]:
     """The status, headers and body of the response to a rejected request."""
     source = request_context.from_headers(environ.get("HTTP_X_REQUEST_ID"), environ.get("HTTP_TRACEPARENT"))
     path = environ.get("PATH_INFO", "")
     content_type = environ.get("CONTENT_TYPE")
     with request_context.use(source):
-        headers, body = error_response(path, content_type, rejection.code, rejection.message(limits))
+        headers, body = error_response(routes, path, content_type, rejection.code, rejection.message(limits))
     headers += [*problem.SECURITY, ("X-Request-ID", source.request_id), ("Content-Length", str(len(body)))]
     chunks = [] if environ["REQUEST_METHOD"] == "HEAD" else [body]
     return f"{rejection.code} {rejection.reason}", headers, chunks

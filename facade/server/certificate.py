@@ -3,16 +3,14 @@
 import os
 import ssl
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, NoReturn
 
-import msgspec
 import structlog
 
-from common import config
 from common.errors import ConfigError, FatalError
 from common.files import version_of, write_private
 
@@ -130,37 +128,6 @@ class CertificateFiles:
             with suppress(FatalError):  # a full or read-only disk; commands also accept the configured file
                 write_private(self._copy, text)
                 self._copied = text
-
-
-def check(settings: config.Config, folder: Path) -> None:
-    """Raise ConfigError if a configuration names an invalid pair; `folder` is that of its file."""
-    if settings.facade.has_tls:
-        load(folder / settings.facade.tls_cert, folder / settings.facade.tls_key)
-
-
-def with_files(settings: config.Config, folder: Path, options: Mapping[str, str | None]) -> config.Config:
-    """The configuration with absolute paths of the pair. Links stay unresolved, because a renewal may replace them.
-
-    Args:
-        settings: the configuration.
-        folder: the folder of the configuration file.
-        options: `tls_cert` and `tls_key` of a command line, relative to the current folder; they take precedence.
-
-    Raises:
-        ConfigError: there is only one file, or the pair is invalid.
-    """
-    tables = msgspec.to_builtins(settings)
-    for name, option in options.items():
-        if option == "":  # as from an unset shell variable, which must not turn encryption off
-            raise ConfigError(
-                f"--{name.replace('_', '-')} is empty: give a PEM file such as {name.removeprefix('tls_')}.pem"
-            )
-        if option or tables["facade"][name]:
-            file = config.expanded(option) if option else folder / tables["facade"][name]
-            tables["facade"][name] = str(file.absolute())
-    settings = config.check(tables)
-    check(settings, folder)
-    return settings
 
 
 def load(certificate: Path, key: Path) -> Certificate:

@@ -23,8 +23,8 @@ from common.settings import Limits
 from common.telemetry import logs, request_context
 from facade import problem
 from facade.api.responses import Stream
+from facade.api.route import Routes, error_response, route_of
 from facade.api.websocket import UPGRADE
-from facade.features import error_response, route_of
 from facade.peer import PEER, HttpPeer
 from facade.scheduler import CONNECTION_CLOSED, Scheduler
 from facade.server.parser import Parser, Rejection
@@ -182,9 +182,10 @@ class ProblemTask(ResponseTask):
             log.info("request refused", status=error.code, reason=error.body)
         message = error.message(self.request.limits)
         path, query = self.request.target
-        if error.code == HTTPStatus.REQUEST_TIMEOUT and route_of(path).serves_shipper(query):
+        routes = self.channel.server.routes
+        if error.code == HTTPStatus.REQUEST_TIMEOUT and route_of(routes, path).serves_shipper(query):
             error = Rejection(HTTPStatus.SERVICE_UNAVAILABLE)  # many shippers drop a batch after any 4xx but 429
-        body_headers, body = error_response(self.request.path, headers.get("CONTENT_TYPE"), error.code, message)
+        body_headers, body = error_response(routes, self.request.path, headers.get("CONTENT_TYPE"), error.code, message)
         self.status = f"{error.code} {error.reason}"
         self.response_headers.extend(body_headers)
         self.response_headers += [("X-Request-ID", source.request_id), *problem.SECURITY, *error.headers]
@@ -198,6 +199,7 @@ class ConnectionOwner(Protocol):
 
     scheduler: Scheduler
     application: Callable[..., Any]  # waitress' task calls it
+    routes: Routes
     accepting: bool
     crowded: bool
     received: memoryview

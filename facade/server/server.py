@@ -16,7 +16,7 @@ import structlog
 from common.errors import FatalError
 from common.security.tokens import Scope
 from common.settings import Limits
-from facade.features import ROUTES
+from facade.api.route import Routes, unqueued_paths
 from facade.scheduler import Event, Scheduler
 from facade.server.connection import Connection
 from facade.server.parser import BODY_SLOTS, DEFAULT, Rejection
@@ -28,10 +28,6 @@ WAITRESS = "3.0."  # versions whose private parts `facade.server.connection` rel
 BACKLOG = 2_048  # The kernel holds this many connections until they are accepted.
 SPARE = 32  # This many connections are accepted above the limit, only for health and status requests.
 UNREAD_BYTES = 67_108_864  # If unread responses take more memory than this, their requests count as still running.
-# Health and status never wait in the queue.
-EXEMPT_PATHS = frozenset(path for path, route in ROUTES.items() if route.unqueued)
-# At these paths, even a POST only reads.
-QUERY_PATHS = frozenset(path for path, route in ROUTES.items() if route.scope("post") is Scope.READ)
 POST_PATHS = ("/facade", "/v1/messages")  # Clients post single messages at these paths.
 RESERVE_ONE_IN = 4  # while mostly writes are running, a quarter as many reads may run in addition
 TOO_MANY_REQUESTS = "too many requests are queued; this one was not processed"
@@ -45,6 +41,7 @@ class HttpServer:
 
     Args:
         listening: the socket; other processes may share it.
+        routes: those of the application. They say which requests wait, and the format of errors.
         requests: limit on the requests that run at once.
         tls: returns the context for a new connection; None: plain HTTP.
         on_lone_post: called just before a plain post starts while no other write runs. It must not wait.
@@ -69,6 +66,7 @@ class HttpServer:
         application: Callable[..., Any],
         listening: socket.socket,
         *,
+        routes: Routes,
         requests: int,
         limits: Limits = DEFAULT,
         tls: Callable[[], ssl.SSLContext] | None = None,
@@ -77,6 +75,10 @@ class HttpServer:
         refuse_untested(version("waitress"))
         self.scheduler = scheduler
         self.application = application
+        self.routes = routes
+        self._unqueued_paths = unqueued_paths(routes)
+        # At these paths, even a POST only reads.
+        self._query_paths = frozenset(path for path, route in routes.items() if route.scope("post") is Scope.READ)
         self.connections: set[Connection] = set()
         self.accepting = True
         self.crowded = False
@@ -171,7 +173,7 @@ class HttpServer:
         request = connection.requests[0]
         # `unread` means that the client does not read its responses. A `spare` connection is over the limit on
         # connections. `_free` counts the requests that may still start without waiting.
-        if (request.error or request.path in EXEMPT_PATHS) and not connection.unread:
+        if (request.error or request.path in self._unqueued_paths) and not connection.unread:
             self.scheduler.spawn(connection.answer)
         elif not self._free and not connection.spare and self._has_reserve_for(connection):
             self._free_reserve -= 1
@@ -199,10 +201,15 @@ class HttpServer:
     def _has_reserve_for(self, connection: Connection) -> bool:
         """True for a read that writers would keep out."""
         has_mostly_writes = 2 * self._writes >= self._requests
-        return has_mostly_writes and self._free_reserve > 0 and _is_read(connection) and not connection.unread
+        return (
+            has_mostly_writes
+            and self._free_reserve > 0
+            and _is_read(connection, self._query_paths)
+            and not connection.unread
+        )
 
     def _spawn(self, connection: Connection) -> None:
-        is_write = not _is_read(connection)
+        is_write = not _is_read(connection, self._query_paths)
         if is_write and not self._writes and _is_plain_post(connection):
             self._on_lone_post()
         if is_write:
@@ -250,12 +257,12 @@ class HttpServer:
         self.scheduler.sleep(0.0)  # The loop closes their sockets in its next turn.
 
 
-def _is_read(connection: Connection) -> bool:
+def _is_read(connection: Connection, query_paths: frozenset[str]) -> bool:
     """True if the first request of a connection asks a question; False also if its client has left."""
     if not connection.requests or connection.requests[0].error:
         return False
     request = connection.requests[0]
-    return request.command in ("GET", "HEAD") or request.path in QUERY_PATHS
+    return request.command in ("GET", "HEAD") or request.path in query_paths
 
 
 def _is_plain_post(connection: Connection) -> bool:

@@ -21,10 +21,11 @@ from waitress.server import create_server
 from waitress.task import ErrorTask, ThreadedTaskDispatcher, WSGITask
 
 from common.settings import Limits
+from facade.api.route import Routes, unqueued_paths
 from facade.scheduler import Event, Scheduler
 from facade.server.bridge import Bridge, reject
 from facade.server.parser import Rejection, limits_for
-from facade.server.server import BACKLOG, CHECK_S, EXEMPT_PATHS, QUIET_S, TOO_MANY_REQUESTS, refuse_untested
+from facade.server.server import BACKLOG, CHECK_S, QUIET_S, TOO_MANY_REQUESTS, refuse_untested
 from facade.server.waitress_host import WaitressHost
 
 EXEMPT_THREADS = 8  # They answer errors, health and status, which must not wait behind other requests.
@@ -37,6 +38,7 @@ class WaitressServer:
 
     Args:
         listening: the socket; other processes may share it.
+        routes: those of the application. They say which requests wait, and the format of errors.
         requests: limit on the requests that run at once; each has a thread.
 
     Attributes:
@@ -53,17 +55,24 @@ class WaitressServer:
         application: Callable[..., Any],
         listening: socket.socket,
         *,
+        routes: Routes,
         requests: int,
         limits: Limits,
     ) -> None:
         refuse_untested(version("waitress"))
         self._scheduler = scheduler
         self._limits = limits
+        self._unqueued_paths = unqueued_paths(routes)
         self._capacity = requests + limits.queued
         self._sockets: dict[int, Any] = {}  # what waitress' loop polls, by descriptor
         host = WaitressHost(streams=0, stalled_s=limits.stalled_s, on_address=lambda _: None)  # `requests` has them
         bridge = Bridge(
-            scheduler, application, limits, watch_client=host.watch_client, loop_thread=threading.current_thread()
+            scheduler,
+            application,
+            limits,
+            routes=routes,
+            watch_client=host.watch_client,
+            loop_thread=threading.current_thread(),
         )
         self._waitress = create_server(
             bridge,
@@ -79,6 +88,7 @@ class WaitressServer:
         self._waitress.channel_class = _Channel
         self._waitress.add_task = self._admit
         self._waitress.limits = limits  # for _ProblemTask
+        self._waitress.routes = routes
         self._threads = self._waitress.task_dispatcher
         self._exempt_threads = ThreadedTaskDispatcher()
         self._exempt_threads.set_thread_count(EXEMPT_THREADS)
@@ -116,7 +126,7 @@ class WaitressServer:
         request = channel.requests[0]
         with self._threads.lock:
             is_full = self._threads.active_count + len(self.queue) >= self._capacity
-        if request.error or request.path in EXEMPT_PATHS:
+        if request.error or request.path in self._unqueued_paths:
             self._exempt_threads.add_task(channel)
         elif is_full:
             self.refused += 1
@@ -181,7 +191,8 @@ class _ProblemTask(ErrorTask):  # type: ignore[misc]
         environ["PATH_INFO"] = request.path
         environ["REQUEST_METHOD"] = request.command
         rejection = Rejection(request.error.code, request.error.body)
-        self.status, headers, body = reject(environ, rejection, limits_for(request.path, self.channel.server.limits))
+        server = self.channel.server
+        self.status, headers, body = reject(server.routes, environ, rejection, limits_for(request.path, server.limits))
         self.response_headers.extend(headers)
         self.set_close_on_finish()
         self.write(b"".join(body))

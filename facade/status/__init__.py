@@ -2,8 +2,8 @@
 
 Each facade works out the status by itself, in a *collection* (`collector`). It first asks the registries for their
 *leases*, which name every process of the cluster. It then asks those processes, all at once, for their *reports*.
-Plain functions turn the reports into a verdict and warnings (`judgement`, `agreement`, `topics`, `alerts`), and the
-difference between two successive statuses into events.
+Plain functions turn the reports into a verdict and warnings (`judgement`, `agreement`, `topics`), and the
+difference between two successive statuses into events. A feature adds to the verdict and warnings through `part`.
 
 A collection waits only briefly, so that a hanging process cannot hang the status page. To keep a busy process from
 being shown as down, its previous reply stands in for a late one for a few seconds; that reply is *stale* (`inquiry`).

@@ -12,11 +12,10 @@ from common.client.discovery import Discovery
 from common.client.log import RetryPolicy
 from common.protocol.content import Message
 from common.protocol.messages import Lookup
-from facade.api.documents import facade_documents
+from facade.api.documents import client_limits, facade_documents
 from facade.api.responses import StreamSemaphore
 from facade.api.running import RunningQueries
 from facade.app import create_app
-from facade.assembly import client_limits
 from facade.client.client import Client
 from facade.features import status_parts
 from facade.ingest.encoding.maker import MessageMaker

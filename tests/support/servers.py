@@ -23,6 +23,7 @@ from common.protocol.messages import Code, Description, Failure, Lookup, Ping, S
 from common.rpc.client import PooledTransport, SingleTransport, WaitingTransport
 from common.rpc.server import Server
 from facade import workers
+from facade.features import ROUTES
 from facade.scheduler import Scheduler
 from facade.server.parser import DEFAULT
 from facade.server.server import HttpServer
@@ -189,7 +190,14 @@ def serving_http(
     (address,) = free_addresses(1)
     scheduler = scheduler or Scheduler()
     made = HttpServer(
-        scheduler, application, workers.listen(*split(address)), requests=requests, limits=limits, tls=tls, **options
+        scheduler,
+        application,
+        workers.listen(*split(address)),
+        routes=ROUTES,
+        requests=requests,
+        limits=limits,
+        tls=tls,
+        **options,
     )
     stop = scheduler.event()
     thread = threading.Thread(target=made.run, args=(stop,), kwargs={"drain_s": 10.0, "on_stop": on_stop})

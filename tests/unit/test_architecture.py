@@ -22,7 +22,10 @@ PACKAGES = ("common", "facade", "nodes", "registry", "scripts")
 CLIENT = "scripts/client/"  # programs import it as `threefold`, so it knows nothing of the project, by relative imports
 HOME_OF = {  # the one subpackage that imports each of these libraries
     "zmq": ("common/rpc/",),
-    "falcon": ("facade/",),
+    "falcon": (  # the handlers of each feature, too
+        *("facade/api/", "facade/app.py", "facade/plain_messages.py"),
+        *("facade/ingest/api/", "facade/query/", "facade/analysis/", "facade/alerts/", "facade/loki/"),
+    ),
     "hazelcast": ("nodes/hazelcast/",),
     "pyiceberg": ("scripts/iceberg/",),
     "waitress": ("facade/server/",),
@@ -35,9 +38,9 @@ MAY_IMPORT_LOKI = {  # who may import each of Loki's packages
         "facade/ingest/filters/masking.py",  # a secret must not survive in the pushed line
     ),
     "common.query.loki": (
-        *("facade/ingest/loki/", "facade/loki/", "facade/loki/logql/", "nodes/query/"),
+        *("facade/ingest/loki/", "facade/loki/", "nodes/query/"),
         *("common/query/labels.py", "common/query/message.py", "common/query/tree.py"),
-        *("facade/api/services.py", "facade/app.py", "common/config/schema.py"),
+        *("facade/app.py", "common/config/schema.py"),
         "facade/ingest/sending/batch.py",  # a repeat must not change the time from which a line is restored
     ),
 }
@@ -46,6 +49,7 @@ CORE = (  # `registry/__main__.py` is no part of it: it validates the whole conf
     *("registry/directory.py", "registry/gossip.py", "registry/in_sync.py"),
     *("nodes/handlers/", "nodes/hazelcast/", "nodes/replication/"),
     *("common/client/", "common/cluster/", "common/protocol/", "common/rpc/", "common/process.py"),
+    *("facade/api/", "facade/auth/", "facade/client/", "facade/server/", "facade/status/"),
 )
 FEATURES = {"alerts", "analysis", "formats", "ingest", "loki", "query"}
 
@@ -53,6 +57,7 @@ STORAGE = "nodes/storage/"
 EARLIER_NAMES = {  # for other programs; they import upwards
     f"{CLIENT}api.py",
     "common/destinations.py",
+    *("facade/api/messages.py", "facade/client/subscriptions.py"),
     *(f"{STORAGE}{name}.py" for name in ("sqlite", "backups", "repair", "maintenance/backup")),
 }
 READ_INTERFACE = {"nodes.storage.snapshot", "nodes.storage.batch", "nodes.storage.index"}
@@ -137,7 +142,7 @@ def imports():
 
 
 def test_each_library_is_imported_in_one_subpackage():
-    """ZeroMQ, Falcon, Hazelcast and waitress are imported in one subpackage each."""
+    """ZeroMQ, Hazelcast and waitress are imported in one subpackage each, and Falcon only where routes are served."""
     elsewhere = [
         (file, name) for file, name in imports() if not file.startswith(HOME_OF.get(name.partition(".")[0], ("",)))
     ]
@@ -202,6 +207,17 @@ def test_the_core_imports_no_feature():
     assert "common.errors" in imported_by
 
 
+def test_features_of_the_facade_build_only_on_queries_and_ingestion():
+    """The one exception is the preview of a digest, which shows Changes."""
+    features = {f"facade.{name}" for name in FEATURES}
+    edges = {(part(module_of(file)), part(name)) for file, name in imports()}
+    outer = features - {"facade.query", "facade.ingest"}
+
+    assert {("facade.alerts", "facade.analysis")} == {
+        (importer, imported) for importer, imported in edges if importer in features and imported in outer - {importer}
+    }
+
+
 def test_no_modules_import_each_other():
     """Not even for type annotations, or inside a function."""
     assert [] == find_cycle((module_of(file), name) for file, name in imports())
@@ -209,8 +225,8 @@ def test_no_modules_import_each_other():
 
 @pytest.mark.slow
 def test_ingestion_does_not_know_http():
-    """facade.ingest loads neither Falcon nor a server, not even through other modules, so any listener can use it."""
-    files = (ROOT / "facade/ingest").rglob("[!_]*.py")
+    """Outside its `api`, facade.ingest loads neither Falcon nor a server, so any listener can use it."""
+    files = [path for path in (ROOT / "facade/ingest").rglob("[!_]*.py") if path.parent.name != "api"]
     modules = ", ".join(module_of(path.relative_to(ROOT).as_posix()) for path in files)
     command = [sys.executable, "-c", f"import sys, {modules}; print(*sys.modules)"]
     loaded = set(subprocess.check_output(command, cwd=ROOT, text=True).split())
@@ -257,7 +273,7 @@ def test_the_examples_of_ingestion_name_none_of_its_modules():
     folder = ROOT / "tests/unit/facade/ingest"
     examples = [path for path in folder.rglob("*.py") if path.parent.name != "mechanisms"]
     helpers = [ROOT / "tests/support/tables.py", ROOT / "tests/support/bodies.py"]
-    internals = re.compile(r"facade\.ingest|from facade import|\b(converted|pushed_messages)\(")
+    internals = re.compile(r"facade\.ingest(?!\.api\b)|from facade import|\b(converted|pushed_messages)\(")
 
     assert examples
     assert [] == [path for path in examples + helpers if internals.search(path.read_text())]

@@ -23,7 +23,6 @@ from facade.ingest.protocols.logfile import LineCounts
 from facade.ingest.protocols.table import Format, FormatOptions
 from facade.ingest.records import MemberNames
 from facade.ingest.sending.batch import BatchOutcome
-from facade.query import search_params
 
 PARAMETERS = ("field.NAME", "tz", "msg_field", "time_field", "parse", "drop")
 
@@ -50,7 +49,7 @@ def post(services: IngestServices, request: falcon.Request, response: falcon.Res
         )
     timestamps = timestamps_of(params)
     member_names = MemberNames(
-        search_params.field_name(params, "msg_field"), search_params.field_name(params, "time_field")
+        query_string.field_name(params, "msg_field"), query_string.field_name(params, "time_field")
     )
     counts = LineCounts()
     options = FormatOptions(
@@ -89,8 +88,8 @@ def _without_topic(request: falcon.Request) -> query_string.Parameters:
     record_params = {name: value for name, value in request.params.items() if name != "topic"}
     request_params = cast("dict[str, str | list[str]]", request.params)
     request_params.pop("topic", None)
-    for params, query_string in ((request_params, of_url), (record_params, of_record)):
-        topic = parse_query_string(query_string, keep_blank=True).get("topic")
+    for params, encoded in ((request_params, of_url), (record_params, of_record)):
+        topic = parse_query_string(encoded, keep_blank=True).get("topic")
         if topic is not None:
             params["topic"] = topic
     return record_params

@@ -1,4 +1,4 @@
-"""The bodies of requests that store messages, and of their responses. The descriptions appear in the OpenAPI document."""
+"""The bodies of writes and of their responses. The descriptions appear in the OpenAPI document."""
 
 from typing import Annotated, Any, Literal
 

@@ -8,9 +8,8 @@ import pytest
 
 from common import config
 from common.protocol.messages import PAGE_MESSAGES
-from facade.api.documents import get_document
+from facade.api.documents import client_limits, get_document
 from facade.api.responses import Document
-from facade.assembly import client_limits
 from tests.support.facade import NODES, OTHER_REGISTRY, REGISTRY
 
 

@@ -213,7 +213,7 @@ def test_only_a_search_takes_field_filters_and_it_does_not_advertise_topics():
 
 def test_the_name_of_a_field_may_reach_its_limit_but_not_exceed_it():
     name = "a" * NAME_CHARACTERS
-    assert search_params.field_name({"by": name}, "by") == name
-    assert search_params.field_name({}, "by") == ""
+    assert query_string.field_name({"by": name}, "by") == name
+    assert query_string.field_name({}, "by") == ""
     with pytest.raises(RequestError, match="by must be"):
-        search_params.field_name({"by": name + "a"}, "by")
+        query_string.field_name({"by": name + "a"}, "by")

@@ -5,8 +5,8 @@ import json
 import pytest
 
 from common.security.tokens import Scope
-from facade.api.route import TOPICS, Operation, Route
-from facade.features import error_response, route_of
+from facade.api.route import TOPICS, Operation, Route, error_response, route_of
+from facade.features import ROUTES
 
 
 def test_an_undeclared_method_needs_the_permission_of_get_or_else_of_the_first_method():
@@ -40,11 +40,11 @@ def test_the_topic_of_a_write_selects_no_topics():
     ],
 )
 def test_a_shipper_is_known_by_its_path_or_its_own_parameter(path, query, is_shipper):
-    assert route_of(path).serves_shipper(query) == is_shipper
+    assert route_of(ROUTES, path).serves_shipper(query) == is_shipper
 
 
 @pytest.mark.parametrize(("path", "status"), [("/facade", "failure"), ("/nowhere", 503)])
 def test_an_error_of_the_server_has_the_form_of_its_path(path, status):
-    headers, body = error_response(path, None, 503, "busy")
+    headers, body = error_response(ROUTES, path, None, 503, "busy")
     assert json.loads(body)["status"] == status
     assert ("Retry-After", "1") in headers

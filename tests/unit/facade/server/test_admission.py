@@ -8,6 +8,7 @@ from unittest.mock import Mock
 import pytest
 
 from common.config import Limits
+from facade.features import ROUTES
 from facade.server import server as server_module
 from facade.server.parser import Parser
 from tests.support.waiting import ManualClock
@@ -23,7 +24,12 @@ class Admission:
         self.scheduler = Mock(spawn=lambda *call: self.running.append(call))
         self.listening = Mock(socket.socket, **{"accept.side_effect": BlockingIOError})
         self.server = server_module.HttpServer(
-            self.scheduler, Mock(), self.listening, requests=4, limits=Limits(queued=2, connections=CONNECTIONS)
+            self.scheduler,
+            Mock(),
+            self.listening,
+            routes=ROUTES,
+            requests=4,
+            limits=Limits(queued=2, connections=CONNECTIONS),
         )
 
     def start(self, line, *, unread=False, spare=False):
@@ -175,7 +181,7 @@ def test_only_responses_that_nobody_reads_count_as_unread_memory(admission):
 def test_work_begins_early_only_for_a_post_of_a_message_while_no_other_write_runs(admission):
     on_lone_post = Mock()
     admission.server = server_module.HttpServer(
-        admission.scheduler, Mock(), admission.listening, requests=4, on_lone_post=on_lone_post
+        admission.scheduler, Mock(), admission.listening, routes=ROUTES, requests=4, on_lone_post=on_lone_post
     )
     for line in ("GET /v1/messages", "POST /v1/ingest", "POST /v1/messages"):
         admission.start(line)

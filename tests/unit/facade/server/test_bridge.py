@@ -8,6 +8,7 @@ import pytest
 from falcon import testing
 
 from common.config import Limits
+from facade.features import ROUTES
 from facade.scheduler import CONNECTION_CLOSED, Scheduler
 from facade.server.bridge import Bridge
 from tests.support.servers import hello
@@ -18,7 +19,9 @@ from tests.support.waiting import eventually
 def bridged(application, *, has_left=False):
     """A bridge to an application."""
     scheduler = Scheduler()
-    bridge = Bridge(scheduler, application, Limits(batch_bytes=1_024), watch_client=lambda _: lambda: has_left)
+    bridge = Bridge(
+        scheduler, application, Limits(batch_bytes=1_024), routes=ROUTES, watch_client=lambda _: lambda: has_left
+    )
     try:
         yield bridge
     finally:

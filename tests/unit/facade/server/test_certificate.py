@@ -8,7 +8,8 @@ import pytest
 
 from common import config
 from common.errors import ConfigError
-from facade.server.certificate import REPEAT_S, CertificateFiles, load, with_files
+from facade.server.certificate import REPEAT_S, CertificateFiles, load
+from facade.tls_settings import with_files
 from tests.support.certificates import issue, pair_in
 from tests.support.processes import run_command
 from tests.support.waiting import ManualClock

@@ -9,6 +9,7 @@ from waitress.channel import ClientDisconnected
 
 from common.config import Limits
 from facade.api.websocket import UPGRADE
+from facade.features import ROUTES
 from facade.peer import PEER
 from facade.scheduler import Scheduler
 from facade.server import websocket
@@ -27,7 +28,9 @@ class Client:
 
     def __init__(self, scheduler, new_connection=Connection):
         self.clock = ManualClock()
-        self.server = Mock(scheduler=scheduler, application=hello, accepting=True, crowded=False, body_slots=None)
+        self.server = Mock(
+            scheduler=scheduler, application=hello, routes=ROUTES, accepting=True, crowded=False, body_slots=None
+        )
         self.server.received = memoryview(bytearray(4 * READ_BYTES))
         self.server.opened.return_value = False
         self.transport = Mock(**{"is_closing.return_value": False, "get_write_buffer_size.return_value": 0})

@@ -9,6 +9,7 @@ from contextlib import ExitStack
 import pytest
 
 from common.settings import Limits
+from facade.features import ROUTES
 from facade.scheduler import Scheduler
 from facade.server.waitress_server import WaitressServer
 from tests.support.waiting import eventually
@@ -37,7 +38,9 @@ class Served:
         stack.callback(self.set, self.release)
 
     def run(self, drain_s, limits):
-        self.server = WaitressServer(self.scheduler, self.application, self.listening, requests=1, limits=limits)
+        self.server = WaitressServer(
+            self.scheduler, self.application, self.listening, routes=ROUTES, requests=1, limits=limits
+        )
         self.server.run(self.stop, drain_s=drain_s, on_stop=self.stopping.set)
 
     def application(self, environ, start_response):

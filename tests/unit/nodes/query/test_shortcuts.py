@@ -44,7 +44,7 @@ TIME_LIMITS = [  # No answer may depend on the speed of the machine.
         f"advisor.{name}"
         for name in ("lookups.CHECK_S", "lookups.PROBE_S", "omissions.SEARCH_S", "unreadable.SEARCH_S")
     ),
-    *(f"read.patterns.{name}" for name in ("RANGE_S", "EXAMPLES_S")),
+    *(f"patterns.{name}" for name in ("RANGE_S", "EXAMPLES_S")),
 ]
 
 SEARCHES = [
@@ -174,7 +174,7 @@ def random_log(seed):
         for target, value in SMALL_INPUTS.items():
             patches.enter_context(patch(target, value))
         for name in TIME_LIMITS:
-            patches.enter_context(patch(f"facade.api.{name}", 600))
+            patches.enter_context(patch(f"facade.query.{name}", 600))
         yield log
 
 

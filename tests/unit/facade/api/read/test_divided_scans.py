@@ -76,8 +76,8 @@ class Network:
 @pytest.fixture(autouse=True)
 def _without_deadline(monkeypatch):
     """No answer depends on the speed of the machine."""
-    for module in ("responses", "read.counts", "read.fields"):
-        monkeypatch.setattr(f"facade.api.{module}.SEARCH_S", math.inf)
+    for module in ("paging", "counts", "fields"):
+        monkeypatch.setattr(f"facade.query.{module}.SEARCH_S", math.inf)
 
 
 @pytest.fixture

@@ -1,0 +1,41 @@
+"""Validates the files for HTTPS that a configuration or a command line names, before any process starts."""
+
+from collections.abc import Mapping
+from pathlib import Path
+
+import msgspec
+
+from common import config
+from common.errors import ConfigError
+from facade.server.certificate import load
+
+
+def check(settings: config.Config, folder: Path) -> None:
+    """Raise ConfigError if a configuration names an invalid pair; `folder` is that of its file."""
+    if settings.facade.has_tls:
+        load(folder / settings.facade.tls_cert, folder / settings.facade.tls_key)
+
+
+def with_files(settings: config.Config, folder: Path, options: Mapping[str, str | None]) -> config.Config:
+    """The configuration with absolute paths of the pair. Links stay unresolved, because a renewal may replace them.
+
+    Args:
+        settings: the configuration.
+        folder: the folder of the configuration file.
+        options: `tls_cert` and `tls_key` of a command line, relative to the current folder; they take precedence.
+
+    Raises:
+        ConfigError: there is only one file, or the pair is invalid.
+    """
+    tables = msgspec.to_builtins(settings)
+    for name, option in options.items():
+        if option == "":  # as from an unset shell variable, which must not turn encryption off
+            raise ConfigError(
+                f"--{name.replace('_', '-')} is empty: give a PEM file such as {name.removeprefix('tls_')}.pem"
+            )
+        if option or tables["facade"][name]:
+            file = config.expanded(option) if option else folder / tables["facade"][name]
+            tables["facade"][name] = str(file.absolute())
+    settings = config.check(tables)
+    check(settings, folder)
+    return settings
