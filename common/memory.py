@@ -9,7 +9,7 @@ from collections import Counter
 from typing import NamedTuple
 
 from common import hostport, machine
-from common.config import Config
+from common.settings import CoreConfig
 
 MIB = 2**20
 # The default budget, of the container's limit or of the machine. The rest is for code and the kernel's cache of files.
@@ -57,7 +57,7 @@ class MemoryShares(NamedTuple):
 ROOMY = MemoryShares.of(MOST_WORKING_BYTES)  # the default on a large machine
 
 
-def shares(settings: Config) -> MemoryShares:
+def shares(settings: CoreConfig) -> MemoryShares:
     """The shares of each process of this host."""
     nodes = _nodes_of_host(settings)
     usable_bytes = min(budget_bytes(settings), machine.container_bytes(), machine.physical_bytes())
@@ -67,13 +67,13 @@ def shares(settings: Config) -> MemoryShares:
     return MemoryShares.of(working_bytes, nodes=nodes, servers=settings.facade.workers)
 
 
-def budget_bytes(settings: Config) -> int:
+def budget_bytes(settings: CoreConfig) -> int:
     """The memory for all processes of this host."""
     default = DEFAULT_SHARE * min(machine.container_bytes(), machine.physical_bytes())
     return settings.memory.budget_mb * MIB or int(default)
 
 
-def why_too_small(settings: Config) -> str:
+def why_too_small(settings: CoreConfig) -> str:
     """Why this host cannot keep its budget, or may be killed although it does; "" if all is well."""
     budget_mb = budget_bytes(settings) // MIB
     needed_mb = (_idle_bytes(settings) + _nodes_of_host(settings) * LEAST_WORKING_BYTES) // MIB
@@ -87,14 +87,14 @@ def why_too_small(settings: Config) -> str:
     return ""
 
 
-def _idle_bytes(settings: Config) -> int:
+def _idle_bytes(settings: CoreConfig) -> int:
     node_bytes = NODE_BYTES
     if settings.storage.engine == "hazelcast" and settings.hazelcast.launch:
         node_bytes += MEMBER_BYTES + settings.hazelcast.heap_mb * MIB
     return HELPERS_BYTES + settings.facade.workers * SERVER_BYTES + _nodes_of_host(settings) * node_bytes
 
 
-def _nodes_of_host(settings: Config) -> int:
+def _nodes_of_host(settings: CoreConfig) -> int:
     """The most logging nodes that the configuration puts on one machine."""
     if settings.serve.host:  # each `threefold serve` has one node, and a budget of its own
         return 1

@@ -311,8 +311,21 @@ class Serve(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     ] = ""
 
 
+class CoreFacadeSettings(Protocol):
+    """What the core needs of `[facade]`, which also has settings of features."""
+
+    @property
+    def workers(self) -> int: ...
+
+    @property
+    def streams(self) -> int: ...
+
+    @property
+    def deadline_s(self) -> float: ...
+
+
 class CoreConfig(Protocol):
-    """What the registry and the cluster's membership need of `common.config.Config`."""
+    """What the core needs of `common.config.Config`."""
 
     @property
     def service_ips(self) -> ServiceIps: ...
@@ -331,6 +344,15 @@ class CoreConfig(Protocol):
 
     @property
     def security(self) -> Security: ...
+
+    @property
+    def facade(self) -> CoreFacadeSettings: ...
+
+    @property
+    def limits(self) -> Limits: ...
+
+    @property
+    def memory(self) -> Memory: ...
 
     def shared(self) -> dict[str, str]:
         """The settings that hosts compare, by key; see `common.cluster.settings`."""

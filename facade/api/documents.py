@@ -1,13 +1,13 @@
 """The resources that describe a facade and its cluster: health, status, limits and metrics."""
 
 from collections.abc import Callable, Mapping
-from typing import Any, Protocol
+from typing import Any
 
 import falcon
 import msgspec
 
 from common.protocol.messages import PAGE_MESSAGES, State
-from common.settings import Limits
+from common.settings import CoreConfig
 from common.telemetry.request_context import REQUEST_ID_CHARACTERS
 from facade import coding, problem
 from facade.api.responses import Document, MakeDocument
@@ -98,25 +98,7 @@ def failure(status: int, message: str, **more: Any) -> Document:
     )
 
 
-class _FacadeTable(Protocol):
-    @property
-    def deadline_s(self) -> float: ...
-
-    @property
-    def streams(self) -> int: ...
-
-
-class _LimitSettings(Protocol):
-    """What `/v1/limits` shows of `common.config.Config`, which also has the settings of all features."""
-
-    @property
-    def limits(self) -> Limits: ...
-
-    @property
-    def facade(self) -> _FacadeTable: ...
-
-
-def client_limits(settings: _LimitSettings) -> ClientLimits:
+def client_limits(settings: CoreConfig) -> ClientLimits:
     return ClientLimits(
         **msgspec.structs.asdict(settings.limits),
         page_messages=PAGE_MESSAGES,
