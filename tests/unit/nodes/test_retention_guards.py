@@ -15,6 +15,7 @@ from nodes.retention import EXPIRE_S, RetentionJob
 from nodes.storage.write.retention import record_of
 from tests.support.virtual_time import in_virtual_time
 from tests.unit.nodes.handlers import test_erasure
+from tests.unit.nodes.test_agreement import Cluster
 from tests.unit.nodes.test_retention_rounds import IDS, Node
 
 DAY_MS = 86_400_000
@@ -78,3 +79,13 @@ async def test_only_an_internal_topic_is_forgotten(topic):
     node = test_erasure.Node({IDS[0]: topic})
     await ErasureHandler(node, node, node, test_erasure.agreement_of()).forget(Forget(topic=topic, position=""))
     assert ([[IDS[0]]] if topic == "_own" else []) == node.commits
+
+
+@in_virtual_time
+async def test_the_limit_of_a_removed_host_counts_until_it_has_left_the_in_sync_set():
+    cluster = Cluster({"": TopicSettings(retention_days=1)}, {"": TopicSettings(retention_days=9)})
+    cluster.peers.clear()
+    assert 9 == (await cluster.agreement.settings())[""].retention_days
+
+    cluster.kill_peer()
+    assert 1 == (await cluster.agreement.settings())[""].retention_days

@@ -7,10 +7,12 @@ import pytest
 
 from common.errors import DamagedError, StoreError
 from nodes.storage.archive import checkpoints, copies, manifest, slots, spool, uploads
+from nodes.storage.archive.adoption import Adoption
 from nodes.storage.archive.bucket import Bucket
 from nodes.storage.archive.manifest import CHECKPOINTS, Slot
 from nodes.storage.db.folder import DAMAGED
-from nodes.storage.segments import store
+from nodes.storage.log.writer import ChangedError
+from nodes.storage.segments import loose, store
 from nodes.storage.segments.catalog import HISTORY
 from nodes.storage.write.retention import record_of
 from tests.support.nodes.journals import commit_own
@@ -19,7 +21,7 @@ from tests.unit.nodes.storage.archive.test_manifest import numbered
 from tests.unit.nodes.storage.archive.test_uploader import uploader_of
 from tests.unit.nodes.storage.segments.journals import erase, everything, messages
 from tests.unit.nodes.storage.test_file_guards import file_of, flipped, keeps, listed
-from tests.unit.nodes.storage.tiers import sent
+from tests.unit.nodes.storage.tiers import holding, sent
 
 A, B, C, D = messages(4)
 
@@ -257,3 +259,76 @@ async def test_a_stray_stays_unless_the_object_with_its_messages_is_intact(memor
     spoil(node, name, fault)
 
     assert bool(fault) == await keeps(node.journal, *await file_of(sent(11, A, B)))
+
+
+async def test_an_object_is_adopted_only_with_its_last_record_of_every_origin(memory_node):
+    first, second = memory_node("first", leads=True), memory_node("second")
+    await first.journal.commit([sent(11, A), sent(12, B, C)], None)
+    await first.archiver.flush()
+    await second.journal.commit([sent(11, A), sent(12, B)], None)
+    await second.archiver.flush()
+    assert 0 == (await second.report()).messages
+
+    await second.catch_up(first)
+    await second.archiver.flush()
+    assert 3 == (await second.report()).messages
+
+
+async def test_an_adoption_keeps_a_file_that_the_sealer_has_filled_further_meanwhile(memory_node):
+    first, (name,) = await archived(memory_node, sent(11, A))
+    (slot,) = manifest.require(first.bucket, "test", 1).slots
+    journal = await holding("files", sent(11, A, B))
+    (file,) = journal.tables.folder.files
+    journal.tables.folder.write(name, first.bucket.get(name))
+    adoption = Adoption([slots.PendingSlot(slot, None)])
+    await journal.engine.in_transaction(lambda log: log.hide(file, [1], []))
+    assert await journal.engine.in_background(lambda log: adoption.add(log, slot, slot.segment))
+    await journal.engine.in_transaction(lambda log: log.show(file, [[1]], []))
+
+    with pytest.raises(ChangedError):
+        await journal.engine.in_transaction(adoption.apply)
+    assert [A, B] == await everything(journal)
+
+
+async def test_a_spool_of_a_manifest_that_the_journal_has_not_read_yet_is_no_orphan(memory_node):
+    node = memory_node("first")
+    await node.journal.commit([part := sent(11, A)], None)
+    data = spool.encode({11: list(part.records)})
+    present, outdated = spool.new_name(1, data), spool.new_name(1, data)
+    for name in (present, outdated):
+        node.bucket.create(name, data)
+    await sweep_fully(node, uploader_of(node, manifest.Head(1, "token", spool=present)))
+
+    assert [present] == node.bucket.names(manifest.SPOOL)
+
+
+async def test_a_file_that_is_replaced_during_its_upload_stays_until_that_ends(memory_node):
+    node = memory_node("first")
+    await node.journal.commit([sent(11, A)], None)
+    await node.journal.engine.sealer.seal_all()
+    segments = node.journal.engine.segments
+    (file,) = node.tables.folder.files
+    remaining = []
+
+    def sweep(_name):
+        segments.mark_for_sweep([file])
+        segments.sweep(lambda _name: False)
+        remaining.append(list(segments.folder.names()))
+
+    node.bucket.before_create = sweep  # It runs before the object, and before the manifest.
+    await uploader_of(node).upload(node.vector, lambda _vector: 0, only_full=False)
+    assert [[file], []] == remaining
+
+
+async def test_an_adoption_is_refused_if_an_overlapping_object_cannot_be_searched(memory_node):
+    node, (overlapping,) = await archived(memory_node, sent(11, A, C), local_bytes=0)
+    spoil(node, overlapping, "missing")
+    node.open()  # A restart empties the caches.
+    name, data = await file_of(sent(12, B, C))
+    node.tables.folder.write(name, data)
+    slot = Slot(9 * manifest.SLOTS, *loose.entry_of(name, data))
+    adoption = Adoption([slots.PendingSlot(slot, None)])
+    assert await node.journal.engine.in_background(lambda log: adoption.add(log, slot, slot.segment))
+
+    with pytest.raises(DamagedError):
+        await node.journal.engine.in_transaction(adoption.apply)
