@@ -63,11 +63,11 @@ async def is_redundant(journal: JobHost, messages: Iterable[Stored]) -> bool:
 
     try:
         while batch := await journal.in_thread(lambda: list(itertools.islice(remaining, BATCH_MESSAGES))):
-            if await journal.in_background(partial(lacking, messages=batch)):
-                return False
-            # That look-up has read only ids. Each segment gets a read of its own, because a read holds its downloads.
+            # A look-up alone reads only ids. Each segment gets a read of its own, because a read holds its downloads.
             while await journal.in_background(partial(verify_next, batch=batch)):
                 pass
+            if await journal.in_background(partial(lacking, messages=batch)):
+                return False
     except DamagedError:
         return False
     return True
