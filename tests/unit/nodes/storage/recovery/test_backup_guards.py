@@ -175,6 +175,7 @@ async def test_a_damaged_journal_replaces_no_backup(tmp_path):
     execute(path, "UPDATE messages SET msg = 'rot'")
 
     assert_refused(path, backup, None, StoreError)
+    assert_refused(path, tmp_path / "new" / backup.name, None, StoreError)
 
 
 async def test_the_backup_of_another_cluster_is_not_replaced(tmp_path):
