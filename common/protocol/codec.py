@@ -101,7 +101,7 @@ def encode(message: Request | Reply, context: RequestContext | None = None) -> b
         framed.before_encode()
     for name in _lists_with_topics.get(kind, ()):  # programs that know no topics expect the shorter list
         force_setattr(framed, name, [item if item.topic else item[:-1] for item in getattr(message, name)])
-    for name, default in _added_defaults[kind].items():
+    for name, default in _added_defaults.get(kind, {}).items():
         if getattr(framed, name) == default:
             force_setattr(framed, name, UNSET)
     return _encoder.encode(framed)
