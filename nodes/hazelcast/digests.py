@@ -6,6 +6,7 @@ import secrets
 from collections.abc import Iterable
 from typing import NamedTuple
 
+from common.protocol.content import content_bytes
 from common.protocol.messages import PAGE_BYTES
 from common.protocol.replication import CUTOFF, ERASURE, Record
 from nodes.hazelcast.feeder import MAPPED
@@ -16,10 +17,10 @@ DIGEST_BYTES = 16
 
 
 class _Entry(NamedTuple):
-    """The digest and the length of a text, and the record that has it."""
+    """The digest of a text, the size of the text with its fields, and the record that has it."""
 
     digest: bytes
-    characters: int
+    size_bytes: int
     origin: int
     sequence: int
 
@@ -52,19 +53,19 @@ class TextDigests:
             return
         if record.id not in self._entries:
             heapq.heappush(self._ids, record.id)
-        self._entries[record.id] = _Entry(self._digest(record.msg), len(record.msg), origin, record.sequence)
+        self._entries[record.id] = _Entry(self._digest(record.msg), content_bytes(record), origin, record.sequence)
         if len(self._ids) > CAPACITY:
             del self._entries[heapq.heappop(self._ids)]
 
     def verifiable(self, message_ids: Iterable[str]) -> list[str]:
-        """The first of these ids that have a digest, until their texts fill a page."""
+        """The first of these ids that have a digest, until their messages fill a page."""
         selected = []
-        characters = 0
+        size_bytes = 0
         for message_id in message_ids:
             if entry := self._entries.get(message_id):
                 selected.append(message_id)
-                characters += entry.characters
-                if characters >= PAGE_BYTES:
+                size_bytes += entry.size_bytes
+                if size_bytes >= PAGE_BYTES:
                     break
         return selected
 

@@ -154,7 +154,10 @@ class MessageMap:
         if not any(self._digests.needs(stored.origin, stored.record) for stored in from_disk):
             return
         # Without this bound, the first read of a long log would compute a digest for each of its messages.
-        bound = await self._journal.newest_bound(CAPACITY, MAPPED)
+        try:
+            bound = await self._journal.newest_bound(CAPACITY, MAPPED)
+        except StoreError:  # An unreadable segment outside of the page must not fail the read.
+            return
         for stored in from_disk:
             if stored.record.id > bound:
                 self._digests.add(stored.origin, stored.record)

@@ -160,6 +160,19 @@ async def test_after_a_restart_the_first_read_restores_the_newest_digests():
 
 
 @in_virtual_time
+async def test_a_page_is_served_although_the_newest_ids_are_unreadable(monkeypatch):
+    node = Node()
+    await node.store(numbered_entries(3))
+    node.restart()
+
+    async def fail(*_):
+        raise StoreError("a newer segment is damaged")
+
+    monkeypatch.setattr(node.journal, "newest_bound", fail)
+    assert 0 == await node.served()
+
+
+@in_virtual_time
 async def test_a_large_batch_is_served_by_the_map_once_it_is_sealed():
     node = Node()
     node.journal.maintenance.sealing = True
@@ -170,10 +183,15 @@ async def test_a_large_batch_is_served_by_the_map_once_it_is_sealed():
     assert 201 == await node.served()
 
 
+@pytest.mark.parametrize(
+    ("text", "fields"),
+    [("x" * 60_000, ""), ("€" * 20_000, ""), ("short", '{"trace":"' + "x" * 60_000 + '"}')],
+    ids=["ascii", "multibyte", "fields"],
+)
 @in_virtual_time
-async def test_long_texts_are_fetched_only_for_their_own_page():
+async def test_long_messages_are_fetched_only_for_their_own_page(text, fields):
     node, fetched = Node(), []
-    messages = await node.store(numbered_entries(50, "x" * 60_000))
+    messages = await node.store([Message(new_id(), text, fields) for _ in range(50)])
     get = node.client.get
     node.client.get = lambda keys, into: fetched.extend(keys) or get(keys, into)
     assert 50 == await node.served()
