@@ -1,6 +1,7 @@
 """The rows of a digest, and how its notification stores them.
 
-Each row is a computed text that quotes its example. So erasures reach it, also while release 0.6.0 evaluates.
+Each row is stored as JSON in `Notification.values`, with the id of its example in `text_sources`. Erasing that message
+therefore removes the row, even if the evaluator runs release 0.6.0.
 """
 
 from collections.abc import Sequence
@@ -48,6 +49,7 @@ def chosen_rows(report: ChangeReport) -> list[DigestRow]:
 
 
 def with_rows(notification: Notification, rows: Sequence[DigestRow], notes: Sequence[str]) -> Notification:
+    """Return the notification with rows and notes in its `values`. `rows_of` and `notes_of` read them back."""
     named = {f"change{number}": row for number, row in enumerate(rows, 1)}
     texts = [(name, msgspec.json.encode(row).decode()) for name, row in named.items()]
     return replace(

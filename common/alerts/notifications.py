@@ -96,6 +96,7 @@ class Notification(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return RuleKind.NEW if self.new_kinds else self.kind
 
     def without_texts(self, erased: Container[str]) -> "Notification":
+        """Return the notification without the values that quote a message whose id is in `erased`."""
         values, text_sources = drop_texts(self.values, self.text_sources, erased)
         return replace(self, values=values, text_sources=text_sources)
 

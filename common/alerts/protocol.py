@@ -32,7 +32,7 @@ LISTED_GROUPS = 1_000  # limit on the firing groups that a report lists
 
 
 class Watch(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A search of the messages that a position lacks.
+    """A search of the messages that were stored after a position.
 
     Attributes:
         by, step_ms: the matches are tallied by these dimensions, and by steps of their own time; 0 for one step.

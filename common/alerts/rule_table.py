@@ -17,18 +17,19 @@ class RuleTable(ObjectTable[RuleEntry]):
         super().__init__(RULES, texts)
 
     def put(self, entry: RuleEntry, text: str) -> None:
+        """Add an entry. If the latest one is a mute by 0.3.0, apply that mute to the last complete entry instead."""
         super().put(entry, text)
         name = entry.name
         is_complete = bool(entry.edited_ms)  # 0.3.0 drops this member, too
         if is_complete and entry.version >= self._complete.get(name, entry).version:
             self._complete[name] = entry
         last, complete = self.entries[name], self._complete.get(name)
-        if complete and last.version > complete.version and _known_part(last) == _known_part(complete):
+        if complete and last.version > complete.version and _legacy_fields(last) == _legacy_fields(complete):
             muted = replace(complete, version=last.version, muted_until_ms=last.muted_until_ms, muted_by="")
             self.entries[name], self._texts[name] = muted, RULES.encode(muted)
 
 
-def _known_part(entry: RuleEntry) -> object:
-    """What a mute by 0.3.0 leaves as it is."""
+def _legacy_fields(entry: RuleEntry) -> object:
+    """The fields that 0.3.0 preserves when it mutes a rule. If they are equal, the rule was not edited."""
     rule = entry.rule and replace(entry.rule, every_ms=0, plan="", remind_ms=0, severity=None, labels=(), runbook="")
     return entry.origin, entry.revision, rule

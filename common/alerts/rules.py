@@ -102,12 +102,12 @@ class Rule(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def reach_ms(self) -> int:
-        """The window, rounded up to whole steps. A record affects the steps within this time from its own on."""
+        """The window's length, rounded up to whole steps: a record affects the windows that end within this time."""
         return self.window_ms and self.window_ms + -self.window_ms % self.step_ms
 
     @property
     def watched(self) -> tuple[object, ...]:
-        """What decides which records it reads, and how it counts them."""
+        """The settings that decide which records the rule reads and how it counts them, for comparing versions."""
         windows = self.above, self.window_ms, self.step_ms, self.plan
         kinds = self.new_ms, self.per_frame, self.per_kind
         return self.search, self.topics, self.by, self.kind, windows, kinds, self.changes_at, self.tz

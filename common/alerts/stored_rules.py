@@ -57,6 +57,7 @@ def _needs_envelope(rule: Rule) -> bool:
 
 
 def _wrapped(rule: Rule) -> Rule:
+    """Move the options `delay`, `for` and `new` into an envelope around the rule's search tree."""
     envelope = _Envelope(rule.delay_ms, rule.for_ms, rule.new_ms, Raw(rule.search.tree or _NO_TREE))
     search = rule.search._replace(tree=msgspec.json.encode(envelope).decode())
     return replace(rule, search=search, delay_ms=0, for_ms=0, new_ms=0)
@@ -70,6 +71,7 @@ def _unwrapped(rule: Rule) -> Rule:
 
 
 def _wrapped_digest(rule: Rule) -> Rule:
+    """Move the time and the zone of a digest into the first two field filters of the rule's search."""
     fields = (_DIGEST_FIELD, rule.changes_at), (_DIGEST_FIELD, rule.tz), *rule.search.fields
     return replace(rule, search=rule.search._replace(fields=fields), changes_at="", tz="")
 

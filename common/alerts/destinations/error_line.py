@@ -64,6 +64,7 @@ def _shortened(text: str, characters: int) -> str:
 
 
 def _without_preamble(line: str) -> str:
+    """Strip a line's syslog header and timestamp, and a long prefix of level, thread and logger name."""
     if line.startswith("<"):  # without the priority of syslog, what looks like a host and a program may be prose
         line = split_prefix(line)[0]
     line = without_timestamp(line).strip()

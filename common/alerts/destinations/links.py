@@ -32,7 +32,7 @@ def search_link(page_url: str, content: NotificationContent) -> str:
     """
     notification = content.notification
     rule = content.rule
-    times = _times(notification)
+    times = _time_parameters(notification)
     view = {"topic": ",".join(map(shown_name, rule.topics or ())), **times}
     if notification.shown_kind is RuleKind.CHANGES:
         view["view"] = "changes"
@@ -53,8 +53,8 @@ def search_link(page_url: str, content: NotificationContent) -> str:
 
     # The parameters of four links, from the most exact to the shortest. The first one that fits is taken.
     first_message = {"id": notification.ids[0] if notification.ids else ""}
-    of_group = {"q": _typed(group_query(search, group)), **view}
-    of_rule = {"q": _typed(search), **view}
+    of_group = {"q": _search_box_text(group_query(search, group)), **view}
+    of_rule = {"q": _search_box_text(search), **view}
     if template:  # without its pattern, only the id leads to the new kind
         of_rule |= first_message
     for parameters in (of_group, of_rule, first_message | view, first_message | times):
@@ -73,7 +73,7 @@ def named_links(page_url: str, contents: Contents) -> dict[str, str]:
         "Runbook": whole.rule.runbook,
         "What changed": "" if is_digest else _changes_link(page_url, whole),
     }
-    return {caption: _inert(url) for caption, url in links.items() if url}
+    return {caption: _escape_url(url) for caption, url in links.items() if url}
 
 
 def row_links(page_url: str, contents: Contents) -> dict[str, str]:
@@ -85,13 +85,13 @@ def row_links(page_url: str, contents: Contents) -> dict[str, str]:
 def row_link(page_url: str, digest: NotificationContent, row: DigestRow) -> str:
     """The URL of the messages of a row; if that would be too long, of its example."""
     parameters = {
-        "q": _typed(narrowed_query(digest.rule.query, row.query)),
+        "q": _search_box_text(narrowed_query(digest.rule.query, row.query)),
         "topic": ",".join(map(shown_name, digest.rule.topics or ())),
         "from": min(row.since, ids.time_text(row.id)),  # The example of a fall is the last line before it.
         "to": row.until,
     }
     link = _link(page_url, parameters)
-    return _inert(link if len(link) <= ROW_LINK_CHARACTERS else _link(page_url, {"id": row.id}))
+    return _escape_url(link if len(link) <= ROW_LINK_CHARACTERS else _link(page_url, {"id": row.id}))
 
 
 def group_query(query: str, group: Mapping[str, str | None]) -> str:
@@ -101,7 +101,7 @@ def group_query(query: str, group: Mapping[str, str | None]) -> str:
 
 
 def narrowed_query(query: str, terms: str) -> str:
-    """A rule's query with further terms, if the query language can say that."""
+    """Add terms to a rule's query. Return the query without them if the result does not parse."""
     query = query.strip()
     if not (terms and query):
         return terms or query
@@ -116,7 +116,7 @@ def narrowed_query(query: str, terms: str) -> str:
     return narrowed
 
 
-def _times(notification: Notification) -> dict[str, str]:
+def _time_parameters(notification: Notification) -> dict[str, str]:
     """The parameters for the time range of a search."""
     times = {}
     # The range of an absence is empty. Without it, the page shows the last match.
@@ -142,7 +142,8 @@ def _link(page_url: str, parameters: Mapping[str, str]) -> str:
     return f"{page_url}?{query}".removesuffix("?")
 
 
-def _inert(url: str) -> str:
+def _escape_url(url: str) -> str:
+    """Percent-encode the characters that could end a link in Markdown, HTML or Slack."""
     return quote(url, safe="%/:?#[]@&=+,;!$*")
 
 
@@ -157,8 +158,11 @@ def _search_of(query: str, kind: RuleKind, by: tuple[str, ...]) -> tuple[str, Ma
     return table.search_text, {name: source for name, source in sources.items() if isinstance(source, str)}
 
 
-def _typed(search: str) -> str:
-    """A search as the page needs it, which would take the words `| sort x` of a plain search for a stage."""
+def _search_box_text(search: str) -> str:
+    """Spell a search for the web UI, which would otherwise parse literal words such as `
+
+    sort x` as a stage.
+    """
     try:
         return outline(search, has_topics=True).typed if "|" in search else search
     except QueryError:

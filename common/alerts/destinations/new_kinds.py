@@ -17,7 +17,7 @@ def event(notification: Notification) -> str:
 
 
 def text_of(notification: Notification, name: str) -> str:
-    """One of its values; "" if it has none, as after an erasure."""
+    """The named entry of `notification.values` as text; "" if it is missing, as after an erasure."""
     return str(dict(notification.values).get(name) or "")
 
 

@@ -1,4 +1,4 @@
-"""What the services share that keep an alert for each group, from its firing to its end. Pure."""
+"""Labels and lifetime of alerts at pagers, which keep an alert open for each group until it resolves. No I/O."""
 
 import re
 

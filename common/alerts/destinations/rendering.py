@@ -66,7 +66,7 @@ class Layout(NamedTuple):
     escapes: Mapping[str, str] = {}
 
     def body(self, contents: Contents) -> str:
-        """Up to four paragraphs: the computed values, the lines, the groups of a summary, and the facts.
+        """Up to four paragraphs: the computed values, the lines, the groups of a summary, and the metadata.
 
         A phone shows only the start, so what went wrong comes first. The lines get the room that the rest leaves.
         """
@@ -75,26 +75,26 @@ class Layout(NamedTuple):
             return self._new_kinds(contents)
         if whole.notification.is_digest:
             return self._digest(whole)
-        values = plain(_pairs(whole.notification.values), FACT_BYTES, self.escapes)
-        entries = "\n".join(self._entries(contents)) if len(contents) > 1 else ""
-        facts = self._facts(whole)
-        room = self.limit - sum(len(f"{paragraph}\n\n".encode()) for paragraph in (values, entries, facts))
+        values = plain(_format_pairs(whole.notification.values), FACT_BYTES, self.escapes)
+        entries = "\n".join(self._summary_lines(contents)) if len(contents) > 1 else ""
+        metadata = self._metadata(whole)
+        room = self.limit - sum(len(f"{paragraph}\n\n".encode()) for paragraph in (values, entries, metadata))
         lines = "\n".join(self._samples(whole, room))
-        return "\n\n".join(filter(None, (values, lines, entries, facts)))
+        return "\n\n".join(filter(None, (values, lines, entries, metadata)))
 
     def fitting(self, contents: Contents) -> int:
-        """How many of the first contents one summary can name."""
-        room = self.limit - SAMPLES_BYTES - len(self._facts(contents[0]).encode())
-        return count_within(room, (len(entry.encode()) + 1 for entry in self._entries(contents)))
+        """Count the leading notifications that fit into the body of one summary."""
+        room = self.limit - SAMPLES_BYTES - len(self._metadata(contents[0]).encode())
+        return count_within(room, (len(entry.encode()) + 1 for entry in self._summary_lines(contents)))
 
     def _digest(self, content: NotificationContent) -> str:
-        """The numbered rows, the notes and the facts. Each row gets an equal share of the room."""
+        """The numbered rows, the notes and the metadata. Each row gets an equal share of the room."""
         notification = content.notification
         zone_name = content.rule.tz or "UTC"  # The rule may have got another condition since.
         zone = times.zone_of(zone_name)
         notes = "\n".join(plain(note, FACT_BYTES, self.escapes) for note in digests.notes_of(notification))
-        facts = f"Zone: {zone_name}\n{self._facts(content)}"
-        room_bytes = self.limit - len(f"{notes}{facts}".encode()) - NAME_BYTES  # These stay free for "and 5 more".
+        metadata = f"Zone: {zone_name}\n{self._metadata(content)}"
+        room_bytes = self.limit - len(f"{notes}{metadata}".encode()) - NAME_BYTES  # These stay free for "and 5 more".
 
         rows = digests.rows_of(notification)
         lines = []
@@ -107,13 +107,13 @@ class Layout(NamedTuple):
             lines.append(start + plain(subject, share - len(f"{start}{end}".encode()), self.escapes) + end)
         if unlisted := notification.count - len(rows):
             lines.append(f"and {unlisted:,} more" if rows else "Open the changes to see them.")
-        return "\n\n".join(filter(None, ("\n".join(lines), notes, facts)))
+        return "\n\n".join(filter(None, ("\n".join(lines), notes, metadata)))
 
     def _new_kinds(self, contents: Contents) -> str:
         """The body for new kinds of messages: the details of a single kind, or a list of as many kinds as fit."""
         whole = combined(contents)
-        facts = self._facts(whole)
-        room_bytes = self.limit - len(f"\n\n{facts}".encode())
+        metadata = self._metadata(whole)
+        room_bytes = self.limit - len(f"\n\n{metadata}".encode())
         named = [content for content in contents if new_kinds.entry(content.notification)]  # others are only counted
         if len(contents) == 1 or not named:
             # The cause and the pattern come last, but get their room first. Example lines fill the rest.
@@ -130,14 +130,14 @@ class Layout(NamedTuple):
             unlisted = whole.notification.new_kinds - len(lines)
             if unlisted:
                 lines.append(f"and {unlisted:,} more")
-        paragraphs = ("\n".join(lines), facts)
+        paragraphs = ("\n".join(lines), metadata)
         return "\n\n".join(paragraph for paragraph in paragraphs if paragraph)
 
     def _kind_entry(self, content: NotificationContent) -> str:
         text = plain(new_kinds.entry(content.notification), FACT_BYTES, self.escapes)
         return f"{text} [{' '.join(self._group(content))}]" if content.group else text
 
-    def _entries(self, contents: Contents) -> Iterator[str]:
+    def _summary_lines(self, contents: Contents) -> Iterator[str]:
         """A line for each notification of a summary, after a heading if its state differs from the previous one."""
         previous = ""
         for content in contents:
@@ -146,28 +146,29 @@ class Layout(NamedTuple):
                 state = _event(content)
             heading = f"{state.capitalize()}:\n" if state != previous else ""
             group = " ".join(self._group(content))
-            measure = plain(_measure(content), FACT_BYTES, self.escapes)
+            measure = plain(_values_or_count(content), FACT_BYTES, self.escapes)
             yield heading + (": ".join(filter(None, (group, measure))) or notification.rule)
             previous = state
 
     def _group(self, content: NotificationContent) -> list[str]:
         return [
-            f"{plain(name, NAME_BYTES, self.escapes)}={plain(_shown(value), VALUE_BYTES, self.escapes)}"
+            f"{plain(name, NAME_BYTES, self.escapes)}={plain(_format_value(value), VALUE_BYTES, self.escapes)}"
             for name, value in content.group.items()
         ]
 
-    def _facts(self, content: NotificationContent) -> str:
+    def _metadata(self, content: NotificationContent) -> str:
+        """The last paragraph of a body: a "Caption: value" line each for the group, the time, the query and so on."""
         notification, rule = content.notification, content.rule
-        facts = [
+        metadata = [
             *(("Group", pair) for pair in self._group(content)),
             ("Time", _time_range(notification)),
             ("Query", plain(re.sub(r"\s*\n\s*", " ", rule.query), FACT_BYTES, self.escapes) or "*"),
             ("Topic", plain(",".join(map(shown_name, rule.topics or ())), NAME_BYTES)),
-            ("Labels", plain(_pairs(rule.labels), FACT_BYTES, self.escapes)),
+            ("Labels", plain(_format_pairs(rule.labels), FACT_BYTES, self.escapes)),
             ("Messages", ", ".join(_message_ids(content))),
             ("Notification", notification.id),
         ]
-        return "\n".join(f"{caption}: {text}" for caption, text in facts if text)
+        return "\n".join(f"{caption}: {text}" for caption, text in metadata if text)
 
     def _samples(self, content: NotificationContent, room: int) -> Iterator[str]:
         """A line for each message: the start of its text, and its main fields.
@@ -213,7 +214,7 @@ def headline(contents: Contents) -> str:
 
 
 def count_within(room: int, sizes: Iterable[int]) -> int:
-    """How many of the first sizes fit into some room together; at least 1."""
+    """Count the leading sizes whose sum is at most `room`. The result is at least 1, so that callers advance."""
     return max(1, sum(1 for _ in itertools.takewhile(lambda total: total <= room, itertools.accumulate(sizes))))
 
 
@@ -275,7 +276,7 @@ def _title_parts(contents: Contents) -> tuple[str, str, str]:
         event = ", ".join(f"{count:,} {state}" for state, count in states.items())
 
     # Only the first group is named.
-    group = _pairs((name, plain(_shown(value), VALUE_BYTES)) for name, value in contents[0].group.items())
+    group = _format_pairs((name, plain(_format_value(value), VALUE_BYTES)) for name, value in contents[0].group.items())
     if whole.notification.new_kinds and not all(content.notification.group for content in contents):
         group = ""  # the groups of the kinds that are only counted are unknown
     other_groups = len({content.notification.group for content in contents}) - 1
@@ -290,7 +291,7 @@ def _header(text: str) -> str:
 
 
 def _error(content: NotificationContent) -> str:
-    """What the first message says; "" if that need not be an error."""
+    """The error line of the first message; "" unless the notification fires because of matching messages."""
     notification = content.notification
     if notification.kind in (RuleKind.ABSENT, RuleKind.COMPUTED):
         return ""
@@ -318,7 +319,7 @@ def _event(content: NotificationContent) -> str:
     notification = content.notification
     rule = content.rule
     state = _STATES[notification.occasion]
-    measure = plain(_measure(content), NAME_BYTES)
+    measure = plain(_values_or_count(content), NAME_BYTES)
     if not notification.occasion.is_firing or notification.kind != rule.kind:  # the rule may have changed since
         detail = measure
     elif rule.kind == RuleKind.ABSENT:
@@ -334,7 +335,7 @@ def _event(content: NotificationContent) -> str:
     return f"{state}, {detail}" if detail else state
 
 
-def _measure(content: NotificationContent) -> str:
+def _values_or_count(content: NotificationContent) -> str:
     """The computed values, or else the count; "" if a notification has neither."""
     notification = content.notification
     if notification.occasion in (Occasion.TEST, Occasion.UNWATCHED):
@@ -344,7 +345,7 @@ def _measure(content: NotificationContent) -> str:
     if notification.is_digest:
         return counted(notification.count, "change")
     if notification.values or not notification.count:
-        return _pairs(notification.values)
+        return _format_pairs(notification.values)
     return f"{notification.count:,} match{'' if notification.count == 1 else 'es'}"
 
 
@@ -355,14 +356,14 @@ def _main_fields(message: Message, content: NotificationContent) -> str:
     shown = (name for name, value in fields.items() if name in named or not _INDENTED_LINE.search(value))
     names = sorted(shown, key=lambda name: (name not in named, name not in _MAIN_FIELDS))
     texts = (bytes(fields[name]).decode().removeprefix('"').removesuffix('"') for name in names)
-    return _pairs((name, plain(text, NAME_BYTES)) for name, text in zip(names, texts, strict=True))
+    return _format_pairs((name, plain(text, NAME_BYTES)) for name, text in zip(names, texts, strict=True))
 
 
-def _pairs(pairs: Iterable[tuple[str, object]]) -> str:
-    return " ".join(f"{name}={_shown(value)}" for name, value in pairs)
+def _format_pairs(pairs: Iterable[tuple[str, object]]) -> str:
+    return " ".join(f"{name}={_format_value(value)}" for name, value in pairs)
 
 
-def _shown(value: object) -> str:
+def _format_value(value: object) -> str:
     if isinstance(value, float):
         return f"{value:.4g}" if abs(value) < 1 else f"{round(value, 3):.15g}"
     return "(none)" if value is None else str(value)

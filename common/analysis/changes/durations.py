@@ -1,7 +1,7 @@
 """Finds the kinds that became `slower`.
 
-Two small tables name the suspects, each with a limit that its durations usually keep. The lines above that limit are
-then a series, which must rise like any other. So a nightly slow hour is no news either.
+Two small tables select candidates, each with a threshold that its durations usually stay below. The lines above the
+threshold form a series, which is tested for a rise like any other. So an hour that is slow every night is not reported.
 """
 
 import itertools
@@ -22,8 +22,8 @@ from common.query.dimensions import RECORD_KIND
 from common.query.kinds import keys
 from common.query.syntax.conditions import QUERY_CHARACTERS
 
-MOST_SUSPECTS = 10  # for each field
-SUSPECTS_IN_SERVICE = 5
+MAX_CANDIDATES = 10  # for each field
+MAX_CANDIDATES_PER_SERVICE = 5
 STEPS_IN_MEAN = 5  # A mean needs more lines than a count, so its steps are longer.
 FEWEST_LINES = 3  # in a step whose mean can be a peak
 LEAST_FACTOR = 2  # The limit is this multiple of the usual peak.
@@ -33,7 +33,7 @@ HUNG_FACTOR = 10  # If a line exceeds the limit this far, two lines above it are
 _DIMENSIONS = f"@service, {RECORD_KIND}"
 
 
-class _Spread(NamedTuple):
+class _DurationStats(NamedTuple):
     """The durations of a kind in some steps: the median and the highest of the steps' means, and the longest."""
 
     median: float
@@ -42,29 +42,30 @@ class _Spread(NamedTuple):
 
 
 def slowdowns(reader: LogReader, totals: Iterable[LineSeries], timeline: Timeline) -> RequestGenerator[list[Deviation]]:
-    """The findings in some services, given all lines of each."""
+    """Find the kinds of lines whose durations have grown. `totals` has one series of all lines for each service."""
     findings: dict[tuple[str | None, str | None], Deviation] = {}
     measures = yield from measures_of(reader, totals, timeline.range)
     for measure, services in measures.items():
-        within = f"({' OR '.join(sorted(map(query_of, services)))}) "
-        suspects = yield from _suspects(
-            reader, timeline, measure, within if len(within) < QUERY_CHARACTERS // 2 else ""
+        service_filter = f"({' OR '.join(sorted(map(query_of, services)))}) "
+        candidates = yield from _find_candidates(
+            reader, timeline, measure, service_filter if len(service_filter) < QUERY_CHARACTERS // 2 else ""
         )
-        suspects = {group: slowdown for group, slowdown in suspects.items() if group not in findings}
-        for finding in (yield from _confirmed(reader, timeline, measure, suspects)):
+        candidates = {group: slowdown for group, slowdown in candidates.items() if group not in findings}
+        for finding in (yield from _confirm_candidates(reader, timeline, measure, candidates)):
             findings[finding.series.service, finding.series.key] = finding
     return list(findings.values())
 
 
-_Suspects = dict[tuple[str | None, str], Slowdown]  # by service and key
+_Candidates = dict[tuple[str | None, str], Slowdown]  # by service and key
 
 
-def _suspects(
+def _find_candidates(
     reader: LogReader, timeline: Timeline, measure: DurationSource, query: str
-) -> RequestGenerator[_Suspects]:
-    now = yield from _spreads(reader, timeline.range, measure, query)
-    before = yield from _spreads(reader, timeline.before, measure, query)
-    suspects = {}
+) -> RequestGenerator[_Candidates]:
+    """Select the kinds whose peak duration most exceeds a threshold, which is derived from the preceding period."""
+    now = yield from _duration_stats(reader, timeline.range, measure, query)
+    before = yield from _duration_stats(reader, timeline.before, measure, query)
+    candidates = {}
     excess = {}
     for group in reader.paced(group for group in now if group in before):
         usual = median_low(part.median for part in before[group])
@@ -75,21 +76,21 @@ def _suspects(
         # Either a few requests have hung, or many are slower.
         have_hung = worst >= HUNG_FACTOR * LEAST_FACTOR * usual_worst
         peak, usual_peak = (worst, usual_worst) if have_hung else (high, max(usual_high, LEAST_FACTOR * usual))
-        least = NOTICEABLE_S / measure.unit_s if measure.unit_s else HUNG_FACTOR * usual
-        limit = float(f"{max(LEAST_FACTOR * usual_peak, least):.2g}")
+        min_limit = NOTICEABLE_S / measure.unit_s if measure.unit_s else HUNG_FACTOR * usual
+        limit = float(f"{max(LEAST_FACTOR * usual_peak, min_limit):.2g}")
         if 0 < limit < peak:
-            suspects[group] = Slowdown(limit, worst, usual, measure.unit_s)
+            candidates[group] = Slowdown(limit, worst, usual, measure.unit_s)
             excess[group] = peak / limit
-    chosen: _Suspects = {}
+    chosen: _Candidates = {}
     for service, key in sorted(excess, key=excess.__getitem__, reverse=True):
-        if len(chosen) < MOST_SUSPECTS and sum(other == service for other, _ in chosen) < SUSPECTS_IN_SERVICE:
-            chosen[service, key] = suspects[service, key]
+        if len(chosen) < MAX_CANDIDATES and sum(other == service for other, _ in chosen) < MAX_CANDIDATES_PER_SERVICE:
+            chosen[service, key] = candidates[service, key]
     return chosen
 
 
-def _spreads(
+def _duration_stats(
     reader: LogReader, period: SteppedPeriod, measure: DurationSource, query: str
-) -> RequestGenerator[dict[tuple[str | None, str], list[_Spread]]]:
+) -> RequestGenerator[dict[tuple[str | None, str], list[_DurationStats]]]:
     """The durations of each service and key in equal parts of a period."""
     value = f"seconds({measure.field})" if measure.has_unit else measure.field
     table = (
@@ -101,22 +102,23 @@ def _spreads(
         f" by {_DIMENSIONS}, part | sort lines desc | limit {MOST_GROUPS}"
     )
     in_long_steps = replace(period, step_ms=STEPS_IN_MEAN * period.step_ms)
-    spreads = defaultdict(list)
-    for service, key, _, *spread, _ in (
+    stats_by_kind = defaultdict(list)
+    for service, key, _, *stats, _ in (
         yield from reader.rows(in_long_steps, f"{query}{measure.stage}{measure.field}=*", table)
     ):
-        spreads[service, keys.listed(key or "")].append(_Spread(*spread))
-    return spreads
+        stats_by_kind[service, keys.listed(key or "")].append(_DurationStats(*stats))
+    return stats_by_kind
 
 
-def _confirmed(
-    reader: LogReader, timeline: Timeline, measure: DurationSource, suspects: _Suspects
+def _confirm_candidates(
+    reader: LogReader, timeline: Timeline, measure: DurationSource, candidates: _Candidates
 ) -> RequestGenerator[list[Deviation]]:
+    """Count each candidate's lines above its threshold, and keep the candidate if the history has far fewer."""
     findings = []
-    for (service, key), slowdown in suspects.items():
+    for (service, key), slowdown in candidates.items():
         series = LineSeries(service, {}, key, Severity.TROUBLE, condition=measure.stage + measure.above(slowdown.limit))
         counts: CountsByGroup = {}
-        days = (day for _, day in reader.affordable(timeline.days))
+        days = (day for _, day in reader.days_within_budget(timeline.days))
         for period in itertools.chain((timeline.range, timeline.before), days):
             yield from reader.count(counts, period, "@service", query_of(series))
             series.steps = added(counts.values())
@@ -128,6 +130,7 @@ def _confirmed(
 
 
 def _finding(slow: LineSeries, slowdown: Slowdown, timeline: Timeline) -> Deviation | None:
+    """Return a `slower` finding if the number of slow lines rose, or if requests hung for the first time."""
     rise = rise_of(slow, timeline)
     have_hung = slowdown.worst >= HUNG_FACTOR * slowdown.limit and slow.total(timeline.range) > 1
     if not rise and have_hung and not slow.total(*timeline.history):

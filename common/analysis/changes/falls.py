@@ -29,22 +29,22 @@ def fall_of(series: LineSeries, timeline: Timeline) -> Deviation | None:
     """The clearest fall in the range. `timeline` must have only the days on which the service existed."""
     if series.total(*timeline.history) <= FEWEST_PAUSES:
         return None
-    wanted = timeline.range
-    counts = series.counts(wanted)
-    settled_edges_ms = [*(edge for edge in wanted.edges_ms if edge < timeline.settled_ms), timeline.settled_ms]
-    lengths = [(end - start) / wanted.step_ms for start, end in itertools.pairwise(settled_edges_ms)]
+    period = timeline.range
+    counts = series.counts(period)
+    settled_edges_ms = [*(edge for edge in period.edges_ms if edge < timeline.settled_ms), timeline.settled_ms]
+    lengths = [(end - start) / period.step_ms for start, end in itertools.pairwise(settled_edges_ms)]
     earlier = series.counts_before(timeline)
     parts = parts_of(earlier[:-1] or earlier, len(counts))  # The last step may be short.
 
     falls = []
-    for expected in _expectations(series, timeline, parts):
+    for expected in _expected_counts(series, timeline, parts):
         gains = (
             LOW_SHARE * usual * length - count for usual, length, count in zip(expected, lengths, counts, strict=False)
         )
         span = best_span(gains)
         typical = sum(expected[step] * lengths[step] for step in span)
-        if span and (fall := _confirmed(series, timeline, span, typical, parts)):
-            _refine_bounds(fall, wanted, counts, span)
+        if span and (fall := _confirm_fall(series, timeline, span, typical, parts)):
+            _refine_bounds(fall, period, counts, span)
             falls.append(fall)
     return max(falls, key=lambda fall: fall.strength, default=None)
 
@@ -60,37 +60,41 @@ def pause_ms_of(series: LineSeries, period: SteppedPeriod) -> int | None:
 
 
 def _pauses_ms(series: LineSeries, period: SteppedPeriod) -> list[int]:
+    """The gaps between the last line of each non-empty step and the first line of the next one."""
     active = series.within(period)
     return list(map(operator.sub, active.firsts_ms[1:], active.lasts_ms))
 
 
-def _expectations(series: LineSeries, timeline: Timeline, parts: Sequence[Sequence[int]]) -> Iterator[list[float]]:
-    """Guesses at the lines in each step of the range: as a week or a day ago, and as just before it."""
-    wanted = timeline.range
-    starts_ms = wanted.edges_ms[:-1]
+def _expected_counts(series: LineSeries, timeline: Timeline, parts: Sequence[Sequence[int]]) -> Iterator[list[float]]:
+    """Yield up to two forecasts of the count in each step: from a week or a day ago, and from the preceding period."""
+    period = timeline.range
+    starts_ms = period.edges_ms[:-1]
     if day := timeline.days.get(7) or timeline.days.get(1):
         counts = series.counts(day)
         steady = [median_low(counts[max(0, step - 1) : step + 2]) for step in range(len(counts))]
         steps = (min(day.step_at(start_ms - day.shift_ms), len(counts) - 1) for start_ms in starts_ms)
-        yield [steady[step] * wanted.step_ms / day.step_ms for step in steps]
+        yield [steady[step] * period.step_ms / day.step_ms for step in steps]
     yield [median_low(map(fmean, parts))] * len(starts_ms)
 
 
-def _confirmed(
+def _confirm_fall(
     series: LineSeries, timeline: Timeline, span: range, typical: float, parts: Sequence[Sequence[int]]
 ) -> Deviation | None:
-    """The fall in some steps that have a `typical` number of lines, unless the history has such lows too."""
-    wanted = timeline.range
-    start_ms, end_ms = wanted.edges_ms[span.start], min(wanted.edges_ms[span.stop], timeline.settled_ms)
+    """Return the fall in the steps of `span`, or None if it is not significantly below the lows of the history.
+
+    `typical` is the expected number of lines in the span. `parts` has the counts before the range; see `parts_of`.
+    """
+    period = timeline.range
+    start_ms, end_ms = period.edges_ms[span.start], min(period.edges_ms[span.stop], timeline.settled_ms)
     if sum(2 * pause >= end_ms - start_ms for pause in _pauses_ms(series, timeline.before)) >= FEWEST_PAUSES:
         return None  # It often pauses half as long.
-    lines = sum(series.counts(wanted)[span.start : span.stop])
-    covered = (end_ms - start_ms) / (len(span) * wanted.step_ms)
+    lines = sum(series.counts(period)[span.start : span.stop])
+    covered = (end_ms - start_ms) / (len(span) * period.step_ms)
     low_before = covered * median_low(min(window_sums(part, len(span))) for part in parts)
     pause_ms = None if lines else pause_ms_of(series, timeline.before)
     has_missed_beats = pause_ms is not None and end_ms - start_ms >= MISSED_BEATS * pause_ms
     least_surprise = LEAST_SURPRISE
-    if wanted.step_ms >= LONG_STEP_MS:
+    if period.step_ms >= LONG_STEP_MS:
         least_surprise = LONG_SURPRISE * dispersion(series.counts(timeline.before))
 
     def is_below(low: float) -> bool:
@@ -101,12 +105,15 @@ def _confirmed(
     is_short = any(end_ms - start_ms < 2 * day.step_ms for day in timeline.days.values())
     if is_short and not is_below(low_before):
         return None
-    lows = {back: _low(series, day, start_ms, end_ms, timeline.margin_ms) for back, day in timeline.days.items()}
-    is_old_news = LEAST_FACTOR * lows.get(1, math.inf) < lows.get(8, 0) and not is_below(low_before)
+    lows = {
+        days_ago: _low_on_day(series, day, start_ms, end_ms, timeline.margin_ms)
+        for days_ago, day in timeline.days.items()
+    }
+    had_fallen_yesterday = LEAST_FACTOR * lows.get(1, math.inf) < lows.get(8, 0) and not is_below(low_before)
     low = _usual_low(lows, low_before)
-    if is_old_news or not is_below(low):
+    if had_fallen_yesterday or not is_below(low):
         return None
-    counted_until_ms = wanted.edges_ms[span.stop]
+    counted_until_ms = period.edges_ms[span.stop]
     return Deviation(
         "fell" if lines else "stopped",
         series,
@@ -120,46 +127,49 @@ def _confirmed(
     )
 
 
-def _low(series: LineSeries, day: SteppedPeriod, start_ms: int, end_ms: int, margin_ms: int) -> float:
+def _low_on_day(series: LineSeries, day: SteppedPeriod, start_ms: int, end_ms: int, margin_ms: int) -> float:
     """The fewest steady lines that an earlier day had in the same span, or a little earlier or later."""
     counts = series.counts(day)
     rates = []
-    for moved_ms in (-margin_ms // 2, 0, margin_ms // 2):
-        first, last = (day.step_at(time_ms + moved_ms - day.shift_ms) for time_ms in (start_ms, end_ms - 1))
+    for offset_ms in (-margin_ms // 2, 0, margin_ms // 2):
+        first, last = (day.step_at(time_ms + offset_ms - day.shift_ms) for time_ms in (start_ms, end_ms - 1))
         if steps := counts[max(0, first) : last + 1]:
             rates.append(min(fmean(steps), median_low(steps)))  # The median leaves out bursts.
     return min(rates, default=0) * (end_ms - start_ms) / day.step_ms
 
 
 def _usual_low(lows: Mapping[int, float], low_before: float) -> float:
-    """The same weekday knows best, or else yesterday. That day may have been unusual, so another period must agree."""
-    baseline = next((back for back in (7, 1) if back in lows), None)
+    """Choose the baseline for a fall: the low of a week ago, else of yesterday, else of the preceding period.
+
+    `lows` is keyed by days ago. One day may have been unusually busy, so the other periods cap its value.
+    """
+    baseline = next((days_ago for days_ago in (7, 1) if days_ago in lows), None)
     if baseline is None:
         return low_before
-    others = [low for back, low in lows.items() if back != baseline]
+    others = [low for days_ago, low in lows.items() if days_ago != baseline]
     return min(lows[baseline], max(low_before, lows.get(14, 0), median_low(others or [0])))
 
 
-def _refine_bounds(fall: Deviation, wanted: SteppedPeriod, counts: Sequence[int], span: range) -> None:
+def _refine_bounds(fall: Deviation, period: SteppedPeriod, counts: Sequence[int], span: range) -> None:
     """Tell a stop from a fall, and estimate the beginning within the two steps around the start of the span."""
     usual_rate = fall.usual / (fall.end_ms - fall.start_ms)
     later = counts[span.start + 1 : span.stop - 1]
     if not fall.lines or (later and not any(later)):  # At most the steps at its ends have lines.
-        silent_ms = wanted.edges_ms[span.start + bool(counts[span.start])]
+        silent_ms = period.edges_ms[span.start + bool(counts[span.start])]
         fall.type = "stopped"
         fall.lines = 0
         fall.example_ms = fall.series.last_ms_before(silent_ms)
-        fall.start_ms = max(wanted.start_ms, fall.example_ms + 1)
+        fall.start_ms = max(period.start_ms, fall.example_ms + 1)
         fall.end_ms = next(
-            (first for first in fall.series.within(wanted).firsts_ms if first > silent_ms), wanted.end_ms
+            (first for first in fall.series.within(period).firsts_ms if first > silent_ms), period.end_ms
         )
         fall.usual = usual_rate * (fall.end_ms - fall.start_ms)
         # It began when the next line was due.
-        fall.began_ms = max(wanted.start_ms, fall.example_ms + int(1 / usual_rate))
-        fall.uncertainty_ms = max(int(3 / usual_rate), min(wanted.step_ms, 10 * SECOND_MS))
+        fall.began_ms = max(period.start_ms, fall.example_ms + int(1 / usual_rate))
+        fall.uncertainty_ms = max(int(3 / usual_rate), min(period.step_ms, 10 * SECOND_MS))
     elif span.start:
         low_rate = fall.lines / (fall.end_ms - fall.start_ms)
-        from_ms, to_ms = wanted.edges_ms[span.start - 1], wanted.edges_ms[span.start + 1]
+        from_ms, to_ms = period.edges_ms[span.start - 1], period.edges_ms[span.start + 1]
         surplus = counts[span.start - 1] + counts[span.start] - low_rate * (to_ms - from_ms)
         fall.began_ms = min(from_ms + max(0, int(surplus / (usual_rate - low_rate))), to_ms)
         fall.uncertainty_ms = to_ms - fall.began_ms

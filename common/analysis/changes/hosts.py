@@ -11,6 +11,7 @@ _DIMENSIONS = "@service, @host"
 
 
 def falls_of_hosts(reader: LogReader, timeline: Timeline) -> RequestGenerator[list[Deviation]]:
+    """Find the falls of each service on single hosts, unless new hosts have taken over their traffic."""
     counts: CountsByGroup = {}
     for period in (timeline.range, timeline.before):
         yield from reader.count(counts, period, _DIMENSIONS)
@@ -18,17 +19,17 @@ def falls_of_hosts(reader: LogReader, timeline: Timeline) -> RequestGenerator[li
     if len({series.host for series in hosts}) <= 1 or timeline.range in reader.truncated:
         return []
 
-    # Earlier days are read only if the time before leaves a suspicion.
+    # Earlier days are read only if a host has fallen against the preceding period.
     recent = timeline._replace(days={})
-    suspected = [fall for series in reader.paced(hosts) if (fall := fall_of(series, recent))]
-    missing = Counter[str | None]()
-    for fall in suspected:
-        missing[fall.series.service] += int(fall.usual) - fall.lines
+    recent_falls = [fall for series in reader.paced(hosts) if (fall := fall_of(series, recent))]
+    missing_lines = Counter[str | None]()
+    for fall in recent_falls:
+        missing_lines[fall.series.service] += int(fall.usual) - fall.lines
     for series in hosts:
         if timeline.before not in series.steps:  # New pods replace old ones if they make up for half of their lines.
-            missing[series.service] -= 2 * series.total(timeline.range)
-    suspects = [fall.series for fall in suspected if missing[fall.series.service] > 0]
-    if suspects:
+            missing_lines[series.service] -= 2 * series.total(timeline.range)
+    candidates = [fall.series for fall in recent_falls if missing_lines[fall.series.service] > 0]
+    if candidates:
         timeline = yield from reader.count_days(counts, timeline, _DIMENSIONS)  # That adds to the steps of each series.
-    falls = (fall_of(series, timeline.since(series.first_ms())) for series in reader.paced(suspects))
+    falls = (fall_of(series, timeline.since(series.first_ms())) for series in reader.paced(candidates))
     return list(filter(None, falls))

@@ -8,42 +8,44 @@ from common.analysis.changes.series import Deviation, LineSeries
 QUIET_MS = 10 * MINUTE_MS  # A line after so long a pause starts a *run*.
 GRACE_MS = 2 * MINUTE_MS  # Even a punctual job may be this late.
 LEAST_SPREAD_MS = 20_000  # Being more punctual than this proves no more.
-MOST_BY_CHANCE = 0.003  # the chance that random lines are as punctual
+MAX_P_VALUE = 0.003  # the chance that random lines are as punctual
 OTHER_WORKDAYS = 4
 
 
 def missed_run_of(series: LineSeries, timeline: Timeline) -> Deviation | None:
     """The first run that became overdue in the range. `timeline` has only the days on which the service existed."""
     baseline = timeline.days.get(7) or timeline.days.get(1)
-    candidates_ms = _starts_ms(series, baseline) if baseline else []
+    candidates_ms = _run_starts_ms(series, baseline) if baseline else []
     if not candidates_ms:
         return None
-    runs = {back: _starts_ms(series, day) for back, day in timeline.days.items()}
+    runs = {days_ago: _run_starts_ms(series, day) for days_ago, day in timeline.days.items()}
     all_runs = sum(map(len, runs.values()))
     interval_ms = sum(day.length_ms for day in timeline.days.values()) // all_runs
-    reach_ms = min(timeline.margin_ms, interval_ms // 2)
+    tolerance_ms = min(timeline.margin_ms, interval_ms // 2)
     recent = [series.within(timeline.before), series.within(timeline.range)]
     spans = [span for active in recent for span in zip(active.firsts_ms, active.lasts_ms, strict=True)]
 
     for candidate_ms in candidates_ms:
-        if any(first_ms - reach_ms <= candidate_ms <= last_ms + reach_ms for first_ms, last_ms in spans):
+        if any(first_ms - tolerance_ms <= candidate_ms <= last_ms + tolerance_ms for first_ms, last_ms in spans):
             continue
         # These days have a run at about that time. A job also runs equally often on them, unlike a visitor.
         times_ms = {
-            back: start_ms
-            for back, starts_ms in runs.items()
+            days_ago: start_ms
+            for days_ago, starts_ms in runs.items()
             for start_ms in starts_ms
-            if abs(start_ms - candidate_ms) <= reach_ms
+            if abs(start_ms - candidate_ms) <= tolerance_ms
             and abs(len(starts_ms) - len(candidates_ms)) <= len(starts_ms) // 4
         }
         earliest_ms, latest_ms = min(times_ms.values()), max(times_ms.values())
         spread_ms = max(latest_ms - earliest_ms, LEAST_SPREAD_MS)
-        chance = (2 * spread_ms / interval_ms) ** (len(times_ms) - 1)
+        p_value = (2 * spread_ms / interval_ms) ** (len(times_ms) - 1)
         overdue_ms = latest_ms + max(spread_ms, GRACE_MS)
         is_in_range = timeline.range.start_ms <= overdue_ms < timeline.range.end_ms
         # Among many runs at other times, two or three meet by chance.
-        has_schedule = len(times_ms) > OTHER_WORKDAYS or all(back in times_ms for back in runs if runs[back])
-        if is_in_range and has_schedule and chance <= MOST_BY_CHANCE and _is_due(set(times_ms), set(runs)):
+        has_schedule = len(times_ms) > OTHER_WORKDAYS or all(
+            days_ago in times_ms for days_ago in runs if runs[days_ago]
+        )
+        if is_in_range and has_schedule and p_value <= MAX_P_VALUE and _is_due(set(times_ms), set(runs)):
             return Deviation(
                 "stopped",
                 series,
@@ -58,19 +60,22 @@ def missed_run_of(series: LineSeries, timeline: Timeline) -> Deviation | None:
     return None
 
 
-def _starts_ms(series: LineSeries, day: SteppedPeriod) -> list[int]:
-    """When the runs of an earlier day would start in the range."""
+def _run_starts_ms(series: LineSeries, day: SteppedPeriod) -> list[int]:
+    """The start times of a job's runs on an earlier day, shifted to the day of the range."""
     active = series.within(day)
     pauses = zip([day.start_ms, *active.lasts_ms], active.firsts_ms, strict=False)
     return [first_ms + day.shift_ms for quiet_since_ms, first_ms in pauses if first_ms - quiet_since_ms >= QUIET_MS]
 
 
 def _is_due(ran: set[int], known: set[int]) -> bool:
-    """True if a job that `ran` on some of the `known` earlier days should have run again."""
+    """True if a job's history shows a daily, weekly or workday schedule that includes today.
+
+    Both sets count days ago: `known` has the days that were read, and `ran` those on which the job ran.
+    """
     yesterday, last_week = 1, 7
     if last_week not in known:
         return ran == known
     if yesterday + last_week in ran and yesterday in known - ran:  # It has stopped earlier.
         return False
-    is_weekly = {back for back in known if back % last_week == 0} <= ran and 2 * last_week in ran
+    is_weekly = {days_ago for days_ago in known if days_ago % last_week == 0} <= ran and 2 * last_week in ran
     return is_weekly or ran == known or len(ran.intersection(range(last_week))) >= OTHER_WORKDAYS

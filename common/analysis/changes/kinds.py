@@ -38,7 +38,7 @@ class ServiceSeries(NamedTuple):
         return self.failures[0]
 
 
-def by_service(counts: CountsByGroup, wanted: SteppedPeriod, paced: Paced) -> Iterator[ServiceSeries]:
+def by_service(counts: CountsByGroup, period: SteppedPeriod, paced: Paced) -> Iterator[ServiceSeries]:
     """The series of each service, given the counts by DIMENSIONS."""
     services = defaultdict[str | None, dict[str, _ByLevel]](dict)
     for (service, key, level), steps in paced(counts.items()):
@@ -52,7 +52,7 @@ def by_service(counts: CountsByGroup, wanted: SteppedPeriod, paced: Paced) -> It
                 requests[request] = LineSeries(service, added(steps for _, steps in by_level), key)
             else:
                 others[key] = by_level
-        kinds = [*_of_requests(service, requests, wanted), *_of_texts(service, others, paced)]
+        kinds = [*_request_series(service, requests, period), *_text_series(service, others, paced)]
 
         everything = [entry for by_level in by_key.values() for entry in by_level]
         errors = added(steps for level, steps in everything if level is Severity.ERROR)
@@ -69,15 +69,16 @@ def _severity_of(level: str | None) -> Severity:
     return Severity.ERROR if level in LEVELS[LEVELS.index(WARN) :] else Severity.HARMLESS
 
 
-def _of_requests(
-    service: str | None, requests: Mapping[Request, LineSeries], wanted: SteppedPeriod
+def _request_series(
+    service: str | None, requests: Mapping[Request, LineSeries], period: SteppedPeriod
 ) -> Iterator[LineSeries]:
-    working_paths = {request.path for request in requests if not _is_turned_away(request)}
+    """Yield a series for each template of HTTP requests, without the probes of vulnerability scanners."""
+    working_paths = {request.path for request in requests if not _is_rejected(request)}
     unknown = {
-        request: series.total(wanted) for request, series in requests.items() if request.path not in working_paths
+        request: series.total(period) for request, series in requests.items() if request.path not in working_paths
     }
-    guessed = _guessed({request: lines for request, lines in unknown.items() if lines})
-    for template, members in paths.by_values(request for request in requests if request not in guessed).items():
+    probes = _scanner_probes({request: lines for request, lines in unknown.items() if lines})
+    for template, members in paths.by_values(request for request in requests if request not in probes).items():
         severity = Severity.HARMLESS
         if template.status.startswith("5"):
             severity = Severity.ERROR
@@ -88,20 +89,20 @@ def _of_requests(
         )
 
 
-def _is_turned_away(request: Request) -> bool:
-    """True for an answer that a made-up path gets. After a POST, a redirect means success."""
+def _is_rejected(request: Request) -> bool:
+    """True if the status is typical for a path that does not exist. After a POST, a redirect means success."""
     if request.status.startswith("3") and request.method not in ("GET", "HEAD"):
         return False
     return request.status.startswith("4") or request.status in paths.SCANNER_STATUSES
 
 
-def _guessed(unknown: Mapping[Request, int]) -> set[Request]:
-    """Those requests for paths that never worked which look like a scanner's, given their numbers."""
+def _scanner_probes(unknown: Mapping[Request, int]) -> set[Request]:
+    """Select the requests that look like probes. `unknown` counts the requests for paths that never succeeded."""
     usual = median_low(unknown.values()) if len(unknown) >= paths.FLOOD_PATHS else 0
     return {row for row, lines in unknown.items() if lines < paths.RECURRING * usual or paths.is_noise(row, lines)}
 
 
-def _of_texts(service: str | None, by_key: Mapping[str, _ByLevel], paced: Paced) -> Iterator[LineSeries]:
+def _text_series(service: str | None, by_key: Mapping[str, _ByLevel], paced: Paced) -> Iterator[LineSeries]:
     """A series for each exception or pattern, and for each of its levels."""
     for template, members in paced(_templates(by_key, paced)):
         levels = sorted({level for member in members for level, _ in by_key[member]})
@@ -109,8 +110,8 @@ def _of_texts(service: str | None, by_key: Mapping[str, _ByLevel], paced: Paced)
             condition = _LEVEL_TERMS[level] if len(levels) > 1 else ""
             kinds = {}
             for key in members:
-                if steps := added(steps for its_level, steps in by_key[key] if its_level is level):
-                    kinds[key] = LineSeries(service, steps, key, _with_wording(level, key), condition=condition)
+                if steps := added(steps for line_level, steps in by_key[key] if line_level is level):
+                    kinds[key] = LineSeries(service, steps, key, _effective_severity(level, key), condition=condition)
             if len(kinds) == 1:
                 yield from kinds.values()
                 continue
@@ -118,11 +119,12 @@ def _of_texts(service: str | None, by_key: Mapping[str, _ByLevel], paced: Paced)
             has_few = len(members) < templates.OPEN_VALUES
             variants = [kind for key, kind in kinds.items() if has_few or templates.adds_trouble(key, template)]
             steps = added(kind.steps for kind in kinds.values())
-            severity = _with_wording(level, template)
+            severity = _effective_severity(level, template)
             yield LineSeries(service, steps, template, severity, condition=condition, variants=variants)
 
 
 def _templates(all_keys: Iterable[str], paced: Paced) -> Iterator[tuple[str, list[str]]]:
+    """Cluster similar patterns, and yield each template with its keys. Any other key is its own template."""
     forms = []
     for key in all_keys:
         if keys.category_of(key) == "pattern":
@@ -138,7 +140,8 @@ def _templates(all_keys: Iterable[str], paced: Paced) -> Iterator[tuple[str, lis
     yield from templates.merged(unmerged, paced)
 
 
-def _with_wording(level: Severity, key: str) -> Severity:
+def _effective_severity(level: Severity, key: str) -> Severity:
+    """Raise the severity of a log level if the kind is an exception, or has a word such as "refused"."""
     if keys.category_of(key) == "exception":
         return Severity.ERROR
     return max(level, Severity.TROUBLE) if templates.names_trouble(key) else level

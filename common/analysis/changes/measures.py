@@ -53,17 +53,18 @@ class DurationSource(NamedTuple):
     stage: str = ""
 
     def above(self, limit: float) -> str:
+        """The query term that selects the lines with a duration above `limit`."""
         number = f"{limit:.9f}".rstrip("0").removesuffix(".")
         return f"{self.field}>{number}{'s' if self.has_unit else ''}"
 
 
 _AMOUNT = "[0-9][0-9.]* ?(?:[mµu]?s|sec|seconds)"
 _AMOUNT_IN_TEXT = f"[ =(](?P<duration>{_AMOUNT})(?:$|[ ,.)])"
-_SECONDS_AFTER_BROWSER = '" (?P<duration>[0-9]+[.][0-9]{3})(?:$| )'  # nginx's `$request_time`, which no format names
+_SECONDS_AFTER_USER_AGENT = '" (?P<duration>[0-9]+[.][0-9]{3})(?:$| )'  # nginx's `$request_time`, which no format names
 # The search before the stage is much faster than its captures.
 _IN_TEXT = DurationSource("duration", stage=rf'msg~"{_AMOUNT}\b" | regexp {quoted(_AMOUNT_IN_TEXT)} | ')
-_AFTER_BROWSER = DurationSource(
-    "duration", has_unit=False, stage=f"agent=* | regexp {quoted(_SECONDS_AFTER_BROWSER)} | "
+_AFTER_USER_AGENT = DurationSource(
+    "duration", has_unit=False, stage=f"agent=* | regexp {quoted(_SECONDS_AFTER_USER_AGENT)} | "
 )
 
 
@@ -80,12 +81,15 @@ def measures_of(
         sample = yield from reader.messages(
             active.firsts_ms[0], active.lasts_ms[last_step] + 1, query_of(total), SAMPLE_LINES
         )
-        for measure in dict.fromkeys(found for message in reader.paced(sample) for found in _measures_in(message)):
+        for measure in dict.fromkeys(
+            source for message in reader.paced(sample) for source in _duration_sources(message)
+        ):
             services[measure].append(total)
     return dict(itertools.islice(services.items(), MOST_MEASURES))
 
 
-def _measures_in(message: Message) -> Iterator[DurationSource]:
+def _duration_sources(message: Message) -> Iterator[DurationSource]:
+    """Yield the fields of a message that hold a duration. Search its text only if no field is named like one."""
     fields = fields_of(message.fields)
     names = [name for name in fields if _DURATION_NAME.search(_words_of(name))]
     for name in names:
@@ -97,12 +101,13 @@ def _measures_in(message: Message) -> Iterator[DurationSource]:
             yield DurationSource(field)
     if names:
         return
-    if "agent" in fields and compiled(_SECONDS_AFTER_BROWSER).search(message.msg):
-        yield _AFTER_BROWSER
+    if "agent" in fields and compiled(_SECONDS_AFTER_USER_AGENT).search(message.msg):
+        yield _AFTER_USER_AGENT
     elif compiled(_AMOUNT_IN_TEXT).search(message.msg):
         yield _IN_TEXT
 
 
 @lru_cache(1_024)
 def _words_of(name: str) -> str:
+    """Split a field name into lowercase words: "responseTime_ms" gives "response time ms"."""
     return re.sub(r"[\W_]+|(?<=[a-z])(?=[A-Z])", " ", name).lower()

@@ -43,10 +43,11 @@ class SteppedPeriod:
     @cached_property
     def edges_ms(self) -> list[int]:
         """The start of each step, and the end of the last one."""
-        second_ms = _rounded_down(self.start_ms, self.step_ms) + self.step_ms
-        return [self.start_ms, *range(second_ms, self.end_ms, self.step_ms), self.end_ms]
+        second_edge_ms = _rounded_down(self.start_ms, self.step_ms) + self.step_ms
+        return [self.start_ms, *range(second_edge_ms, self.end_ms, self.step_ms), self.end_ms]
 
     def step_at(self, time_ms: int) -> int:
+        """The index of the step that contains a time."""
         return time_ms // self.step_ms - self.start_ms // self.step_ms
 
 
@@ -60,7 +61,7 @@ class Timeline(NamedTuple):
         older: if the log has no such day, all that it has before `before`.
         margin_ms: by how much a daily event may be early or late.
         settled_ms: up to this time, the lines of the range have probably arrived.
-        born_ms: the time of the first known line of the service that is judged.
+        first_seen_ms: the time of the first known line of the service that is judged.
     """
 
     range: SteppedPeriod
@@ -69,16 +70,16 @@ class Timeline(NamedTuple):
     older: SteppedPeriod | None
     margin_ms: int
     settled_ms: int
-    born_ms: int = 0
+    first_seen_ms: int = 0
 
     @property
     def history(self) -> list[SteppedPeriod]:
         return [self.before, self.older] if self.older else [self.before, *self.days.values()]
 
     def since(self, first_ms: int) -> "Timeline":
-        """The same without the days before the first line of a service, which tell nothing about it."""
+        """Return the timeline for a service whose first line is at `first_ms`, without the days before that line."""
         return self._replace(
-            born_ms=first_ms, days={back: day for back, day in self.days.items() if first_ms < day.end_ms}
+            first_seen_ms=first_ms, days={days_ago: day for days_ago, day in self.days.items() if first_ms < day.end_ms}
         )
 
 
@@ -96,14 +97,14 @@ def timeline_of(since_ms: int, until_ms: int, *, oldest_ms: int, now_ms: int, zo
     earlier_step_ms = max(step_ms, EARLIER_STEP_MS)
     since = datetime.fromtimestamp(since_ms / SECOND_MS, zone)
     days = {}
-    for back in EARLIER_DAYS:
-        shift_ms = since_ms - round((since - timedelta(days=back)).timestamp() * SECOND_MS)
+    for days_ago in EARLIER_DAYS:
+        shift_ms = since_ms - round((since - timedelta(days=days_ago)).timestamp() * SECOND_MS)
         overlaps_range = length_ms > shift_ms + 2 * HOUR_MS  # A day has 23 to 25 hours.
         if since_ms - shift_ms >= oldest_ms and not overlaps_range:
             # Whole steps keep the bounds equal while the range moves on, so nodes answer from their caches.
             start_ms = _rounded_down(since_ms - shift_ms - margin_ms, earlier_step_ms)
             end_ms = _rounded_down(until_ms - shift_ms + margin_ms - 1, earlier_step_ms) + earlier_step_ms
-            days[back] = SteppedPeriod(max(start_ms, 0), min(end_ms, since_ms), earlier_step_ms, shift_ms)
+            days[days_ago] = SteppedPeriod(max(start_ms, 0), min(end_ms, since_ms), earlier_step_ms, shift_ms)
 
     older = None
     if not days and oldest_ms < before.start_ms:

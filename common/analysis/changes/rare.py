@@ -15,7 +15,7 @@ BEFORE_RANGE_MS = MINUTE_MS  # and how long before the range
 SKEW_MS = 2 * SECOND_MS  # It may be this much after a finding: a program logs what it has done.
 SHORTEST_LEAD_MS = 5 * SECOND_MS  # Being closer than this says no more.
 MOST_RARE_STEPS = 4  # A rare kind has lines in at most so many steps of the range.
-MOST_BY_CHANCE = 0.1  # the chance that a known kind comes as close to a finding
+MAX_P_VALUE = 0.1  # the chance that a known kind comes as close to a finding
 UNSEEN_STEPS = 0.7  # An unseen kind counts as if it had occurred this often.
 # The strength of a line grows with the logarithms of its rarity and its closeness. It gains if it sounds like an action
 # and if its finding is important, and loses if it came after the estimated beginning.
@@ -23,7 +23,7 @@ CLOSENESS_WEIGHT = 0.4  # Many effects take minutes, such as those of a leak or 
 LATENESS_WEIGHT = 1.0
 ACTION_WEIGHT = 1.5
 IMPORTANCE_WEIGHT = 1.5
-MOST_WEAKER = 2.5  # A line is dropped if another one before the same finding is stronger by more.
+MAX_STRENGTH_GAP = 2.5  # A line is dropped if another one before the same finding is stronger by more.
 
 _ACTION = lazy_regex(
     r"(?<!, 0 )"  # In "2 added, 0 removed", the word only names a number.
@@ -38,14 +38,16 @@ def rare_lines(kinds: Iterable[LineSeries], findings: Sequence[Deviation], timel
     history_ms = sum(period.length_ms for period in timeline.history)
     candidates = defaultdict[Deviation, list[Deviation]](list)  # by the finding that follows them
     for series, first_ms, last_ms, lines in _steps_of_infrequent(kinds, timeline):
-        followers = [row for row in findings if -SKEW_MS - row.uncertainty_ms <= row.began_ms - first_ms <= LEAD_MS]
-        if not followers or _is_routine(series, first_ms, timeline):
+        later_findings = [
+            row for row in findings if -SKEW_MS - row.uncertainty_ms <= row.began_ms - first_ms <= LEAD_MS
+        ]
+        if not later_findings or _is_routine(series, first_ms, timeline):
             continue
         earlier = _occurrences_before(series, first_ms, lines)
-        for finding in followers:
+        for finding in later_findings:
             lead_ms = finding.began_ms - first_ms
             closeness = max(lead_ms, SHORTEST_LEAD_MS) / history_ms
-            if (earlier - 1) * closeness <= MOST_BY_CHANCE:  # A restart repeats the lines of the first start.
+            if (earlier - 1) * closeness <= MAX_P_VALUE:  # A restart repeats the lines of the first start.
                 strength = -math.log(earlier + UNSEEN_STEPS) - CLOSENESS_WEIGHT * math.log(closeness)
                 strength -= LATENESS_WEIGHT * (lead_ms < -SKEW_MS)
                 strength += ACTION_WEIGHT * _is_action(series) + IMPORTANCE_WEIGHT * finding.is_important
@@ -53,18 +55,21 @@ def rare_lines(kinds: Iterable[LineSeries], findings: Sequence[Deviation], timel
                 candidates[finding].append(rare)
 
     best: dict[LineSeries, Deviation] = {}
-    for rivals in candidates.values():
-        strongest = max(rivals, key=lambda rare: rare.strength)
-        least = strongest.strength - MOST_WEAKER
-        strongest.strength += MOST_WEAKER  # The first choice of one finding beats the second choice of another.
-        for rare in rivals:
-            if rare.strength >= max(least, best.get(rare.series, rare).strength):
+    for competing in candidates.values():
+        strongest = max(competing, key=lambda rare: rare.strength)
+        min_strength = strongest.strength - MAX_STRENGTH_GAP
+        strongest.strength += MAX_STRENGTH_GAP  # The first choice of one finding beats the second choice of another.
+        for rare in competing:
+            if rare.strength >= max(min_strength, best.get(rare.series, rare).strength):
                 best[rare.series] = rare
     return list(best.values())
 
 
 def _steps_of_infrequent(kinds: Iterable[LineSeries], timeline: Timeline) -> Iterator[tuple[LineSeries, int, int, int]]:
-    """Each active step of the kinds that have few in the range. A trigger may also lie just before the range."""
+    """Yield (series, first_ms, last_ms, lines) for each non-empty step of the kinds that are rare in the range.
+
+    Steps up to BEFORE_RANGE_MS before the range are included, because the trigger of a change may lie there.
+    """
     earliest_ms = timeline.range.start_ms - BEFORE_RANGE_MS
     for series in kinds:
         request = keys.request_of(series.key or "")
@@ -89,6 +94,7 @@ def _is_routine(series: LineSeries, time_ms: int, timeline: Timeline) -> bool:
 
 
 def _occurrences_before(series: LineSeries, time_ms: int, lines_at_once: int) -> float:
+    """Estimate how often an event occurred before a time, if each occurrence writes `lines_at_once` lines."""
     steps = (step for active in series.steps.values() for step in zip(active.firsts_ms, active.lines, strict=True))
     return sum(max(1, lines / lines_at_once) for first_ms, lines in steps if first_ms < time_ms)
 

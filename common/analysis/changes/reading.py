@@ -49,13 +49,13 @@ class LogReader:
         self._is_late = is_late
         self._active_steps = 0
 
-    def affordable(self, days: Mapping[int, SteppedPeriod]) -> Iterator[tuple[int, SteppedPeriod]]:
+    def days_within_budget(self, days: Mapping[int, SteppedPeriod]) -> Iterator[tuple[int, SteppedPeriod]]:
         """Yield earlier days to count, as long as there is time and memory."""
-        for back, day in days.items():
+        for days_ago, day in days.items():
             if self._is_late() or self._active_steps > MOST_ACTIVE_STEPS:
                 self.skipped.add(day)
             else:
-                yield back, day
+                yield days_ago, day
 
     def oldest_ms(self) -> RequestGenerator[int | None]:
         """The time of the oldest message, whether it matches or not."""
@@ -63,7 +63,7 @@ class LogReader:
         return ids.time_ms(messages[0].id) if messages else None
 
     def messages(self, start_ms: int, end_ms: int, query: str, limit: int) -> RequestGenerator[list[Message]]:
-        after, before = _bounds(start_ms, end_ms)
+        after, before = _id_bounds(start_ms, end_ms)
         return (yield from _read(Read(after=after, before=before, limit=limit, search=self._narrowed(query))))
 
     def message_at(self, time_ms: int, query: str) -> RequestGenerator[Message | None]:
@@ -76,7 +76,7 @@ class LogReader:
         stats = cast("Stats", plan.stages[0])
         by = tuple(Dimension(by.name, Value(RECORD_KEY)) if by.name == RECORD_KIND else by for by in stats.by)
         plan = replace(plan, stages=(replace(stats, by=by), *plan.stages[1:]))
-        after, before = _bounds(period.start_ms, period.end_ms)
+        after, before = _id_bounds(period.start_ms, period.end_ms)
         answer: Answer = yield Tabulate(
             after=after, before=before, search=self._narrowed(query), plan=encoded_plan(plan)
         )
@@ -104,9 +104,9 @@ class LogReader:
     def count_days(self, counts: CountsByGroup, timeline: Timeline, by: str) -> RequestGenerator[Timeline]:
         """`count` the earlier days, and return the timeline without the skipped ones."""
         days = {}
-        for back, day in self.affordable(timeline.days):
+        for days_ago, day in self.days_within_budget(timeline.days):
             yield from self.count(counts, day, by)
-            days[back] = day
+            days[days_ago] = day
         return timeline._replace(days=days)
 
     def _narrowed(self, query: str) -> Search:
@@ -116,6 +116,7 @@ class LogReader:
 
 
 def _read(request: Read) -> RequestGenerator[list[Message]]:
+    """Follow the cursor of a read until it has `request.limit` messages, or the range ends."""
     messages: list[Message] = []
     while True:
         page: Page = yield request
@@ -125,5 +126,6 @@ def _read(request: Read) -> RequestGenerator[list[Message]]:
         request = replace(request, after=page.next, limit=request.limit - len(page.entries))
 
 
-def _bounds(start_ms: int, end_ms: int) -> tuple[str, str]:
+def _id_bounds(start_ms: int, end_ms: int) -> tuple[str, str]:
+    """The exclusive ids `after` and `before` that select the times in [start_ms, end_ms)."""
     return ids.last_id(start_ms - 1) if start_ms else "", ids.first_id(end_ms)

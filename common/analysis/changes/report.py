@@ -1,4 +1,4 @@
-"""The answer as every door shows it, and the wording of its rows."""
+"""The report of changes as all clients receive it, and the wording of its rows."""
 
 from typing import Annotated
 

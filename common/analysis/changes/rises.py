@@ -18,7 +18,7 @@ LEAST_SURPRISE = {Severity.HARMLESS: 15, Severity.TROUBLE: 9, Severity.ERROR: 8}
 SCATTERED_LINES = 3  # Up to so many lines in a step are no burst.
 LEAST_PEAK = 0.15  # stands for a usual peak of no lines
 # An unseen kind is new if chance would bring at most so many like it into a range.
-MOST_BY_CHANCE = {Severity.HARMLESS: 0.0001, Severity.TROUBLE: 0.001, Severity.ERROR: 0.01}
+MAX_FALSE_POSITIVES = {Severity.HARMLESS: 0.0001, Severity.TROUBLE: 0.001, Severity.ERROR: 0.01}
 FEWEST_NEW_LINES = {Severity.HARMLESS: 4, Severity.TROUBLE: 2, Severity.ERROR: 1}
 INFREQUENT_STEPS = 3  # A kind with lines in no more earlier steps could as well have been unseen.
 # If a service has infrequent kinds in so many steps, and for this share of its lines, much of it is still unseen.
@@ -28,24 +28,27 @@ FEW_PATHS = 3  # With more failing paths, the row is about their status.
 
 
 def of_service(service: ServiceSeries, timeline: Timeline, paced: Paced) -> Iterator[Deviation]:
-    infrequent = _infrequent_moments(service, timeline)
+    """Yield the kinds of one service that are new or rose, and then the rises in its totals of failures."""
+    infrequent = _count_rare_events(service, timeline)
 
-    def judged(series: LineSeries) -> Deviation | None:
+    def deviation_of(series: LineSeries) -> Deviation | None:
         if timeline.range not in series.steps:
             return None
         return (
-            _new(series, timeline, infrequent[series.severity]) if len(series.steps) == 1 else rise_of(series, timeline)
+            _new_kind(series, timeline, infrequent[series.severity])
+            if len(series.steps) == 1
+            else rise_of(series, timeline)
         )
 
     rises = []
     for series in paced(service.kinds):
-        if rise := judged(series):
+        if rise := deviation_of(series):
             rises.append(rise)
         else:
-            worrying = (
+            severe_variants = (
                 kind for kind in series.variants if kind.severity is Severity.ERROR or kind.severity > series.severity
             )
-            rises += filter(None, (judged(kind) for kind in worrying if len(kind.steps) == 1))
+            rises += filter(None, (deviation_of(kind) for kind in severe_variants if len(kind.steps) == 1))
     harmless = [rise for rise in rises if not rise.is_important]
     if len(harmless) > 1 and not service.total.total(*timeline.history):  # The service itself is new.
         rises = [all_lines_of(service.total, timeline.range), *(rise for rise in rises if rise.is_important)]
@@ -62,10 +65,10 @@ def of_service(service: ServiceSeries, timeline: Timeline, paced: Paced) -> Iter
 
 def rise_of(series: LineSeries, timeline: Timeline) -> Deviation | None:
     """Compare the peaks of the range with the usual ones, in windows of 1, 2, 4 and more steps."""
-    wanted = timeline.range
-    if wanted not in series.steps:
+    period = timeline.range
+    if period not in series.steps:
         return None
-    counts = series.counts(wanted)
+    counts = series.counts(period)
     parts = parts_of(series.counts_before(timeline), len(counts))
     best = (0.0, 0.0)  # the surprise of the clearest peak, and its lines in a step
     for width in {min(2**power, len(counts)) for power in range(len(counts).bit_length() + 1)}:
@@ -85,16 +88,16 @@ def rise_of(series: LineSeries, timeline: Timeline) -> Deviation | None:
         return None
 
     # A step belongs to the rise if it is likelier at the high rate than at the low one.
-    usual_in_step = _usual_in_step(series, timeline, parts)
-    low = min(max(usual_in_step, high / 100), high / 2)
-    between = (high - low) / math.log(high / low)
-    span = best_span(count - between for count in counts)
+    baseline_per_step = _baseline_per_step(series, timeline, parts)
+    low = min(max(baseline_per_step, high / 100), high / 2)
+    threshold = (high - low) / math.log(high / low)
+    span = best_span(count - threshold for count in counts)
     start = span.start
     while start and counts[start - 1] > max(low, 1) and surprise(counts[start - 1], low) > 3:  # noqa: PLR2004 (a chance of 5 %)
         start -= 1  # It began more weakly.
 
-    start_ms, end_ms = wanted.edges_ms[start], wanted.edges_ms[span.stop]
-    active = series.within(wanted)
+    start_ms, end_ms = period.edges_ms[start], period.edges_ms[span.stop]
+    active = series.within(period)
     first = bisect.bisect_left(active.firsts_ms, start_ms)
     began_ms, last_ms = active.firsts_ms[first], active.lasts_ms[first]
     if low >= 1:  # The first lines of that step are the usual ones.
@@ -105,9 +108,9 @@ def rise_of(series: LineSeries, timeline: Timeline) -> Deviation | None:
         start_ms,
         end_ms,
         lines=sum(counts[start : span.stop]),
-        usual=usual_in_step * (end_ms - start_ms) / wanted.step_ms,
+        usual=baseline_per_step * (end_ms - start_ms) / period.step_ms,
         began_ms=began_ms,
-        uncertainty_ms=wanted.edges_ms[min(span.start + 2, span.stop)] - began_ms,  # A stray line may have preceded it.
+        uncertainty_ms=period.edges_ms[min(span.start + 2, span.stop)] - began_ms,  # A stray line may have preceded it.
         example_ms=last_ms,
     )
 
@@ -120,7 +123,11 @@ def all_lines_of(series: LineSeries, period: SteppedPeriod) -> Deviation:
 
 
 def _usual_peaks(series: LineSeries, timeline: Timeline, parts: Sequence[Sequence[int]], width: int) -> Iterator[float]:
-    """What each sort of history explains in a window; the cheapest first. One earlier incident excuses no failure."""
+    """Yield baselines for the peak count in `width` steps, one for each source of history, the cheapest first.
+
+    A rise must exceed all of them. Errors use a median or the second highest peak, so that one earlier incident does
+    not hide the next.
+    """
     is_harmless = series.severity is Severity.HARMLESS
     peaks = [max(window_sums(part, width)) for part in parts]
     yield max(peaks) if is_harmless else median_low(peaks)
@@ -134,38 +141,40 @@ def _usual_peaks(series: LineSeries, timeline: Timeline, parts: Sequence[Sequenc
     width_ms = width * timeline.range.step_ms
     if timeline.older and is_harmless:
         yield _peak(series, timeline.older, width_ms)
-    days = {back: _peak(series, period, width_ms) for back, period in timeline.days.items()}
+    days = {days_ago: _peak(series, period, width_ms) for days_ago, period in timeline.days.items()}
     if days:
         highest = sorted(days.values())[-2:]
         yield highest[0] if series.severity is Severity.ERROR else highest[-1]
-    if weeks := [peak for back, peak in days.items() if back % 7 == 0]:
+    if weeks := [peak for days_ago, peak in days.items() if days_ago % 7 == 0]:
         yield median_low(weeks)
 
 
 def _peak(series: LineSeries, period: SteppedPeriod, width_ms: int) -> float:
+    """Estimate the highest count in any window of `width_ms`, in a period whose steps may be longer than that."""
     counts = series.counts(period)
     width = math.ceil(width_ms / period.step_ms)
     # Whole steps are longer than the window. A burst may lie within it, but the steady lines are spread evenly.
     return max(window_sums(counts, width)) - median_low(counts) * (width - width_ms / period.step_ms)
 
 
-def _usual_in_step(series: LineSeries, timeline: Timeline, parts: Sequence[Sequence[int]]) -> float:
+def _baseline_per_step(series: LineSeries, timeline: Timeline, parts: Sequence[Sequence[int]]) -> float:
+    """The usual count in one step: the median of the preceding period or of earlier days, whichever is higher."""
     days = [series.total(day) * timeline.range.step_ms / day.length_ms for day in timeline.days.values()]
     return max(median_low(sum(part) / len(part) for part in parts), median_high(days or [0]))
 
 
-def _new(series: LineSeries, timeline: Timeline, infrequent_moments: int) -> Deviation | None:
+def _new_kind(series: LineSeries, timeline: Timeline, rare_events: int) -> Deviation | None:
     """The finding for an unseen kind, unless its service often has such kinds."""
     new = all_lines_of(series, timeline.range)
     # This is the chance that lines at random times all lie in the range, and as close together as these.
     all_ms = sum(period.length_ms for period in (timeline.range, *timeline.history))
     closeness = min(max(new.end_ms - new.start_ms, SECOND_MS) / all_ms, 1)
     chance = timeline.range.length_ms / all_ms * new.lines * closeness ** (new.lines - 1)
-    is_chance = infrequent_moments * chance > MOST_BY_CHANCE[series.severity]
+    is_chance = rare_events * chance > MAX_FALSE_POSITIVES[series.severity]
     return None if is_chance or new.lines < FEWEST_NEW_LINES[series.severity] else new
 
 
-def _infrequent_moments(service: ServiceSeries, timeline: Timeline) -> dict[Severity, int]:
+def _count_rare_events(service: ServiceSeries, timeline: Timeline) -> dict[Severity, int]:
     """How often the history had an infrequent kind of each severity. The lines of one second count once."""
     seconds = {severity: set[int]() for severity in Severity}
     variants = (kind for series in service.kinds for kind in series.variants if kind.severity is Severity.ERROR)
@@ -173,17 +182,18 @@ def _infrequent_moments(service: ServiceSeries, timeline: Timeline) -> dict[Seve
         if sum(len(series.within(period).lines) for period in timeline.history) <= INFREQUENT_STEPS:
             for period in timeline.history:
                 seconds[series.severity].update(first // SECOND_MS for first in series.within(period).firsts_ms)
-    of_all = len(set().union(*seconds.values()))
-    if of_all >= max(UNEXPLORED_STEPS, UNEXPLORED_SHARE * service.total.total(*timeline.history)):
-        return dict.fromkeys(Severity, of_all)
+    all_events = len(set().union(*seconds.values()))
+    if all_events >= max(UNEXPLORED_STEPS, UNEXPLORED_SHARE * service.total.total(*timeline.history)):
+        return dict.fromkeys(Severity, all_events)
     return {
-        Severity.HARMLESS: 1 + of_all,
+        Severity.HARMLESS: 1 + all_events,
         Severity.TROUBLE: len(seconds[Severity.TROUBLE] | seconds[Severity.ERROR]),
-        Severity.ERROR: max(0, len(seconds[Severity.ERROR]) - INFREQUENT_STEPS),  # One earlier incident is no habit.
+        Severity.ERROR: max(0, len(seconds[Severity.ERROR]) - INFREQUENT_STEPS),  # Discount one earlier incident.
     }
 
 
 def _is_part(kind: LineSeries, failures: LineSeries) -> bool:
+    """True if a total of failures includes a kind. The total has all errors, or all requests with one status."""
     if failures.key is None:
         return kind.severity is Severity.ERROR
     request = keys.request_of(kind.key or "")

@@ -1,4 +1,4 @@
-"""Joins the findings that begin together and say the same, and chooses the rows of an answer."""
+"""Groups the findings that describe the same event, and selects the rows of a report."""
 
 from collections import Counter
 from collections.abc import Iterable, Sequence
@@ -12,18 +12,18 @@ from common.query.reducers.templates import Paced
 MOST_ROWS = 15
 RESERVED_RARE_ROWS = 5
 MOST_RARE_ROWS = 8  # if the other findings leave room
-COMPARED_ROWS = 200  # A finding can join only so many of the weightiest rows, which keeps the work linear.
+COMPARED_ROWS = 200  # A finding can join only so many of the top rows, which keeps the work linear.
 OUTAGE_SERVICES = 5
-AT_ONCE_MS = 2 * SECOND_MS
+SIMULTANEOUS_MS = 2 * SECOND_MS
 
 _request_of = lru_cache(4 * COMPARED_ROWS)(keys.request_of)
 
 
 def joined(findings: Iterable[Deviation], step_ms: int, paced: Paced) -> list[Deviation]:
-    """The rows, the weightiest first. The weightiest finding of each has the rest as its `others`."""
+    """Group findings into rows, by descending priority. A row is its top finding, with the rest in `others`."""
     rows: list[Deviation] = []
-    for finding in paced(sorted(findings, key=_weight, reverse=True)):
-        row = next((row for row in rows[:COMPARED_ROWS] if _says_the_same(row, finding, step_ms)), None)
+    for finding in paced(sorted(findings, key=_priority, reverse=True)):
+        row = next((row for row in rows[:COMPARED_ROWS] if _belongs_to_row(row, finding, step_ms)), None)
         if not row:
             rows.append(finding)
             continue
@@ -65,7 +65,8 @@ def chosen(rows: Sequence[Deviation], rare_rows: Sequence[Deviation]) -> tuple[l
     return listed, len(rows) + len(rare_rows) - len(listed)
 
 
-def _weight(finding: Deviation) -> tuple[float, ...]:
+def _priority(finding: Deviation) -> tuple[float, ...]:
+    """The sort key of a finding: severity, then size. Rare lines are ranked separately, by their strength."""
     series = finding.series
     if finding.type == "rare":
         return (finding.strength, -finding.began_ms)
@@ -76,11 +77,12 @@ def _weight(finding: Deviation) -> tuple[float, ...]:
     return (series.severity, True, finding.lines - finding.usual, -finding.began_ms)
 
 
-def _says_the_same(row: Deviation, finding: Deviation, step_ms: int) -> bool:
+def _belongs_to_row(row: Deviation, finding: Deviation, step_ms: int) -> bool:
+    """True if a finding describes the same event as a row of higher priority."""
     apart_ms = abs(row.began_ms - finding.began_ms)
     is_same_service = row.series.service == finding.series.service
     if finding.type == "rare":
-        return apart_ms <= AT_ONCE_MS and (is_same_service or row.series.key == finding.series.key)
+        return apart_ms <= SIMULTANEOUS_MS and (is_same_service or row.series.key == finding.series.key)
     if apart_ms > step_ms and not row.overlaps(finding):
         return False
     if finding.is_fall:
@@ -94,31 +96,33 @@ def _says_the_same(row: Deviation, finding: Deviation, step_ms: int) -> bool:
 
 
 def _is_same_rise(row: Deviation, finding: Deviation, step_ms: int) -> bool:
+    """True if two rises are requests with the same status, or lines that one service writes together."""
     apart_ms = abs(row.began_ms - finding.began_ms)
     is_same_service = row.series.service == finding.series.service
-    request, its_request = _request_of(row.series.key or ""), _request_of(finding.series.key or "")
-    if request and its_request:  # A proxy logs the requests of its backend too.
+    request, other_request = _request_of(row.series.key or ""), _request_of(finding.series.key or "")
+    if request and other_request:  # A proxy logs the requests of its backend too.
         is_logged_twice = any(other.series.key == finding.series.key for other in (row, *row.others[:MOST_ROWS]))
-        return request.status == its_request.status and (is_same_service or is_logged_twice)
+        return request.status == other_request.status and (is_same_service or is_logged_twice)
     # One event may write several lines, which then come equally often.
-    is_one_event = apart_ms <= AT_ONCE_MS and abs(row.lines - finding.lines) <= row.lines / 10
-    is_alike = row.series.severity is finding.series.severity and not (request or its_request)
-    is_chatter = row.series.severity is Severity.HARMLESS and apart_ms <= step_ms
-    return is_same_service and is_alike and (is_one_event or is_chatter)
+    is_one_event = apart_ms <= SIMULTANEOUS_MS and abs(row.lines - finding.lines) <= row.lines / 10
+    is_alike = row.series.severity is finding.series.severity and not (request or other_request)
+    is_harmless_burst = row.series.severity is Severity.HARMLESS and apart_ms <= step_ms
+    return is_same_service and is_alike and (is_one_event or is_harmless_burst)
 
 
 def _explains_fall(row: Deviation, fall: Deviation, step_ms: int) -> bool:
-    request, its_request = _request_of(row.series.key or ""), _request_of(fall.series.key or "")
+    """True if a row accounts for a fall: it is a related fall at that time, or failing requests for that path."""
+    request, other_request = _request_of(row.series.key or ""), _request_of(fall.series.key or "")
     if row.is_fall:
         is_same_host = row.series.host is not None and row.series.host == fall.series.host
-        is_logged_twice = request is not None and request == its_request
+        is_logged_twice = request is not None and request == other_request
         is_covered = row.series.host is None and row.series.service == fall.series.service
         lead_ms = row.began_ms - fall.began_ms
         # Whatever stops during the silence of its whole service says nothing new.
         is_together = (lead_ms if row.series.key is None else abs(lead_ms)) <= 2 * step_ms + fall.uncertainty_ms
         return is_together and (is_same_host or is_logged_twice or is_covered)
     # Requests that fail now no longer succeed.
-    if not (request and its_request and row.is_important):
+    if not (request and other_request and row.is_important):
         return False
     failed = (_request_of(other.series.key or "") for other in (row, *row.others[:COMPARED_ROWS]))
-    return any(other and other.path == its_request.path for other in failed)
+    return any(other and other.path == other_request.path for other in failed)

@@ -1,4 +1,4 @@
-"""The steps from a question to its answer."""
+"""Builds a report of changes: counts the lines, runs each detector, and selects the rows."""
 
 from collections.abc import Callable, Iterator, Sequence
 from datetime import UTC, tzinfo
@@ -60,15 +60,15 @@ def find_changes(
     plan = partial(timeline_of, question.since_ms, until_ms, now_ms=question.now_ms, zone=question.zone)
     planned = plan(oldest_ms=oldest_ms)
     timeline, services = yield from _count_kinds(reader, planned)
-    if not question.search and (real_start_ms := _start_after_strays(services, timeline)):
+    if not question.search and (real_start_ms := _effective_start_ms(services, timeline)):
         planned = plan(oldest_ms=real_start_ms)
         timeline, services = yield from _count_kinds(reader, planned)
 
     findings: list[Deviation] = []
     for service in services:
-        its_timeline = timeline.since(service.total.first_ms())
-        findings += rises.of_service(service, its_timeline, paced)
-        findings += filter(None, _falls(service, its_timeline, reader))
+        service_timeline = timeline.since(service.total.first_ms())
+        findings += rises.of_service(service, service_timeline, paced)
+        findings += filter(None, _falls(service, service_timeline, reader))
     findings += yield from hosts.falls_of_hosts(reader, timeline)
     findings += yield from durations.slowdowns(reader, [service.total for service in services], timeline)
 
@@ -81,8 +81,8 @@ def find_changes(
 
     listed = []
     for row in chosen:
-        listed.append((yield from _listed(row, reader, question.query_prefix)))  # noqa: PERF401 (it yields)
-    limits = list(_limits(reader))
+        listed.append((yield from _report_row(row, reader, question.query_prefix)))  # noqa: PERF401 (it yields)
+    limits = list(_limit_notes(reader))
     # A stray old line does not make a long history. With a search, however, days without a match are history.
     first_ms = 0 if question.search else min((service.total.first_ms() for service in services), default=0)
     return ChangeReport(
@@ -93,7 +93,7 @@ def find_changes(
         messages=sum(service.total.total(timeline.range) for service in services),
         earlier_days=len(timeline.since(first_ms).days),
         approximate=bool(limits),
-        notes=[*_lack_of_history(question, planned.since(first_ms)), *limits],
+        notes=[*_history_notes(question, planned.since(first_ms)), *limits],
     )
 
 
@@ -106,7 +106,7 @@ def _count_kinds(reader: LogReader, planned: Timeline) -> RequestGenerator[tuple
     return timeline, list(kinds.by_service(counts, timeline.range, reader.paced))
 
 
-def _start_after_strays(services: Sequence[ServiceSeries], timeline: Timeline) -> int | None:
+def _effective_start_ms(services: Sequence[ServiceSeries], timeline: Timeline) -> int | None:
     """When a young log really began, if only a few services have older lines, such as those of a package manager."""
     # A service that begins with errors is an incident, and no beginning.
     totals = [
@@ -127,6 +127,7 @@ def _start_after_strays(services: Sequence[ServiceSeries], timeline: Timeline) -
 
 
 def _falls(service: ServiceSeries, timeline: Timeline, reader: LogReader) -> Iterator[Deviation | None]:
+    """Yield the falls and the missed job runs of a service, with None for a series that has neither."""
     if timeline.range in reader.truncated:  # Missing lines may just not have been counted.
         return
     yield falls.fall_of(service.total, timeline)
@@ -141,7 +142,8 @@ def _falls(service: ServiceSeries, timeline: Timeline, reader: LogReader) -> Ite
             yield from (jobs.missed_run_of(variant, timeline) for variant in series.variants)
 
 
-def _listed(row: Deviation, reader: LogReader, query_prefix: str) -> RequestGenerator[ChangeRow]:
+def _report_row(row: Deviation, reader: LogReader, query_prefix: str) -> RequestGenerator[ChangeRow]:
+    """Fetch the example messages of a row, and convert it for the report."""
     example = yield from reader.message_at(row.example_ms, query_of(row.series))
     also = []
     for other in row.others[: report.LISTED_OTHERS]:
@@ -157,7 +159,7 @@ def _listed(row: Deviation, reader: LogReader, query_prefix: str) -> RequestGene
     )
 
 
-def _lack_of_history(question: ChangeQuestion, timeline: Timeline) -> Iterator[str]:
+def _history_notes(question: ChangeQuestion, timeline: Timeline) -> Iterator[str]:
     if timeline.range.start_ms > question.since_ms:
         start = ids.text_of_ms(timeline.range.start_ms)
         yield (
@@ -168,11 +170,11 @@ def _lack_of_history(question: ChangeQuestion, timeline: Timeline) -> Iterator[s
         return  # The time before has every weekday.
     elif not timeline.days:
         yield "There is little history: only the time before was compared, so daily events may be listed too."
-    elif all(back % 7 for back in timeline.days):
+    elif all(days_ago % 7 for days_ago in timeline.days):
         yield "There is less than a week of history, so weekends and weekly jobs may be listed too."
 
 
-def _limits(reader: LogReader) -> Iterator[str]:
+def _limit_notes(reader: LogReader) -> Iterator[str]:
     if reader.skipped:
         days = counted(len(reader.skipped), "earlier day")
         yield f"Time or memory ran out for {days}; ask again, or narrow the query."

@@ -74,7 +74,7 @@ class LineSeries:
 
     def counts_before(self, timeline: Timeline) -> list[int]:
         """The counts before the range since the service began, but for at least half the length of the range."""
-        start_ms = min(timeline.born_ms, timeline.before.end_ms - 1 - timeline.range.length_ms // 2)
+        start_ms = min(timeline.first_seen_ms, timeline.before.end_ms - 1 - timeline.range.length_ms // 2)
         return self.counts(timeline.before)[max(0, timeline.before.step_at(start_ms)) :]
 
     def first_ms(self) -> int:
@@ -136,7 +136,7 @@ class Deviation:
 
 
 def added(members: Iterable[StepsByPeriod]) -> StepsByPeriod:
-    """The steps of several series together."""
+    """Sum several series, step by step."""
     by_period = defaultdict[SteppedPeriod, list[ActiveSteps]](list)
     for member in members:
         for period, active in member.items():
@@ -151,7 +151,8 @@ def _added_steps(actives: Sequence[ActiveSteps], step_ms: int) -> ActiveSteps:
     for active in actives:
         for step in zip(*active, strict=True):
             by_step[step[0] // step_ms].append(step)
-    columns = (zip(*by_step[number], strict=True) for number in sorted(by_step))
-    return ActiveSteps.of(
-        *zip(*((min(firsts), max(lasts), sum(lines)) for firsts, lasts, lines in columns), strict=True)
-    )
+    merged = []
+    for number in sorted(by_step):
+        firsts_ms, lasts_ms, lines = zip(*by_step[number], strict=True)
+        merged.append((min(firsts_ms), max(lasts_ms), sum(lines)))
+    return ActiveSteps.of(*zip(*merged, strict=True))

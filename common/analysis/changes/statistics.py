@@ -10,12 +10,15 @@ LARGEST_JUMP = 10  # A larger one between two steps is an event, and says no mor
 
 
 def surprise(lines: int, expected: float) -> float:
-    """Independent lines deviate this far from a positive expectation with a chance of at most exp(-surprise)."""
+    """The Poisson log-likelihood ratio of a count, given a positive expected count.
+
+    By the Chernoff bound, independent lines deviate this far with a probability of at most exp(-surprise).
+    """
     return expected - lines + (lines * math.log(lines / expected) if lines else 0)
 
 
 def window_sums(counts: Sequence[int], width: int) -> Sequence[float]:
-    """The sum of each run of `width` steps. Fewer steps give one sum, scaled up."""
+    """The sums of a sliding window of `width` steps. With fewer steps, their sum is extrapolated to that width."""
     if width > len(counts):
         return [sum(counts) * width / len(counts)]
     running = [0, *itertools.accumulate(counts)]
@@ -29,7 +32,7 @@ def parts_of(counts: Sequence[int], longest: int) -> list[Sequence[int]]:
 
 
 def best_span(gains: Iterable[float]) -> range:
-    """The consecutive steps with the highest sum; empty if no gain is positive."""
+    """The consecutive steps with the highest sum (Kadane's algorithm); empty if no gain is positive."""
     best = range(0)
     best_sum = running_sum = 0.0
     start = 0
@@ -45,7 +48,7 @@ def best_span(gains: Iterable[float]) -> range:
 
 
 def dispersion(counts: Sequence[int]) -> float:
-    """How many lines tend to come together, as those of one visit do; 1 for independent lines."""
+    """Estimate the variance-to-mean ratio from successive differences: 1 for independent lines, more for bursts."""
     jumps = [
         (count - following) ** 2 / (count + following)
         for count, following in itertools.pairwise(counts)

@@ -1,4 +1,4 @@
-"""Keeps nodes and senders apart whose releases compute the kinds of messages differently."""
+"""Makes a node reject grouping by kinds of messages if the sender's release computes those kinds differently."""
 
 import re
 

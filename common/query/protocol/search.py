@@ -70,6 +70,7 @@ _decode_tree = msgspec.json.Decoder(Condition | StagedQuery | _KindQuery | _Logq
 
 
 def encoded_search(query: Condition | StagedQuery) -> Search:
+    """Serialize a parsed query, in the legacy encoding if that can express it."""
     if isinstance(query, StagedQuery) and any(RECORD_KIND in stage.reads() for stage in query.stages):
         query = _KindQuery(query.condition, query.stages)
     return Search(tree=msgspec.json.encode(_as_extractions(query) or query).decode())
@@ -89,7 +90,7 @@ def decoded_tree(tree: str) -> Condition | StagedQuery:
 
 
 def _as_extractions(query: Condition | StagedQuery) -> _Extractions | None:
-    """The earlier encoding of a query with stages; None if it has none."""
+    """Convert a query to the legacy encoding; None unless its stages are extractions and the filters after them."""
     if not isinstance(query, StagedQuery):
         return None
     extractions: list[_Extraction] = []
@@ -142,6 +143,7 @@ def rewritten(query: Condition | StagedQuery, rewrite: Callable[[Condition], Con
 
 
 def _with_numbers(condition: Condition) -> Condition:
+    """Rewrite a condition of 0.3.0, so that it also matches numbers, array elements and IP addresses."""
     match condition:
         case And(operands) | Or(operands):
             return type(condition)(tuple(map(_with_numbers, operands)))

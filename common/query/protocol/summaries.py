@@ -114,7 +114,7 @@ class SentCaveats(NamedTuple):
         return cls(summary.skipped, sketched, rounded, too_large)
 
     def add_to(self, summary: Summary) -> None:
-        """Note them in a summary, before the numbers are added."""
+        """Merge these caveats into a summary. Call it before `SentSummary.add_to`."""
         summary.skipped += self.skipped
         for value in self.sketched:
             summary.numbers[value].points.is_sketched = True
@@ -125,10 +125,10 @@ class SentCaveats(NamedTuple):
 
 
 class FinalSteps(NamedTuple):
-    """How a facade lists a step. A node reduces a step to that if no other reply has a part of it.
+    """What the facade needs of each step. A node sends only that for a step that lies wholly within one reply.
 
     Attributes:
-        after, before: the range of the whole question, of which a request may be a split.
+        after, before: the id range of the whole query; one request may cover only a part of it.
         percents: the percentiles.
         top: limit on the groups.
         unlisted: the keys of the groups that belong to the rest.

@@ -113,7 +113,7 @@ class Tabulated(WireReply, frozen=True, kw_only=True):
         )
 
     def with_caveats(self, caveats: Caveats, columns: Sequence[str]) -> "Tabulated":
-        """The first page of a table with some columns."""
+        """Return this page with the table's caveats, truncated to the wire limits. `columns` are the table's."""
         skipped = [Skipped(name, values, caveats.examples[name]) for name, values in caveats.skipped.items()]
         value = caveats.unreadable
         return replace(
@@ -166,7 +166,7 @@ class Answer(NamedTuple):
 
 
 def packed_rows(json_rows: bytes) -> bytes:
-    """The attribute `rows` of a page."""
+    """Encode `Tabulated.rows`: JSON, compressed with Zstandard if it is longer than PLAIN_BYTES."""
     return json_rows if len(json_rows) <= PLAIN_BYTES else bytes(cramjam.zstd.compress(json_rows, level=1))
 
 

@@ -101,7 +101,7 @@ class PartIndex:
     # Colours
 
     def may_have_colours(self, column: str) -> bool:
-        """False if no value of a column has colours."""
+        """False if no value of a column has ANSI colour codes."""
         if self.entry.coloured_columns is not None:
             return column in self.entry.coloured_columns
         # An index of 0.4.0 or earlier does not list them. Its shapes show the colours, or else a scan must check.
@@ -164,7 +164,7 @@ class PartIndex:
 
     def values(self, field: str) -> Values:
         """The values of one of `entry.fields`."""
-        return self._expanded(layout.VALUES + field, _VALUES, STRING_GROWTH)
+        return self._decoded_section(layout.VALUES + field, _VALUES, STRING_GROWTH)
 
     def few_values(self, field: str, limit: int) -> list[str]:
         """All values of a field if the index lists at most `limit`; otherwise none. It does not read a long list."""
@@ -194,7 +194,7 @@ class PartIndex:
         wanted = set(fields)
         for number, names in enumerate(self.entry.cubes):
             if wanted.issubset(names):
-                return names, self._expanded(f"{layout.CUBE}{number}", _CUBE, OBJECT_GROWTH)
+                return names, self._decoded_section(f"{layout.CUBE}{number}", _CUBE, OBJECT_GROWTH)
         return None
 
     # Shapes
@@ -274,12 +274,12 @@ class PartIndex:
         return self._source.segments.decoded.get((self._source.name, (key, self.rows.start)), load)
 
     def recall(self, question: bytes, *others: "PartIndex") -> Any:
-        """What `remember` has kept for a question; None if it has nothing."""
-        return self._source.segments.results.recall(self._key_of(question, others))
+        """Return the result that `remember` has cached for these parts under the key `question`, or None."""
+        return self._source.segments.results.recall(self._result_key(question, others))
 
     def remember(self, question: bytes, result: object, size_bytes: int, *others: "PartIndex") -> None:
         """Keep the result for this part and some `others`, if there is room. An erasure in any of them discards it."""
-        self._source.segments.results.remember(self._key_of(question, others), result, size_bytes)
+        self._source.segments.results.remember(self._result_key(question, others), result, size_bytes)
 
     # For the rest of storage
 
@@ -306,7 +306,8 @@ class PartIndex:
 
     # Internals
 
-    def _key_of(self, question: bytes, others: Iterable["PartIndex"]) -> ResultKey:
+    def _result_key(self, question: bytes, others: Iterable["PartIndex"]) -> ResultKey:
+        """The cache key of a result. Its id range spans all its parts, so an erasure in any of them invalidates it."""
         first_id, last_id = self.entry.first_id, self.entry.last_id
         for other in others:
             first_id, last_id = min(first_id, other.entry.first_id), max(last_id, other.entry.last_id)
@@ -315,7 +316,10 @@ class PartIndex:
         return ResultKey(self._source.name, first_id, last_id, question)
 
     def _has_filters(self, column: str) -> bool:
-        """False if the filters of ids, numbers and addresses may lack what colours divide or surround."""
+        """True if the filters of ids, numbers and addresses are reliable for a column.
+
+        An index of 0.4.0 or earlier may lack the values that ANSI colour codes split or surround.
+        """
         return self.entry.coloured_columns is not None or not self.may_have_colours(column)
 
     def _may_be_in_shapes(self, column: str, word: str) -> bool:
@@ -334,6 +338,7 @@ class PartIndex:
         return self.derived(b"among colours " + msgspec.msgpack.encode((column, word)), search)
 
     def _may_be_in_ids(self, column: str, word: str) -> bool:
+        """False if the column's filter of ids, or the length of its longest value, rules a word out."""
         if column == TEXT_COLUMN and layout.HEX_IDS in self.entry.sections:
             keys = _hex_keys(word)
             return not keys or id_filter.may_have(self._section(layout.HEX_IDS, bytes), keys)
@@ -353,6 +358,7 @@ class PartIndex:
         return (not keys or address_filter.may_have(self._addresses(), keys)) and self._may_have_digits(word)
 
     def _may_have_digits(self, word: str) -> bool:
+        """False if the filter of numbers rules out the digits in a word."""
         if word not in self._has_digits:
             if layout.LONG_NUMBERS in self.entry.sections:
                 section, keys = layout.LONG_NUMBERS, _number_keys(word, number_filter.LONG_DIGITS)
@@ -415,8 +421,8 @@ class PartIndex:
                 return False
         return not (needs_texts and self.may_have_shape(changes.texts))
 
-    def _expanded(self, name: str, decode: Callable[[bytes], T], growth: int) -> T:
-        """A section that is `growth` times as large once it is decoded. That form would crowd out other indexes."""
+    def _decoded_section(self, name: str, decode: Callable[[bytes], T], growth: int) -> T:
+        """Decode a section that grows by the factor `growth`. It is cached with decoded rows, to evict no index."""
 
         def load() -> tuple[T, int]:
             data = self._section(name, bytes)
