@@ -159,10 +159,7 @@ def _search_of(query: str, kind: RuleKind, by: tuple[str, ...]) -> tuple[str, Ma
 
 
 def _search_box_text(search: str) -> str:
-    """Spell a search for the web UI, which would otherwise parse literal words such as `
-
-    sort x` as a stage.
-    """
+    """Spell a search for the web UI, which would otherwise parse literal words such as `| sort x` as a stage."""
     try:
         return outline(search, has_topics=True).typed if "|" in search else search
     except QueryError:
