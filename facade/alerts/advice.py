@@ -37,7 +37,7 @@ def is_unproven(alert: Alert) -> bool:
 
 
 def check(services: AlertServices, rule: Rule, must_end: Callable[[], bool]) -> Findings:
-    """The correction of a rule, or else a field that no message has."""
+    """Search for a likely mistake in a rule's query, such as a field that no message has, and cache the findings."""
     findings = _mistakes(services.within(rule.topics), rule, must_end)
     if len(services.rule_advice) >= 2 * MOST_RULES:  # previews and edits leave outdated entries
         services.rule_advice.clear()
@@ -46,32 +46,33 @@ def check(services: AlertServices, rule: Rule, must_end: Callable[[], bool]) -> 
 
 
 def check_all(services: AlertServices, rules: Sequence[Rule], must_end: Callable[[], bool]) -> dict[str, Findings]:
-    """The findings of `check` for some rules by name. Those that were checked longest ago are checked again."""
-    known = services.rule_advice
+    """The cached findings of each rule, by its name. Stale ones are refreshed for about LIST_S, the oldest first."""
+    cache = services.rule_advice
     began_s = time.monotonic()
-    checked_s = {rule: known.get(rule, _UNCHECKED)[0] for rule in rules}
+    checked_s = {rule: cache.get(rule, _UNCHECKED)[0] for rule in rules}
     for rule in services.client.scheduler.paced(sorted(rules, key=checked_s.__getitem__)):
         if began_s - checked_s[rule] < REMEMBERED_S or time.monotonic() - began_s > LIST_S or must_end():
             break
         check(services, rule, must_end)
-    return {rule.name: known.get(rule, _UNCHECKED)[1] for rule in rules}
+    return {rule.name: cache.get(rule, _UNCHECKED)[1] for rule in rules}
 
 
 def for_preview(services: AlertServices, rule: Rule, matches: int, must_end: Callable[[], bool]) -> Findings:
     """The findings that the query of a rule would get as a table or as a search."""
-    within = services.within(rule.topics)
+    scoped_services = services.within(rule.topics)
     if rule.plan:
         question = table.parse({"q": rule.query}, has_topics=services.has_topics, formats=services.formats)
         counted = Answer([Tabulated(rows=b"[]", messages=matches)])
-        findings = answers.for_plan(within, question.messages, question.table.plan, counted, must_end)
+        findings = answers.for_plan(scoped_services, question.messages, question.table.plan, counted, must_end)
     else:
-        wanted = search_params.Query(search=rule.search, given={"q": rule.query})
-        findings = answers.for_search(within, wanted, answers.SearchOutcome(matches > 0), must_end)
-        findings = findings or missing.field_of_groups(within, rule.search, rule.by, must_end)
+        query = search_params.Query(search=rule.search, given={"q": rule.query})
+        findings = answers.for_search(scoped_services, query, answers.SearchOutcome(matches > 0), must_end)
+        findings = findings or missing.field_of_groups(scoped_services, rule.search, rule.by, must_end)
     return findings or omitted(services, rule, must_end)
 
 
 def omitted(services: AlertServices, rule: Rule, must_end: Callable[[], bool]) -> Findings:
+    """The findings about messages that the rule's terms on `service` or `host` miss."""
     return omissions.for_rule(services.within(rule.topics).client, rule.search, must_end)
 
 
@@ -85,17 +86,18 @@ def recent(services: AlertServices, rule: Rule, must_end: Callable[[], bool]) ->
     if plan:
         search = answers.with_conditions_of(plan, search)
     from_ms = ids.now_ms() - max(rule.window_ms, RECENT_MS)
-    wanted = search_params.Query(after=ids.last_id(from_ms - 1), search=search, given={"from": ids.text_of_ms(from_ms)})
-    findings = unreadable.for_comparisons(services.client, wanted, must_end)
+    query = search_params.Query(after=ids.last_id(from_ms - 1), search=search, given={"from": ids.text_of_ms(from_ms)})
+    findings = unreadable.for_comparisons(services.client, query, must_end)
     findings = [finding for finding in findings if isinstance(finding, UnreadableExample)]
     if findings or not plan:
         return findings
-    if _has_match(services, wanted):  # in an empty range, every field is missing
-        findings = missing.field_of_plan(services, wanted, plan, must_end)
+    if _has_match(services, query):  # in an empty range, every field is missing
+        findings = missing.field_of_plan(services, query, plan, must_end)
     return [RecentFinding(from_ms, finding) for finding in findings] or answers.for_stages(plan)
 
 
 def _mistakes(services: AlertServices, rule: Rule, must_end: Callable[[], bool]) -> Findings:
+    """A corrected query if there is one; otherwise the findings about an ambiguous text or an unknown name."""
     log = StoredLog(services, search_params.Query(), must_end)
     is_empty = log.finds("*") is False  # every field is missing then
     by = () if is_empty else rule.by
@@ -109,15 +111,15 @@ def _mistakes(services: AlertServices, rule: Rule, must_end: Callable[[], bool])
     search = upgraded_search(rule.search)
     if rule.plan:
         return missing.field_of_plan(services, search_params.Query(search=search), decoded_plan(rule.plan), must_end)
-    wanted = search_params.Query(search=search, given={"q": rule.query})
-    return answers.for_text(wanted) or answers.for_names(services, wanted, must_end, has_matches=False)
+    query = search_params.Query(search=search, given={"q": rule.query})
+    return answers.for_text(query) or answers.for_names(services, query, must_end, has_matches=False)
 
 
-def _has_match(services: AlertServices, wanted: search_params.Query) -> bool:
+def _has_match(services: AlertServices, query: search_params.Query) -> bool:
     """True if the first reply to a search has a match. The rest of the range is not searched."""
     with (
         suppress(ServiceError, CostlyQueryError),
-        DividedScan(services.client, wanted.request(1), Page, wanted=1) as scan,
+        DividedScan(services.client, query.request(1), Page, wanted=1) as scan,
     ):
         return bool(next(scan).entries)
     return False

@@ -48,7 +48,7 @@ class BoundedTables:
 
     def rows(self, plan: Plan, from_ms: int, to_ms: int) -> list[list[Any]]:
         """The rows for a range, its end excluded; raises ExhaustedError."""
-        if self._is_over():
+        if self._must_stop():
             raise ExhaustedError
         # One row more than is left shows that the limit is exceeded. A plan with the most stages has no room for that.
         limited_stages = (*plan.stages, Limit(self._rows_left + 1))[:STAGES]
@@ -61,11 +61,11 @@ class BoundedTables:
             now_ms=to_ms if plan.reads_clock else 0,
         )
         try:
-            with tabulate(self._client, request, self._timing, self._is_over) as answer:
+            with tabulate(self._client, request, self._timing, self._must_stop) as answer:
                 rows = list(self.paced(answer.rows()))
                 self.caveats.add(answer.caveats.without_internal())
         except UnavailableError as error:
-            if self._is_over():  # The table was ended on purpose, so no node has failed.
+            if self._must_stop():  # The table was ended on purpose, so no node has failed.
                 raise ExhaustedError from error
             raise
         self._rows_left -= len(rows)
@@ -73,7 +73,7 @@ class BoundedTables:
             raise ExhaustedError
         return rows
 
-    def _is_over(self) -> bool:
+    def _must_stop(self) -> bool:
         return time.monotonic() > self._deadline_s or self._must_end()
 
 

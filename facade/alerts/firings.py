@@ -50,7 +50,10 @@ def of_matches(steps: Sequence[StepMatches]) -> Iterator[Firing]:
 
 
 def of_absence(rule: Rule, steps: Sequence[StepMatches], from_ms: int, to_ms: int) -> Iterator[Firing]:
-    """The gaps between the steps, which must be in order and no longer than the absence."""
+    """One firing for each gap between matches that exceeds the rule's absence and delay.
+
+    The steps must be sorted, and none may be longer than the absence.
+    """
     allowed_ms = rule.absent_ms + rule.delay_ms
     # Two artificial steps enclose the real ones, so that the gaps at both ends count. But a group of a rule with `by`
     # is known only from its first match on, so it has no gap at the start.
@@ -153,6 +156,9 @@ def _of_episodes(rule: Rule, bursts: Sequence[_Burst], *, wait_ms: int) -> Itera
 
 
 def _resolved_ms(rule: Rule, to_ms: int) -> int:
-    """When a firing ends whose last window ends at `to_ms`: with the first window that is over `for` later."""
+    """The time at which an alert resolves if its last firing window ends at `to_ms`.
+
+    That is the end of the first window more than `for_ms` later, plus the rule's delay.
+    """
     quiet_steps = rule.for_ms // rule.step_ms + 1
     return to_ms + quiet_steps * rule.step_ms + rule.delay_ms

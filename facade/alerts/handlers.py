@@ -63,7 +63,7 @@ class _StoredRules(NamedTuple):
 
 def list_all(services: AlertServices, request: falcon.Request, response: falcon.Response) -> None:
     query_string.refuse_unknown(request.params, ("topic",))
-    stored = _read(services.client, request.context.timing)
+    stored = _read_rules(services.client, request.context.timing)
     address, report = evaluator.evaluator(services.client) or (None, None)  # None if no node evaluates the rules
     states = {state.name: state for state in report.rules} if report else {}
     listed = [
@@ -81,14 +81,14 @@ def list_all(services: AlertServices, request: falcon.Request, response: falcon.
 
 def get(services: AlertServices, request: falcon.Request, response: falcon.Response, name: str) -> None:
     """Answer with one rule, its state, its firing groups and its history."""
-    entry, rule, stored = _find(services, request, name)
+    entry, rule, stored = _find_rule(services, request, name)
     report = evaluator.report(services.client, name)
     alert = views.alert_in_detail(request, entry, rule, stored.mutes.of(entry), report)
     retired = views.retired_groups(request, rule, stored.retirements.of(entry))
     alert = replace(alert, retired_groups=retired or msgspec.UNSET)
     if request.get_header("Prefer") != MINIMAL:  # The following warnings cost searches of the log.
         recent = advisor.recent(services.within(rule.topics), rule, request.context.must_end)
-        alert = _checked(services, request, alert, rule, recent)
+        alert = _with_query_advice(services, request, alert, rule, recent)
         if rule.kind is RuleKind.ABSENT:
             senders = _senders(services, request, entry, rule, stored, report=report)
             stopped = senders.stopped()
@@ -106,12 +106,12 @@ def put(services: AlertServices, request: falcon.Request, response: falcon.Respo
     is_dry_run = dry_run == "true"
     client = services.client
     timing = request.context.timing
-    rule = _rule(services, request, name)
+    rule = _parse_rule(services, request, name)
     validation.check_destinations(rule.notify, services.destinations)
 
-    stored = _read(client, timing)
+    stored = _read_rules(client, timing)
     old = stored.entries.get(name)
-    rule = _spelled_as_stored(rule, old)
+    rule = _with_stored_search(rule, old)
     change: Change
     if old is None or old.rule is None:  # An entry without a rule marks a removed one.
         if sum(entry.rule is not None for entry in stored.entries.values()) >= MOST_RULES:
@@ -134,7 +134,7 @@ def put(services: AlertServices, request: falcon.Request, response: falcon.Respo
 
     report = None if change == "created" or (is_dry_run and change == "changed") else evaluator.report(client, name)
     alert = views.alert(request, entry, rule, stored.mutes.of(entry), report, known=views.state_of(report, name))
-    alert = _checked(services, request, alert, rule)
+    alert = _with_query_advice(services, request, alert, rule)
     if rule.kind is RuleKind.ABSENT and change != "unchanged":
         # Warn of senders that have already stopped. That needs the state of the old rule, even in a dry run.
         old_report = report
@@ -148,7 +148,7 @@ def put(services: AlertServices, request: falcon.Request, response: falcon.Respo
 
 def delete(services: AlertServices, request: falcon.Request, response: falcon.Response, name: str) -> None:
     """Remove a rule. A later rule of this name starts anew."""
-    entry, rule, _ = _find(services, request, name)
+    entry, rule, _ = _find_rule(services, request, name)
     removal = RuleEntry(name=name, version=new_version(entry), rule=None, removed_topics=rule.topics)
     removal = entries.with_author(removal, request.context.client, ids.now_ms())
     objects.write(services.client, RULES, removal, request.context.timing)
@@ -160,7 +160,7 @@ def mute(services: AlertServices, request: falcon.Request, response: falcon.Resp
     """Hold back the notifications of a rule or of one group for some time, or end that."""
     body = json_body.decode(request, MuteRequest, '{"for": "2h"}')
     duration_ms = validation.duration_ms(body.duration, "a mute")
-    entry, rule, stored = _find(services, request, name)
+    entry, rule, stored = _find_rule(services, request, name)
     now_ms = ids.now_ms()
     if body.group is None:
         entry = replace(entries.with_mute(entry, duration_ms, now_ms), muted_by=request.context.client)
@@ -168,8 +168,8 @@ def mute(services: AlertServices, request: falcon.Request, response: falcon.Resp
     else:
         group = validation.group(body.group, rule)
         mutes = stored.mutes.of(entry)
-        others = sum(muted.until_ms > now_ms for muted in mutes.values() if muted.group != group)
-        if duration_ms and others >= MOST_MUTES:
+        other_mute_count = sum(muted.until_ms > now_ms for muted in mutes.values() if muted.group != group)
+        if duration_ms and other_mute_count >= MOST_MUTES:
             raise RequestError(f"{MOST_MUTES:,} groups are muted, which is the limit; mute the whole rule instead")
         muted = entries.group_mute(entry, group, mutes.get(group), duration_ms, now_ms)
         muted = replace(muted, author=request.context.client)
@@ -182,7 +182,7 @@ def mute(services: AlertServices, request: falcon.Request, response: falcon.Resp
 def retire(services: AlertServices, request: falcon.Request, response: falcon.Response, name: str) -> None:
     """Stop watching one group until it has a new match."""
     body = json_body.decode(request, RetireRequest, '{"group": {"host": "web-1"}}')
-    entry, rule, stored = _find(services, request, name)
+    entry, rule, stored = _find_rule(services, request, name)
     if rule.kind is RuleKind.CHANGES:
         raise RequestError("a digest has no groups; leave a service out with its query, such as -@service=backup")
     if not rule.kind.has_state:
@@ -203,14 +203,14 @@ def retire(services: AlertServices, request: falcon.Request, response: falcon.Re
 
 def send_test(services: AlertServices, request: falcon.Request, response: falcon.Response, name: str) -> None:
     """Have a test notification sent to each destination of a rule."""
-    _find(services, request, name)
+    _find_rule(services, request, name)
     json_body.answer(response, AlertTest([*map(views.delivery, evaluator.send_test(services.client, name))]))
 
 
 def show_preview(services: AlertServices, request: falcon.Request, response: falcon.Response, name: str) -> None:
     """Answer with when the rule in the body would have fired. It needs no destination yet."""
     query_string.refuse_unknown(request.params, ("topic",))
-    rule = _rule(services, request, name)
+    rule = _parse_rule(services, request, name)
     if rule.notify:
         validation.check_destinations(rule.notify, services.destinations)
     if rule.kind is RuleKind.CHANGES:
@@ -231,11 +231,11 @@ def show_preview(services: AlertServices, request: falcon.Request, response: fal
 
 def _survey(services: AlertServices, request: falcon.Request, rule: Rule) -> AlertSenders:
     """The groups that an absence rule would watch if it were stored now, in place of any rule with its name."""
-    stored = _read(services.client, request.context.timing)
+    stored = _read_rules(services.client, request.context.timing)
     old = stored.entries.get(rule.name)
     if not (old and old.rule and is_within(old.rule.topics, services.client.topics)):
         old = None
-    entry = entries.with_rule(old, _spelled_as_stored(rule, old), new_version(old), "", ids.now_ms())
+    entry = entries.with_rule(old, _with_stored_search(rule, old), new_version(old), "", ids.now_ms())
     report = evaluator.report(services.client, rule.name) if old else None
     return _senders(services, request, entry, rule, stored, report=report).survey()
 
@@ -253,10 +253,13 @@ def _senders(
     return Senders(services.client, rule, watch, request.context.timing, request.context.must_end)
 
 
-def _checked(
+def _with_query_advice(
     services: AlertServices, request: falcon.Request, alert: Alert, rule: Rule, recent: Findings = ()
 ) -> Alert:
-    """A rule with its suggestion, or else with the `recent` findings, or else with any other about its query."""
+    """Add advice about the rule's query to an alert.
+
+    The first of these applies: a corrected query, the `recent` findings, another mistake, omitted messages.
+    """
     must_end = request.context.must_end
     findings = advisor.check(services, rule, must_end) if advisor.is_unproven(alert) else ()
     if not _suggestion_in(findings):
@@ -276,8 +279,8 @@ def _with_warning(alert: Alert, warning: str) -> Alert:
     return replace(alert, warning=f"{alert.warning or ''} {warning}".strip() or msgspec.UNSET)
 
 
-def _rule(services: AlertServices, request: falcon.Request, name: str) -> Rule:
-    """The rule in the body, which reads no other topics than the request may."""
+def _parse_rule(services: AlertServices, request: falcon.Request, name: str) -> Rule:
+    """Decode and validate the rule in the body. It is limited to the topics that the request may read."""
     body = json_body.decode(request, AlertRequest, _RULE_EXAMPLE)
     rule_topics = services.client.topics
     if body.topic is not None:
@@ -290,29 +293,32 @@ def _rule(services: AlertServices, request: falcon.Request, name: str) -> Rule:
     return rule
 
 
-def _spelled_as_stored(rule: Rule, old: RuleEntry | None) -> Rule:
-    """The rule with the stored search, if its query is the same. An upgrade is no change, which would restart it."""
-    if old and old.rule and old.rule.query == rule.query and _mean_the_same(old.rule.search, rule.search):
+def _with_stored_search(rule: Rule, old: RuleEntry | None) -> Rule:
+    """Keep the stored encoding of the search if the query is unchanged.
+
+    A new release may encode it differently. That must not count as an edit, which would restart the rule.
+    """
+    if old and old.rule and old.rule.query == rule.query and _are_equivalent(old.rule.search, rule.search):
         return replace(rule, search=old.rule.search)
     return rule
 
 
-def _mean_the_same(stored: Search, new: Search) -> bool:
+def _are_equivalent(stored: Search, new: Search) -> bool:
     """True if a stored search has the conditions of a new one. An earlier release may have spelled it differently."""
     return staged_of(upgraded_search(stored)) == staged_of(new)
 
 
-def _read(client: Client, timing: Timing) -> _StoredRules:
+def _read_rules(client: Client, timing: Timing) -> _StoredRules:
     texts = objects.read_texts(client, RULES.topic, timing)
     paced = client.scheduler.paced
     rules = RuleTable(paced(texts))
     return _StoredRules(rules.entries, GroupTable(GroupMute, paced(texts)), GroupTable(Retirement, paced(texts)))
 
 
-def _find(services: AlertServices, request: falcon.Request, name: str) -> tuple[RuleEntry, Rule, _StoredRules]:
+def _find_rule(services: AlertServices, request: falcon.Request, name: str) -> tuple[RuleEntry, Rule, _StoredRules]:
     """The rule with a name, its entry, and all that is stored; raises MissingError unless the request may see it."""
     query_string.refuse_unknown(request.params, ("topic",))
-    stored = _read(services.client, request.context.timing)
+    stored = _read_rules(services.client, request.context.timing)
     entry = stored.entries.get(validation.rule_name(name))
     if entry and entry.rule is None and entry.author and is_within(entry.removed_topics, services.client.topics):
         removed = ids.text_of_ms(entry.edited_ms)
@@ -337,7 +343,7 @@ def _amend(
         objects.write(client, RULES, amendment, request.context.timing)
     else:
         objects.append(client, RULES.topic, amendment, request.context.timing)
-    entry, rule, stored = _find(services, request, name)
+    entry, rule, stored = _find_rule(services, request, name)
     state = views.state_of(report, name)
     alert = views.alert(request, entry, rule, stored.mutes.of(entry), report, known=state)
     # A report may list only some of the firing groups. Only a complete list shows that this one is not among them.

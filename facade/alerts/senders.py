@@ -100,7 +100,9 @@ class Senders:
         """All recent groups with their last matches, for the preview, divided by whether the rule would watch them."""
         rule = self._rule
         watch = self._watch
-        search = self._search(self._due_ms - OVERDUE_LOOKBACK_MS, self._end_ms, None if rule.by else {ONLY_GROUP})
+        search = self._find_last_matches(
+            self._due_ms - OVERDUE_LOOKBACK_MS, self._end_ms, None if rule.by else {ONLY_GROUP}
+        )
         since_ms = watched_since_ms(rule, watch.start_ms)
         watched: dict[Group, int] = {}
         stopped: dict[Group, int] = {}  # last seen before the watch began, and overdue
@@ -127,7 +129,7 @@ class Senders:
         return self._stopped_groups() if self._rule.by else Stopped(warning=self._overdue_warning())
 
     def listed(self, last_ms: Mapping[Group, int], *, longest_silent_first: bool = False) -> AlertSenderList:
-        """The first groups, by default those that were seen last."""
+        """At most LISTED_GROUPS groups with their last matches, by default the most recently seen first."""
         select = heapq.nsmallest if longest_silent_first else heapq.nlargest
         groups = [
             AlertSender(group_values(self._rule.by, group), ids.text_of_ms(seen_ms), seen_ms < self._due_ms)
@@ -140,7 +142,7 @@ class Senders:
         watch = self._watch
         # First find the candidates, the groups that had a match before the watch.
         until_ms = min(watched_since_ms(self._rule, watch.start_ms), self._due_ms)
-        before = self._search(watch.start_ms - self._allowed_ms - OVERDUE_LOOKBACK_MS, until_ms, None)
+        before = self._find_last_matches(watch.start_ms - self._allowed_ms - OVERDUE_LOOKBACK_MS, until_ms, None)
         candidates = {
             group
             for group, last_ms in self._client.scheduler.paced(before.last_ms.items())
@@ -148,20 +150,22 @@ class Senders:
         }
 
         # Then rule out those that have had a match since.
-        after = self._search(until_ms, self._end_ms, candidates)
+        after = self._find_last_matches(until_ms, self._end_ms, candidates)
         if not after.is_complete and after.from_ms > self._due_ms:  # Too little was searched to call any overdue.
-            return Stopped(warning=_cut_short(after))
+            return Stopped(warning=_incomplete_search_warning(after))
         last_ms = {group: before.last_ms[group] for group in candidates - after.last_ms.keys()}
-        sentences = [self._names(last_ms)] if last_ms else []
+        sentences = [self._stopped_warning(last_ms)] if last_ms else []
         if not after.is_complete:
             sentences.append(f"Only the log since {ids.text_of_ms(after.from_ms)} was searched for a return.")
         if not before.is_complete:
-            sentences.append(_cut_short(before))
+            sentences.append(_incomplete_search_warning(before))
         return Stopped(last_ms, " ".join(sentences))
 
-    def _names(self, last_ms: Mapping[Group, int]) -> str:
+    def _stopped_warning(self, last_ms: Mapping[Group, int]) -> str:
         listed = self.listed(last_ms)
-        names = [f"{_text(sender.group)} (last seen {sender.last_seen})" for sender in listed.groups[:NAMED_GROUPS]]
+        names = [
+            f"{_group_text(sender.group)} (last seen {sender.last_seen})" for sender in listed.groups[:NAMED_GROUPS]
+        ]
         if listed.count > len(names):
             names.append(f"and {listed.count - len(names):,} more")
         return (
@@ -174,7 +178,7 @@ class Senders:
         start_ms = self._watch.start_ms
         if self._watch.firing or start_ms < self._due_ms - WATCH_GRACE_MS:
             return ""
-        search = self._search(watched_since_ms(self._rule, start_ms), self._end_ms, {ONLY_GROUP})
+        search = self._find_last_matches(watched_since_ms(self._rule, start_ms), self._end_ms, {ONLY_GROUP})
         last_ms = search.last_ms.get(ONLY_GROUP)
         if last_ms is None:
             cut_short = "" if search.is_complete else ", where the search was cut short"
@@ -184,7 +188,7 @@ class Senders:
             return f"Already overdue: the last match is from {ids.text_of_ms(last_ms)}, more than {allowed} ago."
         return ""
 
-    def _search(self, from_ms: int, to_ms: int, wanted: Set[Group] | None) -> _LastMatches:
+    def _find_last_matches(self, from_ms: int, to_ms: int, wanted: Set[Group] | None) -> _LastMatches:
         """Search a range backwards, its end excluded. It stops early once it has found all `wanted` groups."""
         tables = BoundedTables(
             self._client, self._rule, self._timing, self._must_end, limit_s=SEARCH_S, most_rows=MOST_ROWS
@@ -207,9 +211,9 @@ class Senders:
         return _LastMatches(last_ms, from_ms, is_complete=True)
 
 
-def _cut_short(search: _LastMatches) -> str:
+def _incomplete_search_warning(search: _LastMatches) -> str:
     return f"The search for stopped groups was cut short at {ids.text_of_ms(search.from_ms)}."
 
 
-def _text(group: Mapping[str, str | None]) -> str:
+def _group_text(group: Mapping[str, str | None]) -> str:
     return " ".join(f"{name}={'(none)' if value is None else value}" for name, value in group.items())

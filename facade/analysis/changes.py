@@ -58,32 +58,32 @@ def list_changes(services: QueryServices, request: falcon.Request, response: fal
     selection = {name: value for name, value in request.params.items() if name != "tz"}
     if not services.has_topics:
         selection.pop(query_string.TOPIC, None)  # A row's query cannot name it, because `@topic` is a field.
-    wanted = search_params.parse(selection, now_ns, has_topics=services.has_topics, formats=services.formats)
-    prefix = as_one_query(wanted.given)
-    question = ChangeQuestion(since_ms, until_ms, now_ms, wanted.search, times.zone_of(tz) if tz else UTC, prefix or "")
+    query = search_params.parse(selection, now_ns, has_topics=services.has_topics, formats=services.formats)
+    prefix = as_one_query(query.given)
+    question = ChangeQuestion(since_ms, until_ms, now_ms, query.search, times.zone_of(tz) if tz else UTC, prefix or "")
     report = changes_of(services.client, question, context.timing, context.must_end)
     if prefix is None:
         report.notes.append("The search is too long to be part of each query; give it as a second q.")
 
     outcome = SearchOutcome(bool(report.messages or report.changes))
-    advice = members_of(answers.for_search(services, wanted, outcome, context.must_end))
+    advice = members_of(answers.for_search(services, query, outcome, context.must_end))
     response.data = msgspec.json.encode(ChangeList(**asdict(report), **advice))
 
 
 def changes_of(client: Client, question: ChangeQuestion, timing: Timing, must_end: Callable[[], bool]) -> ChangeReport:
     """Send the requests of `find_changes`; raises UnavailableError, TableLimitError and CostlyQueryError."""
-    late_s = time.monotonic() + HISTORY_S
-    asking = find_changes(question, client.scheduler.paced, lambda: time.monotonic() > late_s)
-    request = next(asking)
+    deadline_s = time.monotonic() + HISTORY_S
+    requests = find_changes(question, client.scheduler.paced, lambda: time.monotonic() > deadline_s)
+    request = next(requests)
     while True:
-        with ExitStack() as held:  # A table's memory stays reserved while it is read.
+        with ExitStack() as memory:  # A table's memory stays reserved while it is read.
             reply: object
             if isinstance(request, Tabulate):
-                reply = held.enter_context(tabulate(client, request, timing, must_end))
+                reply = memory.enter_context(tabulate(client, request, timing, must_end))
             else:
                 reply = client.ask(LOGGING, request, Page, timing=timing, must_end=must_end)
             try:
-                request = asking.send(reply)
+                request = requests.send(reply)
             except StopIteration as end:
                 report: ChangeReport = end.value
                 return report

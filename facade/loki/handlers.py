@@ -49,15 +49,15 @@ LOKI_VERSION = "3.7.6"
 
 def query_range(services: LokiServices, request: falcon.Request, response: falcon.Response) -> None:
     """Answer a log query with streams, and a metric query with a matrix."""
-    given = _begin(services, request)
-    services = for_tenants(services, request, given)
-    tree = parser.parse(given.query())
-    span = given.time_range()
+    params = _parameters(services, request)
+    services = for_tenants(services, request, params)
+    tree = parser.parse(params.query())
+    span = params.time_range()
     with reading(services, request) as source:
         if isinstance(tree, LogQuery):
-            data, pieces = _streams(source, request, given, tree)
+            data, pieces = _streams(source, request, params, tree)
         else:
-            grid = Grid.covering(*span.bounds_ms, given.step_ms(span))
+            grid = Grid.covering(*span.bounds_ms, params.step_ms(span))
             data = LokiData(result_type="matrix", result=[])
             pieces = encoding.matrix(evaluate(tree, grid, source))
         _send(source, request, response, _envelope(source, data), pieces)
@@ -65,12 +65,12 @@ def query_range(services: LokiServices, request: falcon.Request, response: falco
 
 def query(services: LokiServices, request: falcon.Request, response: falcon.Response) -> None:
     """Answer a metric query with a vector, or with a scalar if it has only numbers."""
-    given = _begin(services, request)
-    tree = parser.parse(given.query())
+    params = _parameters(services, request)
+    tree = parser.parse(params.query())
     if isinstance(tree, LogQuery):
         raise UnsupportedError("a log query at an instant", "use query_range, which is the type Range in Grafana")
-    with reading(for_tenants(services, request, given), request) as source:
-        result = evaluate(tree, Grid.instant(*divmod(given.time_ns("time"), NS_PER_MS)), source)
+    with reading(for_tenants(services, request, params), request) as source:
+        result = evaluate(tree, Grid.instant(*divmod(params.time_ns("time"), NS_PER_MS)), source)
         if isinstance(tree, Scalar):
             data = LokiData(result_type="scalar", result=[])
             pieces = encoding.scalar(result[0])
@@ -81,36 +81,36 @@ def query(services: LokiServices, request: falcon.Request, response: falcon.Resp
 
 
 def labels(services: LokiServices, request: falcon.Request, response: falcon.Response) -> None:
-    given = _begin(services, request)
-    selector = _selector(given.text("query"))
-    span = given.list_range()
-    with reading(for_tenants(services, request, given), request, lists_labels=True) as source:
+    params = _parameters(services, request)
+    selector = _selector(params.text("query"))
+    span = params.list_range()
+    with reading(for_tenants(services, request, params), request, lists_labels=True) as source:
         names = label_lists.names(source, selector, span.after, span.before)
         _send_list(source, request, response, names)
 
 
 def label_values(services: LokiServices, request: falcon.Request, response: falcon.Response, label: str) -> None:
     checked_label(label)
-    given = _begin(services, request)
-    selector = _selector(given.text("query"))
-    span = given.list_range()
-    with reading(for_tenants(services, request, given), request, lists_labels=True) as source:
+    params = _parameters(services, request)
+    selector = _selector(params.text("query"))
+    span = params.list_range()
+    with reading(for_tenants(services, request, params), request, lists_labels=True) as source:
         _send_list(source, request, response, label_lists.values(source, label, selector, span.after, span.before))
 
 
 def series(services: LokiServices, request: falcon.Request, response: falcon.Response) -> None:
-    given = _begin(services, request)
-    selectors = map(_selector, given.all("match[]") + given.all("match") or [""])
-    span = given.list_range()
-    with reading(for_tenants(services, request, given), request, lists_labels=True) as source:
+    params = _parameters(services, request)
+    selectors = map(_selector, params.all("match[]") + params.all("match") or [""])
+    span = params.list_range()
+    with reading(for_tenants(services, request, params), request, lists_labels=True) as source:
         _send_list(source, request, response, label_lists.streams(source, selectors, span.after, span.before))
 
 
 def index_stats(services: LokiServices, request: falcon.Request, response: falcon.Response) -> None:
-    given = _begin(services, request)
-    selector = LogQuery(_log_query(given.text("query")).selector)
-    span = given.time_range()
-    with reading(for_tenants(services, request, given), request) as source:
+    params = _parameters(services, request)
+    selector = LogQuery(_log_query(params.text("query")).selector)
+    span = params.time_range()
+    with reading(for_tenants(services, request, params), request) as source:
         streams, lines, size = volumes.estimate(source, selector, span.after, span.before)
     _send_whole(response, LokiStats(streams=streams, chunks=streams, bytes=size, entries=lines))
 
@@ -119,19 +119,19 @@ def volume(
     services: LokiServices, request: falcon.Request, response: falcon.Response, *, in_steps: bool = False
 ) -> None:
     """Answer with the bytes of the largest series in the whole range, or in each step."""
-    given = _begin(services, request)
-    selector = _selector(given.query())
-    span = given.time_range()
-    periods = volumes.Periods(*span.bounds_ms, given.step_ms(span) if in_steps else 0)
+    params = _parameters(services, request)
+    selector = _selector(params.query())
+    span = params.time_range()
+    periods = volumes.Periods(*span.bounds_ms, params.step_ms(span) if in_steps else 0)
     limit = DEFAULT_VOLUMES  # A limit of 0 also asks for the default.
-    if given.text("limit") != "0":
-        limit = given.limit("limit", DEFAULT_VOLUMES, MOST_ITEMS)
-    targets = [checked_label(name) for name in given.text("targetLabels").split(",") if name]
-    unit = given.text("aggregateBy")
+    if params.text("limit") != "0":
+        limit = params.limit("limit", DEFAULT_VOLUMES, MOST_ITEMS)
+    targets = [checked_label(name) for name in params.text("targetLabels").split(",") if name]
+    unit = params.text("aggregateBy")
     if unit not in ("", "series", "labels"):
         raise RequestError(f"aggregateBy must be series or labels, not {unit[:40]!r}")
 
-    with reading(for_tenants(services, request, given), request) as source:
+    with reading(for_tenants(services, request, params), request) as source:
         result = volumes.largest(source, selector, targets, periods, limit, by_name=unit == "labels")
         # Loki chooses the type by the result, and not by the route.
         if any(len(series.points) > 1 for series in result):
@@ -144,10 +144,10 @@ def volume(
 
 
 def detected_labels(services: LokiServices, request: falcon.Request, response: falcon.Response) -> None:
-    given = _begin(services, request)
-    selector = _selector(given.text("query"))
-    span = given.list_range()
-    with reading(for_tenants(services, request, given), request) as source:
+    params = _parameters(services, request)
+    selector = _selector(params.text("query"))
+    span = params.list_range()
+    with reading(for_tenants(services, request, params), request) as source:
         streams = label_lists.streams(source, [selector], span.after, span.before)
         counts = detection.label_cardinalities(source.paced(streams))
         items = (encode(LokiLabel(name, count)) for name, count in counts.items())
@@ -155,10 +155,10 @@ def detected_labels(services: LokiServices, request: falcon.Request, response: f
 
 
 def detected_fields(services: LokiServices, request: falcon.Request, response: falcon.Response) -> None:
-    given = _begin(services, request)
-    limit = _field_limit(given)
-    with reading(for_tenants(services, request, given), request) as source:
-        fields = islice(_sampled_fields(source, given).items(), limit)
+    params = _parameters(services, request)
+    limit = _field_limit(params)
+    with reading(for_tenants(services, request, params), request) as source:
+        fields = islice(_sampled_fields(source, params).items(), limit)
         items = (
             LokiField(name, field.type, len(field.values), sorted(field.parsers) or None, field.json_path or UNSET)
             for name, field in fields
@@ -169,11 +169,11 @@ def detected_fields(services: LokiServices, request: falcon.Request, response: f
 def detected_field_values(
     services: LokiServices, request: falcon.Request, response: falcon.Response, label: str
 ) -> None:
-    given = _begin(services, request)
+    params = _parameters(services, request)
     name = checked_label(label)
-    limit = _field_limit(given)
-    with reading(for_tenants(services, request, given), request) as source:
-        field = _sampled_fields(source, given).get(name)
+    limit = _field_limit(params)
+    with reading(for_tenants(services, request, params), request) as source:
+        field = _sampled_fields(source, params).get(name)
         values = sorted(islice(field.values, limit)) if field else []
         _send(source, request, response, LokiFieldValues([], limit), encoding.separated(map(encode, values)))
 
@@ -182,21 +182,23 @@ def build_info(_services: LokiServices, _request: falcon.Request, response: falc
     _send_whole(response, LokiBuild(version=LOKI_VERSION, revision=f"threefold-{VERSION}"))
 
 
-def _begin(services: LokiServices, request: falcon.Request) -> Parameters:
+def _parameters(services: LokiServices, request: falcon.Request) -> Parameters:
     """The parameters of a request, as soon as its query can be parsed without blocking the loop."""
     parser.wait_until_built(services.client.scheduler)
     return Parameters(request)
 
 
-def _field_limit(given: Parameters) -> int:
-    return given.limit("limit" if given.text("limit") else "field_limit", DEFAULT_FIELDS, MOST_ITEMS)
+def _field_limit(params: Parameters) -> int:
+    return params.limit("limit" if params.text("limit") else "field_limit", DEFAULT_FIELDS, MOST_ITEMS)
 
 
-def _sampled_fields(source: LogSource, given: Parameters) -> dict[str, detection.DetectedField]:
+def _sampled_fields(source: LogSource, params: Parameters) -> dict[str, detection.DetectedField]:
     """The fields of the newest lines of the query."""
-    pipeline = source.pipeline(parser.parse_log(given.query()))
-    span = given.time_range()
-    entries = LineScanner(source, pipeline).first(span.after, span.before, given.limit("line_limit"), newest_first=True)
+    pipeline = source.pipeline(parser.parse_log(params.query()))
+    span = params.time_range()
+    entries = LineScanner(source, pipeline).first(
+        span.after, span.before, params.limit("line_limit"), newest_first=True
+    )
     return detection.fields(source, (entry.line for entry in entries))
 
 
@@ -205,13 +207,14 @@ def _envelope(source: LogSource, data: LokiData) -> LokiResult:
 
 
 def _streams(
-    source: LogSource, request: falcon.Request, given: Parameters, tree: LogQuery
+    source: LogSource, request: falcon.Request, params: Parameters, tree: LogQuery
 ) -> tuple[LokiData, Iterator[bytes]]:
-    if given.text("interval") and durations.seconds(given.text("interval")) != 0:
+    """Run a log query. Return the `data` of the response with an empty result, and the encoded streams for it."""
+    if params.text("interval") and durations.seconds(params.text("interval")) != 0:
         raise UnsupportedError("the parameter interval", "use limit to get fewer lines")
-    span = given.time_range()
-    limit = given.limit()
-    is_backward = given.is_backward()
+    span = params.time_range()
+    limit = params.limit()
+    is_backward = params.is_backward()
     scanner = LineScanner(source, source.pipeline(tree))
     entries = scanner.first(span.after, span.before, limit, newest_first=is_backward)
     # A full answer says nothing about the lines beyond its last one, so those are not searched for hints either.
@@ -227,7 +230,7 @@ def _streams(
 
 
 def _log_query(text: str) -> LogQuery:
-    """No text and `{}` select everything."""
+    """Parse a log query. An empty text and `{}` select everything."""
     return LogQuery(()) if "".join(text.split()) in ("", "{}") else parser.parse_log(text)
 
 

@@ -27,22 +27,22 @@ PING = b""
 
 
 def tail(services: LokiServices, request: falcon.Request, response: falcon.Response) -> None:
-    given = Parameters(request)
-    services = for_tenants(services, request, given)
-    websocket.accept(request, response, _follow(services, request, given), services.streams)
+    params = Parameters(request)
+    services = for_tenants(services, request, params)
+    websocket.accept(request, response, _follow(services, request, params), services.streams)
 
 
-def _follow(services: LokiServices, request: falcon.Request, given: Parameters) -> Generator[bytes, None, None]:
+def _follow(services: LokiServices, request: falcon.Request, params: Parameters) -> Generator[bytes, None, None]:
     """The messages of the WebSocket. The position is fixed before the history is read, so no line falls between them.
 
     Raises:
         ConnectionAbortedError: after the first message, if lines would be missing.
     """
     parser.wait_until_built(services.client.scheduler)
-    pipeline = LogPipeline(parser.parse_log(given.query()), services.loki_labels, services.loki_origin)
+    pipeline = LogPipeline(parser.parse_log(params.query()), services.loki_labels, services.loki_origin)
     scheduler = services.client.scheduler
-    after = ids.previous(ids.first_id_at(given.start_ns()))
-    limit = given.limit()
+    after = ids.previous(ids.first_id_at(params.start_ns()))
+    limit = params.limit()
     is_categorized = wants_categories(request)
 
     feed = Feed(

@@ -94,7 +94,7 @@ def parse(
     percentiles = _percentiles(given, sort)
     tz = query_string.time_zone(given)
     selection = {name: value for name, value in parameters.items() if name not in OWN_PARAMETERS}
-    wanted = search_params.parse(selection, has_topics=has_topics, formats=formats)
+    query = search_params.parse(selection, has_topics=has_topics, formats=formats)
     listing = Listing(grouping.form, grouping.group, query_string.number(given, "top", COUNTED_VALUES), percentiles)
 
     final = None
@@ -105,14 +105,14 @@ def parse(
         # Keys that will not be listed may be among the largest, and must not take the place of a listed one.
         top = min(listing.top + len(listing.unlisted), PAGE_MESSAGES)
         if percentiles:
-            final = FinalSteps(wanted.after, wanted.before, tuple(percentiles), listing.top, listing.unlisted)
+            final = FinalSteps(query.after, query.before, tuple(percentiles), listing.top, listing.unlisted)
 
     by_level = grouping.by == (dimensions.LEVEL,)
     request = Count(
         step_ms=step_ms,
-        after=wanted.after,
-        before=wanted.before,
-        search=wanted.search,
+        after=query.after,
+        before=query.before,
+        search=query.search,
         by=() if by_level else grouping.by,
         by_level=by_level,
         top=top,
@@ -123,7 +123,7 @@ def parse(
         bins=bins,
         final=final,
     )
-    return Question(wanted, request, step, listing)
+    return Question(query, request, step, listing)
 
 
 def _grouping(given: Mapping[str, str], *, has_topics: bool) -> _Grouping:

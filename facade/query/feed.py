@@ -32,7 +32,7 @@ STREAM_PARAMETERS = ("position", "since", "with", *search_params.SEARCH)
 
 
 class Feed:
-    """The messages that a position lacks, for one request. Its methods raise ServiceError if no node answers.
+    """Reads the messages after a position, for one request. Its methods raise ServiceError if no node answers.
 
     Args:
         client: reads from the nodes.
@@ -42,7 +42,7 @@ class Feed:
         must_end: returns True if the client has left, or its token is not valid any more.
         closed: set when the client has left.
         timing: records the durations of the request.
-        extras: what to add to each message; see `query.EXTRAS`.
+        extras: what to add to each message; see `search_params.EXTRAS`.
         default_topic, seal: see `Presenter`.
     """
 
@@ -126,9 +126,9 @@ class Feed:
 
         The call itself makes the first read, so that "now" is fixed and an error can still set the status.
         """
-        return self._following(self._read(PAGE_MESSAGES, each=True), interval_s)
+        return self._follow(self._read(PAGE_MESSAGES, each=True), interval_s)
 
-    def _following(self, page: Arrived, interval_s: float) -> Generator[FeedDelivery, None, None]:
+    def _follow(self, page: Arrived, interval_s: float) -> Generator[FeedDelivery, None, None]:
         """Yield `page`, and then all later messages.
 
         The follower alternates between reading pages from the nodes by itself, until it has caught up, and taking the
@@ -137,9 +137,9 @@ class Feed:
         with self._subscribed() as subscription, aborting():
             while True:
                 yield FeedDelivery(page.entries, page.positions, page.next, page.truncated)
-                read = Position.parse(page.next).named  # Shared batches may repeat what this page had.
+                read_vector = Position.parse(page.next).named  # Shared batches may repeat what this page had.
                 while not page.more and subscription.is_attached and self._wait(subscription, interval_s):
-                    batch = subscription.take(read) or FeedDelivery((), (), self._position)
+                    batch = subscription.take(read_vector) or FeedDelivery((), (), self._position)
                     if not self._can_filter(batch):
                         break  # Let a node search these messages, within its limits.
                     batch = batch.matching(self.search, self.client.scheduler)

@@ -31,10 +31,10 @@ def parse(
     query_string.refuse_unknown(parameters, PARAMETERS)
     given = search_params.options(parameters)
     selection = {name: value for name, value in parameters.items() if name not in OWN_PARAMETERS}
-    wanted = search_params.parse(selection, has_topics=has_topics, formats=formats)
+    query = search_params.parse(selection, has_topics=has_topics, formats=formats)
     name = query_string.field_name(given, "name")
-    request = Survey(after=wanted.after, before=wanted.before, search=wanted.search, name=name)
-    return wanted, request, query_string.number(given, "top", TOP)
+    request = Survey(after=query.after, before=query.before, search=query.search, name=name)
+    return query, request, query_string.number(given, "top", TOP)
 
 
 def survey(
@@ -65,10 +65,13 @@ def survey(
 
 
 def _field(name: str, summary: Summary, top: int, *, is_partial: bool) -> ListedField:
+    """A field with its `top` most frequent values. `is_partial` means that not all matches were counted."""
     summary.keep(top)
     tally = summary.values
     values = [
         ListedValue(value, count, len(value) == VALUE_CHARACTERS or UNSET) for value, count in tally.counts.items()
     ]
-    is_short = tally.has_more and len(values) < top
-    return ListedField(name, summary.messages, values, approximate=is_partial or is_short or tally.is_approximate)
+    has_lost_values = tally.has_more and len(values) < top
+    return ListedField(
+        name, summary.messages, values, approximate=is_partial or has_lost_values or tally.is_approximate
+    )

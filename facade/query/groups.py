@@ -52,14 +52,14 @@ def merge_similar(
     maps those forms to their patterns.
     """
     values_by_key = {key: values_of(key) for summary in summaries for key in paced(summary.values.counts)}
-    pattern_places = [place for place, name in enumerate(dimensions) if name == PATTERN]
-    forms = {values[pattern_places[0]] or "" for values in values_by_key.values()}
+    pattern_indexes = [index for index, name in enumerate(dimensions) if name == PATTERN]
+    forms = {values[pattern_indexes[0]] or "" for values in values_by_key.values()}
     pattern_by_form = patterns_of(forms)
 
     new_keys = {}
     for key, values in paced(values_by_key.items()):
         new_keys[key] = key_of(
-            pattern_by_form[value or ""] if place in pattern_places else value for place, value in enumerate(values)
+            pattern_by_form[value or ""] if index in pattern_indexes else value for index, value in enumerate(values)
         )
     for summary in paced(summaries):
         if summary.values.has_more:  # A dropped value may belong to a listed group.

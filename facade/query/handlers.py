@@ -30,24 +30,24 @@ def list_messages(services: QueryServices, request: falcon.Request, response: fa
     """Answer with a page, with all matching messages as NDJSON, or with new ones as server-sent events."""
     last_event_id = request.get_header("Last-Event-ID")
     response.append_header("Vary", "Accept, Accept-Encoding")
-    form = request.client_prefers((falcon.MEDIA_JSON, coding.NDJSON, EVENTS))
+    media_type = request.client_prefers((falcon.MEDIA_JSON, coding.NDJSON, EVENTS))
     # A client of events that reconnects sends the id of its last event, which is a position or the id of a message.
-    resumes_at_position = form == EVENTS and last_event_id and last_event_id.startswith(PREFIX)
+    resumes_at_position = media_type == EVENTS and last_event_id and last_event_id.startswith(PREFIX)
     if "position" in request.params or "since" in request.params or resumes_at_position:
-        _from_position(services, request, response, form, last_event_id if form == EVENTS else None)
-    elif form == EVENTS:
+        _read_from_position(services, request, response, media_type, last_event_id if media_type == EVENTS else None)
+    elif media_type == EVENTS:
         _follow(services, request, response, last_event_id)
-    elif form == coding.NDJSON:
+    elif media_type == coding.NDJSON:
         if "limit" in request.params:
             raise RequestError(f"limit applies only to JSON pages, not to {coding.NDJSON}")
-        _everything(
+        _stream_ndjson(
             services,
             request,
             response,
             search_params.parse(request.params, has_topics=services.has_topics, formats=services.formats),
         )
     else:
-        _page(
+        _send_page(
             services,
             request,
             response,
@@ -78,42 +78,49 @@ def count_messages(services: QueryServices, request: falcon.Request, response: f
 
 @suggestions.corrects_errors
 def list_fields(services: QueryServices, request: falcon.Request, response: falcon.Response) -> None:
-    wanted, survey, top = fields.parse(request.params, has_topics=services.has_topics, formats=services.formats)
+    query, survey, top = fields.parse(request.params, has_topics=services.has_topics, formats=services.formats)
     answer = fields.survey(services.client, survey, top, request.context.timing, request.context.must_end)
-    findings = answers.for_search(services, wanted, SearchOutcome(answer.messages > 0), request.context.must_end)
+    findings = answers.for_search(services, query, SearchOutcome(answer.messages > 0), request.context.must_end)
     response.data = msgspec.json.encode(replace(answer, **members_of(findings)))
 
 
-def _presenter(services: QueryServices, wanted: search_params.Query) -> Presenter:
-    return Presenter(services.client.scheduler, wanted.extras, wanted.search, services.default_topic)
+def _presenter(services: QueryServices, query: search_params.Query) -> Presenter:
+    return Presenter(services.client.scheduler, query.extras, query.search, services.default_topic)
 
 
-def _from_position(
-    services: QueryServices, request: falcon.Request, response: falcon.Response, form: str | None, last: str | None
+def _read_from_position(
+    services: QueryServices,
+    request: falcon.Request,
+    response: falcon.Response,
+    media_type: str | None,
+    last_event_id: str | None,
 ) -> None:
     """Answer with the messages that were stored after a position, as events, as NDJSON or as a JSON page.
 
-    `form` is the preferred media type. `last` is the Last-Event-ID of a client that reconnects, and takes precedence
-    over the position in the parameters.
+    The `last_event_id` of a client that reconnects takes precedence over the position in the parameters.
     """
     params = search_params.options(request.params)
     name = "since" if "since" in params else "position"
     if params.keys() >= {"position", "since"}:
         raise RequestError("since is the earlier name of position: give one of them, such as position=now")
-    if form in (EVENTS, coding.NDJSON):
-        query_string.refuse_unknown(params, feed.STREAM_PARAMETERS, f" with {name} for {form}")
+    if media_type in (EVENTS, coding.NDJSON):
+        query_string.refuse_unknown(params, feed.STREAM_PARAMETERS, f" with {name} for {media_type}")
     else:
         query_string.refuse_unknown(params, feed.PAGE_PARAMETERS, f" with {name}")
 
     seal = request.context.seal()  # It decodes the position of this client, and encodes the next one.
-    position = feed.position(last, "Last-Event-ID", seal) if last else feed.position(params[name], name, seal)
-    reader = _feed(services, request, position, params, is_live=form == EVENTS)
+    position = (
+        feed.position(last_event_id, "Last-Event-ID", seal)
+        if last_event_id
+        else feed.position(params[name], name, seal)
+    )
+    reader = _feed(services, request, position, params, is_live=media_type == EVENTS)
     response.cache_control = ["no-store"]
-    if form == EVENTS:
+    if media_type == EVENTS:
         chunks = events.by_position(reader, check_interval_s=services.check_interval_s)
         _send_events(services, request, response, chunks)
         return
-    if form == coding.NDJSON:
+    if media_type == coding.NDJSON:
         if position == NOW:
             raise RequestError(
                 f"{name}=now returns no lines; request a JSON page, whose `next` is the current position"
@@ -133,20 +140,20 @@ def _from_position(
         finally:
             services.streams.release()
     response.set_header("X-Logging-Node", page.node)
-    following = seal.sealed(page.next)
-    response.append_link(f"/v1/messages?{urlencode({**request.params, name: following}, doseq=True)}", "next")
+    next_position = seal.sealed(page.next)
+    response.append_link(f"/v1/messages?{urlencode({**request.params, name: next_position}, doseq=True)}", "next")
 
     messages = list(reader.presenter.bodies(page.entries))
-    wanted = search_params.Query(search=reader.search, given=request.params)
+    query = search_params.Query(search=reader.search, given=request.params)
     # Only a reader's first request gets the hints that cost requests to the nodes, because it may poll often.
     if position in (BEGINNING, NOW):
         advice = members_of(
-            answers.for_search(services, wanted, SearchOutcome(bool(messages)), request.context.must_end)
+            answers.for_search(services, query, SearchOutcome(bool(messages)), request.context.must_end)
         )
     else:
-        advice = members_of(answers.for_poll(services, wanted))
+        advice = members_of(answers.for_poll(services, query))
     unmatched = reader.unmatched if stages_of(reader.search) else msgspec.UNSET
-    answer = MessagePage(messages, following, page.more, page.truncated or msgspec.UNSET, unmatched, **advice)
+    answer = MessagePage(messages, next_position, page.more, page.truncated or msgspec.UNSET, unmatched, **advice)
     response.data = msgspec.json.encode(answer)
 
 
@@ -170,44 +177,48 @@ def _feed(
     )
 
 
-def _page(
-    services: QueryServices, request: falcon.Request, response: falcon.Response, wanted: search_params.Query
+def _send_page(
+    services: QueryServices, request: falcon.Request, response: falcon.Response, query: search_params.Query
 ) -> None:
     """Answer with one JSON page. A search may need several replies of the nodes to fill it."""
-    limit = wanted.limit
+    limit = query.limit
     context = request.context
-    with DividedScan(services.client, wanted.request(limit), Page, context.timing, wanted=limit) as scan:
-        page = paging.fill_page(scan, limit, context.must_end) if wanted.search else next(scan)
+    with DividedScan(services.client, query.request(limit), Page, context.timing, wanted=limit) as scan:
+        page = paging.fill_page(scan, limit, context.must_end) if query.search else next(scan)
     response.set_header("X-Logging-Node", page.node)
-    messages = list(_presenter(services, wanted).bodies(page.entries))
+    messages = list(_presenter(services, query).bodies(page.entries))
     outcome = SearchOutcome(bool(messages), page.next, scan.is_readable, scan.omits_nothing)
-    advice = members_of(answers.for_search(services, wanted, outcome, context.must_end))
+    advice = members_of(answers.for_search(services, query, outcome, context.must_end))
     answer = MessagePage(messages, page.next, unmatched=scan.unmatched(page.next), **advice)
     response.data = msgspec.json.encode(answer)
     if page.next:
-        response.append_link(f"/v1/messages?{wanted.following(page.next)}", "next")
+        response.append_link(f"/v1/messages?{query.following(page.next)}", "next")
 
 
-def _everything(
-    services: QueryServices, request: falcon.Request, response: falcon.Response, wanted: search_params.Query
+def _stream_ndjson(
+    services: QueryServices, request: falcon.Request, response: falcon.Response, query: search_params.Query
 ) -> None:
     """Stream all matches as NDJSON. The first page is read before the status is sent, so that its errors get one."""
-    scan = DividedScan(services.client, wanted.request(), Page, request.context.timing)
+    scan = DividedScan(services.client, query.request(), Page, request.context.timing)
     first = next(scan)  # no split runs ahead before the next page is requested
-    presenter = _presenter(services, wanted)
+    presenter = _presenter(services, query)
     response.set_header("X-Logging-Node", first.node)
     response.content_type = coding.NDJSON
     stream(request, response, paging.ndjson(scan, first, presenter), services.streams)
 
 
-def _follow(services: QueryServices, request: falcon.Request, response: falcon.Response, last: str | None) -> None:
-    """Send new messages as server-sent events, beginning after the message `last` or `after`, if one is given."""
+def _follow(
+    services: QueryServices, request: falcon.Request, response: falcon.Response, last_event_id: str | None
+) -> None:
+    """Send new messages as server-sent events, resuming after `last_event_id` or the parameter `after`, if given."""
     params = search_params.options(request.params)
     query_string.refuse_unknown(params, ("after", "with", *search_params.SEARCH), f" for {EVENTS}")
-    given = last or params.get("after")
-    after = query_string.message_id(given, "Last-Event-ID" if last else "after") if given else None
+    cursor = last_event_id or params.get("after")
+    after = query_string.message_id(cursor, "Last-Event-ID" if last_event_id else "after") if cursor else None
     reader = _feed(services, request, NOW, params, is_live=True)
-    chunks = events.by_id(reader, after=after, reconnected=last is not None, check_interval_s=services.check_interval_s)
+    chunks = events.by_id(
+        reader, after=after, reconnected=last_event_id is not None, check_interval_s=services.check_interval_s
+    )
     _send_events(services, request, response, chunks)
 
 

@@ -89,7 +89,7 @@ def parse(
     selection = {name: value for name, value in parameters.items() if name not in OWN_PARAMETERS}
     if not has_topics:
         selection.pop(query_string.TOPIC, None)  # a pattern's query cannot name it, because `@topic` is a field
-    wanted = search_params.parse(selection, now_ns, has_topics=has_topics, formats=formats)
+    query = search_params.parse(selection, now_ns, has_topics=has_topics, formats=formats)
     history_end = (
         ids.first_id(query_string.ms_of(given["new_since"], "new_since", now_ns)) if given.get("new_since") else ""
     )
@@ -104,7 +104,7 @@ def parse(
         raise RequestError(f"for patterns, by must be pattern or kind, not {by[:40]!r}")
     top = query_string.number(given, "top", TOP)
     return PatternQuestion(
-        wanted, history_end, top, newest_first=sort == "new", with_services=bool(extras), by_kind=by == "kind"
+        query, history_end, top, newest_first=sort == "new", with_services=bool(extras), by_kind=by == "kind"
     )
 
 
@@ -235,20 +235,20 @@ class PatternSearch:
 
     @property
     def is_partial(self) -> bool:
-        """True if it has left something out."""
+        """True if a limit has made the result incomplete or inexact."""
         return bool(self._notes)
 
     def answer(self, question: PatternQuestion) -> PatternList:
         """The patterns of the newest matches that can be examined within the limits."""
-        wanted = question.messages
+        query = question.messages
         history_end = question.history_end
         # With `new_since`, the range starts no earlier than where the history ends.
-        after = max(wanted.after, ids.previous(history_end)) if history_end else wanted.after
-        classify = partial(Classify, search=wanted.search, kinds=question.by_kind)
-        tallies = self._tallies(classify(after=after, before=wanted.before), RANGE_S)
+        after = max(query.after, ids.previous(history_end)) if history_end else query.after
+        classify = partial(Classify, search=query.search, kinds=question.by_kind)
+        tallies = self._count_forms(classify(after=after, before=query.before), RANGE_S)
         if history_end and tallies:
             history = classify(before=history_end, dated=False)
-            forms_by_template = dict(self._new(tallies, history))
+            forms_by_template = dict(self._new_templates(tallies, history))
         else:
             counts = {form: tally.messages for form, tally in tallies.items()}
             forms_by_template = dict(listing.merged(counts, self._paced))
@@ -272,13 +272,13 @@ class PatternSearch:
         if question.with_services and chosen:
             # The scan may have ended early, and a table has no time limit. So it reads no further back.
             oldest_ms = min(totals[template].first_ms for template in chosen)
-            counted = replace(wanted, after=ids.last_id(oldest_ms - 1) if oldest_ms else "")
+            counted = replace(query, after=ids.last_id(oldest_ms - 1) if oldest_ms else "")
             members = {template: forms_by_template[template] for template in chosen}
             services = self._services(counted, members, RECORD_KIND if question.by_kind else PATTERN)
 
-        step_ms, steps = _steps(wanted, list(tallies.values()))
+        step_ms, steps = _trend_steps(query, list(tallies.values()))
         examples = self._examples([totals[template].last_id for template in chosen], EXAMPLES_S)
-        search = as_one_query(wanted.given)
+        search = as_one_query(query.given)
         listed = []
         for template, example in self._paced(zip(chosen, examples, strict=True)):
             total = totals[template]
@@ -317,13 +317,15 @@ class PatternSearch:
             unmatched=self._unmatched,
         )
 
-    def names(self, wanted: search_params.Query, top: int, counted: set[str]) -> dict[str, str]:
+    def names(self, query: search_params.Query, top: int, counted: set[str]) -> dict[str, str]:
         """The pattern of each of some forms that a count has found.
 
         A count may take several responses. Unless `is_partial`, they agree, because each looks at the whole range.
         """
-        whole = search_params.parse({name: value for name, value in wanted.given.items() if name != "after"})
-        tallies = self._tallies(Classify(after=whole.after, before=whole.before, search=wanted.search), NAMES_S)
+        full_range = search_params.parse({name: value for name, value in query.given.items() if name != "after"})
+        tallies = self._count_forms(
+            Classify(after=full_range.after, before=full_range.before, search=query.search), NAMES_S
+        )
         forms_by_template = dict(templates.merged(counted.union(tallies), self._paced))
         totals = self._totals(forms_by_template, tallies)
 
@@ -338,15 +340,17 @@ class PatternSearch:
             pattern_by_form.update(dict.fromkeys(forms, pattern))
         return pattern_by_form
 
-    def _totals(self, members: dict[str, list[str]], tallies: dict[str, _PatternTally]) -> dict[str, _PatternTally]:
+    def _totals(
+        self, template_forms: dict[str, list[str]], tallies: dict[str, _PatternTally]
+    ) -> dict[str, _PatternTally]:
         """The messages of each template that has any, without their trend."""
         totals = defaultdict[str, _PatternTally](_PatternTally)
-        for template, similar in self._paced(members.items()):
-            for form in self._paced(filter(tallies.__contains__, similar)):
+        for template, forms in self._paced(template_forms.items()):
+            for form in self._paced(filter(tallies.__contains__, forms)):
                 totals[template].add(tallies[form])
         return totals
 
-    def _tallies(self, request: Classify, limit_s: float) -> dict[str, _PatternTally]:
+    def _count_forms(self, request: Classify, limit_s: float) -> dict[str, _PatternTally]:
         """The messages of each form in a range. If a limit ends the scan early, a note says so."""
         scan = DividedScan(self._client, request, Classified, self._timing)
         merger = _FormMerger(self._paced)
@@ -360,7 +364,7 @@ class PatternSearch:
             )
         return merger.tallies
 
-    def _first_times(self, wanted: Iterable[str], history: Classify) -> dict[str, int]:
+    def _first_times(self, listed_templates: Iterable[str], history: Classify) -> dict[str, int]:
         """The time of the first message in the history that fits each of some templates, if there is one."""
         scan = DividedScan(self._client, history, Classified, self._timing)
         merger = _FormMerger(self._paced)
@@ -374,7 +378,7 @@ class PatternSearch:
         for form in self._paced(sorted(earlier, key=lambda form: earlier[form].first_ms)):
             oldest_first[listing.family_of(form)].append(form)
         first_ms = {}
-        for template in self._paced(wanted):
+        for template in self._paced(listed_templates):
             similar = oldest_first[listing.family_of(template)] if listing.is_template(template) else [template]
             first = listing.first_of(template, filter(earlier.__contains__, self._paced(similar)))
             if first is not None:
@@ -382,14 +386,14 @@ class PatternSearch:
         return first_ms
 
     def _services(
-        self, wanted: search_params.Query, forms_by_template: dict[str, list[str]], dimension: str
+        self, query: search_params.Query, forms_by_template: dict[str, list[str]], dimension: str
     ) -> dict[str, list[str]]:
         """The services of the messages of each template, the most frequent first."""
         template_of = {
             keys.spelled(form): template for template, forms in forms_by_template.items() for form in self._paced(forms)
         }
         plan = encoded_plan(parser.parse_table(f"| stats count() by {dimension}, @service").plan)
-        request = Tabulate(after=wanted.after, before=wanted.before, search=wanted.search, plan=plan)
+        request = Tabulate(after=query.after, before=query.before, search=query.search, plan=plan)
         counts = {template: Counter[str]() for template in forms_by_template}
         with tabulate(self._client, request, self._timing, self._must_end) as table:
             for form, service, messages in self._paced(table.rows()):
@@ -397,7 +401,7 @@ class PatternSearch:
                     counts[template_of[form]][service] += messages
         return {template: [name for name, _ in names.most_common()] for template, names in counts.items()}
 
-    def _new(self, tallies: dict[str, _PatternTally], history: Classify) -> Iterator[tuple[str, list[str]]]:
+    def _new_templates(self, tallies: dict[str, _PatternTally], history: Classify) -> Iterator[tuple[str, list[str]]]:
         """The templates of those forms whose kind does not occur in the history."""
         scan = DividedScan(self._client, history, Classified, self._timing)
         merger = _HistoryMerger(tallies, self._paced)
@@ -464,7 +468,7 @@ class PatternSearch:
         return term
 
     def _query(self, term: str, search: str | None) -> str:
-        """A result of `as_one_query`, narrowed by a term."""
+        """Append a term to a search from `as_one_query`. If that is impossible, return the term and add a note."""
         if search is not None and len(search) + len(term) <= QUERY_CHARACTERS:
             return search + term
         self._notes.append("The search is too long to be part of each query; give it as a second q.")
@@ -506,8 +510,8 @@ def as_one_query(given: query_string.Parameters) -> str | None:
     return combined if len(pipelines) <= 1 else None
 
 
-def _is_full(number: int, characters: int) -> bool:
-    return number >= MOST_FORMS or characters >= MOST_CHARACTERS
+def _is_full(form_count: int, characters: int) -> bool:
+    return form_count >= MOST_FORMS or characters >= MOST_CHARACTERS
 
 
 def _quoted(text: str) -> str:
@@ -522,13 +526,13 @@ def _coarser(trend: Counter[int], step_ms: int) -> Counter[int]:
     return coarser
 
 
-def _steps(wanted: search_params.Query, tallies: list[_PatternTally]) -> tuple[int, range]:
+def _trend_steps(query: search_params.Query, tallies: list[_PatternTally]) -> tuple[int, range]:
     """The length and the starts of the steps of all trends. They cover the range, or without bounds the matches."""
     times_ms = []
-    if wanted.after:
-        times_ms.append(ids.time_ms(wanted.after) + 1)
-    if wanted.before:
-        times_ms.append(ids.time_ms(wanted.before) - 1)
+    if query.after:
+        times_ms.append(ids.time_ms(query.after) + 1)
+    if query.before:
+        times_ms.append(ids.time_ms(query.before) - 1)
     if tallies:
         times_ms.append(min(tally.first_ms for tally in tallies))
         times_ms.append(ids.time_ms(max(tally.last_id for tally in tallies)))

@@ -53,8 +53,8 @@ def get(services: QueryServices, request: falcon.Request, response: falcon.Respo
 def post(services: QueryServices, request: falcon.Request, response: falcon.Response) -> None:
     """Like `get`, with further parameters in a JSON object or a form."""
     in_body = _parameters_in(request.bounded_stream.read(BODY_BYTES + 1))
-    if twice := sorted(in_body.keys() & request.params.keys() - {query_string.TOPIC}):
-        raise RequestError(f"{twice[0][:40]} is given both in the URL and in the body")
+    if duplicates := sorted(in_body.keys() & request.params.keys() - {query_string.TOPIC}):
+        raise RequestError(f"{duplicates[0][:40]} is given both in the URL and in the body")
     if query_string.TOPIC in in_body:
         services = services.within(topics.named_in_body(services, request, query_string.topic_names(in_body)))
     request.context.parameters = {**request.params, **in_body}
@@ -79,21 +79,21 @@ def parse(
 
     # Join the search of the other parameters with the part of the last query that selects messages.
     selection = {name: value for name, value in parameters.items() if name not in ("step", "tz")}
-    wanted = search_params.parse(selection | {"q": narrowing}, has_topics=has_topics, formats=formats)
-    narrowed = staged_of(wanted.search)
-    whole = combined([narrowed if narrowed.stages else narrowed.condition, table.search])
-    if isinstance(whole, StagedQuery) and whole.is_too_long:
+    query = search_params.parse(selection | {"q": narrowing}, has_topics=has_topics, formats=formats)
+    narrowed = staged_of(query.search)
+    full_search = combined([narrowed if narrowed.stages else narrowed.condition, table.search])
+    if isinstance(full_search, StagedQuery) and full_search.is_too_long:
         raise RequestError(f"the queries have at most {SEARCH_STAGES} stages together")
-    search = NO_SEARCH if whole == EVERYTHING else encoded_search(whole)
+    search = NO_SEARCH if full_search == EVERYTHING else encoded_search(full_search)
     plan = encoded_plan(table.plan)
     if len(search.tree) > TREE_CHARACTERS or len(plan) > PLAN_CHARACTERS:
         raise RequestError(TOO_LONG)
 
-    wanted = dataclasses.replace(wanted, search=search, given={**wanted.given, "q": [*narrowing, *table.filters]})
+    query = dataclasses.replace(query, search=search, given={**query.given, "q": [*narrowing, *table.filters]})
     # The time is sent only if the query needs it, because a node that lacks now() refuses a request that has it.
     now_ms = ids.now_ms() if table.plan.reads_clock else 0
-    request = Tabulate(after=wanted.after, before=wanted.before, search=search, plan=plan, now_ms=now_ms)
-    return TableQuestion(wanted, table, request)
+    request = Tabulate(after=query.after, before=query.before, search=search, plan=plan, now_ms=now_ms)
+    return TableQuestion(query, table, request)
 
 
 def _parameters_in(body: bytes) -> query_string.Parameters:
@@ -152,6 +152,7 @@ def _without_rows(
     answer: Answer,
     must_end: Callable[[], bool],
 ) -> TableBody:
+    """The response with its columns, caveats and hints. `_chunks` adds the rows."""
     plan = question.table.plan
     columns = list(plan.schema().shown)
     caveats = answer.caveats

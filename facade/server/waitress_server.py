@@ -65,7 +65,8 @@ class WaitressServer:
         self._unqueued_paths = unqueued_paths(routes)
         self._capacity = requests + limits.queued
         self._sockets: dict[int, Any] = {}  # what waitress' loop polls, by descriptor
-        host = WaitressHost(streams=0, stalled_s=limits.stalled_s, on_address=lambda _: None)  # `requests` has them
+        # Streams need no additional threads, because `requests` includes them.
+        host = WaitressHost(streams=0, stalled_s=limits.stalled_s, on_address=lambda _: None)
         bridge = Bridge(
             scheduler,
             application,

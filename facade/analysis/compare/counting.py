@@ -92,8 +92,8 @@ class ClusterSource:
     ) -> None:
         self._client = client
         self._timing = timing
-        self._has_left = must_end
-        self._ends_s = time.monotonic() + LONGEST_QUESTION_S
+        self._is_cancelled = must_end
+        self._deadline_s = time.monotonic() + LONGEST_QUESTION_S
         self._slices = TimeSlices(client.scheduler)
         staged = staged_of(search)
         stages = tuple(stage for stage in staged.stages if not isinstance(stage, Where))
@@ -201,9 +201,9 @@ class ClusterSource:
 
     def _must_end(self) -> bool:
         """Raises UnavailableError instead of returning True, so that no further pass begins."""
-        if self._has_left():
+        if self._is_cancelled():
             raise UnavailableError(LOGGING, "the request was ended before the comparison was complete")
-        if time.monotonic() >= self._ends_s:
+        if time.monotonic() >= self._deadline_s:
             raise UnavailableError(LOGGING, "the comparison took over an hour; choose a later start")
         return False
 
@@ -211,7 +211,7 @@ class ClusterSource:
         """For each group, the number of its messages that a search finds in a period."""
         self._must_end()
         conditions = enumerate(map(self.terms.condition, groups))
-        stats = Stats(tuple(Aggregate(f"n{at}", "count", condition=wanted) for at, wanted in conditions))
+        stats = Stats(tuple(Aggregate(f"n{index}", "count", condition=condition) for index, condition in conditions))
         request = Tabulate(search=search, plan=encoded_plan(Plan((stats,))), **period.bounds)
         with tabulate(self._client, request, self._timing, self._must_end) as answer:
             return next(answer.rows())

@@ -119,16 +119,16 @@ def parse(
     query_string.refuse_unknown(parameters, PARAMETERS)
     given = search_params.options(parameters)
     selection = {name: value for name, value in parameters.items() if name not in OWN_PARAMETERS}
-    wanted = search_params.parse(selection, has_topics=has_topics, formats=formats)
+    query = search_params.parse(selection, has_topics=has_topics, formats=formats)
     against = given.get("against", "both")
     if against not in ("both", "others"):
         raise RequestError(f"against must be both or others, not {against[:40]!r}")
-    if against == "others" and not wanted.search:
+    if against == "others" and not query.search:
         raise RequestError("without a query there are no other messages; add one, such as level>=error")
     by = given.get("by") or "pattern"
     if by not in ("pattern", "kind"):
         raise RequestError(f"for a comparison, by must be pattern or kind, not {by[:40]!r}")
-    return CompareQuestion(wanted, against == "both", query_string.number(given, "top", TOP), by_kind=by == "kind")
+    return CompareQuestion(query, against == "both", query_string.number(given, "top", TOP), by_kind=by == "kind")
 
 
 def compare(client: Client, question: CompareQuestion, source: ClusterSource, timing: Timing) -> Comparison:
@@ -212,11 +212,11 @@ def _periods(client: Client, question: CompareQuestion, timing: Timing) -> list[
 
     The list is empty if the range has no messages. It lacks the time before if that has none, or is not wanted.
     """
-    wanted = question.messages
-    recent = _occupied_period(client, wanted.after, wanted.before, timing)
+    query = question.messages
+    recent = _occupied_period(client, query.after, query.before, timing)
     if recent is None:
         return []
-    if not (wanted.after or wanted.search):
+    if not (query.after or query.search):
         # Everything would be selected and nothing left to compare with, so select the newest quarter.
         quarter_ms = max(recent.length_ms // 4, 1)
         recent = recent._replace(from_ms=recent.to_ms - min(quarter_ms, DEFAULT_RANGE_MS))

@@ -44,7 +44,7 @@ class Terms:
 
 def title(group: Group) -> str:
     """The headline of a finding, such as `messages like "quota … exceeded", version=2`."""
-    return ", ".join(map(_words, group))
+    return ", ".join(map(_trait_title, group))
 
 
 def dimension_of(value: Trait) -> str:
@@ -85,7 +85,7 @@ def naming_rank(group: Group) -> int:
     return 1 if group[0].field == PATTERN else 0
 
 
-def _words(value: Trait) -> str:
+def _trait_title(value: Trait) -> str:
     if dimension_of(value) == RECORD_KIND:
         return shown(value)
     if value.field == PATTERN:

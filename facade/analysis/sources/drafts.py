@@ -86,7 +86,7 @@ def _level_column(texts: Sequence[str]) -> int | None:
 
 
 def _head_of(text: str, level_column: int | None) -> _Head | None:
-    """None for a line that shows neither a time, nor a level in the word with that number."""
+    """Parse the start of a line into a template; None if it has no time, and no level in the word `level_column`."""
     line = program_lines(without_colours(unwrapped(text)[0]).partition("\n")[0])[0][:HEAD_CHARACTERS]
     pattern = head = level = previous = ""
     layouts: tuple[str, ...] = ()
@@ -99,7 +99,7 @@ def _head_of(text: str, level_column: int | None) -> _Head | None:
         is_padded = "  " in separator
         separator = re.sub(" +", " ", separator)
         if previous in ("<time>", "<level>"):
-            # The message may begin with a sign, such as `[` or `"`, which other lines lack.
+            # The message may begin with punctuation, such as `[` or `"`, which other lines lack.
             head = pattern + re.sub(r"(?<=\s)\S+\Z", "", separator)
         pattern += separator
         time = None if layouts or number > WORDS_BEFORE_TIME else _TIME.match(line, word.start())
@@ -126,7 +126,7 @@ def _is_level(word: str) -> bool:
 def _layouts_of(time: re.Match[str]) -> tuple[str, ...]:
     """The layouts that a time may have, the most usual first."""
     clock = time["clock"]
-    clock = "%H%M%S" if clock.isdigit() else _filled(clock, ("%I" if time["half"] else "%H", "%M", "%S"))
+    clock = "%H%M%S" if clock.isdigit() else _with_directives(clock, ("%I" if time["half"] else "%H", "%M", "%S"))
     if (time["fraction"] or "").startswith(":"):  # A fraction after a point or a comma needs no directive.
         clock += ":%f"
     for part, directive in (("half", "%p"), ("zone", "%z")):
@@ -134,7 +134,7 @@ def _layouts_of(time: re.Match[str]) -> tuple[str, ...]:
             clock += f" {directive}" if time[part].startswith(" ") else directive
     if time["year"] and not re.search(r"\d{4}", time["date"]):
         clock += " %Y"
-    weekday = _filled(time["weekday"] or "", ("%a",))
+    weekday = _with_directives(time["weekday"] or "", ("%a",))
     between = re.sub(" +", " ", time["between"])
     return tuple(f"{weekday}{date}{between}{clock}" for date in _date_layouts(re.sub(" +", " ", time["date"])))
 
@@ -156,10 +156,10 @@ def _date_layouts(date: str) -> list[str]:
             orders.append(("%m", "%d", year))
         if rest and not has_long_year:
             orders.append(("%y", month, "%d"))
-    return [_filled(date, order) for order in orders]
+    return [_with_directives(date, order) for order in orders]
 
 
-def _filled(text: str, directives: Sequence[str]) -> str:
+def _with_directives(text: str, directives: Sequence[str]) -> str:
     """A text with a directive in place of each number and word."""
     remaining = iter(directives)
     return re.sub(r"\w+", lambda _: next(remaining), text)

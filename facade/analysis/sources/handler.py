@@ -55,7 +55,7 @@ TOP = 100  # A response lists this many sources by default.
 SAMPLE_LINES = 50
 SAMPLES_AT_ONCE = 4
 SAMPLES_S = 20.0  # No further sample is read after this time.
-USUAL_SHARE = 0.8  # of the share in a sample; chance explains more
+USUAL_SHARE = 0.8  # By chance, a format's share of all lines may be this fraction of its share in the sample.
 MOST_ROWS = 10_000  # A row of the table is a source and a stored format.
 
 _ORIGIN_FIELDS = (*FILE_FIELDS, *CONTAINER_FIELDS)  # The first one that a line has names its source.
@@ -118,9 +118,9 @@ def list_sources(services: QueryServices, request: falcon.Request, response: fal
     query_string.refuse_unknown(request.params, PARAMETERS)
     top = query_string.number(search_params.options(request.params), "top", TOP)
     selection = {name: value for name, value in request.params.items() if name != "top"}
-    wanted = search_params.parse(selection, has_topics=services.has_topics, formats=services.formats)
-    answer = SourceSurvey(services, wanted, context.timing, context.must_end).answer(top)
-    findings = answers.for_search(services, wanted, SearchOutcome(answer.messages > 0), context.must_end)
+    query = search_params.parse(selection, has_topics=services.has_topics, formats=services.formats)
+    answer = SourceSurvey(services, query, context.timing, context.must_end).answer(top)
+    findings = answers.for_search(services, query, SearchOutcome(answer.messages > 0), context.must_end)
     response.data = msgspec.json.encode(replace(answer, **members_of(findings)))
 
 
@@ -128,13 +128,13 @@ class SourceSurvey:
     """Answers one request; raises UnavailableError and RequestError."""
 
     def __init__(
-        self, services: QueryServices, wanted: search_params.Query, timing: Timing, must_end: Callable[[], bool]
+        self, services: QueryServices, query: search_params.Query, timing: Timing, must_end: Callable[[], bool]
     ) -> None:
         self._services = services
         self._client = services.client
         self._catalog = services.formats
         self._terms = Terms(has_topics=services.has_topics)
-        self._wanted = wanted
+        self._selection = query
         self._timing = timing
         self._must_end = must_end
         self._counts = defaultdict[_SourceKey, _SourceCounts](_SourceCounts)
@@ -142,8 +142,8 @@ class SourceSurvey:
 
     def answer(self, top: int) -> SourceList:
         messages = self._count()
-        uncollected, notes = find_uncollected(self._services, self._wanted, self._timing, self._must_end)
-        chosen = _fair_choice(self._counts, top)
+        uncollected, notes = find_uncollected(self._services, self._selection, self._timing, self._must_end)
+        chosen = _round_robin_by_service(self._counts, top)
         samples = dict(self._samples(chosen))
         keys = sorted(chosen, key=lambda key: (not key.service, key.service.lower(), -self._counts[key].lines))
         finder = RemedyFinder(self._catalog)
@@ -152,7 +152,7 @@ class SourceSurvey:
             with self._turns():
                 source = SourceSample(key.service, self._query(key), samples.get(key, ()))
                 finder.add(source)
-                listed.append(self._listed(key, source))
+                listed.append(self._describe(key, source))
 
         if left_out := len(self._counts) - len(keys):
             notes.append(f"Smaller sources that are not listed: {left_out}. Ask for more, or narrow the query.")
@@ -170,9 +170,9 @@ class SourceSurvey:
 
     def _count(self) -> int:
         """Count the lines of each source, and return the number of all."""
-        wanted = self._wanted
+        query = self._selection
         plan = encoded_plan(parser.parse_table(_TABLE).plan)
-        request = Tabulate(after=wanted.after, before=wanted.before, search=wanted.search, plan=plan)
+        request = Tabulate(after=query.after, before=query.before, search=query.search, plan=plan)
         with tabulate(self._client, request, self._timing, self._must_end) as answer:
             rows = self._client.scheduler.paced(answer.rows())
             for service, stored_format, *origins, lines, with_level, newest in rows:
@@ -192,21 +192,19 @@ class SourceSurvey:
             if time.monotonic() >= ends_s or self._must_end():
                 return
             group = keys[start : start + SAMPLES_AT_ONCE]
-            pages = self._client.scheduler.all(partial(self._newest, key) for key in group)
+            pages = self._client.scheduler.all(partial(self._newest_messages, key) for key in group)
             for key, messages in zip(group, pages, strict=True):
                 with self._turns():
                     lines = sampled_lines(messages, self._catalog)
                 yield key, lines
 
-    def _newest(self, key: _SourceKey) -> Sequence[Message]:
-        wanted = self._wanted
+    def _newest_messages(self, key: _SourceKey) -> Sequence[Message]:
+        query = self._selection
         condition = parser.parse(self._query(key), has_topics=self._terms.has_topics)
-        staged = staged_of(wanted.search)
+        staged = staged_of(query.search)
         search = encoded_search(combined([staged if staged.stages else staged.condition, condition]))
         before = ids.first_id(self._counts[key].newest_ms + 1)
-        newest = search_params.Query(
-            wanted.after, min(before, wanted.before or before), newest_first=True, search=search
-        )
+        newest = search_params.Query(query.after, min(before, query.before or before), newest_first=True, search=search)
         with DividedScan(self._client, newest.request(SAMPLE_LINES), Page, self._timing, wanted=SAMPLE_LINES) as scan:
             return paging.fill_page(scan, SAMPLE_LINES, self._must_end).entries
 
@@ -222,19 +220,20 @@ class SourceSurvey:
                 terms.append(f"-{name}={quoted('/')}*" if name in FILE_FIELDS[1:] else f"-{name}=*")
         return " ".join(terms)
 
-    def _listed(self, key: _SourceKey, source: SourceSample) -> ListedSource:
+    def _describe(self, key: _SourceKey, source: SourceSample) -> ListedSource:
+        """The entry of one source in the response, from its counts and its sample."""
         counts = self._counts[key]
         lines = source.lines
-        name = _most_common(line.reading.format for line in lines)
-        read = [line for line in lines if line.reading.fields.get(FORMAT_FIELD) == name]
-        # Before the sample, the format has not applied if it has read a clearly smaller share of all lines.
-        is_rarer = counts.formats[name] * len(lines) < USUAL_SHARE * len(read) * counts.lines
-        is_late = is_rarer or any(line.stored_fields.get(FORMAT_FIELD) != name for line in read)
-        misread = [line for line in read if line.reading.has_time and not line.was_dated]
-        if name and read and not misread:
+        format_name = _most_common(line.reading.format for line in lines)
+        parsed = [line for line in lines if line.reading.fields.get(FORMAT_FIELD) == format_name]
+        # If the format's share of all lines is clearly below its share of the sample, older lines lack it.
+        is_rarer = counts.formats[format_name] * len(lines) < USUAL_SHARE * len(parsed) * counts.lines
+        has_unparsed_history = is_rarer or any(line.stored_fields.get(FORMAT_FIELD) != format_name for line in parsed)
+        misread = [line for line in parsed if line.reading.has_time and not line.was_dated]
+        if format_name and parsed and not misread:
             older = [line for line in lines if FORMAT_FIELD not in line.stored_fields]
-            misread = older if has_wrong_boundaries(self._catalog.named(name), older) else []
-        dated = sum(line.was_dated for line in lines) - sum(line.was_dated for line in misdated_lines(lines))
+            misread = older if has_wrong_boundaries(self._catalog.named(format_name), older) else []
+        dated_count = sum(line.was_dated for line in lines) - sum(line.was_dated for line in misdated_lines(lines))
         return ListedSource(
             service=key.service or None,
             file=key.value if key.field in FILE_FIELDS else None,
@@ -244,16 +243,19 @@ class SourceSurvey:
             last_seen=ids.text_of_ms(counts.newest_ms),
             level_share=counts.with_level / counts.lines,
             sampled=len(lines),
-            time_share=dated / len(lines) if lines else None,
-            format=name,
+            time_share=dated_count / len(lines) if lines else None,
+            format=format_name,
             remedy=zone_remedy(source) or self._service_remedy(key, source),
-            older_query=format_query(source.query, name) if name and is_late else "",
-            older_command=again_command(misread[0]) if is_late and misread else "",
+            older_query=format_query(source.query, format_name) if format_name and has_unparsed_history else "",
+            older_command=again_command(misread[0]) if has_unparsed_history and misread else "",
             lacks=[] if key.service.startswith("threefold-") else lacking_parts(lines),  # Our reports need no format.
         )
 
     def _service_remedy(self, key: _SourceKey, source: SourceSample) -> Remedy | None:
-        """Of the sources of one file, only that with the newest line gets it, so it goes away once it is applied."""
+        """The remedy for a file or container whose lines are split among services.
+
+        Only its source with the newest line gets the remedy, so that it disappears once it is applied.
+        """
         if not key.field:
             return None
         siblings = [other for other in self._counts if other.value == key.value]
@@ -265,10 +267,10 @@ class SourceSurvey:
         return Turns(self._client.scheduler, lambda: False)
 
 
-def _with_remedy(source: ListedSource, of_format: Remedy | None) -> ListedSource:
-    """An important remedy at the sender comes before one by a format."""
-    is_kept = not of_format or (source.remedy and source.remedy.is_important)
-    return source if is_kept else replace(source, remedy=of_format)
+def _with_remedy(source: ListedSource, format_remedy: Remedy | None) -> ListedSource:
+    """Give a source the remedy by a format, unless it already has an important remedy for its sender."""
+    is_kept = not format_remedy or (source.remedy and source.remedy.is_important)
+    return source if is_kept else replace(source, remedy=format_remedy)
 
 
 def _key_of(service: str | None, origins: Sequence[Any]) -> _SourceKey:
@@ -278,7 +280,7 @@ def _key_of(service: str | None, origins: Sequence[Any]) -> _SourceKey:
     return _SourceKey(service or "", "", "")
 
 
-def _fair_choice(counts: dict[_SourceKey, _SourceCounts], top: int) -> list[_SourceKey]:
+def _round_robin_by_service(counts: dict[_SourceKey, _SourceCounts], top: int) -> list[_SourceKey]:
     """The largest source of each service, then the second largest, and so on. Many files thus hide no service."""
     seen = Counter[str]()
     ranks = {}

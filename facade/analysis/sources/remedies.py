@@ -69,7 +69,10 @@ class _Improvement(NamedTuple):
 
     @property
     def is_important(self) -> bool:
-        """More fields are not, and neither is a time alone: without it, a live line has that of its arrival."""
+        """True if the line gains a level, or turns out to be a warning or worse.
+
+        New fields are less important, and so is a timestamp: without one, a live line has its time of arrival.
+        """
         reveals_problem = self.reading.level in PROBLEM_LEVELS and self.line.level not in PROBLEM_LEVELS
         return self.gain.level or reveals_problem
 
@@ -90,23 +93,31 @@ class RemedyFinder:
         self._catalog = catalog
         self._detecting = None if catalog.detects else FormatChoice(FormatCatalog(catalog.configured, detects=True))
         self._tables: dict[str, FormatDescription] = {}  # the proposed ones by name, without their services
-        self._owners: dict[str, str] = {}  # by service, the name of its proposed table
-        self._found: list[tuple[Remedy | None, str]] = []  # each with the name of its table
+        self._table_by_service: dict[str, str] = {}  # by service, the name of its proposed table
+        self._remedies: list[tuple[Remedy | None, str]] = []  # each with the name of its table
 
     def add(self, source: SourceSample) -> None:
-        self._found.append(self._setting(source) or self._format(source) or self._description(source) or (None, ""))
+        self._remedies.append(
+            self._detection_remedy(source)
+            or self._existing_format_remedy(source)
+            or self._new_format_remedy(source)
+            or (None, "")
+        )
 
     def remedies(self) -> Iterator[Remedy | None]:
         """The remedy of each added source. Those that share a table have the same `config`."""
-        for remedy, table in self._found:
+        for remedy, table in self._remedies:
             if remedy and table:
-                services = tuple(glob.escape(service) for service, owner in self._owners.items() if owner == table)
+                services = tuple(
+                    glob.escape(service) for service, owner in self._table_by_service.items() if owner == table
+                )
                 description = msgspec.structs.replace(self._tables[table], services=services)
                 yield msgspec.structs.replace(remedy, config=_toml(table, description))
             else:
                 yield remedy
 
-    def _setting(self, source: SourceSample) -> tuple[Remedy, str] | None:
+    def _detection_remedy(self, source: SourceSample) -> tuple[Remedy, str] | None:
+        """The advice to turn on `detect_formats`, if that improves the sample. It needs no table, so that is ""."""
         improvements = _improvements(source.lines, self._detecting) if self._detecting else []
         if not self._detecting or not improvements:
             return None
@@ -114,17 +125,17 @@ class RemedyFinder:
         advice = f"With detect_formats, the format {name} {_summary(improvements, source)}."
         return _remedy("setting", advice, SETTING, self._detecting.catalog.named(name), source, improvements), ""
 
-    def _format(self, source: SourceSample) -> tuple[Remedy, str] | None:
-        """A built-in or configured format that needs only to be named."""
-        unread = [line for line in source.lines if FORMAT_FIELD not in line.reading.fields]
-        tried = unread[:: max(1, len(unread) // TRIED_LINES)][:TRIED_LINES]
+    def _existing_format_remedy(self, source: SourceSample) -> tuple[Remedy, str] | None:
+        """The advice to use a built-in or configured format, and the name of its new table in `[formats]`, if any."""
+        unparsed = [line for line in source.lines if FORMAT_FIELD not in line.reading.fields]
+        tried = unparsed[:: max(1, len(unparsed) // TRIED_LINES)][:TRIED_LINES]
         scores = Counter[CompiledFormat]()
         for line in tried:
             for candidate in fitting_formats(self._catalog, line.text):
                 scores[candidate] += _score(self._evidence(candidate, [line]))
-        results = [(each, self._evidence(each, unread)) for each, _ in (+scores).most_common(TRIED_FORMATS)]
+        results = [(each, self._evidence(each, unparsed)) for each, _ in (+scores).most_common(TRIED_FORMATS)]
         results = [result for result in results if len(result[1]) >= LEAST_SHARE * len(source.lines)]
-        results = results or list(self._joining_formats(source))
+        results = results or list(self._multiline_formats(source))
         if not results:
             return None
         best, improvements = max(results, key=lambda result: _score(result[1]))
@@ -132,14 +143,14 @@ class RemedyFinder:
         advice = f"The format {best.name} {_summary(improvements, source)}."
         table = ""
         if best.name in self._catalog.configured:
-            if self._is_free(source.service, best.name):
+            if self._can_assign(source.service, best.name):
                 advice += f" Add {toml_string(glob.escape(source.service))} to `services` in its table."
             else:
                 advice += self._naming_advice(source, best.name)
-        elif self._is_free(source.service, best.name):
+        elif self._can_assign(source.service, best.name):
             table = best.name
             self._tables[table] = FormatDescription(base=table if builtins()[table].needs_detection else "")
-            self._owners[source.service] = table
+            self._table_by_service[source.service] = table
         else:
             advice += self._naming_advice(source, best.name)
         return _remedy("format", advice, "", best, source, improvements), table
@@ -149,7 +160,7 @@ class RemedyFinder:
         improvements = _improvements(lines, FormatChoice(self._catalog, candidate))
         return [each for each in improvements if each.gain.identifies_format and not each.is_trivial]
 
-    def _joining_formats(self, source: SourceSample) -> Iterator[tuple[CompiledFormat, list[_Improvement]]]:
+    def _multiline_formats(self, source: SourceSample) -> Iterator[tuple[CompiledFormat, list[_Improvement]]]:
         """The built-in formats that find more in records of several lines, which were stored line by line."""
         lines = source.lines
         if all(line.reading.has_time or line.has_level or line.reading.format != PLAIN_TEXT for line in lines):
@@ -173,50 +184,55 @@ class RemedyFinder:
             if _score(improvements) > _score(_improvements(first_lines, formats)):
                 yield candidate, improvements
 
-    def _description(self, source: SourceSample) -> tuple[Remedy, str] | None:
+    def _new_format_remedy(self, source: SourceSample) -> tuple[Remedy, str] | None:
+        """A drafted format for plain lines that lack a level or a time, and the name of its table in `[formats]`."""
         plain = [line for line in source.lines if line.reading.format == PLAIN_TEXT]
-        lacking = [line for line in plain if not (line.has_level and line.has_time)]
-        least = max(LEAST_SHARE * len(source.lines), 1)
-        if len(lacking) < least:
+        incomplete = [line for line in plain if not (line.has_level and line.has_time)]
+        min_lines = max(LEAST_SHARE * len(source.lines), 1)
+        if len(incomplete) < min_lines:
             return None
         results = []
-        for draft in drafts([line.text for line in lacking], [line.text for line in plain]):
+        for draft in drafts([line.text for line in incomplete], [line.text for line in plain]):
             try:
                 candidate = CompiledFormat(self._name_for(source.service, draft), draft)
-            except ValueError:  # The signs between the words of a line may be no valid template.
+            except ValueError:  # The characters between the words of a line may be no valid template.
                 continue
             formats = FormatChoice(self._catalog, candidate)
             if any(_hides_problem(line, formats) for line in plain):
                 continue
-            improvements = _improvements(lacking, formats)
-            if len(improvements) >= least and 2 * len(improvements) > len(lacking):
+            improvements = _improvements(incomplete, formats)
+            if len(improvements) >= min_lines and 2 * len(improvements) > len(incomplete):
                 results.append((candidate, improvements))
         if not results:
             return None
-        most = max(len(improvements) for _, improvements in results)
-        results = [result for result in results if len(result[1]) == most]
+        max_improved = max(len(improvements) for _, improvements in results)
+        results = [result for result in results if len(result[1]) == max_improved]
         best, improvements = min(results, key=lambda result: _distance_ms(*result))
 
         advice = f"This start of a description {_summary(improvements, source)}."
-        if not best.description.time and not any(line.has_time for line in lacking):
+        if not best.description.time and not any(line.has_time for line in incomplete):
             advice += " It finds no time. If the lines show one, put <time> into `pattern`, and its layout into `time`."
         if len(results) > 1:
             advice += " Check the order of day, month and year in `time`, which these lines do not show."
         self._tables[best.name] = best.description
-        if self._is_free(source.service, best.name):
-            self._owners[source.service] = best.name
+        if self._can_assign(source.service, best.name):
+            self._table_by_service[source.service] = best.name
         else:
             advice += self._naming_advice(source, best.name)
         return _remedy("description", advice, "", best, source, improvements), best.name
 
-    def _is_free(self, service: str, table: str) -> bool:
+    def _can_assign(self, service: str, table: str) -> bool:
         """True if a table can list a service, because no other one applies to it."""
         is_valid = service and len(glob.escape(service)) <= SERVICE_CHARACTERS
-        return bool(is_valid) and not self._catalog.of_service(service) and self._owners.get(service, table) == table
+        return (
+            bool(is_valid)
+            and not self._catalog.of_service(service)
+            and self._table_by_service.get(service, table) == table
+        )
 
     def _naming_advice(self, source: SourceSample, name: str) -> str:
         configured = self._catalog.of_service(source.service)
-        other = configured.name if configured else self._owners.get(source.service)
+        other = configured.name if configured else self._table_by_service.get(source.service)
         reason = f"The service has the format {other}" if other else "No service can select these lines"
         return f" {reason}, so name this one where they are sent: --format {shlex.quote(name)}, or ?parse={name}."
 
@@ -362,4 +378,8 @@ def _toml(name: str, description: FormatDescription) -> str:
 def toml_string(text: str) -> str:
     """A string of TOML in which all unprintable characters are escaped, so that it can be copied from a terminal."""
     escaped = text.replace("\\", "\\\\").replace('"', '\\"')
-    return '"' + "".join(sign if sign.isprintable() else f"\\U{ord(sign):08x}" for sign in escaped) + '"'
+    return (
+        '"'
+        + "".join(character if character.isprintable() else f"\\U{ord(character):08x}" for character in escaped)
+        + '"'
+    )

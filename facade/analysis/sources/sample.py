@@ -105,7 +105,10 @@ def sampled_lines(messages: Sequence[Message], catalog: FormatCatalog) -> list[S
 
 
 def _future_shift(line: SampledLine, formats: FormatChoice) -> ZoneShift | None:
-    """A time in the future needs no note, whoever has sent it: it is kept as a field, beside the time of arrival."""
+    """The time zone error that explains a line's timestamp in the future; None if there is none.
+
+    Such a line is stored at its time of arrival, with its own timestamp in the field `time`.
+    """
     kept_ns = line.stored_fields.get("time")
     if type(kept_ns) is not int or not 0 < kept_ns < 2**63:
         return None

@@ -31,7 +31,7 @@ _DATE_IN_PATH = re.compile(r"(?<!\d)20\d\d(?:[-_./]?\d\d){1,5}(?!\d)")
 
 
 def misdated_lines(lines: Sequence[SampledLine]) -> list[SampledLine]:
-    """The dated lines of a machine whose newest ones are off by a zone's offset. One right line ends that."""
+    """The dated lines of the first host whose newest LEAST_SHIFTED ones have the same time zone error; else empty."""
     by_host = defaultdict[object, list[SampledLine]](list)
     for line in lines:
         if line.has_time or line.shift:
@@ -44,6 +44,7 @@ def misdated_lines(lines: Sequence[SampledLine]) -> list[SampledLine]:
 
 
 def zone_remedy(source: SourceSample) -> Remedy | None:
+    """The advice to set the sender's time zone, if the sample has misdated lines."""
     line = next(iter(misdated_lines(source.lines)), None)
     if not line or not line.shift:
         return None

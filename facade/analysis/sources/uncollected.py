@@ -45,10 +45,10 @@ class _DiscoveryReport(Struct):
 
 
 def find_uncollected(
-    services: QueryServices, wanted: search_params.Query, timing: Timing, must_end: Callable[[], bool]
+    services: QueryServices, query: search_params.Query, timing: Timing, must_end: Callable[[], bool]
 ) -> tuple[list[UncollectedLog], list[str]]:
-    """The logs in each host's latest report, and notes about what is left out. Only the topics of `wanted` apply."""
-    topics = {name: value for name, value in wanted.sent.items() if name == "topic"}
+    """The logs in each host's latest report, and notes about what is left out. Only the topics of `query` apply."""
+    topics = {name: value for name, value in query.sent.items() if name == "topic"}
     reports = search_params.parse({**topics, **_REPORTS}, has_topics=services.has_topics)
     request = Tabulate(after=reports.after, search=reports.search, plan=encoded_plan(parser.parse_table(_TABLE).plan))
     logs: list[UncollectedLog] = []
@@ -64,7 +64,7 @@ def find_uncollected(
             listed = sorted(report.logs[: MOST_LOGS - len(logs)], key=lambda log: log.file)
             unlisted += report.more + len(report.logs) - len(listed)
             for log in listed:
-                pattern = "".join(sign if sign.isprintable() else "?" for sign in log.pattern)
+                pattern = "".join(character if character.isprintable() else "?" for character in log.pattern)
                 command = f"sudo threefold setup --yes --add {shlex.quote(pattern)}" if report.is_set_up else ""
                 logs.append(UncollectedLog(str(host or ""), log.file, pattern, command))
     notes = []

@@ -84,11 +84,11 @@ def _without_topic(request: falcon.Request) -> query_string.Parameters:
     The handler appends the attributes of a record to its URL, beginning with `name`. This returns the parameters with
     only the record's `topic`, and changes `request.params` so that it has only that of the URL.
     """
-    of_url, _, of_record = f"&{request.query_string}".partition("&name=")
+    url_query, _, record_query = f"&{request.query_string}".partition("&name=")
     record_params = {name: value for name, value in request.params.items() if name != "topic"}
     request_params = cast("dict[str, str | list[str]]", request.params)
     request_params.pop("topic", None)
-    for params, encoded in ((request_params, of_url), (record_params, of_record)):
+    for params, encoded in ((request_params, url_query), (record_params, record_query)):
         topic = parse_query_string(encoded, keep_blank=True).get("topic")
         if topic is not None:
             params["topic"] = topic

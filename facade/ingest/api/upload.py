@@ -24,8 +24,8 @@ from facade.peer import PEER
 TENANT_HEADER = "X-Scope-OrgID"  # the tenant of Loki, which its shippers have a setting for
 DROPPED_HEADER = "X-Dropped-Records"
 SYSLOG_NG = ("host", "program", "facility", "level")  # by default it sends these as headers, such as X-Syslog-Level
-# The WSGI keys in which a repeat equals its original. Request ids and traces differ between attempts.
-_SOURCE = (
+# The WSGI keys that are equal in a request and its retry. Request ids and traces differ between attempts.
+_RETRY_IDENTITY_KEYS = (
     *("REMOTE_ADDR", "HTTP_X_FORWARDED_FOR", "HTTP_USER_AGENT"),
     *("PATH_INFO", "QUERY_STRING", "CONTENT_TYPE", "HTTP_X_SCOPE_ORGID"),
     *(f"HTTP_X_SYSLOG_{name.upper()}" for name in SYSLOG_NG),
@@ -147,7 +147,7 @@ def _producer(services: IngestServices, request: falcon.Request) -> Producer:
     topic_of = _TopicChoice(services.topics, request).topic
     if not context.route.serves_shipper(request.query_string):
         return Producer(context.client, topic_of, context.timing)
-    source = (context.topics, *map(request.env.get, _SOURCE))
+    source = (context.topics, *map(request.env.get, _RETRY_IDENTITY_KEYS))
     return Producer(context.client, topic_of, context.timing, request.env.get(PEER), source)
 
 

@@ -71,7 +71,7 @@ class HintFinder:
 
     def check(self, named: Collection[str] = (), *, counts_bytes: bool = False) -> None:
         """Add the warnings. `named` has the labels that are read after the last stage, as by `by` or `unwrap`."""
-        readings = [reading for reading in dict.fromkeys(self._readings(named)) if _may_be_inside(reading)]
+        readings = [reading for reading in dict.fromkeys(self._readings(named)) if _may_be_only_in_line(reading)]
         self._check_pushed([reading for reading in readings if not reading.stages])
         self._check_pushed([reading for reading in readings if reading.stages])
         self._check_collected_line(counts_bytes=counts_bytes)
@@ -82,7 +82,7 @@ class HintFinder:
         stages = self._query.stages
         yield from (PushReading(Asked.STREAM_LABEL, matcher.label) for matcher in self._query.selector)
         for index, stage in enumerate(stages):
-            yield from (PushReading.after(stages[:index], Asked.LABEL, name) for name in _read_by(stage))
+            yield from (PushReading.after(stages[:index], Asked.LABEL, name) for name in _labels_read_by(stage))
         for name in sorted(named):
             if name != "level" or DETECTED_LEVEL not in named:  # Explore asks for both, and needs only one.
                 yield PushReading.after(stages, Asked.LABEL, name)
@@ -93,20 +93,21 @@ class HintFinder:
             return
         selected = []
         for matcher in self._query.selector:
-            is_inside = _is_inside(PushReading(Asked.STREAM_LABEL, matcher.label))
+            only_in_line = _is_only_in_line(PushReading(Asked.STREAM_LABEL, matcher.label))
             by_field = filters.label_condition(matcher, lambda name: Label(name).subject)
-            selected.append(Or((self._selected(matcher), And((is_inside, by_field)))))
-        condition = And((IS_PUSHED, Or(tuple(map(_is_inside, readings))), *selected))
+            selected.append(Or((self._selected(matcher), And((only_in_line, by_field)))))
+        condition = And((IS_PUSHED, Or(tuple(map(_is_only_in_line, readings))), *selected))
         sample = self._sample(condition, is_likely=bool(readings[0].stages))
         for reading in readings:
-            having = [message for message in sample if message.satisfies(_is_inside(reading))]
+            with_field = [message for message in sample if message.satisfies(_is_only_in_line(reading))]
             # Only the parsers run here, because their time is linear and other stages do not make this label.
             parsers = tuple(stage for stage in reading.stages if isinstance(stage, FieldParser))
             parsed = PushReading(reading.asked, reading.label, tuple(dict.fromkeys(parsers)))
-            if having and not any(parsed.of_entry(message.pushed) for message in self._source.paced(having)):
+            if with_field and not any(parsed.of_entry(message.pushed) for message in self._source.paced(with_field)):
                 self._warn(NEEDS_PARSER.format(reading.label))
 
     def _check_collected_line(self, *, counts_bytes: bool) -> None:
+        """Warn if the query measures or parses collected JSON lines, whose original text is not stored."""
         stages = self._query.stages
         unformatted = tuple(takewhile(lambda stage: not isinstance(stage, LineFormat), stages))
         reads_line = TextParser in map(type, unformatted) or (counts_bytes and unformatted == stages)
@@ -114,6 +115,7 @@ class HintFinder:
             self._warn(REBUILT if self._source.origin is Origin.PREFERRED else ONLY_MESSAGE)
 
     def _check_collected_errors(self) -> None:
+        """Warn if a filter on `__error__` drops all sampled collected lines, or expects errors that they never have."""
         stages = self._query.stages
         tests = (test for stage in stages if isinstance(stage, LabelFilter) for test in filters.tests_in(stage))
         matchers = [test for test in tests if isinstance(test, LabelMatcher) and test.label == ERROR]
@@ -153,7 +155,7 @@ class HintFinder:
             self._source.hints.append(hint)
 
 
-def _may_be_inside(reading: PushReading) -> bool:
+def _may_be_only_in_line(reading: PushReading) -> bool:
     """False for a label that every line has, that a stage makes or removes by name, or that a formatted line gives."""
     if reading.label in (*DEFAULTS, *ERROR_LABELS) or LineFormat in map(type, reading.stages):
         return False
@@ -161,20 +163,20 @@ def _may_be_inside(reading: PushReading) -> bool:
     return all(isinstance(stage, FieldParser) and not stage.paths for stage in changing)
 
 
-def _is_inside(reading: PushReading) -> Condition:
+def _is_only_in_line(reading: PushReading) -> Condition:
     """A pushed record has a field for the label of a reading, but was sent without that label."""
     field = Label(reading.label).subject
     return And((Contains(field, ""), Not(Contains(either(field, PushReading(reading.asked, reading.label)), ""))))
 
 
-def _read_by(stage: PipelineStage) -> Iterable[str]:
+def _labels_read_by(stage: PipelineStage) -> Iterable[str]:
     """The labels that a stage reads."""
     match stage:
         case LineFormat(template):
             return [part.label for part in template if isinstance(part, Placeholder) and part.label]
         case LabelFormat(assignments):
             templates = ((Placeholder(value),) if isinstance(value, str) else value for _, value in assignments)
-            return [name for template in templates for name in _read_by(LineFormat(template))]
+            return [name for template in templates for name in _labels_read_by(LineFormat(template))]
         case Keep(choices):
             return names_in(choices)
     return [test.label for test in filters.tests_in(stage)] if isinstance(stage, LabelFilter) else ()

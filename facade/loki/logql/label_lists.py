@@ -69,16 +69,18 @@ def streams(source: LogSource, queries: Iterable[LogQuery], after: str, before: 
     """The labels of each stream that any of the queries selects."""
     selections = [source.pipeline(query).translation.query for query in source.paced(queries)]
     label_sets = set[tuple[tuple[str, str], ...]]()
-    for kind, listed in _kinds(source):
+    for kind, label_names in _kinds(source):
         # A row has a column for each label of other records, and a last one with a pushed stream as JSON.
-        subjects = [either(Label.named(name, source.origin).subject, PushReading(Asked.NOTHING)) for name in listed]
+        subjects = [
+            either(Label.named(name, source.origin).subject, PushReading(Asked.NOTHING)) for name in label_names
+        ]
         subjects.append(either(NO_LABEL, PushReading(Asked.STREAM)))
         searches = (_search(selected, kind) for selected in selections)
-        for *of_others, of_pushed in source.paced(_distinct(source, subjects, searches, after, before)):
-            if of_pushed:
-                labels = json.loads(of_pushed)
+        for *label_values, pushed_json in source.paced(_distinct(source, subjects, searches, after, before)):
+            if pushed_json:
+                labels = json.loads(pushed_json)
             else:
-                labels = {name: value for name, value in zip(listed, of_others, strict=True) if value}
+                labels = {name: value for name, value in zip(label_names, label_values, strict=True) if value}
             label_sets.add(tuple(labels.items()))
     return list(map(dict, sorted(label_sets)))
 

@@ -117,13 +117,13 @@ class Translation:
         self._sources: dict[str, Source] = dict.fromkeys(ERROR_LABELS, Derived.ABSENT)  # of the changed labels
         self._kept: set[str] | None = None  # after `keep`, the unchanged labels that still exist
         self._named: list[str] = []
-        self._remover = ""  # the stage that has removed labels, which a parser could not restore
+        self._removing_stage = ""  # the stage that has removed labels, which a parser could not restore
         self._parsers: set[str] = set()
         self._is_line_ingested = True  # ingestion has parsed what is now the line
         self._stages: list[Extract] = []
         self._conditions: list[list[Condition]] = [[]]  # before the first of `_stages`, and after each
 
-        if sum(map(_size, (*log.selector, *log.stages))) > TERMS:
+        if sum(map(_term_count, (*log.selector, *log.stages))) > TERMS:
             raise RequestError(f'a log query is over the limit of {TERMS} filters and stages; join some: |~ "a|b|c"')
         self._select(log.selector)
         self._add_stages(log.stages)
@@ -153,7 +153,7 @@ class Translation:
         return self._with_reading(self.source(label), PushReading.after(self._all_stages, asked, label))
 
     def line_subject(self) -> str | None:
-        """The same for the line."""
+        """The subject of the line after the last stage; None if only the facade can compute it."""
         if isinstance(self._line, Derived):
             return None
         stored = self._line if isinstance(self._line, str) else whole_line(self.origin)
@@ -227,7 +227,7 @@ class Translation:
         for index, stage in enumerate(stages):
             if not isinstance(stage, LineFilter | LabelFilter):
                 self._transform(stage)
-            elif isinstance(stage, LabelMatcher) and self._means_the_same(stage, stages[:index]):
+            elif isinstance(stage, LabelMatcher) and self._applies_to_both_kinds(stage, stages[:index]):
                 self._filter_both_kinds(stage)
             else:
                 self._filter(stage if isinstance(stage, LineFilter) else self._with_text_fallback(stage))
@@ -237,7 +237,7 @@ class Translation:
             passes = Contains(either(NO_LABEL, PushReading(Asked.PASSES, stages=stages)), "")
             self._conditions[0].append(Or((Not(IS_PUSHED), passes)))
 
-    def _means_the_same(self, matcher: LabelMatcher, earlier: tuple[PipelineStage, ...]) -> bool:
+    def _applies_to_both_kinds(self, matcher: LabelMatcher, earlier: tuple[PipelineStage, ...]) -> bool:
         """True if a filter tests a label as it is stored, and does so alike for both kinds of records."""
         label = matcher.label
         if PushReading.after(earlier, Asked.LABEL, label).stages:  # An earlier stage may change it in pushed records.
@@ -307,10 +307,10 @@ class Translation:
         reason = "lines that did not come through Loki's API were parsed when they were stored"
         if not self._is_line_ingested:
             self.refusal = f"`{parser.kind}` after `line_format`", f"{reason}; use regexp or pattern"
-        elif self._remover and not parser.paths:
+        elif self._removing_stage and not parser.paths:
             self.refusal = (
-                f"`{parser.kind}` after `{self._remover}`",
-                f"{reason}; write | {parser.kind} | {self._remover} …",
+                f"`{parser.kind}` after `{self._removing_stage}`",
+                f"{reason}; write | {parser.kind} | {self._removing_stage} …",
             )
         self._parsers.add(parser.kind)
         if parser.kind == "json" and self.origin is Origin.PREFERRED:
@@ -327,7 +327,7 @@ class Translation:
         return any(extracted_name(subject) in stage.names for stage in self._stages)
 
     def _extract(self, parser: TextParser) -> None:
-        """On the nodes, a stage overwrites the subjects of its labels in the lines that fit it."""
+        """Translate `pattern` or `regexp` to an Extract stage, which overwrites its labels in the lines that fit."""
         line = self._line if isinstance(self._line, str) else whole_line(self.origin)
         stage = extraction.stage_of(parser, either(line, PushReading(Asked.NOTHING)))
         self._named += stage.names
@@ -352,14 +352,14 @@ class Translation:
         """One assignment of `label_format`: `value` is a template, or the name of a label that is renamed."""
         if isinstance(value, str):
             # In a line without the old label, the new one keeps the value that it had.
-            renamed = self._first_of(self.source(value), self.source(label))
+            renamed = self._coalesce(self.source(value), self.source(label))
             self._sources[value] = Derived.ABSENT
             self._sources[label] = renamed
         else:
             self._sources[label] = self._source_of_template(value)
         self._named.append(label)
 
-    def _first_of(self, preferred: Source, other: Source) -> Source:
+    def _coalesce(self, preferred: Source, other: Source) -> Source:
         """The source of a value that comes from `other` in the lines where `preferred` has none."""
         if preferred is Derived.ABSENT:
             return other
@@ -393,7 +393,7 @@ class Translation:
         self._choose_by_value(choices)
         self._sources |= {label: Derived.ABSENT for label in choices if isinstance(label, str)}
         if any(choice not in ERROR_LABELS for choice in choices):
-            self._remover = "drop"
+            self._removing_stage = "drop"
 
     def _keep(self, choices: tuple[str | LabelMatcher, ...]) -> None:
         self._choose_by_value(choices)
@@ -401,7 +401,7 @@ class Translation:
         self._kept = set(labels) if self._kept is None else self._kept.intersection(labels)
         self._sources = {label: source for label, source in self._sources.items() if label in (*labels, ERROR)}
         self._named += labels
-        self._remover = "keep"
+        self._removing_stage = "keep"
 
     def _choose_by_value(self, choices: tuple[str | LabelMatcher, ...]) -> None:
         """A label that `drop` or `keep` chooses by its value stays only in some lines."""
@@ -410,13 +410,13 @@ class Translation:
                 self._sources[choice.label] = Derived.FORMATTED
 
 
-def _size(stage: PipelineStage) -> int:
+def _term_count(stage: PipelineStage) -> int:
     """What a stage counts towards the limit on terms, which is that of any search."""
     match stage:
         case LineFilter(values=values):
             return len(values)
         case FilterGroup(operands=operands):
-            return sum(map(_size, operands))
+            return sum(map(_term_count, operands))
         case Drop(choices) | Keep(choices):
             return 1 + sum(isinstance(choice, LabelMatcher) for choice in choices)
     return 1

@@ -51,15 +51,15 @@ class SearchOutcome(NamedTuple):
 
 
 def for_search(
-    services: QueryServices, wanted: search_params.Query, outcome: SearchOutcome, must_end: Callable[[], bool]
+    services: QueryServices, query: search_params.Query, outcome: SearchOutcome, must_end: Callable[[], bool]
 ) -> Findings:
-    findings = _mistakes(services, wanted, outcome, must_end) or _omissions(services, wanted, outcome, must_end)
-    return _with_suggestion(services, wanted.sent or wanted.given, outcome, findings, must_end)
+    findings = _mistakes(services, query, outcome, must_end) or _omissions(services, query, outcome, must_end)
+    return _with_suggestion(services, query.sent or query.given, outcome, findings, must_end)
 
 
-def for_poll(services: QueryServices, wanted: search_params.Query) -> Findings:
+def for_poll(services: QueryServices, query: search_params.Query) -> Findings:
     """Only the findings that cost no request, for a reader that may ask often."""
-    return suggestions.for_spelling(services, query_string.as_list(wanted.given.get("q", []))) or for_text(wanted)
+    return suggestions.for_spelling(services, query_string.as_list(query.given.get("q", []))) or for_text(query)
 
 
 def for_count(
@@ -71,15 +71,15 @@ def for_count(
     *,
     must_end: Callable[[], bool],
 ) -> Findings:
-    wanted = question.messages
-    findings = _mistakes(services, wanted, outcome, must_end)
+    query = question.messages
+    findings = _mistakes(services, query, outcome, must_end)
     field = question.request.of  # the numeric field of the statistics
     if field and outcome.has_matches:
         if not findings and not outcome.is_readable:
-            findings = unreadable.for_statistics(services.client, wanted, field, must_end, outcome.end)
+            findings = unreadable.for_statistics(services.client, query, field, must_end, outcome.end)
         if not findings and not outcome.end and not any(step.stats for step in answer.counts):
             findings = [NoNumbers(field)]
-    findings = findings or _omissions(services, wanted, outcome, must_end)
+    findings = findings or _omissions(services, query, outcome, must_end)
     lacks_values = _lacks_values(question, answer)
     return _with_suggestion(services, parameters, outcome, findings, must_end, lacks_values=lacks_values)
 
@@ -87,13 +87,13 @@ def for_count(
 def for_table(
     services: QueryServices,
     parameters: query_string.Parameters,
-    wanted: search_params.Query,
+    query: search_params.Query,
     plan: Plan,
     answer: Answer,
     *,
     must_end: Callable[[], bool],
 ) -> Findings:
-    findings = for_plan(services, wanted, plan, answer, must_end)
+    findings = for_plan(services, query, plan, answer, must_end)
     step = str(parameters.get("step") or "all")
     if not findings and step != "all" and search_params.step(step) != plan.step_ms:
         findings = [Ambiguity(Pitfall.IGNORED_STEP, step)]
@@ -108,44 +108,44 @@ def for_table(
 
 
 def for_plan(
-    services: QueryServices, wanted: search_params.Query, plan: Plan, answer: Answer, must_end: Callable[[], bool]
+    services: QueryServices, query: search_params.Query, plan: Plan, answer: Answer, must_end: Callable[[], bool]
 ) -> Findings:
     """The findings about a table, without a suggestion."""
-    wanted = replace(wanted, search=with_conditions_of(plan, wanted.search))
+    query = replace(query, search=with_conditions_of(plan, query.search))
     outcome = SearchOutcome(answer.messages > 0, None, bool(answer.is_readable), bool(answer.omits_nothing))
     caveats = answer.caveats
-    if findings := _mistakes(services, wanted, outcome, must_end):
+    if findings := _mistakes(services, query, outcome, must_end):
         return findings
     if caveats.unreadable:
         return [UnreadableExample(*caveats.unreadable)]
-    if outcome.has_matches and (findings := missing.field_of_plan(services, wanted, plan, must_end)):
+    if outcome.has_matches and (findings := missing.field_of_plan(services, query, plan, must_end)):
         return findings
     if caveats.skipped:
         return [SkippedValues(next(iter(caveats.skipped)), caveats)]
     if caveats.hint:
         return [StageWarning(caveats.hint)]
-    return for_stages(plan) or _omissions(services, wanted, outcome, must_end)
+    return for_stages(plan) or _omissions(services, query, outcome, must_end)
 
 
-def for_text(wanted: search_params.Query) -> Findings:
-    """What the parameters alone show."""
-    if "to" in wanted.given:
-        whole = range_of(wanted.given)
-        if ids.time_ms(whole.before) <= ids.time_ms(whole.after or ids.first_id(0)):
+def for_text(query: search_params.Query) -> Findings:
+    """The findings that need no search: a reversed time range, or an ambiguous query."""
+    if "to" in query.given:
+        time_range = range_of(query.given)
+        if ids.time_ms(time_range.before) <= ids.time_ms(time_range.after or ids.first_id(0)):
             return [Ambiguity(Pitfall.REVERSED_RANGE)]
-    ambiguity = screening.screen(wanted.search, *query_string.as_list(wanted.given.get("q", []))).ambiguity
+    ambiguity = screening.screen(query.search, *query_string.as_list(query.given.get("q", []))).ambiguity
     return [ambiguity] if ambiguity else []
 
 
 def for_names(
-    services: QueryServices, wanted: search_params.Query, must_end: Callable[[], bool], *, has_matches: bool
+    services: QueryServices, query: search_params.Query, must_end: Callable[[], bool], *, has_matches: bool
 ) -> Findings:
     """An unknown topic, or a field that no message has."""
-    suspicions = screening.screen(wanted.search, *query_string.as_list(wanted.given.get("q", [])))
+    suspicions = screening.screen(query.search, *query_string.as_list(query.given.get("q", [])))
     if suspicions.topics and (findings := missing.topic(services, suspicions.topics)):
         return findings
     names = suspicions.optional_fields if has_matches else suspicions.fields
-    return missing.field(services, wanted, names, FieldUse.CONDITION, must_end) if names else []
+    return missing.field(services, query, names, FieldUse.CONDITION, must_end) if names else []
 
 
 def for_stages(plan: Plan) -> Findings:
@@ -179,27 +179,25 @@ def _terms_on_stored_messages(plan: Plan) -> Iterator[Condition]:
 
 
 def _mistakes(
-    services: QueryServices, wanted: search_params.Query, outcome: SearchOutcome, must_end: Callable[[], bool]
+    services: QueryServices, query: search_params.Query, outcome: SearchOutcome, must_end: Callable[[], bool]
 ) -> Findings:
-    findings = for_text(wanted)
-    if not findings and not _is_in_the_middle(wanted.given, outcome):
-        findings = for_names(services, wanted, must_end, has_matches=outcome.has_matches)
+    """The findings of the first check that has any: of the query's text, its names, or the compared values."""
+    findings = for_text(query)
+    if not findings and not _is_middle_page(query.given, outcome):
+        findings = for_names(services, query, must_end, has_matches=outcome.has_matches)
     if not findings and not outcome.is_readable:
-        findings = unreadable.for_comparisons(services.client, wanted, must_end, outcome.end)
+        findings = unreadable.for_comparisons(services.client, query, must_end, outcome.end)
     return findings
 
 
 def _omissions(
-    services: QueryServices, wanted: search_params.Query, outcome: SearchOutcome, must_end: Callable[[], bool]
+    services: QueryServices, query: search_params.Query, outcome: SearchOutcome, must_end: Callable[[], bool]
 ) -> Findings:
-    is_ruled_out = outcome.omits_nothing and "after" not in wanted.given  # A cursor hides a part of the range.
-    if (
-        is_ruled_out
-        or _is_in_the_middle(wanted.given, outcome)
-        or not any(query_string.as_list(wanted.given.get("q", [])))
-    ):
+    """The findings about messages that the query excludes, but that its author probably wants."""
+    is_ruled_out = outcome.omits_nothing and "after" not in query.given  # A cursor hides a part of the range.
+    if is_ruled_out or _is_middle_page(query.given, outcome) or not any(query_string.as_list(query.given.get("q", []))):
         return []
-    return omissions.for_search(services.client, wanted, must_end, has_matches=outcome.has_matches, end=outcome.end)
+    return omissions.for_search(services.client, query, must_end, has_matches=outcome.has_matches, end=outcome.end)
 
 
 def _with_suggestion(
@@ -211,9 +209,10 @@ def _with_suggestion(
     *,
     lacks_values: bool = False,
 ) -> Findings:
+    """Replace the findings by a corrected query, if there is one."""
     texts = query_string.as_list(parameters.get("q", []))
     has_reason = findings or lacks_values or services.formats.configured or screening.may_need_suggestion(*texts)
-    if not has_reason or _is_in_the_middle(parameters, outcome):
+    if not has_reason or _is_middle_page(parameters, outcome):
         return findings
     is_partial = outcome.end or not {"after", "position", "since"}.isdisjoint(parameters)
     has_matches = None if is_partial and not outcome.has_matches else outcome.has_matches
@@ -222,18 +221,18 @@ def _with_suggestion(
     )
 
 
-def _is_in_the_middle(parameters: query_string.Parameters, outcome: SearchOutcome) -> bool:
+def _is_middle_page(parameters: query_string.Parameters, outcome: SearchOutcome) -> bool:
     """True for a response between the first and the last. Only those two get the checks of the whole range."""
     return bool(outcome.end) and "after" in parameters
 
 
 def _lacks_values(question: Question, answer: Counts) -> bool:
-    """True if no match has a field that they are grouped by, or if some lack one that has a derived form."""
+    """True if a grouping field is missing from all matches; for `service`, `host` and `level`, from any match."""
     messages = sum(step.messages for step in answer.counts)
     for index, name in enumerate(question.request.by[:1] or question.request.group):
         groups = (group for step in answer.counts for group in step.groups or ())
-        having = sum(group.messages for group in groups if group.values[index] is not None)
-        having += sum(sum(step.by.values()) for step in answer.counts if step.by)
-        if having < messages and (not having or name in ("service", "host", "level")):
+        with_value = sum(group.messages for group in groups if group.values[index] is not None)
+        with_value += sum(sum(step.by.values()) for step in answer.counts if step.by)
+        if with_value < messages and (not with_value or name in ("service", "host", "level")):
             return True
     return False

@@ -49,23 +49,23 @@ def correction(
 
     `lacks_field` says that no message has a field which the query names. For the others, see `suggestions.for_answer`.
     """
-    *others, text = query_string.as_list(parameters.get("q", ""))
+    *other_queries, text = query_string.as_list(parameters.get("q", ""))
     has_named_services = any(description.services for description in services.formats.configured.values())
     may_apply = lacks_field or has_named_services or "service" in text  # Otherwise the query is not parsed again.
     typed = unformatted(text, has_topics=services.has_topics, reads_stages=reads_stages) if may_apply else None
-    if not typed or any("|" in other for other in others):  # Their stages would come first.
+    if not typed or any("|" in other for other in other_queries):  # Their stages would come first.
         return None
     columns = (name for key in ("by", "group", "of") for name in str(parameters.get(key, "")).split(","))
     names = typed.names | {LEVEL_NAME if name == LEVEL else name for name in columns if name}
-    names -= {"service"}  # That one only selects the lines, so no format need be compiled for it.
+    names -= {"service"}  # The service only selects the lines, so no format need be compiled for it.
     is_for_all_services = not (typed.services or lacks_field)
-    if not names or (is_for_all_services and not (has_named_services and _level_tests(typed))):
+    if not names or (is_for_all_services and not (has_named_services and _level_conditions(typed))):
         return None
 
     looks_right = has_matches is not False and not lacks_field
-    checked = services.format_checks
+    cached_until_s = services.format_checks
     key = services.client.topics, repr([parameters.get(name) for name in ("q", "by", "group", "of", "from", "to")])
-    if looks_right and time.monotonic() < checked.get(key, 0.0):
+    if looks_right and time.monotonic() < cached_until_s.get(key, 0.0):
         return None
     log = StoredLog(services, range_of(parameters), must_end)
     if is_for_all_services:
@@ -75,51 +75,52 @@ def correction(
             suggestion = _suggestion(services, text, narrowed, line_format, LEVEL_NAME, reads_stages=reads_stages)
             return MissedServices(suggestion, services=list(missed))
     else:
-        for line_format in _candidates(services.formats, log, typed, names, lacks_field=lacks_field):
-            if name := _lacking_name(log, typed, line_format, names, looks_right=looks_right):
+        for line_format in _candidate_formats(services.formats, log, typed, names, lacks_field=lacks_field):
+            if name := _missing_field(log, typed, line_format, names, looks_right=looks_right):
                 suggestion = _suggestion(services, text, typed, line_format, name, reads_stages=reads_stages)
                 # Without a service, the format might also fit the lines of other programs.
                 return Correction(suggestion, may_run=has_matches is False and bool(typed.services))
-    if len(checked) >= KEPT_CHECKS:
-        checked.clear()
-    checked[key] = time.monotonic() + KEPT_S
+    if len(cached_until_s) >= KEPT_CHECKS:
+        cached_until_s.clear()
+    cached_until_s[key] = time.monotonic() + KEPT_S
     return None
 
 
-def _level_tests(typed: UnformattedQuery) -> list[str]:
-    return [each.text for each in typed.conjuncts if each.names == {LEVEL_NAME}]
+def _level_conditions(typed: UnformattedQuery) -> list[str]:
+    return [conjunct.text for conjunct in typed.conjuncts if conjunct.names == {LEVEL_NAME}]
 
 
 def _missed_services(catalog: FormatCatalog, log: StoredLog, typed: UnformattedQuery) -> dict[str, CompiledFormat]:
     """The services with a line that matches only by the level which their configured format gives."""
-    test = " ".join(_level_tests(typed))
-    formats = [(service, each) for service in log.service_names() if (each := catalog.of_service(service))]
+    test = " ".join(_level_conditions(typed))
+    formats = [(service, configured) for service in log.service_names() if (configured := catalog.of_service(service))]
     missed = {}
     for service, line_format in formats[:MOST_SEARCHES]:
-        selection = typed.of_service(service).selection(_given(line_format, typed.names, may_be_pairs=True))
-        unread = f"{selection} -{FORMAT_FIELD}={quotes.phrase(line_format.name)}"
-        if log.finds(f"{MARK}{unread} -({test}) | {format_stage(line_format.name)} | where {test}"):
+        selection = typed.of_service(service).selection(_extracted_names(line_format, typed.names, may_be_pairs=True))
+        unparsed_lines = f"{selection} -{FORMAT_FIELD}={quotes.phrase(line_format.name)}"
+        if log.finds(f"{MARK}{unparsed_lines} -({test}) | {format_stage(line_format.name)} | where {test}"):
             missed[service] = line_format
     return missed
 
 
-def _candidates(
+def _candidate_formats(
     catalog: FormatCatalog, log: StoredLog, typed: UnformattedQuery, names: set[str], *, lacks_field: bool
 ) -> list[CompiledFormat]:
-    """The formats of the query's services that may give one of some names."""
+    """The formats of the query's services that may extract one of the fields `names`."""
     services = typed.services or list(log.service_names())
-    formats = _of_sources(catalog, services, services)
+    formats = _formats_of_sources(catalog, services, services)
     # A file or an image may name the format, too. Only a message tells those.
     may_be_detected = lacks_field or (catalog.detects and not names.isdisjoint(_builtin_names()))
     if not formats and may_be_detected:
-        newest = log.newest(" ".join(each.text for each in typed.conjuncts if each.is_on_service))
+        newest = log.newest(" ".join(conjunct.text for conjunct in typed.conjuncts if conjunct.is_on_service))
         if newest:
             of_service = sources.source_of(Builtin.SERVICE, "", newest.fields).values()
-            formats = _of_sources(catalog, of_service, names_in([newest.fields]))
-    return [line_format for line_format in formats if _given(line_format, names, may_be_pairs=lacks_field)]
+            formats = _formats_of_sources(catalog, of_service, names_in([newest.fields]))
+    return [line_format for line_format in formats if _extracted_names(line_format, names, may_be_pairs=lacks_field)]
 
 
-def _of_sources(catalog: FormatCatalog, services: Iterable[str], names: Iterable[str]) -> list[CompiledFormat]:
+def _formats_of_sources(catalog: FormatCatalog, services: Iterable[str], names: Iterable[str]) -> list[CompiledFormat]:
+    """The formats that are configured for `services`, then those that are detected from the source `names`."""
     configured = [line_format.name for line_format in map(catalog.of_service, services) if line_format]
     detecting = FormatCatalog(detects=True)  # The stage also works without that setting.
     detected = [line_format.name for line_format in detecting.detected(names)]
@@ -133,25 +134,28 @@ def _builtin_names() -> set[str]:
     return {name for texts in described for text in texts for name in re.findall(r"<([\w.]+)>", text)}
 
 
-def _given(line_format: CompiledFormat, names: set[str], *, may_be_pairs: bool) -> set[str]:
-    """Those of some names that a format gives. With `may_be_pairs`, those that its lines may name themselves, too."""
+def _extracted_names(line_format: CompiledFormat, names: set[str], *, may_be_pairs: bool) -> set[str]:
+    """The subset of `names` that a format extracts from a line.
+
+    With `may_be_pairs`, a format whose lines carry their own field names is assumed to extract any but the level.
+    """
     described = set(line_format.names)
     if line_format.description.levels or line_format.description.level_field:
         described.add(LEVEL_NAME)
     if may_be_pairs and not described.isdisjoint(CONTAINERS):
         described |= names - {LEVEL_NAME}
-    return (names & described) - {"service"}  # That one selects the lines.
+    return (names & described) - {"service"}  # The service only selects the lines.
 
 
-def _lacking_name(
+def _missing_field(
     log: StoredLog, typed: UnformattedQuery, line_format: CompiledFormat, names: set[str], *, looks_right: bool
 ) -> str:
-    """A name that the format gives to some selected line, or changes so that the line matches; "" for none."""
-    given = _given(line_format, names, may_be_pairs=not looks_right)
-    tests = [(name, "level=*" if name == LEVEL_NAME else f"{quotes.phrase(name)}=*") for name in sorted(given)]
-    if LEVEL_NAME in given:  # A line may also have a wrong level, such as the default of syslog.
-        tests[:0] = [(LEVEL_NAME, test) for test in _level_tests(typed)]
-    selection = typed.selection(given)
+    """A field that a stored line lacks and the format would extract, or the level if it would change; "" for none."""
+    extracted = _extracted_names(line_format, names, may_be_pairs=not looks_right)
+    tests = [(name, "level=*" if name == LEVEL_NAME else f"{quotes.phrase(name)}=*") for name in sorted(extracted)]
+    if LEVEL_NAME in extracted:  # A line may also have a wrong level, such as the default of syslog.
+        tests[:0] = [(LEVEL_NAME, test) for test in _level_conditions(typed)]
+    selection = typed.selection(extracted)
     if looks_right:  # Indexes rule out the lines that the format has read already.
         selection += f" -{FORMAT_FIELD}={quotes.phrase(line_format.name)}"
     for name, test in tests[:MOST_SEARCHES]:
@@ -169,11 +173,11 @@ def _suggestion(
     *,
     reads_stages: bool,
 ) -> CorrectedQuery:
-    given = _given(line_format, typed.names, may_be_pairs=True)
-    meant = typed.with_format(line_format.name, given)
-    is_table = reads_stages and outline(meant, has_topics=services.has_topics).table is not None
+    extracted = _extracted_names(line_format, typed.names, may_be_pairs=True)
+    corrected = typed.with_format(line_format.name, extracted)
+    is_table = reads_stages and outline(corrected, has_topics=services.has_topics).table is not None
     if is_pipeline(text) or not is_table:
-        meant = MARK + meant
+        corrected = MARK + corrected
     what = "their level" if name == LEVEL_NAME else f"the field {name}"
     sentence = f"Some lines were stored without {what}, which the format {line_format.name} gives."
-    return CorrectedQuery(meant, {}, [sentence], is_table)
+    return CorrectedQuery(corrected, {}, [sentence], is_table)

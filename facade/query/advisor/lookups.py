@@ -28,38 +28,39 @@ SEEN_FIELDS = 1_000  # A facade remembers one message for each of at most this m
 
 
 class StoredLog(LogFacts):
-    """The messages in the time range of `whole`. An answer is None if no node gives it in time."""
+    """Looks up facts about the messages in a time range. A result is None if no node answers before the deadline."""
 
-    def __init__(self, services: QueryServices, whole: search_params.Query, must_end: Callable[[], bool]) -> None:
+    def __init__(self, services: QueryServices, time_range: search_params.Query, must_end: Callable[[], bool]) -> None:
         self._services = services
-        self._whole = whole
+        self._time_range = time_range
         self._must_end = must_end
-        self._ends_s = time.monotonic() + CHECK_S
+        self._deadline_s = time.monotonic() + CHECK_S
         self._fields: dict[str, bool | None] = {}
         self._searches: dict[str, bool | None] = {}
         self._names: list[str] | None = None
 
     def has_field(self, name: str, /) -> bool | None:
-        """Also true for a field that only other times have, because its name is no mistake."""
+        """True if any message has this field, even outside the time range, because then its name is no typo."""
         if name not in self._fields:
             exists = self.has_field_in_range(name)
-            if exists is False and (self._whole.after or self._whole.before):
+            if exists is False and (self._time_range.after or self._time_range.before):
                 exists = self.has_field_at_any_time(name)
             self._fields[name] = exists
         return self._fields[name]
 
     def has_field_at_any_time(self, name: str) -> bool:
-        return bool(self._has_field(name, search_params.Query(), self._soon_s()))
+        return bool(self._has_field(name, search_params.Query(), self._probe_deadline_s()))
 
     def has_field_in_range(self, name: str) -> bool | None:
-        return self._has_field(name, self._whole, self._ends_s)
+        return self._has_field(name, self._time_range, self._deadline_s)
 
     def finds(self, search: str, /) -> bool | None:
+        """True if a search has a match in the range. It gets about PROBE_S, and its result is cached."""
         if search not in self._searches:
-            self._searches[search] = self.has_match(search, self._soon_s())
+            self._searches[search] = self.has_match(search, self._probe_deadline_s())
         return self._searches[search]
 
-    def has_match(self, search: str, ends_s: float | None = None) -> bool | None:
+    def has_match(self, search: str, deadline_s: float | None = None) -> bool | None:
         """Like `finds`, but by default it may take all the remaining time."""
         try:
             parsed = search_params.search(
@@ -67,69 +68,72 @@ class StoredLog(LogFacts):
             )
         except RequestError:
             return None
-        newest = self._newest(self._whole, parsed, ends_s or self._ends_s)
+        newest = self._newest_id(self._time_range, parsed, deadline_s or self._deadline_s)
         return None if newest is None else bool(newest)
 
     def newest(self, search: str) -> DecodedMessage | None:
         """The newest match of a valid search, if one is found soon."""
         parsed = search_params.search({"q": search}, has_topics=self._services.has_topics)
-        entries = self._newest_entries(self._whole, parsed, self._soon_s())
+        entries = self._newest_entries(self._time_range, parsed, self._probe_deadline_s())
         return DecodedMessage(entries[0].msg, entries[0].fields) if entries else None
 
     def field_names(self) -> Sequence[str]:
-        """Those of the newest messages."""
+        """The names of the fields of the newest messages in the range; empty if no node answers."""
         if self._names is None:
             self._names = []
             with suppress(ServiceError):
-                request = Survey(after=self._whole.after, before=self._whole.before)
+                request = Survey(after=self._time_range.after, before=self._time_range.before)
                 survey = self._services.client.ask("logging-service", request, Surveyed)
                 self._names = [name for name, _ in survey.fields if name not in NOTES]
         return self._names
 
     def has_service(self, name: str, /) -> bool | None:
-        """Also true for a service that has messages only at other times."""
-        newest = self._newest(
-            search_params.Query(), encoded_search(Equals(Builtin.SERVICE, folded(name))), self._soon_s()
+        """True if any message belongs to this service, even outside the time range."""
+        newest = self._newest_id(
+            search_params.Query(), encoded_search(Equals(Builtin.SERVICE, folded(name))), self._probe_deadline_s()
         )
         return None if newest is None else bool(newest)
 
     def service_names(self) -> Sequence[str]:
-        """Those of the newest messages."""
+        """The most frequent services among the newest messages of the whole log; empty if no node answers."""
         with suppress(ServiceError):
             listed = fields.survey(self._services.client, Survey(name="@service"), SERVICES, Timing(), lambda: True)
             return [value.value for field in listed.fields for value in field.values]
         return ()
 
-    def _soon_s(self) -> float:
-        return min(self._ends_s, time.monotonic() + PROBE_S)
+    def _probe_deadline_s(self) -> float:
+        return min(self._deadline_s, time.monotonic() + PROBE_S)
 
-    def _has_field(self, name: str, whole: search_params.Query, ends_s: float) -> bool | None:
-        """A field that was seen in the range needs no request."""
+    def _has_field(self, name: str, time_range: search_params.Query, deadline_s: float) -> bool | None:
+        """True if a message in the range has this field. The id of that message is cached, to save later requests."""
         seen = self._services.seen_fields
         key = self._services.client.topics, name
-        if key in seen and whole.after < seen[key] and (not whole.before or seen[key] < whole.before):
+        if key in seen and time_range.after < seen[key] and (not time_range.before or seen[key] < time_range.before):
             return True
-        newest = self._newest(whole, encoded_search(Contains(name, "")), ends_s)  # Every value contains "".
+        newest = self._newest_id(time_range, encoded_search(Contains(name, "")), deadline_s)  # Every value contains "".
         if newest:
             if len(seen) >= SEEN_FIELDS:
                 seen.clear()
             seen[key] = newest
         return None if newest is None else bool(newest)
 
-    def _newest(self, whole: search_params.Query, search: Search, ends_s: float) -> str | None:
+    def _newest_id(self, time_range: search_params.Query, search: Search, deadline_s: float) -> str | None:
         """The id of the newest match; "" if there is none, and None if that is unknown."""
-        entries = self._newest_entries(whole, search, ends_s)
+        entries = self._newest_entries(time_range, search, deadline_s)
         return None if entries is None else next((entry.id for entry in entries), "")
 
-    def _newest_entries(self, whole: search_params.Query, search: Search, ends_s: float) -> Sequence[Message] | None:
-        if time.monotonic() >= ends_s or self._must_end():
+    def _newest_entries(
+        self, time_range: search_params.Query, search: Search, deadline_s: float
+    ) -> Sequence[Message] | None:
+        """The newest match as a sequence of one; empty if there is none, and None after a timeout or an error."""
+        if time.monotonic() >= deadline_s or self._must_end():
             return None
-        request = replace(whole, newest_first=True, search=search).request(1)
+        request = replace(time_range, newest_first=True, search=search).request(1)
         with suppress(ServiceError, RequestError), DividedScan(self._services.client, request, Page, wanted=1) as scan:
             for page in scan:
                 if page.entries or page.next is None:
                     return page.entries
-                if time.monotonic() >= ends_s or self._must_end():
+                if time.monotonic() >= deadline_s or self._must_end():
                     break
         return None
 

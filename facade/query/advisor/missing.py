@@ -25,42 +25,46 @@ def topic(services: QueryServices, names: Iterable[str]) -> Findings:
 
 def field(
     services: QueryServices,
-    wanted: search_params.Query,
+    query: search_params.Query,
     names: Iterable[str],
     use: FieldUse,
     must_end: Callable[[], bool],
 ) -> Findings:
     """The first of some stored fields that no message in the range has. A field that was seen needs no request."""
-    whole = range_of(wanted.given)
-    log = StoredLog(services, whole, must_end)
+    time_range = range_of(query.given)
+    log = StoredLog(services, time_range, must_end)
     for name in dict.fromkeys(names):
         if log.has_field_in_range(name) is False:
-            return [MissingField(name, use, _similar_name(services, whole, name))]
+            return [MissingField(name, use, _similar_name(services, time_range, name))]
     return []
 
 
 def field_of_plan(
-    services: QueryServices, wanted: search_params.Query, plan: Plan, must_end: Callable[[], bool]
+    services: QueryServices, query: search_params.Query, plan: Plan, must_end: Callable[[], bool]
 ) -> Findings:
+    """The first stored field that the stages of a table read, and that no message in the range has."""
     read = stored_subjects(list(on_messages(plan.stages)))
-    return field(services, wanted, _not_extracted(read, wanted.search), FieldUse.STAGE, must_end)
+    return field(services, query, _not_extracted(read, query.search), FieldUse.STAGE, must_end)
 
 
 def field_of_groups(
     services: QueryServices, search: Search, by: Iterable[str], must_end: Callable[[], bool]
 ) -> Findings:
+    """The first stored field in `by` that no message has."""
     return field(services, search_params.Query(), _not_extracted(by, search), FieldUse.GROUPING, must_end)
 
 
 def _not_extracted(names: Iterable[Subject], search: Search) -> list[str]:
+    """The stored fields behind some names, without those that a stage of the search writes."""
     return [name for name in fields_behind(names) if not is_changed(name, stages_of(search))]
 
 
-def _similar_name(services: QueryServices, whole: search_params.Query, name: str) -> str:
+def _similar_name(services: QueryServices, time_range: search_params.Query, name: str) -> str:
+    """The name that was probably meant instead of a missing field; "" if none is known."""
     if services.has_topics and name != TOPIC and name.lower() in ("topic", TOPIC):
         return TOPIC
-    log = StoredLog(services, whole, bool)
+    log = StoredLog(services, time_range, bool)
     # Listing the fields is costly, and the suggestion does it, unless messages of other times have this field.
-    is_of_other_times = (whole.after or whole.before) and log.has_field_at_any_time(name)
-    meant = similar(name, log.field_names() if is_of_other_times else ())
+    exists_outside_range = (time_range.after or time_range.before) and log.has_field_at_any_time(name)
+    meant = similar(name, log.field_names() if exists_outside_range else ())
     return "" if meant in (name, TIME) else meant

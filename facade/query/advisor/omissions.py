@@ -34,17 +34,17 @@ BEYOND_PAGE_MS = 3_600_000  # The newest page looks for omissions up to this lon
 
 
 def for_search(
-    client: Client, wanted: Query, must_end: Callable[[], bool], *, has_matches: bool, end: str | None = None
+    client: Client, query: Query, must_end: Callable[[], bool], *, has_matches: bool, end: str | None = None
 ) -> Findings:
     """The narrow terms that alone keep a message in the range from matching. `end` is the cursor of the next page."""
-    staged = staged_of(wanted.search)
+    staged = staged_of(query.search)
     omissions = omissions_of(staged.condition)
     if not omissions:
         return []
-    whole = range_of(wanted.given)
-    if has_matches and end and wanted.newest_first:  # The newest page must not take longer as the log grows.
+    time_range = range_of(query.given)
+    if has_matches and end and query.newest_first:  # The newest page must not take longer as the log grows.
         earliest_ms = max(ids.time_ms(end) - BEYOND_PAGE_MS, 0)
-        whole = dataclasses.replace(whole, after=max(whole.after, ids.first_id(earliest_ms)))
+        time_range = dataclasses.replace(time_range, after=max(time_range.after, ids.first_id(earliest_ms)))
 
     # Look for a message that the search does not find, but that it would find if its terms were widened. That implies
     # `missed`, which is added only because it lets indexes prune.
@@ -52,11 +52,14 @@ def for_search(
     omissions = list(map(_with_whole_pair, omissions))
     omitted = And((missed, Not(staged.condition), _widened(staged.condition, omissions)))
     limit_s = 0.0 if has_matches else SEARCH_S
-    return _search(client, whole, StagedQuery(omitted, staged.stages), omissions, must_end, limit_s=limit_s)
+    return _search(client, time_range, StagedQuery(omitted, staged.stages), omissions, must_end, limit_s=limit_s)
 
 
 def for_rule(client: Client, search: Search, must_end: Callable[[], bool]) -> Findings:
-    """A `service` or `host` that misses any message. Those that a rule waits for may not exist yet."""
+    """The findings about a rule's terms on `service` or `host` that miss a stored message.
+
+    The rule's other terms are ignored, because the messages that it waits for may not exist yet.
+    """
     omissions = omitted_sources(staged_of(search).condition)
     if not omissions:
         return []
@@ -86,14 +89,14 @@ def _widened(condition: Condition, omissions: Sequence[Omission]) -> Condition:
 
 def _search(
     client: Client,
-    wanted: Query,
+    query: Query,
     omitted: Condition | StagedQuery,
     omissions: Sequence[Omission],
     must_end: Callable[[], bool],
     *,
     limit_s: float,
 ) -> Findings:
-    """Search the range of `wanted` for the newest message that is `omitted`, and return the findings about it.
+    """Search the range of `query` for the newest message that is `omitted`, and return the findings about it.
 
     There are none if no message is found within `limit_s`, or if no node answers. At least one request is made.
     """
@@ -102,7 +105,7 @@ def _search(
     search = encoded_search(omitted)
     if len(search.tree) > TREE_CHARACTERS or must_end():
         return []
-    request = replace(wanted.request(1), search=search, newest_first=True)
+    request = replace(query.request(1), search=search, newest_first=True)
     ends_s = time.monotonic() + limit_s
     with suppress(ServiceError, CostlyQueryError), DividedScan(client, request, Page, wanted=1) as scan:
         for page in scan:

@@ -99,6 +99,7 @@ def excludes_source(text: str) -> bool:
 
 
 def _ambiguity(texts: Iterable[str]) -> Ambiguity | None:
+    """The first pitfall in the syntax of some queries; None if they have none."""
     typed = "\n".join(map(_with_spaced_stages, texts))
     # Remove the patterns of stages, regular expressions and `@pattern`, and then all other texts in quotes.
     typed = _QUOTED.sub(lambda quoted: f'{quoted["owner"]}""' if quoted["owner"] else quoted[0], typed)

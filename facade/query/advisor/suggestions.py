@@ -39,7 +39,7 @@ Handler = Callable[[QueryServices, falcon.Request, falcon.Response], None]
 
 _PLAIN_SOURCE = re.compile(r"(?<![\w@.])(?:service|host)\b")
 _NEGATION_OR_CHOICE = re.compile(r"(?<![^\s(])(?:-[^\s>-]|NOT\b|OR\b)|![=~]")
-_spelling = functools.lru_cache(maxsize=256)(guesses.corrected)
+_corrected_spelling = functools.lru_cache(maxsize=256)(guesses.corrected)
 
 
 def get(services: QueryServices, request: falcon.Request, response: falcon.Response) -> None:
@@ -79,8 +79,8 @@ def for_answer(
     `has_matches` is None if the answer covers only a part of the range, and has no match. `lacks_values` says that some
     matches lack a field that they are grouped by. `reads_stages` is as in `guesses.corrected`.
     """
-    *others, text = query_string.as_list(parameters.get("q", ""))
-    spelling = _spelling(text, has_topics=services.has_topics, reads_stages=reads_stages)
+    *other_queries, text = query_string.as_list(parameters.get("q", ""))
+    spelling = _corrected_spelling(text, has_topics=services.has_topics, reads_stages=reads_stages)
     if not spelling:
         lacks_field = any(isinstance(finding, MissingField) for finding in findings)
         correction = late_formats.correction(
@@ -94,12 +94,12 @@ def for_answer(
     if spelling or is_suspicious or misses_program or lacks_values or screening.excludes_source(text):
         correction = _correction(services, parameters, must_end, has_matches=has_matches, reads_stages=reads_stages)
         if correction and lacks_values and _only_regroups(text, correction.meant):
-            return [*filter(_outlasts_regrouping, findings), correction]
+            return [*filter(_is_unrelated_to_grouping, findings), correction]
         if correction:
             return [correction]
     if spelling and not findings and (has_matches is False or _NEGATION_OR_CHOICE.search(text)):
         findings = _for_unknown_names(services, parameters, text, must_end)
-    findings = findings or for_spelling(services, others)
+    findings = findings or for_spelling(services, other_queries)
     correction = escapes.correction(services, parameters, must_end, has_matches=has_matches, reads_stages=reads_stages)
     return [*findings, correction] if correction else findings
 
@@ -107,7 +107,7 @@ def for_answer(
 def for_spelling(services: QueryServices, texts: Sequence[str]) -> Findings:
     """The first of some searches that is spelled as in another tool. It costs no request."""
     for text in texts:
-        if meant := _spelling(text, has_topics=services.has_topics):
+        if meant := _corrected_spelling(text, has_topics=services.has_topics):
             return [ForeignSpelling(meant)]
     return []
 
@@ -168,7 +168,8 @@ def _correction(
     has_matches: bool | None,
     reads_stages: bool,
 ) -> Correction | None:
-    *others, text = query_string.as_list(parameters.get("q", ""))
+    """The correction of the last `q`, checked against the log, and whether a client may run it without asking."""
+    *other_queries, text = query_string.as_list(parameters.get("q", ""))
     has_topics = services.has_topics
     new_log = functools.partial(StoredLog, services, range_of(parameters), must_end)
     correct = functools.partial(
@@ -177,10 +178,10 @@ def _correction(
         has_topics=has_topics,
         reads_stages=reads_stages,
         columns=_columns(parameters),
-        other_queries=others,
+        other_queries=other_queries,
     )
     suggestion = correct(text)
-    log = new_log()  # The decision gets its own time.
+    log = new_log()  # The following checks get a new deadline.
     search = _search_of(text, has_topics=has_topics) if reads_stages else text
     phrase = quotes.phrase(text.strip())
 
@@ -201,7 +202,9 @@ def _correction(
         return Correction(suggestion._replace(sentences=[*suggestion.sentences, doubts.WARNING]))
     if has_matches is None:
         has_matches = log.has_match(search)
-    may_run = has_matches is False or _is_safe(log, search, _search_of(suggestion.query, has_topics=has_topics))
+    may_run = has_matches is False or _is_safe_to_replace(
+        log, search, _search_of(suggestion.query, has_topics=has_topics)
+    )
     return Correction(suggestion, may_run)
 
 
@@ -219,7 +222,7 @@ def _only_regroups(text: str, meant: CorrectedQuery) -> bool:
     return typed == suggested and "of" not in meant.parameters
 
 
-def _outlasts_regrouping(finding: QueryFinding) -> bool:
+def _is_unrelated_to_grouping(finding: QueryFinding) -> bool:
     """True for a finding that the grouping has not caused, such as skipped values."""
     if isinstance(finding, MissingField):
         return finding.name not in ("service", "host", "level")
@@ -230,7 +233,7 @@ def _is_phrase(text: str) -> bool:
     return bool(re.fullmatch(r'\s*"[^"]*"\s*', quotes.hidden(text)))
 
 
-def _is_safe(log: StoredLog, typed: str, meant: str) -> bool:
+def _is_safe_to_replace(log: StoredLog, typed: str, meant: str) -> bool:
     """True if a search may be replaced although it finds something, because it is no pasted piece of a line."""
     if typed in (meant, ""):
         return True
@@ -241,6 +244,7 @@ def _is_safe(log: StoredLog, typed: str, meant: str) -> bool:
 
 
 def _search_of(text: str, *, has_topics: bool) -> str:
+    """The part of a pipeline that selects messages; the whole text if it is invalid."""
     with suppress(QueryError):
         return outline(text, has_topics=has_topics).search
     return text

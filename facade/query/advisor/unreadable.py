@@ -49,35 +49,33 @@ class _Suspect(NamedTuple):
     use: FieldUse
 
 
-def for_comparisons(client: Client, wanted: Query, must_end: Callable[[], bool], end: str | None = None) -> Findings:
+def for_comparisons(client: Client, query: Query, must_end: Callable[[], bool], end: str | None = None) -> Findings:
     """A value that no comparison can read, in a message that the other conditions allow.
 
     With the cursor at the `end` of a response, only the values up to there are checked.
     """
-    return _search(client, _until(wanted, end), _suspects(staged_of(wanted.search)), must_end)
+    return _search(client, _until(query, end), _suspects(staged_of(query.search)), must_end)
 
 
-def for_statistics(
-    client: Client, wanted: Query, field: str, must_end: Callable[[], bool], end: str | None
-) -> Findings:
+def for_statistics(client: Client, query: Query, field: str, must_end: Callable[[], bool], end: str | None) -> Findings:
     """Like `for_comparisons`, for a match whose field is no number."""
-    staged = staged_of(wanted.search)
+    staged = staged_of(query.search)
     term = Unreadable(composed(field), "number")
     suspect = _Suspect(staged, len(staged.stages), {term: term}, FieldUse.STATISTICS)
-    return _search(client, _until(wanted, end), [suspect], must_end)
+    return _search(client, _until(query, end), [suspect], must_end)
 
 
-def _until(wanted: Query, end: str | None) -> Query:
+def _until(query: Query, end: str | None) -> Query:
     """The part of a query's range that a response with the cursor `end` has covered; all of it without a cursor."""
     if not end:
-        return wanted
-    if wanted.newest_first:
-        return dataclasses.replace(wanted, after=max(wanted.after, ids.first_id(ids.time_ms(end))))
-    return dataclasses.replace(wanted, before=ids.following(end))
+        return query
+    if query.newest_first:
+        return dataclasses.replace(query, after=max(query.after, ids.first_id(ids.time_ms(end))))
+    return dataclasses.replace(query, before=ids.following(end))
 
 
 def _suspects(staged: StagedQuery) -> Iterator[_Suspect]:
-    """What to look for before the stages, and before each of them."""
+    """The places at which a query may meet an unreadable value: its first condition, and then each stage."""
     tolerant = staged.with_conditions(lenient)
     if tests := unreadable_tests(staged.condition):
         yield _Suspect(tolerant, 0, tests, FieldUse.CONDITION)
@@ -89,14 +87,14 @@ def _suspects(staged: StagedQuery) -> Iterator[_Suspect]:
             yield _Suspect(replace(tolerant, stages=tolerant.stages[:depth]), depth, tests, FieldUse.STAGE)
 
 
-def _search(client: Client, wanted: Query, suspects: Iterable[_Suspect], must_end: Callable[[], bool]) -> Findings:
+def _search(client: Client, query: Query, suspects: Iterable[_Suspect], must_end: Callable[[], bool]) -> Findings:
     """The newest unreadable value in the range. There is no finding if no node answers."""
     ends_s = time.monotonic() + SEARCH_S
     for staged, depth, tests, use in suspects:
         search = encoded_search(_narrowed(staged, depth, Or(tuple(tests.values()))))
         if len(search.tree) > TREE_CHARACTERS or must_end():
             break
-        request = replace(wanted.request(1), search=search, newest_first=True)
+        request = replace(query.request(1), search=search, newest_first=True)
         with suppress(ServiceError, CostlyQueryError), DividedScan(client, request, Page, wanted=1) as scan:
             for page in scan:
                 if page.entries:

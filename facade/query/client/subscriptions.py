@@ -53,8 +53,8 @@ class FeedDelivery:
     next: str
     truncated: bool = False
     start: str = ""
-    _verdicts: dict[Search, list[bool]] = field(default_factory=dict)
-    _parts: dict[Search | Topics, "FeedDelivery"] = field(default_factory=dict)
+    _match_flags: dict[Search, list[bool]] = field(default_factory=dict)
+    _filtered_batches: dict[Search | Topics, "FeedDelivery"] = field(default_factory=dict)
     _encodings: dict[object, list[bytes]] = field(default_factory=dict)
 
     @cached_property
@@ -80,24 +80,24 @@ class FeedDelivery:
         if not search:
             return self
         staged = staged_of(search)
-        # Followers with the same search share this list, which has one verdict for each entry that has been tested.
+        # Followers with the same search share this list, which has one flag for each entry that has been tested.
         # While one pauses, another may extend it, so each step tests whichever entry is next.
-        verdicts = self._verdicts.setdefault(search, [])
+        match_flags = self._match_flags.setdefault(search, [])
         for _ in scheduler.paced(self.entries):
-            if len(verdicts) == len(self.entries):
+            if len(match_flags) == len(self.entries):
                 break
-            verdicts.append(is_found(self._decoded[len(verdicts)], staged))
-        if search not in self._parts:
-            self._parts[search] = self._part(verdicts)
-        return self._parts[search]
+            match_flags.append(is_found(self._decoded[len(match_flags)], staged))
+        if search not in self._filtered_batches:
+            self._filtered_batches[search] = self._filtered(match_flags)
+        return self._filtered_batches[search]
 
     def within(self, topics: Topics) -> "FeedDelivery":
         """The part that is in some topics."""
         if topics is None:
             return self
-        if topics not in self._parts:
-            self._parts[topics] = self._part([entry.topic in topics for entry in self.entries])
-        return self._parts[topics]
+        if topics not in self._filtered_batches:
+            self._filtered_batches[topics] = self._filtered([entry.topic in topics for entry in self.entries])
+        return self._filtered_batches[topics]
 
     def after(self, read: Mapping[int, int]) -> "FeedDelivery":
         """The entries that a follower has not read by itself, with what it has read merged into their positions.
@@ -123,7 +123,7 @@ class FeedDelivery:
             previous = position.named
         return FeedDelivery(entries, positions, merged(Position.parse(self.next)))
 
-    def _part(self, chosen: Sequence[bool]) -> "FeedDelivery":
+    def _filtered(self, chosen: Sequence[bool]) -> "FeedDelivery":
         entries = list(compress(self.entries, chosen))
         positions = list(compress(self.positions, chosen))
         return FeedDelivery(entries, positions, self.next, start=self.start)
@@ -190,7 +190,7 @@ class Subscription:
             self.detach()
 
     def take(self, read: Mapping[int, int] | None = None) -> FeedDelivery | None:
-        """Remove the oldest batch, and return what the version vector `read` lacks of it; None if there is none."""
+        """Pop the oldest batch, without the messages that the version vector `read` covers; None without a batch."""
         if not self._backlog:
             return None
         batch = self._backlog.popleft()

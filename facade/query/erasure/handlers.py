@@ -84,12 +84,12 @@ class _Matches:
     """The messages that a request selects now.
 
     Attributes:
-        wanted: the query, with a range that ends with the newest match.
+        query: the search, with a range that ends with the newest match.
         sample: the newest ones.
         by_topic: their number in each topic that has any.
     """
 
-    wanted: search_params.Query
+    query: search_params.Query
     sample: list[Message]
     by_topic: dict[str, int]
 
@@ -103,7 +103,7 @@ def post(services: QueryServices, request: falcon.Request, response: falcon.Resp
     try:
         body = _body(request)
         services = services.within(_topics(services, request, body))
-        wanted, allowed = _selection(body, services)
+        query, max_erased = _selection(body, services)
     except RequestError as error:  # `on_error` would log its text, which may quote the query
         position = {"position": error.position} if isinstance(error, QueryError) else {}
         middleware.set_error(request, response, error, **position)
@@ -111,30 +111,32 @@ def post(services: QueryServices, request: falcon.Request, response: falcon.Resp
 
     client = services.client
     context = request.context
-    matches = _find(client, wanted, context.timing, context.must_end)
-    refusals = _refusals(client, tuple(matches.by_topic), context.timing)
+    matches = _find_matches(client, query, context.timing, context.must_end)
+    refusals = _topic_refusals(client, tuple(matches.by_topic), context.timing)
     if body.confirm is False:
-        hint = hint_of(answers.for_search(services, wanted, SearchOutcome(bool(matches)), context.must_end))
+        hint = hint_of(answers.for_search(services, query, SearchOutcome(bool(matches)), context.must_end))
         response.data = msgspec.json.encode(_preview(body, services, matches, refusals, request, hint=hint))
         return
 
-    if refusal := _refusal_of_copy(services) or _refusal(body, matches, refusals):
+    if refusal := _refusal_if_copied_host(services) or _refusal(body, matches, refusals):
         raise refusal
-    if len(matches) > allowed:
-        raise ChangedMatchesError(f"{len(matches):,} messages match now, but the preview had {allowed:,}; {_ASK_AGAIN}")
+    if len(matches) > max_erased:
+        raise ChangedMatchesError(
+            f"{len(matches):,} messages match now, but the preview had {max_erased:,}; {_ASK_AGAIN}"
+        )
     if not services.streams.acquire():  # An erasure may take long, so it counts as a stream in either form.
         raise OverloadError(f"{services.streams.limit} streams are open, which is the limit")
     # The limits are checked again during the erasure, because late messages may still arrive in the range.
     if body.at_most is not UNSET:
-        allowed = min(allowed, body.at_most)
-    steps = _erase(client, matches, allowed, context.client, context.must_end, warning=_warning(services))
+        max_erased = min(max_erased, body.at_most)
+    progress = _erase(client, matches, max_erased, context.client, context.must_end, warning=_archive_warning(services))
     if request.client_prefers((coding.JSON, coding.NDJSON)) == coding.NDJSON:
-        response.stream = responses.Stream(_lines(steps), services.streams.release)
+        response.stream = responses.Stream(_progress_lines(progress), services.streams.release)
         response.content_type = coding.NDJSON
         response.set_header("X-Accel-Buffering", "no")  # else nginx holds the lines back
         return
     try:
-        _answer_when_done(request, response, steps)
+        _answer_when_done(request, response, progress)
     finally:
         services.streams.release()
 
@@ -150,7 +152,9 @@ def _answer_when_done(
     except _FAILURES as error:
         progress = {"id": record.id, "state": "interrupted", "erased": record.erased}
         status = problem.status_of(error)
-        middleware.set_problem(request, response, status, _interruption(error), kind=problem.type_of(error), **progress)
+        middleware.set_problem(
+            request, response, status, _interruption_message(error), kind=problem.type_of(error), **progress
+        )
     else:
         response.data = msgspec.json.encode(record)
 
@@ -173,22 +177,22 @@ def get(services: QueryServices, request: falcon.Request, response: falcon.Respo
             records = erasure_records.read_by_id(client, after, limit + 1, timing)
         case _:
             raise RequestError("mode must be query or id")
-    following = records[limit - 1].id if len(records) > limit else None
-    response.data = msgspec.json.encode(ErasureList(records[:limit], following))
+    next_cursor = records[limit - 1].id if len(records) > limit else None
+    response.data = msgspec.json.encode(ErasureList(records[:limit], next_cursor))
     response.set_headers(NO_STORE)
 
 
 def erase_message(services: QueryServices, request: falcon.Request, response: falcon.Response, message_id: str) -> None:
     """Erase one message; 404 if there never was one."""
     message_id = query_string.message_id(message_id, "the id")
-    if refusal := _refusal_of_copy(services):
+    if refusal := _refusal_if_copied_host(services):
         raise refusal
     erased = services.client.erase(message_id, request.context.timing)
     response.set_header("X-Logging-Node", erased.node)
     if not erased.known:
         raise MissingError(f"there is no message {message_id}")
     _record_ids(services.client, request, [message_id], erased.node)
-    if (warning := _warning(services)) is not UNSET:
+    if (warning := _archive_warning(services)) is not UNSET:
         response.set_header("X-Warning", warning)
     response.status = falcon.HTTP_204
 
@@ -198,21 +202,28 @@ def erase_by_ids(services: QueryServices, request: falcon.Request, response: fal
     if request.params.keys() - {"topic"}:
         raise RequestError(f"an erasure takes its ids in the body, such as {_IDS_EXAMPLE}")
     body = json_body.decode(request, ErasureByIds, _IDS_EXAMPLE)
-    wanted = tuple(dict.fromkeys(query_string.message_id(text, "each of ids") for text in body.ids))
-    if refusal := _refusal_of_copy(services):
+    message_ids = tuple(dict.fromkeys(query_string.message_id(text, "each of ids") for text in body.ids))
+    if refusal := _refusal_if_copied_host(services):
         raise refusal
     unknown = set[str]()
-    if wanted:  # a request without ids means something else to a node
+    if message_ids:  # a request without ids means something else to a node
         client = services.client
-        erased = client.erase_all(wanted, request.context.timing)
+        erased = client.erase_all(message_ids, request.context.timing)
         unknown.update(erased.unknown or ())
-        _record_ids(client, request, [message_id for message_id in wanted if message_id not in unknown], erased.node)
-    outcome = ErasureOutcome(erased=len(wanted) - len(unknown), unknown=sorted(unknown), warning=_warning(services))
+        _record_ids(
+            client, request, [message_id for message_id in message_ids if message_id not in unknown], erased.node
+        )
+    outcome = ErasureOutcome(
+        erased=len(message_ids) - len(unknown), unknown=sorted(unknown), warning=_archive_warning(services)
+    )
     json_body.answer(response, outcome)
 
 
-def _refusal_of_copy(services: QueryServices) -> NotErasableError | None:
-    """The refusal of a host in doubt that has peers, because they would remove the messages from the archive for it."""
+def _refusal_if_copied_host(services: QueryServices) -> NotErasableError | None:
+    """The error that refuses an erasure if this host has peers and its data folder may be a copy; otherwise None.
+
+    Such a host does not write to the archive, but its peers would remove the erased messages from it.
+    """
     if not (services.doubt and services.has_peers()):
         return None
     return NotErasableError(
@@ -222,7 +233,7 @@ def _refusal_of_copy(services: QueryServices) -> NotErasableError | None:
     )
 
 
-def _warning(services: QueryServices) -> str | UnsetType:
+def _archive_warning(services: QueryServices) -> str | UnsetType:
     return f"erased messages may stay in the archive: {services.doubt}" if services.doubt else UNSET
 
 
@@ -260,9 +271,9 @@ def _topics(services: QueryServices, request: falcon.Request, body: ErasureReque
     return topics.named_in_body(services, request, query_string.topic_names({"topic": body.topic}))
 
 
-def _is_broad(wanted: search_params.Query, stored_topics: Iterable[str]) -> bool:
+def _is_broad(query: search_params.Query, stored_topics: Iterable[str]) -> bool:
     """True if a search matches an empty message in any of these topics."""
-    return any(Matcher(wanted.search).matches(Message("", "", topic=topic)) for topic in stored_topics)
+    return any(Matcher(query.search).matches(Message("", "", topic=topic)) for topic in stored_topics)
 
 
 def _selection(body: ErasureRequest, services: QueryServices) -> tuple[search_params.Query, int]:
@@ -277,74 +288,74 @@ def _selection(body: ErasureRequest, services: QueryServices) -> tuple[search_pa
         given["to"] = str(body.until)
 
     # Without topics, @topic is a field. Other facades may declare topics, so refuse a query that could mean either.
-    wanted = search_params.parse(given, has_topics=True, formats=services.formats)
-    if not services.has_topics and wanted.search != search_params.search(given, formats=services.formats):
+    query = search_params.parse(given, has_topics=True, formats=services.formats)
+    if not services.has_topics and query.search != search_params.search(given, formats=services.formats):
         raise RequestError('this server has no [topics], so it cannot erase by @topic; for a field, write "@topic"')
-    if not wanted.search:
+    if not query.search:
         raise RequestError(f"an erasure needs a query with a condition, such as {_EXAMPLE}")
 
     # `confirm` is false for a preview, true to erase whatever matches, or the confirmation that a preview has given.
     if isinstance(body.confirm, bool):
-        if body.confirm and _is_broad(wanted, client.topics or services.topics):
+        if body.confirm and _is_broad(query, client.topics or services.topics):
             raise RequestError(
                 "the query requires nothing of a message, so it may match nearly all of them; "
                 "to erase those, set confirm to the confirmation of its preview instead of true"
             )
-        return wanted, MOST_MESSAGES
+        return query, MOST_MESSAGES
 
     parts = _CONFIRMATION.fullmatch(body.confirm)
     if not parts:
         raise RequestError("confirm must be true, or the confirmation of a preview")
     # Use the range of the preview, so that newer messages are spared, and a relative time such as 1h does not move.
-    wanted = dataclasses.replace(wanted, after=parts["after"], before=parts["before"])
+    query = dataclasses.replace(query, after=parts["after"], before=parts["before"])
     messages = int(parts["messages"])
-    if body.confirm != _confirmation(body, client, wanted, messages):
+    if body.confirm != _confirmation(body, client, query, messages):
         raise ChangedMatchesError(f"the confirmation belongs to another query, topic or time range; {_ASK_AGAIN}")
-    return wanted, min(messages, MOST_MESSAGES)
+    return query, min(messages, MOST_MESSAGES)
 
 
-def _confirmation(body: ErasureRequest, client: Client, wanted: search_params.Query, messages: int) -> str:
+def _confirmation(body: ErasureRequest, client: Client, query: search_params.Query, messages: int) -> str:
     """A token that binds an erasure to its preview. It only guards against mistakes, so it needs no secret."""
-    bounds = f"c1.{wanted.after}.{wanted.before}.{messages}"
-    asked = (bounds, wanted.search, client.topics and sorted(client.topics), str(body.since), str(body.until))
+    bounds = f"c1.{query.after}.{query.before}.{messages}"
+    asked = (bounds, query.search, client.topics and sorted(client.topics), str(body.since), str(body.until))
     return f"{bounds}.{hashlib.sha256(msgspec.json.encode(asked)).hexdigest()[:16]}"
 
 
 # The preview
 
 
-def _find(client: Client, wanted: search_params.Query, timing: Timing, must_end: Callable[[], bool]) -> _Matches:
+def _find_matches(client: Client, query: search_params.Query, timing: Timing, must_end: Callable[[], bool]) -> _Matches:
     """Search the newest matches, and count all of them. Unlike other reads, it never ends early."""
     sample: list[Message] = []
-    with DividedScan(client, replace(wanted.request(SAMPLE), newest_first=True), Page, timing, wanted=SAMPLE) as pages:
+    with DividedScan(client, replace(query.request(SAMPLE), newest_first=True), Page, timing, wanted=SAMPLE) as pages:
         for page in pages:
-            _require_wanted(must_end)
+            _raise_if_cancelled(must_end)
             sample = [*sample, *page.entries][:SAMPLE]
             if len(sample) == SAMPLE:
                 break
     if not sample:
         # The range becomes empty, so that confirming this preview cannot erase a message that arrives later.
-        return _Matches(dataclasses.replace(wanted, before=ids.first_id(0)), [], {})
+        return _Matches(dataclasses.replace(query, before=ids.first_id(0)), [], {})
 
     newest = sample[0]
-    wanted = dataclasses.replace(wanted, before=ids.following(newest.id))
+    query = dataclasses.replace(query, before=ids.following(newest.id))
     request = Count(
         step_ms=ALL_MS,
-        after=wanted.after,
-        before=wanted.before,
-        search=wanted.search,
+        after=query.after,
+        before=query.before,
+        search=query.search,
         group=(dimensions.TOPIC,),
         top=PAGE_MESSAGES,
     )
     by_topic = Counter[str]()
     with DividedScan(client, request, Counted, timing) as replies:
         for reply in replies:
-            _require_wanted(must_end)
+            _raise_if_cancelled(must_end)
             for summary in reply.summaries:
                 for key, count in summary.values:
                     (topic,) = dimensions.values_of(key)
                     by_topic[stored_name(str(topic))] += count
-    return _Matches(wanted, sample, dict(sorted(by_topic.items())))
+    return _Matches(query, sample, dict(sorted(by_topic.items())))
 
 
 def _newest_first(
@@ -355,16 +366,16 @@ def _newest_first(
         yield from matches.sample
         return
     remaining = len(matches)
-    with DividedScan(client, replace(matches.wanted.request(), newest_first=True), Page, timing) as pages:
+    with DividedScan(client, replace(matches.query.request(), newest_first=True), Page, timing) as pages:
         for page in pages:
-            _require_wanted(must_end)
+            _raise_if_cancelled(must_end)
             yield from page.entries[:remaining]
             remaining -= len(page.entries)
             if remaining <= 0:  # the older part of the log has no match
                 return
 
 
-def _refusals(client: Client, matched: tuple[str, ...], timing: Timing) -> dict[str, str]:
+def _topic_refusals(client: Client, matched: tuple[str, ...], timing: Timing) -> dict[str, str]:
     """The reason for each matched topic in which the nodes refuse to erase."""
     refusals = {}
     for topic in filter(None, matched):
@@ -376,7 +387,7 @@ def _refusals(client: Client, matched: tuple[str, ...], timing: Timing) -> dict[
 
 
 def _refusal(body: ErasureRequest, matches: _Matches, refusals: dict[str, str]) -> RequestError | None:
-    """Why some matches cannot be erased; None if they can."""
+    """The error that refuses the erasure, because of a topic or the number of matches; None if it is allowed."""
     if refusals:
         others = [shown_name(topic) for topic in matches.by_topic if topic not in refusals]
         advice = (
@@ -410,9 +421,9 @@ def _preview(
     """Describe what the erasure would erase. The preview has a confirmation unless the erasure would be refused."""
     client = services.client
     context = request.context
-    refusal = _refusal_of_copy(services) or _refusal(body, matches, refusals)
+    refusal = _refusal_if_copied_host(services) or _refusal(body, matches, refusals)
     with contextlib.closing(_newest_first(client, matches, context.timing, context.must_end)) as messages:
-        fields, examined = matched_fields.count(client.scheduler, matches.wanted.search, messages)
+        fields, examined = matched_fields.count(client.scheduler, matches.query.search, messages)
     return ErasurePreview(
         messages=len(matches),
         topics=[
@@ -421,8 +432,8 @@ def _preview(
         fields=fields,
         examined=examined,
         sample=[message_body(message, services.default_topic) for message in matches.sample],
-        is_broad=_is_broad(matches.wanted, ("", *matches.by_topic)),
-        confirmation=UNSET if refusal else _confirmation(body, services.client, matches.wanted, len(matches)),
+        is_broad=_is_broad(matches.query, ("", *matches.by_topic)),
+        confirmation=UNSET if refusal else _confirmation(body, services.client, matches.query, len(matches)),
         refusal=str(refusal) if refusal else UNSET,
         hint=hint or UNSET,
     )
@@ -432,9 +443,9 @@ def _preview(
 
 
 def _erase(
-    client: Client, matches: _Matches, most: int, token: str, must_end: Callable[[], bool], *, warning: str | UnsetType
+    client: Client, matches: _Matches, limit: int, token: str, must_end: Callable[[], bool], *, warning: str | UnsetType
 ) -> Generator[ErasureRecord, None, None]:
-    """Erase at most `most` matches; yields the record at first, after each page, and when the erasure is complete.
+    """Erase at most `limit` matches; yields the record at first, after each page, and when the erasure is complete.
 
     Raises: one of _FAILURES.
     """
@@ -445,11 +456,11 @@ def _erase(
     client = client.within(tuple(matches.by_topic))  # Only these topics were checked for whether they allow erasure.
     try:
         yield record
-        with contextlib.closing(_pages(client, matches.wanted)) as pages:
+        with contextlib.closing(_pages(client, matches.query)) as pages:
             for page in pages if matches else ():
-                _require_wanted(must_end)
-                if erased + len(page.entries) > most:
-                    raise ChangedMatchesError(f"more than the {most:,} confirmed messages match now; {_ASK_AGAIN}")
+                _raise_if_cancelled(must_end)
+                if erased + len(page.entries) > limit:
+                    raise ChangedMatchesError(f"more than the {limit:,} confirmed messages match now; {_ASK_AGAIN}")
                 if page.entries:
                     _erase_page(client, page)
                 erased += len(page.entries)
@@ -464,13 +475,13 @@ def _erase(
     yield erasure_records.record_end(client, record, is_complete=True)
 
 
-def _pages(client: Client, wanted: search_params.Query) -> Generator[Page, None, None]:
+def _pages(client: Client, query: search_params.Query) -> Generator[Page, None, None]:
     """The pages of a search. After a failure it resumes at its cursor; it gives up after ATTEMPTS in a row."""
-    after: str | None = wanted.after
+    after: str | None = query.after
     failures = 0
     while after is not None:
         try:
-            with DividedScan(client, replace(wanted.request(), after=after), Page) as pages:
+            with DividedScan(client, replace(query.request(), after=after), Page) as pages:
                 for page in pages:
                     after = page.next
                     failures = 0
@@ -491,7 +502,7 @@ def _erase_page(client: Client, page: Page) -> None:
     client.erase_all(message_ids, Timing())
 
 
-def _lines(steps: Generator[ErasureRecord, None, None]) -> Generator[bytes, None, None]:
+def _progress_lines(steps: Generator[ErasureRecord, None, None]) -> Generator[bytes, None, None]:
     """The steps as NDJSON. After a failure, a last line gives the reason, and the connection is broken."""
     with contextlib.closing(steps):
         record = next(steps)  # until the first line, an error sets the status
@@ -500,15 +511,15 @@ def _lines(steps: Generator[ErasureRecord, None, None]) -> Generator[bytes, None
             for record in steps:
                 yield msgspec.json.encode(record) + b"\n"
         except _FAILURES as error:
-            yield msgspec.json.encode(replace(record, state="interrupted", reason=_interruption(error))) + b"\n"
+            yield msgspec.json.encode(replace(record, state="interrupted", reason=_interruption_message(error))) + b"\n"
             raise ConnectionAbortedError("an erasure was interrupted") from error
 
 
-def _interruption(error: Exception) -> str:
+def _interruption_message(error: Exception) -> str:
     advice = "; repeat it to erase the rest" if isinstance(error, ServiceError) else ""
     return f"the erasure is incomplete: {error}{advice}"
 
 
-def _require_wanted(must_end: Callable[[], bool]) -> None:
+def _raise_if_cancelled(must_end: Callable[[], bool]) -> None:
     if must_end():
         raise UnavailableError("the erasure", "its client has left, or its token was changed")

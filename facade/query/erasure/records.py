@@ -73,11 +73,11 @@ def read_by_query(client: Client, within: Topics, timing: Timing) -> list[Erasur
 
 
 def record_by_ids(client: Client, token: str, message_ids: Sequence[str]) -> None:
-    """Record who has erased some messages, each by itself; raises ServiceError."""
+    """Store one record for each erased id, with the name of the token; raises ServiceError."""
     topics = [*map(shown_name, client.topics or ())]
     texts = [msgspec.json.encode(_ErasureById(token, topics, message_id)).decode() for message_id in message_ids]
-    for some in batched(texts, len, max_bytes=LIST_BYTES, max_items=PAGE_MESSAGES):
-        client.posts.append_all_urgent(ERASED_IDS_TOPIC, some)
+    for batch in batched(texts, len, max_bytes=LIST_BYTES, max_items=PAGE_MESSAGES):
+        client.posts.append_all_urgent(ERASED_IDS_TOPIC, batch)
 
 
 def read_by_id(client: Client, before: str, limit: int, timing: Timing) -> list[ErasureRecord]:

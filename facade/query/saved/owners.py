@@ -37,17 +37,21 @@ def hand_over(client: Client, valid: Sequence[Token], previous: str, name: str, 
 
     If `previous` is another valid token, the searches of earlier tokens with its name stay as they are.
     """
-    # Without `givers`, every search with that owner's name is handed over, whichever token of that name saved it.
-    givers = _fingerprints(valid, previous) if previous != name else ()
-    receivers = _fingerprints(valid, name)
+    # Without `old_fingerprints`, all searches with that owner's name are handed over, whichever token saved them.
+    old_fingerprints = _fingerprints(valid, previous) if previous != name else ()
+    new_fingerprints = _fingerprints(valid, name)
     names = []
     for entry in objects.read(client, SEARCHES, timing).values():
         search = entry.search
         if search is None or search.owner != TOKEN_PREFIX + previous:
             continue
-        if givers and search.owner_tokens is not None and set(givers).isdisjoint(search.owner_tokens):
+        if (
+            old_fingerprints
+            and search.owner_tokens is not None
+            and set(old_fingerprints).isdisjoint(search.owner_tokens)
+        ):
             continue
-        _amend(client, entry, replace(search, owner=TOKEN_PREFIX + name, owner_tokens=receivers), timing)
+        _amend(client, entry, replace(search, owner=TOKEN_PREFIX + name, owner_tokens=new_fingerprints), timing)
         names.append(entry.name)
     return sorted(names)
 
@@ -94,7 +98,7 @@ def _is_unbound(search: StoredSearch) -> bool:
 
 
 def _fingerprints(tokens: Iterable[Token], name: str) -> tuple[str, ...]:
-    """A token in the file and one in the cluster may have the same name."""
+    """The fingerprints of all tokens with a name. One in the file and one in the cluster may share it."""
     return tuple(sorted({token.fingerprint for token in tokens if token.name == name}))
 
 

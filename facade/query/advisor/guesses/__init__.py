@@ -49,9 +49,9 @@ def may_be_foreign(text: str) -> bool:
     query = _normalised(text)
     if "|" in query:
         return True
-    for rows, seen in ((rewrites.WHOLE_QUERY, query), (rewrites.CONDITIONS, _without_spaced_operators(query))):
-        for row in rows:
-            if not row.needs_log and _compiled(row.pattern).search(seen):
+    for rules, subject in ((rewrites.WHOLE_QUERY, query), (rewrites.CONDITIONS, _without_spaced_operators(query))):
+        for rule in rules:
+            if not rule.needs_log and _compiled(rule.pattern).search(subject):
                 return True
     return False
 
@@ -87,11 +87,11 @@ def corrected(
     draft.dialects = {dialect for dialect, sign in rewrites.DIALECTS.items() if _compiled(sign).search(query)}
     doubts.check_typed(query, draft)
     query = _rewritten(query, rewrites.WHOLE_QUERY, draft)
-    query = _pipeline(query, draft, has_topics=has_topics, is_plain=not (reads_stages or is_marked))
+    query = _correct_pipeline(query, draft, has_topics=has_topics, is_plain=not (reads_stages or is_marked))
     draft.is_on_messages = True
     for parameter, names in (columns or {}).items():
         is_numeric_level = (parameter, names) == ("of", "level")  # @level has no numbers.
-        if not is_numeric_level and (meant := _columns(names, draft)) != names:
+        if not is_numeric_level and (meant := _correct_columns(names, draft)) != names:
             draft.parameters[parameter] = meant
     if not draft.sentences and (reads_stages or "|" not in query):
         return None
@@ -156,7 +156,7 @@ def _validated(query: str, draft: Draft, *, has_topics: bool, reads_stages: bool
     return CorrectedQuery(query, draft.parameters, draft.sentences, is_table, draft.doubts, only_narrows)
 
 
-def _pipeline(query: str, draft: Draft, *, has_topics: bool, is_plain: bool) -> str:
+def _correct_pipeline(query: str, draft: Draft, *, has_topics: bool, is_plain: bool) -> str:
     """Correct the first condition and each stage. `is_plain` says that the reader takes a `|` for a word."""
     first, *others = (part.strip() for part in re.split(_PIPE, query))
     is_invalid = bool(others and read_pipeline(quotes.revealed(query), has_topics=has_topics).mistake)
@@ -165,20 +165,20 @@ def _pipeline(query: str, draft: Draft, *, has_topics: bool, is_plain: bool) -> 
         others = [stage for part in respelled for stage in part.split(" | ") if stage]
     draft.made |= frozenset(re.findall(_DEFINED_NAME, " ".join(others)))
 
-    filters = [_condition(first, draft)]
+    filters = [_correct_condition(first, draft)]
     later: list[str] = []
     for stage in others:
         keyword = _keyword(stage)
         if not keyword and not later and re.match(r'[-("]|NOT |[\w.@-]+ ?[=~<>!]', stage):
-            filters.append(_condition(re.sub(r"\A\(([^()]*)\)\Z", r"\1", stage), draft))
+            filters.append(_correct_condition(re.sub(r"\A\(([^()]*)\)\Z", r"\1", stage), draft))
         elif keyword in ("", "where"):
             is_checked = draft.is_on_messages or is_invalid or draft.renamed
             condition = re.sub(r"\A\w+ ?", "", stage) if keyword else stage
-            later.append(f"{keyword} {_condition(condition, draft)}".strip() if is_checked else stage)
+            later.append(f"{keyword} {_correct_condition(condition, draft)}".strip() if is_checked else stage)
         elif keyword in ("extract", "regexp"):
             later.append(stage)
         else:
-            later.append(_stage(stage, draft))
+            later.append(_correct_stage(stage, draft))
             if keyword in ("stats", "top", "fields"):
                 draft.is_on_messages = False
 
@@ -206,7 +206,8 @@ def _keyword(stage: str) -> str:
     return ""
 
 
-def _condition(text: str, draft: Draft) -> str:
+def _correct_condition(text: str, draft: Draft) -> str:
+    """Rewrite a condition until it is stable, at most PASSES times, and note the doubts about the result."""
     for _ in range(PASSES):
         before = _without_spaced_operators(text)
         text = _rewritten(before, rewrites.CONDITIONS, draft)
@@ -217,19 +218,19 @@ def _condition(text: str, draft: Draft) -> str:
     return text
 
 
-def _stage(text: str, draft: Draft) -> str:
+def _correct_stage(text: str, draft: Draft) -> str:
     """Correct the names in a stage, and the conditions after its `if`s."""
     pieces = re.split(_CONDITION_OF_FUNCTION, text)
     pieces[::2] = [_rewritten(piece, rewrites.COLUMNS, draft) for piece in pieces[::2]]
     if draft.is_on_messages:
         start = draft.parameters.get("from")
-        pieces[1::2] = [_condition(piece, draft) for piece in pieces[1::2]]
+        pieces[1::2] = [_correct_condition(piece, draft) for piece in pieces[1::2]]
         if draft.parameters.get("from") != start:  # That time was meant for one function only.
             draft.doubt()
     return "".join(pieces)
 
 
-def _columns(names: str, draft: Draft) -> str:
+def _correct_columns(names: str, draft: Draft) -> str:
     """Correct a parameter such as `by`. Unlike in a stage, `level` is only the stored field there."""
     meant = []
     for typed in names.split(","):
@@ -244,27 +245,28 @@ def _columns(names: str, draft: Draft) -> str:
     return ",".join(meant)
 
 
-def _rewritten(text: str, rows: Sequence[Rewrite], draft: Draft) -> str:
-    for row in rows:
-        result = _compiled(row.pattern).sub(functools.partial(_replacement, row, draft), text)
+def _rewritten(text: str, rules: Sequence[Rewrite], draft: Draft) -> str:
+    for rule in rules:
+        result = _compiled(rule.pattern).sub(functools.partial(_replacement, rule, draft), text)
         if result != text:
             text = re.sub(" +", " ", quotes.hidden(result)).strip()
     return text
 
 
-def _replacement(row: Rewrite, draft: Draft, match: re.Match[str]) -> str:
+def _replacement(rule: Rewrite, draft: Draft, match: re.Match[str]) -> str:
+    """The text that replaces one match of a rewrite rule. A change adds its explanation to the draft."""
     typed = match[0]
-    if row.unless_found:
+    if rule.unless_found:
         name = re.split("[!=]", typed)[0]
         if (draft.is_on_messages and name in draft.made) or draft.finds(typed.replace("!=", "=")):
             return typed
-    meant = match.expand(row.replacement) if isinstance(row.replacement, str) else row.replacement(match, draft)
+    meant = match.expand(rule.replacement) if isinstance(rule.replacement, str) else rule.replacement(match, draft)
     if meant is None or meant == typed:
         return typed
-    if row.doubtful and re.search(row.doubtful, quotes.revealed(typed)):
+    if rule.doubtful and re.search(rule.doubtful, quotes.revealed(typed)):
         draft.doubt()
     if draft.is_on_messages or typed not in draft.renamed:  # Otherwise an earlier stage has explained it.
-        draft.sentences.append(quotes.revealed(row.sentence.format(typed=typed, meant=meant)))
+        draft.sentences.append(quotes.revealed(rule.sentence.format(typed=typed, meant=meant)))
     return meant
 
 
