@@ -15,6 +15,7 @@ from common.protocol.messages import Code, Describe, Description, Page, Ping, Re
 from common.protocol.search import TOO_COSTLY
 from common.query.protocol.scans import Count, Counted
 from common.query.steps import ALL_MS
+from common.wording import counted
 from nodes.alerts.service import AlertService
 
 # A facade waits for half a second, and then asks another way.
@@ -74,10 +75,10 @@ class MessagesNode:
         )
         if not newest.entries:
             return Description(text="no messages yet")
-        counted = await self._client.ask(Count(step_ms=ALL_MS, session=request.session, topics=request.topics), Counted)
-        messages = sum(step.messages for step in counted.steps)
+        reply = await self._client.ask(Count(step_ms=ALL_MS, session=request.session, topics=request.topics), Counted)
+        messages = sum(step.messages for step in reply.steps)
         age_s = max(self._now_ms() - ids.time_ms(newest.entries[0].id), 0) // 1_000
-        return Description(text=f"{messages:,} message{'s'[: messages - 1]}, the last one {ago(age_s)}")
+        return Description(text=f"{counted(messages, 'message')}, the last one {ago(age_s)}")
 
 
 def ago(seconds: int) -> str:
@@ -85,5 +86,5 @@ def ago(seconds: int) -> str:
     for unit_s, name in _UNITS:
         if seconds >= unit_s:
             number = seconds // unit_s
-            return f"{number:,} {name}{'s'[: number - 1]} ago"
+            return f"{counted(number, name)} ago"
     return f"{seconds} s ago"

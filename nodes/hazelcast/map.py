@@ -119,6 +119,7 @@ class MessageMap:
         """Read the first messages above an id. The journal says which exist, and the map gives their texts.
 
         A text is read from the journal only if it has no digest, or if the map lacks it, has altered it, or is late.
+        So are those of a large batch until it is sealed, because its ids and texts are stored as one value.
 
         Returns: the page, and how many of its texts came from the map.
         """

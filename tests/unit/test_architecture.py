@@ -285,6 +285,7 @@ def test_earlier_names_stay_importable_and_unused():
         for name in getattr(import_module(module), "__all__", ()):
             assert hasattr(import_module(module), name)
 
+    assert import_module("common.destinations.service") is import_module("common.alerts.destinations.service")
     assert import_module("nodes.storage.archive").restore_journal
     assert import_module("nodes.storage.maintenance.backup").back_up
     assert not hasattr(import_module("nodes.storage.archive"), "back_up")
