@@ -11,6 +11,8 @@ from nodes.storage.db.folder import Folder
 from nodes.storage.log import unsealed
 from nodes.storage.log.writer import ChangedError
 from nodes.storage.maintenance import proof
+from nodes.storage.maintenance.compaction.merge_policy import Merge
+from nodes.storage.maintenance.compaction.replacing import Replacement
 from nodes.storage.maintenance.damage import patrol
 from nodes.storage.segments import catalog
 from nodes.storage.write.retention import record_of
@@ -168,6 +170,21 @@ async def test_a_sweep_waits_for_a_job_that_may_yet_list_its_new_file(job):
     lock.release()
     await sweep
     assert not engine.segments.folder.has("1-ab.parquet")
+
+
+async def test_a_sweep_between_the_steps_of_a_large_merge_does_not_delete_its_result():
+    journal = await holding("files", sent(11, A, B), sent(12, C, D, E))
+    engine = journal.engine
+    merge = Merge(await listed(journal), is_large=True)
+    replacement = await Replacement.prepare(engine, engine.sealer, lambda: None, merge)
+    assert not await replacement.advance(), "a large merge pauses"
+    while not await replacement.advance():
+        await engine.compactor.sweep()
+    await engine.compactor.sweep()
+
+    (merged,) = await listed(journal)
+    assert [merged.name] == list(journal.tables.folder.files)
+    assert ALL == await everything(journal)
 
 
 async def test_a_file_stays_until_every_read_that_may_need_it_has_ended():
