@@ -80,6 +80,7 @@ class SimulatedBucket:
     """A nodes.storage.archive.bucket.Bucket of the process at an address."""
 
     url = "s3://simulated"
+    doubt = ""
 
     def __init__(self, object_store, address, process):
         self._store, self._address, self._process = object_store, address, process
