@@ -62,7 +62,7 @@ EXEMPTIONS = [
     Exemption("iceberg", ": (sh|yaml):", 3, "needs a catalog, or costs too much here"),
     Exemption("operation", "runuser", 1, SYSTEMD),
     Exemption("operation", "^Move or copy it", 2, "needs a stopped host"),
-    Exemption("repair", "threefold repair", 1, "needs a stopped host"),
+    Exemption("repair", "threefold repair", 2, "needs a stopped host"),
     Exemption("restore", "^On a new machine", 7, SYSTEMD),
     Exemption("upgrade", "^Upgrade: sh", 4, SYSTEMD),
     # These are not meant to find the stack's lines.
