@@ -66,6 +66,7 @@ _HOSTILE = (
 
 # Requests that a registry or a node grants; among generated examples they are rare.
 GRANTED = (
+    codec.encode(messages.Ping()),
     codec.encode(messages.Append(entries=(content.Message(ids.first_id(1), "fuzzed"),))),
     codec.encode(messages.Lookup(name="messages-service")),
     codec.encode(messages.Deregister(name="messages-service", address=LOOPBACK[0])),
