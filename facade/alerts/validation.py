@@ -43,7 +43,7 @@ _TABLE_EXAMPLE = "| stats p99(took_ms) as p99 by host | where p99>500"
 def rule(
     name: str, body: AlertRequest, topics: Topics, *, has_topics: bool, formats: FormatCatalog | None = None
 ) -> Rule:
-    """The rule that a body describes, which reads `topics`. Its destinations are left to `check_destinations`."""
+    """Validate a request body and build a rule that reads `topics`. `check_destinations` validates `notify`."""
     if body.query is msgspec.UNSET and body.changes is None:
         raise RequestError('a rule needs a query, such as "level>=error"; only a digest of changes does without')
     text = body.query or ""
@@ -61,12 +61,12 @@ def rule(
     _check_condition(body, is_computed=is_computed)
     _check_options(body)
     if is_computed:
-        question = table.parse({"q": text}, has_topics=has_topics, formats=formats)
-        if question.table.plan.step_ms != 1:
+        table_query = table.parse({"q": text}, has_topics=has_topics, formats=formats)
+        if table_query.table.plan.step_ms != 1:
             raise RequestError("a rule computes one table for each window; instead of bin(5m), give it the window 5m")
-        by = _table_dimensions(question.table.plan, names(body.by))
-        plan = question.request.plan
-        search = question.request.search
+        by = _table_dimensions(table_query.table.plan, names(body.by))
+        plan = table_query.request.plan
+        search = table_query.request.search
     else:
         by = _dimensions(names(body.by))
         plan = ""
@@ -117,7 +117,7 @@ def group(given: Mapping[str, Scalar | None], rule: Rule) -> Group:
 
 
 def rule_name(name: str) -> str:
-    """The same name, if a rule may have it."""
+    """Validate a rule name and return it unchanged."""
     if not re.fullmatch(RULE_NAME, name):
         raise RequestError(
             "the name of a rule has 1 to 64 letters, digits, `.`, `-` and `_`, and begins with a letter or a digit, "
@@ -148,14 +148,14 @@ def check_pagers(rule: Rule, kinds: Mapping[str, str]) -> None:
 
 
 def names(given: str | list[str] | None) -> tuple[str, ...]:
-    """The distinct names in a list, or in a text with commas."""
+    """The distinct names in a list or a comma-separated string."""
     if not given:
         return ()
     return tuple(dict.fromkeys(name.strip() for text in query_string.as_list(given) for name in text.split(",")))
 
 
 def duration_ms(given: str | float | None, member: str, least_ms: int = 0, most_ms: int = LONGEST_MS) -> int:
-    """The milliseconds of a text such as 1h30m, or of a number of seconds; 0 for None."""
+    """Parse a duration such as 1h30m, or a number of seconds, to milliseconds. None gives 0."""
     if given is None:
         return 0
     nanoseconds = durations.typed_ns(str(given), bare_seconds=True)
@@ -168,7 +168,7 @@ def duration_ms(given: str | float | None, member: str, least_ms: int = 0, most_
 
 
 def _check_condition(body: AlertRequest, *, is_computed: bool) -> None:
-    """Refuse members that do not make exactly one condition."""
+    """Reject a request whose `above`, `window`, `absent` and query conflict or form an incomplete condition."""
     has_above = body.above is not None
     has_window = body.window is not None
     has_absent = body.absent is not None
@@ -208,7 +208,7 @@ def _check_options(body: AlertRequest) -> None:
 
 
 def _check_new(body: AlertRequest, *, is_computed: bool) -> None:
-    """Refuse what does not go with `new`."""
+    """Reject the options that are incompatible with `new`."""
     example = "such as level>=error with new 30d and by @service"
     if is_computed:
         raise RequestError(f"new compares messages, so it needs a search without stats, {example}")
@@ -230,7 +230,7 @@ def _check_new(body: AlertRequest, *, is_computed: bool) -> None:
 
 
 def _check_digest(body: AlertRequest, *, is_computed: bool) -> None:
-    """Refuse what does not go with `changes`."""
+    """Reject the options that are incompatible with `changes`."""
     if is_computed:
         raise RequestError("changes compares messages, so it takes a search without stats, such as env=prod, or none")
     conditions = {"above": body.above, "window": body.window, "absent": body.absent, "new": body.new}
@@ -256,7 +256,7 @@ def _every_ms(given: str | float | None, window_ms: int) -> int:
 
 
 def _table_dimensions(plan: Plan, given: tuple[str, ...]) -> tuple[str, ...]:
-    """The columns that tell the rows of a table apart."""
+    """Validate and return the group-by columns of a query with `stats`."""
     schema = plan.schema()
     if not schema.is_grouped:  # the evaluator follows groups, and a row for each message has none
         raise RequestError(
@@ -268,8 +268,8 @@ def _table_dimensions(plan: Plan, given: tuple[str, ...]) -> tuple[str, ...]:
     if len(by) < schema.dimensions:  # A stage after the last stats has dropped a dimension. Find it for the error.
         stats = next(stage for stage in reversed(plan.stages) if isinstance(stage, Stats))
         kept = {column.dimension for column in schema.columns.values()}
-        lost = next(dimension.name for place, dimension in enumerate(stats.by) if place not in kept)
-        raise RequestError(f"no stage may replace or remove {lost}, which names the group; choose another name")
+        dropped = next(dimension.name for index, dimension in enumerate(stats.by) if index not in kept)
+        raise RequestError(f"no stage may replace or remove {dropped}, which names the group; choose another name")
     return by
 
 

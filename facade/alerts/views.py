@@ -129,7 +129,7 @@ def alert_in_detail(
 
 
 def retired_groups(request: falcon.Request, rule: Rule, entries: Mapping[Group, Retirement]) -> list[AlertRetirement]:
-    """The recent retirements. They are stored for a year, in which thousands of hosts may come and go."""
+    """The recently retired groups. Older ones are omitted, because a year's history may list thousands of hosts."""
     oldest_ms = ids.now_ms() - KEEP_MS
     return [
         AlertRetirement(group_values(rule.by, group), ids.text_of_ms(entry.at_ms), entry.author or UNSET)

@@ -80,13 +80,13 @@ class BulkResponse(Struct, frozen=True):
 
 
 def handshake(_services: IngestServices, _request: falcon.Request, response: falcon.Response) -> None:
-    """Answer with the version of Elasticsearch whose protocol is spoken."""
+    """Respond with the emulated Elasticsearch version."""
     _respond(response, _CHECKS[""])
 
 
 def bulk(services: IngestServices, request: falcon.Request, response: falcon.Response, index: str = "") -> None:
     """Store the documents, and answer with a result for each action. The module's docstring explains the shippers."""
-    began_s = time.monotonic()
+    start_s = time.monotonic()
     options = FormatOptions(reads_lines=reads_lines(request), index=index)
     with open_upload(services, request, table.ELASTIC_BULK, options) as (upload, documents):
         batch = upload.store_indexed(documents)
@@ -98,14 +98,14 @@ def bulk(services: IngestServices, request: falcon.Request, response: falcon.Res
         # not retry single items.
         error = batch.error
         retries_only_requests = is_fluent_bit or agent.startswith("vector/")
-        fails = isinstance(error, ServiceError) and (not batch.stored or retries_only_requests)
-        if error and fails and agent:
+        request_fails = isinstance(error, ServiceError) and (not batch.stored or retries_only_requests)
+        if error and request_fails and agent:
             raise error
 
         results = _samples(documents.actions, batch) if is_fluent_bit else _results(documents.actions, batch, agent)
         has_errors, items = _items(results)
-        body = {"errors": has_errors, "took": round(1_000 * (time.monotonic() - began_s)), "items": items}
-        if error and fails:  # there is no User-Agent, so it may be rsyslog, which needs the items even in a 503
+        body = {"errors": has_errors, "took": round(1_000 * (time.monotonic() - start_s)), "items": items}
+        if error and request_fails:  # there is no User-Agent, so it may be rsyslog, which needs the items even in a 503
             middleware.set_error(request, response, error)
             body |= _failure(response.status_code, str(error))
         _respond(response, body)
@@ -184,7 +184,7 @@ def _store_one(
 
 
 def _items(results: Iterable[tuple[str, dict[str, Any]]]) -> tuple[bool, msgspec.Raw]:
-    """Whether any result is an error, and the JSON array of all. It takes far less memory than the objects would."""
+    """Return whether any result is an error, and the results as a JSON array, which is smaller than the objects."""
     items = io.BytesIO()
     has_errors = False
     for name, result in results:
@@ -206,7 +206,7 @@ def _results(actions: Iterable[BulkAction], batch: BatchOutcome, agent: str) -> 
 
 
 def _samples(actions: Iterable[BulkAction], batch: BatchOutcome) -> Iterable[tuple[str, dict[str, Any]]]:
-    """The first result of each status. A repeated `create` is a success, or Fluent Bit would repeat it for ever."""
+    """The first result of each status. A duplicate `create` succeeds, or Fluent Bit would retry it forever."""
     samples: dict[int, tuple[str, dict[str, Any]]] = {}
     for action, outcome in zip(actions, batch.outcomes, strict=True):
         checkpoint()

@@ -78,7 +78,7 @@ class HintFinder:
         self._check_collected_errors()
 
     def _readings(self, named: Collection[str]) -> Iterator[PushReading]:
-        """Each label that the query names, at the place where it does so."""
+        """Yield a lookup for each label that the query reads, at that position in the pipeline."""
         stages = self._query.stages
         yield from (PushReading(Asked.STREAM_LABEL, matcher.label) for matcher in self._query.selector)
         for index, stage in enumerate(stages):
@@ -137,7 +137,7 @@ class HintFinder:
         return filters.label_condition(matcher, lambda name: selected_subject(name, self._source.origin))
 
     def _sample(self, condition: Condition, *, is_likely: bool) -> list[DecodedMessage]:
-        """The first records that meet a condition. If there are likely none, a count shows that from the indexes."""
+        """The first records that match. Unless `is_likely`, a count first checks in the indexes that any exist."""
         search = encoded_search(condition)
         if len(search.tree) > TREE_CHARACTERS:
             return []

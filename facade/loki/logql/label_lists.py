@@ -41,17 +41,17 @@ def names(source: LogSource, query: LogQuery, after: str, before: str) -> list[s
 
     # Each search for other records continues to the next one with a label that is still missing, so indexes skip most.
     for kind, labels in _kinds(source):
-        position = after
+        cursor = after
         while missing := sorted(set(labels) - in_use):
             has_any = Or(tuple(Contains(Label.named(name, source.origin).subject, "") for name in missing))
             request = Read(
-                after=position, before=before, search=_search(selected, kind, Not(IS_PUSHED), has_any), limit=1
+                after=cursor, before=before, search=_search(selected, kind, Not(IS_PUSHED), has_any), limit=1
             )
             with closing(source.pages(request, 1)) as pages:
                 message = next((message for page in pages for message in page.entries), None)
             if not message:
                 break
-            position = message.id
+            cursor = message.id
             decoded = DecodedMessage(message.msg, message.fields)
             in_use.update(name for name in missing if decoded.label(name, source.origin))
     return sorted(in_use)
@@ -97,7 +97,7 @@ def _search(*conditions: Condition | StagedQuery) -> Search:
 def _distinct(
     source: LogSource, subjects: Sequence[str], searches: Iterable[Search], after: str, before: str
 ) -> list[tuple[str, ...]]:
-    """The values that some subjects have together in the matches of any search, ascending; "" for an absent one.
+    """The distinct value tuples of `subjects` in the matches of all searches, sorted. A missing value is "".
 
     Raises:
         RequestError: there are too many.

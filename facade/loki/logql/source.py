@@ -89,7 +89,7 @@ class LogSource:
             yield from self.paced(scan)
 
     def paced(self, items: Iterable[T], /) -> Iterator[T]:
-        """Yield items while letting other requests run. All loops of a query share one pace."""
+        """Yield items while letting other requests run. All loops of a query share one time slice."""
         return self._slices.paced(items, self._raise_if_ended)
 
     def _raise_if_ended(self) -> None:

@@ -87,7 +87,7 @@ def whole_line(origin: Origin) -> str:
 
 
 def either(stored: str, pushed: PushReading) -> str:
-    """The subject that gives a reading for pushed records, and the subject of a label for all others."""
+    """A subject that evaluates `pushed` for records from Loki's push route, and `stored` for all others."""
     return (label_of(stored) or Label(stored))._replace(reading=pushed.encoded()).subject
 
 
@@ -168,7 +168,7 @@ class Translation:
         return self._with_reading(source, reading)
 
     def origin_of_unnamed(self, label: str) -> Origin | None:
-        """How a label divides series if the query does not name it; None if it does so as usual.
+        """The origin to use when grouping by a label that the query does not name; None for the default origin.
 
         What only the collector knows divides no series, so that a new pod or a rotated file starts no new one.
         """
@@ -411,7 +411,7 @@ class Translation:
 
 
 def _term_count(stage: PipelineStage) -> int:
-    """What a stage counts towards the limit on terms, which is that of any search."""
+    """The number of terms that a stage counts towards the search limit `TERMS`."""
     match stage:
         case LineFilter(values=values):
             return len(values)

@@ -167,7 +167,7 @@ def _grouped(labels: set[str], grouping: syntax.LabelGrouping | None) -> set[str
 
 
 def _parts_of(query: syntax.MetricQuery) -> Iterator[syntax.MetricQuery]:
-    """A query and all queries inside it."""
+    """Yield a query and all its subexpressions, recursively."""
     yield query
     if isinstance(query, syntax.BinaryOperation):
         yield from _parts_of(query.left)

@@ -71,7 +71,7 @@ class RangeWindows(NamedTuple):
 
 
 def millisecond_of(message_id: str) -> int:
-    """The start of the millisecond that has a message, if milliseconds include their end as windows do."""
+    """The start of a message's 1 ms bucket. Like a window, a bucket excludes its start and includes its end."""
     return (ids.time_ns(message_id) - 1) // NS_PER_MS
 
 

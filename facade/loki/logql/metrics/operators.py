@@ -23,7 +23,7 @@ class Combiner:
         self._key_of = functools.cache(functools.partial(group_of, query.matching.key))
 
     def with_number(self, vector: Vector, number: float, *, is_left: bool) -> Vector:
-        """The result for a vector, and for a number that `is_left` of it or right of it."""
+        """Apply the operator to a vector and a scalar. `is_left` means that the scalar is the left operand."""
         results = Vector()
         for labels, value in self._paced(vector.items()):
             result = of_numbers(self._operator, number, value) if is_left else of_numbers(self._operator, value, number)

@@ -39,7 +39,7 @@ def results(
 def partials(
     windows: RangeWindows, labels: Sequence[Value], measured: Value | None, function: AggregateFunction
 ) -> Plan:
-    """A table whose rows the accumulator of a function can take in. For a quantile, each number has a row."""
+    """A plan for partial aggregates, which the facade merges. For a quantile, each distinct value has a row."""
     if not function.takes_partials:
         return _plan(windows, [*labels, Value(_NUMBER)], measured, _HIGHEST)
     return results(windows, labels, measured, function.partial or function.name, "")

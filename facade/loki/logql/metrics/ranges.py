@@ -74,7 +74,7 @@ class RangeFunction:
         self._label = query.unwrap.label if query.unwrap else ""
 
     def absorbs(self, aggregation: str) -> bool:
-        """True if aggregating its series gives the same as joining their lines, as for a sum of counts."""
+        """True if an outer aggregation can be pushed down into this function's grouping, as for a sum of counts."""
         if not isinstance(self._aggregate, StateAggregate) or self._aggregate.partial or self._aggregate.picks_row:
             return False
         return set(self._aggregate.merges.values()) == {aggregation}
@@ -86,9 +86,9 @@ class RangeFunction:
             raise RequestError(f"a series has over {SERIES_LABELS} labels; name fewer, such as sum by (host) (…)")
         if ERROR not in series.identity.names:
             self._leave_out_errors()
-        read = {*named, *(grouping.labels if grouping else ()), self._label} - {""}
+        referenced_labels = {*named, *(grouping.labels if grouping else ()), self._label} - {""}
         finder = hints.HintFinder(self._source, self._query.log, *self._windows.bounds())
-        finder.check(read, counts_bytes=self._query.function in _OF_BYTES)
+        finder.check(referenced_labels, counts_bytes=self._query.function in _OF_BYTES)
         vectors = self._totals(series)
         if self._query.function not in ("rate", "bytes_rate"):
             return vectors
@@ -96,7 +96,7 @@ class RangeFunction:
         return ({series: total / seconds for series, total in vector.items()} for vector in vectors)
 
     def _identity(self, named: set[str], grouping: LabelGrouping | None) -> "_Identity":
-        """Which labels tell the series apart: those after `by`, or else all that a line has, except after `without`."""
+        """The labels that identify a series: those listed in `by`, or else all except those listed in `without`."""
         has_by = grouping and not grouping.without
         wanted = set(grouping.labels) if grouping and has_by else named
         # Grafana's Explore asks for both `level` and `detected_level`, and prefers `level`. In records of other routes,
@@ -106,8 +106,10 @@ class RangeFunction:
             return _Identity(sorted(wanted), only_pushed, {})
 
         without = set(grouping.labels if grouping else ())
-        usual = {*self._source.labels, *self._translation.created} - {self._label}  # The unwrapped label is the value.
-        candidates = sorted((usual | named) - without)
+        default_labels = {*self._source.labels, *self._translation.created} - {
+            self._label
+        }  # The unwrapped label is the value.
+        candidates = sorted((default_labels | named) - without)
         names = [name for name in candidates if self._translation.source(name) is not Derived.ABSENT]
         unnamed = set(names).difference(named, self._translation.created)
         origins = {name: self._translation.origin_of_unnamed(name) for name in unnamed}
@@ -170,7 +172,7 @@ class RangeFunction:
         return self._slide(self._samples_of_table(series, plan))
 
     def _measured(self) -> Value | Derived | None:
-        """The number that a line contributes; None if lines are counted, FORMATTED if only the facade can tell it."""
+        """The expression for a line's sample value; None for a count, FORMATTED if only the facade can compute it."""
         if self._function == "count":
             return None
         unwrap = self._query.unwrap
@@ -209,7 +211,7 @@ class RangeFunction:
         self._source.caveats.approximate.add(f"{name}({self._label})" if self._label else name)
 
     def _pass_on(self, caveats: Caveats) -> None:
-        """Give the caveats of a table the names that the query has."""
+        """Copy a table's caveats to the response, under the label and function names of the LogQL query."""
         for column, values in caveats.skipped.items():
             self._source.caveats.skip(self._label, values, caveats.examples[column])
         # What makes the partial sums of a mean approximate need not make the mean so. Its accumulator decides.
@@ -244,7 +246,7 @@ class RangeFunction:
                 yield millisecond_of(message_id), series[series.identity.values_of(line)], number, 1
 
     def _number_of(self, line: LabelledLine) -> float | None:
-        """What a line contributes, with the caveats that a table would have; None if it has no number."""
+        """The sample value of a line, or None if it has none. Records skipped and approximate values as caveats."""
         if not self._query.unwrap:
             return 1 if self._function == "count" else len(line.text.encode())
         text = line.value(self._label)

@@ -31,10 +31,10 @@ def slide(
         function.sliding_accumulator or (lambda: _Queue(function.accumulator))
     )
     vector = Vector()
-    within = deque[Sample]()  # the samples of the current window
-    most_samples = 0  # Memory is counted only when the window holds more samples than ever before.
-    coming = iter(samples)
-    sample = next(coming, None)
+    window_samples = deque[Sample]()  # the samples of the current window
+    peak_samples = 0  # Memory is counted only when the window holds more samples than ever before.
+    sample_iterator = iter(samples)
+    sample = next(sample_iterator, None)
     for start_ms in windows.starts_ms:
         changed = dict[Labels, None]()  # unlike a set, it has the same order in every process
 
@@ -43,17 +43,17 @@ def slide(
             _, labels, number, weight = sample
             states[labels].add(number, weight)
             changed[labels] = None
-            within.append(sample)
-            if len(within) > most_samples:
-                most_samples += 1
+            window_samples.append(sample)
+            if len(window_samples) > peak_samples:
+                peak_samples += 1
                 add_memory(SAMPLE_BYTES)
-            if len(within) > WINDOW_SAMPLES:
+            if len(window_samples) > WINDOW_SAMPLES:
                 advice = "choose a longer step, a shorter window such as [5m], or fewer labels"
                 raise QuerySizeError(f"a window has over {WINDOW_SAMPLES:,} partial results; {advice}")
-            sample = next(coming, None)
+            sample = next(sample_iterator, None)
 
         # Remove those before its start.
-        for _, labels, number, weight in paced(_pop_before(within, start_ms)):
+        for _, labels, number, weight in paced(_pop_before(window_samples, start_ms)):
             states[labels].remove(number, weight)
             changed[labels] = None
 

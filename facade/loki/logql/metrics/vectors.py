@@ -76,7 +76,7 @@ class Aggregator:
 
 
 def group_of(grouping: LabelGrouping, labels: Labels) -> Labels:
-    """The labels that a grouping leaves of a series."""
+    """The group key of a series: the labels that remain after `by` or `without`."""
     visible = without_copy_number(labels)
     if grouping.without:  # as in Loki, it also removes the labels without a value
         return frozenset((name, value) for name, value in visible if value and name not in grouping.labels)
@@ -90,7 +90,7 @@ def without_copy_number(labels: Labels) -> Labels:
 
 
 def text_of(labels: Labels) -> str:
-    """Some labels as an error shows them."""
+    """Format labels for an error message, truncating long ones."""
     pairs = (f"{name}={json.dumps(value[:100], ensure_ascii=False)}" for name, value in sorted(labels))
     return "{" + ", ".join(pairs)[:500] + "}"
 
