@@ -133,7 +133,7 @@ class ClusterSource:
         self.total = MatchCounts(*self.total.recent)
 
     def shares(self, dimensions: int = 1) -> Shares:
-        """The shares of the messages that fit into a sample."""
+        """The sampling rates of matches and other messages that keep a sample within its size limits."""
         return Shares.fitting(self.total, min(SAMPLE_MESSAGES, SAMPLE_CELLS // dimensions))
 
     def sample(self, against: Against, *, by_kind: bool = False) -> tuple[MessageSample, Shares]:
@@ -200,7 +200,7 @@ class ClusterSource:
             yield f"Left out, because {reason}: {', '.join(names[:LISTED_NAMES])}{more}."
 
     def _must_end(self) -> bool:
-        """Raises UnavailableError instead of returning True, so that no further pass begins."""
+        """Return False, or raise UnavailableError after cancellation or timeout, so that no further scan begins."""
         if self._is_cancelled():
             raise UnavailableError(LOGGING, "the request was ended before the comparison was complete")
         if time.monotonic() >= self._deadline_s:

@@ -284,7 +284,10 @@ class Ranking:
         return candidates
 
     def _promise(self, single: Candidate) -> float | None:
-        """How promising the pairs of a value are, if at all. A small rise of a value may be a large one of a pair."""
+        """The priority of a value in the search for pairs, or None to skip it.
+
+        A small rise of a value may be a large rise of one of its pairs.
+        """
         if single.describes or (self._field_size(single) > FEW_VALUES and single.score <= CLEAR):
             return None
         score = self._model.score(single.kind, single.counts, single.expected, least_ratio=1) / single.dispersion
@@ -422,11 +425,11 @@ class Ranking:
         If a customer with many errors grows, the odds of its region rise although nothing has happened to the region.
         """
         # A new pair is compared with its first value, and any other candidate with all messages.
-        surroundings = (candidate.first_value,) if candidate.is_new_pair else ()
+        baseline_group = (candidate.first_value,) if candidate.is_new_pair else ()
         factor = 1.0
         for name in self._paced(names):
             strata = self._sample.strata(candidate.group, name)
-            wholes = self._sample.strata(surroundings, name)
+            wholes = self._sample.strata(baseline_group, name)
             # For each value of the field: the candidate's messages with that value, and all messages with it.
             parts = [(strata.get(text, MatchCounts()), whole) for text, whole in wholes.items()]
             if candidate.kind is FindingKind.SYMPTOM:
@@ -470,8 +473,8 @@ class Ranking:
             # The first test leaves out the matches in bursts.
             levelled = statistics.without_bursts(recent)
             in_bursts = MatchCounts(matches=counts.matches - sum(matches for matches, _ in levelled))
-            calm_model = replace(model, total=model.total - in_bursts)
-            score_without_bursts = calm_model.score(kind, tested - in_bursts, candidate.expected)
+            model_without_bursts = replace(model, total=model.total - in_bursts)
+            score_without_bursts = model_without_bursts.score(kind, tested - in_bursts, candidate.expected)
             dispersion = max(
                 statistics.dispersion_in_time(levelled),
                 statistics.dispersion_in_time(statistics.without_bursts(earlier)),

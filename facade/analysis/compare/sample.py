@@ -75,7 +75,7 @@ class MessageSample:
             yield self.counts(group) - MatchCounts(*map(len, overlaps))
 
     def strata(self, group: Group, name: str) -> Strata:
-        """The messages of a group by the values of a field that has few."""
+        """Count the messages of a group for each value of a low-cardinality field."""
         if (group, name) not in self._strata:
             tallies = self._tallies(group, name)
             texts = dict.fromkeys(itertools.chain(*tallies))
@@ -83,7 +83,7 @@ class MessageSample:
         return self._strata[group, name]
 
     def series(self, group: Group) -> GroupSeries:
-        """A group in each step in which the sample has any message."""
+        """A group's counts in each time bucket in which the sample has any message."""
         by_step = self.strata(group, TIME)
         empty = MatchCounts()
         return GroupSeries(
@@ -107,7 +107,7 @@ class MessageSample:
         return [Counter([column[row] for row in rows] if group else column) for column, rows in columns]
 
     def _rows_of(self, group: Group) -> Sequence[Sequence[int]]:
-        """For each of the four cells, the row numbers of a group: those of its other values that have its last one."""
+        """A group's row numbers in each of the four cells. Filters the rows of `group[:-1]` by the last value."""
         if group not in self._rows:
             name, text = group[-1]
             columns = self._paced(zip((cell[name] for cell in self._cells), self._rows_of(group[:-1]), strict=True))
@@ -116,7 +116,7 @@ class MessageSample:
 
 
 def _steps_in(matches: Columns, others: Columns) -> list[str | None]:
-    """The steps of time in which a period has any sampled message, in order."""
+    """The time buckets in which a period has any sampled message, in order."""
     return sorted({*matches[TIME], *others[TIME]}, key=lambda step: int(step or 0))
 
 

@@ -54,7 +54,7 @@ def dimension_of(value: Trait) -> str:
 
 
 def shown(value: Trait) -> str:
-    """A value for people."""
+    """Format a value for display. A long field value is truncated."""
     if value.field == PATTERN:
         return keys.shown(value.text)
     if len(value.text) > TERM_CHARACTERS:
@@ -79,7 +79,7 @@ def is_measurement(name: str, values: int) -> bool:
 
 
 def naming_rank(group: Group) -> int:
-    """Orders the groups that select the same messages: a name tells more than a pattern, and that more than a size."""
+    """The sort key for groups that select the same messages: ordinary fields, then patterns, then measurements."""
     if any(_MEASUREMENT_NAME.search(value.field) for value in group):
         return 2
     return 1 if group[0].field == PATTERN else 0

@@ -49,7 +49,7 @@ def _is_late_firing(content: NotificationContent) -> bool:
 
 
 def _alerts(contents: Contents, envelope: Envelope) -> Iterator[dict[str, object]]:
-    """The alerts for a notification. Labels are their identity: the same for a group, and new for each event."""
+    """Yield the alerts for a notification. Labels deduplicate them: stable for a group, unique for each event."""
     content = combined(contents)
     notification, rule, now_ms = content.notification, content.rule, envelope.now_ms
     # A firing alert starts now. With an earlier start, Alertmanager would page without waiting for the other groups.

@@ -172,7 +172,7 @@ def _greeting_name(hostname: str, address: str) -> str:
 
 
 def _failure(error: smtplib.SMTPResponseException, access: DestinationAccess) -> DeliveryError:
-    """Translate a server's refusal. Only a permanent one of the content or its size is blamed on the message."""
+    """Convert an SMTP error to a DeliveryError. Only a permanent rejection of content or size has MESSAGE scope."""
     code = error.smtp_code
     reply = error.smtp_error
     subject = "the session"

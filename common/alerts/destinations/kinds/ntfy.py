@@ -17,16 +17,16 @@ PRIORITIES = {"critical": "urgent", "error": "high", None: "high", "warning": "d
 
 def post(envelope: Envelope) -> Post:
     """Plain text for the URL of a topic. ntfy would turn 4,096 bytes or more into an attachment."""
-    whole, heading = combined(envelope.contents), title(envelope.contents)
+    content, heading = combined(envelope.contents), title(envelope.contents)
     headers = {
         "Content-Type": "text/plain; charset=utf-8",
         "Title": heading if heading.isascii() else f"=?UTF-8?B?{base64.b64encode(heading.encode()).decode()}?=",
-        "Click": search_link(envelope.page_url, whole),
-        "Priority": PRIORITIES[whole.rule.severity] if whole.notification.occasion.is_firing else "default",
+        "Click": search_link(envelope.page_url, content),
+        "Priority": PRIORITIES[content.rule.severity] if content.notification.occasion.is_firing else "default",
     }
-    _clicked, *others = named_links(envelope.page_url, envelope.contents).items()
-    if others:
-        actions = [{"action": "view", "label": caption, "url": url} for caption, url in others]
+    _click_link, *action_links = named_links(envelope.page_url, envelope.contents).items()
+    if action_links:
+        actions = [{"action": "view", "label": caption, "url": url} for caption, url in action_links]
         headers["Actions"] = msgspec.json.encode(actions).decode()
     return Post(envelope.url, LAYOUT.body(envelope.contents).encode(), headers)
 

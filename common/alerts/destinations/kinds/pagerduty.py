@@ -49,7 +49,7 @@ def post(envelope: Envelope) -> Post:
 
 
 def fitting(contents: Contents) -> int:
-    """Matches share an event. Each state needs its own, so that its group can be resolved."""
+    """How many leading contents fit in one event. Matches are batched; a state goes alone, so it can be resolved."""
     matches = [*itertools.takewhile(lambda content: content.is_event and not content.has_ended, contents)]
     return LAYOUT.fitting(matches) if matches else 1
 

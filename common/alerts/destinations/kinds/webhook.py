@@ -35,30 +35,30 @@ class WebhookKeys(OwnKeys, frozen=True):
 
 def post(envelope: Envelope) -> Post:
     """A summary has the properties of a single notification, and lists its parts in `notifications`."""
-    whole = combined(envelope.contents)
+    content = combined(envelope.contents)
     body = {
-        **_entry(whole),
-        "rule": whole.notification.rule,
-        "kind": whole.notification.shown_kind,
+        **_entry(content),
+        "rule": content.notification.rule,
+        "kind": content.notification.shown_kind,
         "title": rendering.title(envelope.contents),
-        "query": whole.rule.query,
-        "severity": whole.rule.severity,
-        "labels": dict(whole.rule.labels),
-        "runbook": whole.rule.runbook or None,
-        "lines": [_line(line) for line in whole.lines[:LINES]],
-        "link": search_link(envelope.page_url, whole),
+        "query": content.rule.query,
+        "severity": content.rule.severity,
+        "labels": dict(content.rule.labels),
+        "runbook": content.rule.runbook or None,
+        "lines": [_line(line) for line in content.lines[:LINES]],
+        "link": search_link(envelope.page_url, content),
     }
     if len(envelope.contents) > 1:
         body["notifications"] = [*map(_entry, envelope.contents)]
-    if whole.notification.new_kinds:
-        body["new_kinds"] = whole.notification.new_kinds
-    if whole.notification.new_kinds > 1:
-        body |= {"notifications": _kind_entries(envelope.contents), "lines": [*map(_line, whole.lines[:1])]}
-    if whole.notification.is_digest:
+    if content.notification.new_kinds:
+        body["new_kinds"] = content.notification.new_kinds
+    if content.notification.new_kinds > 1:
+        body |= {"notifications": _kind_entries(envelope.contents), "lines": [*map(_line, content.lines[:1])]}
+    if content.notification.is_digest:
         body |= {
             "values": {},
-            "changes": _changes(envelope.page_url, whole),
-            "notes": digests.notes_of(whole.notification),
+            "changes": _changes(envelope.page_url, content),
+            "notes": digests.notes_of(content.notification),
         }
     return Post(envelope.url, msgspec.json.encode(body))
 
@@ -84,7 +84,7 @@ def _entry(content: NotificationContent) -> dict[str, object]:
 
 
 def _kind_entries(contents: Contents) -> list[dict[str, object]]:
-    """The kinds that a summary has room to name."""
+    """The entries for a summary of new kinds, without their templates. The list is truncated to KINDS_BYTES."""
     entries = [
         _entry(content) | {"values": {name: text for name, text in content.notification.values if name != TEMPLATE}}
         for content in contents

@@ -103,7 +103,7 @@ def corrected(
 
 
 def _normalised(text: str) -> str:
-    """A query as the rewrites see it."""
+    """Prepare a query for rewriting: mask literals, collapse whitespace and remove the pipeline prefix."""
     query = re.sub(r"(?a)\s+", " ", quotes.hidden(text)).strip().removeprefix(MARK)
     return f"| {query}" if re.match(r"stats [\w.]+\(", query) else query
 
@@ -114,7 +114,7 @@ def _without_spaced_operators(condition: str) -> str:
 
 
 def _with_groups(table: CorrectedQuery, columns: Mapping[str, str], *, has_topics: bool) -> CorrectedQuery:
-    """Move the `by` or `group` of a count into a table, which has no such parameters. Name those that do not fit."""
+    """Move the `by` or `group` parameter into a table query, and add an explanation for each dropped parameter."""
     unused = {name: table.parameters.get(name, typed) for name, typed in columns.items()}
     grouping = "by" if "by" in unused else "group"
     query = table.query
@@ -158,27 +158,29 @@ def _validated(query: str, draft: Draft, *, has_topics: bool, reads_stages: bool
 
 def _correct_pipeline(query: str, draft: Draft, *, has_topics: bool, is_plain: bool) -> str:
     """Correct the first condition and each stage. `is_plain` says that the reader takes a `|` for a word."""
-    first, *others = (part.strip() for part in re.split(_PIPE, query))
-    is_invalid = bool(others and read_pipeline(quotes.revealed(query), has_topics=has_topics).mistake)
+    first, *raw_stages = (part.strip() for part in re.split(_PIPE, query))
+    is_invalid = bool(raw_stages and read_pipeline(quotes.revealed(query), has_topics=has_topics).mistake)
     if is_invalid:
-        respelled = (part if _keyword(part) == "where" else _rewritten(part, rewrites.STAGES, draft) for part in others)
-        others = [stage for part in respelled for stage in part.split(" | ") if stage]
-    draft.made |= frozenset(re.findall(_DEFINED_NAME, " ".join(others)))
+        respelled = (
+            part if _keyword(part) == "where" else _rewritten(part, rewrites.STAGES, draft) for part in raw_stages
+        )
+        raw_stages = [stage for part in respelled for stage in part.split(" | ") if stage]
+    draft.made |= frozenset(re.findall(_DEFINED_NAME, " ".join(raw_stages)))
 
     filters = [_correct_condition(first, draft)]
-    later: list[str] = []
-    for stage in others:
+    later_stages: list[str] = []
+    for stage in raw_stages:
         keyword = _keyword(stage)
-        if not keyword and not later and re.match(r'[-("]|NOT |[\w.@-]+ ?[=~<>!]', stage):
+        if not keyword and not later_stages and re.match(r'[-("]|NOT |[\w.@-]+ ?[=~<>!]', stage):
             filters.append(_correct_condition(re.sub(r"\A\(([^()]*)\)\Z", r"\1", stage), draft))
         elif keyword in ("", "where"):
             is_checked = draft.is_on_messages or is_invalid or draft.renamed
             condition = re.sub(r"\A\w+ ?", "", stage) if keyword else stage
-            later.append(f"{keyword} {_correct_condition(condition, draft)}".strip() if is_checked else stage)
+            later_stages.append(f"{keyword} {_correct_condition(condition, draft)}".strip() if is_checked else stage)
         elif keyword in ("extract", "regexp"):
-            later.append(stage)
+            later_stages.append(stage)
         else:
-            later.append(_correct_stage(stage, draft))
+            later_stages.append(_correct_stage(stage, draft))
             if keyword in ("stats", "top", "fields"):
                 draft.is_on_messages = False
 
@@ -189,12 +191,12 @@ def _correct_pipeline(query: str, draft: Draft, *, has_topics: bool, is_plain: b
         filters = [f"({condition})" if " OR " in condition else condition for condition in filters]
     search = " ".join(filters)
     conditions = [
-        stage[len("where ") :] for stage in itertools.takewhile(lambda stage: _keyword(stage) == "where", later)
+        stage[len("where ") :] for stage in itertools.takewhile(lambda stage: _keyword(stage) == "where", later_stages)
     ]
     selection = " ".join(f"({each})" for each in (search, *conditions) if each)
     doubts.check_missing_values(selection, draft, has_topics=has_topics)
-    doubts.check_missing_groups(selection, later, draft)
-    return " | ".join([search, *later]).strip()
+    doubts.check_missing_groups(selection, later_stages, draft)
+    return " | ".join([search, *later_stages]).strip()
 
 
 def _keyword(stage: str) -> str:
@@ -271,7 +273,7 @@ def _replacement(rule: Rewrite, draft: Draft, match: re.Match[str]) -> str:
 
 
 def _needs_mark(query: str, stored: str, *, has_topics: bool) -> bool:
-    """True if a search would read a query otherwise than its stored form."""
+    """True if a query needs the pipeline prefix: it fails to parse, or parses differently from its stored form."""
     try:
         return parser.parse(query, has_topics=has_topics) != parser.parse(stored, has_topics=has_topics)
     except QueryError:

@@ -61,7 +61,7 @@ _FOREIGN_REGEX = r"\\\\|\\[<>]|A-Z(?<!a-zA-Z)(?!a-z)|:upper:|\$[\w{]"
 
 
 def are_dispelled(doubts: Sequence[Doubt], log: LogFacts) -> bool:
-    """True if the log shows that none of the doubts matters. A search that runs out of time shows nothing."""
+    """True if searches of the log rule out every doubt. A search that times out rules out nothing."""
     if not all(doubt.search for doubt in doubts):
         return False
     return all(log.finds(doubt.search) is doubt.must_match for doubt in doubts)
@@ -75,7 +75,7 @@ def of_quoted_pair(pair: str) -> list[Doubt]:
 
 
 def check_typed(query: str, draft: Draft) -> None:
-    """Note the doubts about a query before any rewrite. Its quotes are hidden."""
+    """Record the doubts about the original query, whose literals are masked by `quotes.hidden`."""
     for dialect, pattern in _FALSE_FRIENDS:
         if dialect in (None, *draft.dialects) and re.search(pattern, query):
             draft.doubt()
@@ -85,7 +85,7 @@ def check_typed(query: str, draft: Draft) -> None:
 
 
 def check_condition(condition: str, draft: Draft) -> None:
-    """Note the doubts about a corrected condition, whose quotes are hidden."""
+    """Record the doubts about a corrected condition, whose literals are masked by `quotes.hidden`."""
     if re.search(_FOREIGN_OPERATOR, condition) or _has_unclear_precedence(condition, draft):
         draft.doubt()
     for term in _TERM.finditer(condition):

@@ -103,7 +103,7 @@ class Draft:
         return self.is_on_messages and name not in self.made and name not in _ALWAYS_KNOWN
 
     def field_for(self, name: str) -> str:
-        """The name itself, unless no message has that field. Then it is a similar one, or ""."""
+        """Resolve a field name. One that no message has becomes a built-in or similar name, or "" if there is none."""
         if not self.is_on_messages:
             return self.renamed.get(name, name)
         if not self.is_stored(name) or self.log.has_field(name) is not False:
