@@ -520,7 +520,7 @@ class Ranking:
         return findings + symptoms
 
     def _merged(self, findings: Sequence[Candidate]) -> list[Candidate]:
-        """One finding for each set of messages, in the place of its best finding and under its most telling name."""
+        """Merge findings that select nearly the same messages. Keep the best rank and the most informative name."""
         sets: list[list[Candidate]] = []
         for finding in self._paced(findings):
             for members in sets:
@@ -536,7 +536,10 @@ class Ranking:
         return merged
 
     def _have_same_messages(self, first: Group, second: Group) -> bool:
-        """The time before counts too, which keeps a provider that now always fails apart from the text of its error."""
+        """True if two groups select nearly the same messages.
+
+        The earlier period counts too, which distinguishes a provider that now always fails from its error text.
+        """
         messages = self._model.messages
         smaller, larger = sorted(map(self._sample.counts, (first, second)), key=lambda counts: counts.matches)
         if smaller.matches < SAME * larger.matches:
@@ -579,7 +582,7 @@ class Ranking:
         return recent_share >= OUTCOME_GROWTH * earlier_share and change < NOTABLE
 
     def _among_others(self, counts: MatchCounts) -> tuple[Split, Split]:
-        """A group's other messages against those of the rest: in the range, and before it."""
+        """The numbers of non-matching messages inside and outside a group: in the range, and before it."""
         rest = self._model.total - counts
         return (counts.others, rest.others), (counts.earlier_others, rest.earlier_others)
 

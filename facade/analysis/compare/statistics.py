@@ -174,7 +174,7 @@ def dispersion_in_time(steps: Sequence[Split]) -> float:
 
 
 def without_bursts(steps: Sequence[Split]) -> list[Split]:
-    """The steps with the usual count in place of each that is far higher. At most a tenth of them are bursts."""
+    """Replace the count of each outlier time bucket by its expected count. At most a tenth of them are replaced."""
     counts = [count for count, _ in steps]
     rests = [rest for _, rest in steps]
     overall_odds = odds((sum(counts), sum(rests)))
@@ -200,7 +200,7 @@ def largest_burst(counts: Sequence[float]) -> float:
 
 
 def _beyond_chance(dispersion: float, samples: int) -> float:
-    """An estimated dispersion, or 1 if that is within two of its standard errors."""
+    """Return the estimated dispersion if it exceeds 1 significantly for this sample size; otherwise 1."""
     return dispersion if dispersion > 1 + 3.6 / math.sqrt(samples) else 1.0
 
 

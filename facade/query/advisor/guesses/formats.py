@@ -65,7 +65,7 @@ class UnformattedQuery(NamedTuple):
         return " ".join(each.text for each in self.conjuncts if each.names.isdisjoint(given))
 
     def with_format(self, name: str, given: Collection[str]) -> str:
-        """The pipeline in which the stage precedes all that reads one of the `given` names."""
+        """Build the pipeline with a `format` stage before every condition that reads one of the `given` fields."""
         moved = " ".join(each.text for each in self.conjuncts if not each.names.isdisjoint(given))
         stages = [format_stage(name), *([f"where {moved}"] if moved else []), *self.later]
         return " | ".join([self.selection(given), *stages]).strip()
@@ -73,7 +73,10 @@ class UnformattedQuery(NamedTuple):
 
 @functools.lru_cache(maxsize=256)
 def unformatted(text: str, *, has_topics: bool, reads_stages: bool) -> UnformattedQuery | None:
-    """Take a query apart; None if it is not valid, has the stage, or would mean something else as a pipeline."""
+    """Split a query into its conjuncts and later stages.
+
+    Returns None if it is too long or invalid, already has a `format` stage, or would parse differently as a pipeline.
+    """
     if len(text) > CHARACTERS or quotes.revealed(text) != text:
         return None
     pipeline = read_pipeline(text, has_topics=has_topics)

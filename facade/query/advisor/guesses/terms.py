@@ -44,7 +44,7 @@ def sign(match: Match[str], draft: Draft) -> str:
 
 
 def _is_required(match: Match[str]) -> bool:
-    """True if a term is surely neither negated nor one of several choices."""
+    """True if a term is certainly neither negated nor an operand of OR."""
     before = match.string[: match.start()]
     others = re.sub(r"\([^()]*\)", "x", before) + re.sub(r"\([^()]*\)", "x", match.string[match.end() :])
     return not (re.search(r"(?i)\bor\b|\|\||(?:[-!]|not ?)\(", others) or re.search(r"(?i)(?:-|\bnot )\Z", before))
@@ -96,7 +96,7 @@ def colon(match: Match[str], draft: Draft) -> str | None:
 
 
 def _in_text(words: str, draft: Draft) -> str:
-    """Words that were typed for the text alone. Here they search the fields too."""
+    """Return the search terms for `msg` unchanged, and record doubts, because bare terms also match fields."""
     if re.search(r"(?i)(?<!\bor)(?<!\band)(?<!\bnot) (?!or |and )", words):  # In Lucene, `(a b)` may be either word.
         draft.doubt()
     for word in re.findall(r'"[^"]*"|\w[^\s()]*', words) if words[0] != "/" else ():
