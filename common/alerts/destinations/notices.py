@@ -50,15 +50,19 @@ _SOURCES = {"@service": "Service", "@host": "Host"}
 _UNITS = ((86_400, "d"), (3_600, "h"), (60, "min"), (1, "s"))
 
 
-def heading(contents: Contents) -> str:
-    """One line that is enough by itself, as the subject of an e-mail or on a locked phone."""
+def heading(contents: Contents, *, rule_first: bool = False) -> str:
+    """One line that is enough by itself, as the subject of an e-mail or on a locked phone.
+
+    With `rule_first`, it always has the rule's name after the severity, where mail filters look for it.
+    """
     contents = [*map(_without_example_column, contents)]
     whole = combined(contents)
     notification = whole.notification
     if notification.occasion is Occasion.RESOLVED and len(contents) == 1:
-        if group := _group_values(whole):
+        group = _group_values(whole)
+        if group and not rule_first:
             return rendering.header(f"{group}: {_recovery(whole)} ({notification.rule})")
-        return rendering.header(f"{notification.rule}: {_recovery(whole)}")
+        return rendering.header(": ".join(filter(None, (notification.rule, group, _recovery(whole)))))
 
     firing = [content for content in contents if content.notification.occasion.is_firing]
     text = _statement(firing[0]) if firing else ""
@@ -70,6 +74,8 @@ def heading(contents: Contents) -> str:
         text = f"Already over: {text}"
     elif notification.occasion is Occasion.REMINDER:
         text = f"Still firing: {text}"
+    if rule_first:
+        text = f"{notification.rule}: {text}"
     return rendering.header(f"[{whole.rule.severity}] {text}" if whole.rule.severity else text)
 
 

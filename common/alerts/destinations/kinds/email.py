@@ -125,7 +125,7 @@ def _message(keys: EmailKeys, contents: Contents, page_url: str) -> EmailMessage
     message.policy = SMTP.clone(max_line_length=998)  # a Message-ID that had to be folded would be encoded
     message["From"] = sender
     message["To"] = ", ".join(keys.to)
-    message["Subject"] = f"[Threefold] {heading(contents)}"
+    message["Subject"] = f"[Threefold] {heading(contents, rule_first=True)}"
     message["Date"] = formatdate(content.notification.made_ms / 1_000, usegmt=True)
     message["Message-ID"] = f"<{content.key}@{sender.partition('@')[2]}>"
     message["Auto-Submitted"] = "auto-generated"

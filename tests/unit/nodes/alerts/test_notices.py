@@ -63,6 +63,13 @@ def test_the_rules_of_setup_say_what_broke_where_and_how_badly(title):
     assert NoticeLayout().body([error]).startswith("Service: shop\nHost: web-1\nFrame: cart.py:total\nSeen: once")
 
 
+def test_the_subject_of_a_mail_begins_with_the_rule_for_filters():
+    end = of_setup("failed-requests", "apache2", occasion=Occasion.RESOLVED, lasted_ms=720_000)
+
+    assert heading([failed_requests()], rule_first=True).startswith("failed-requests: apache2: 5.3% of requests fail")
+    assert "failed-requests: apache2: back to normal after 12 min" == heading([end], rule_first=True)
+
+
 def test_another_rule_with_such_a_name_gets_no_title():
     assert "" == titles.template_of(rule_of("collectors", query="debt", absent="3m", by="@host"))
 
