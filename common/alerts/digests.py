@@ -1,7 +1,7 @@
 """The rows of a digest, and how its notification stores them.
 
 Each row is stored as JSON in `Notification.values`, with the id of its example in `text_sources`. Erasing that message
-therefore removes the row, even if the evaluator runs release 0.6.0.
+therefore removes the row.
 """
 
 from collections.abc import Sequence

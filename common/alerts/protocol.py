@@ -87,17 +87,16 @@ class Match(GroupingRequest, WireRequest, frozen=True, kw_only=True):
 
     Attributes:
         session, ticket: as in Read.
-        errors, kinds: as in Count.
+        kinds: as in Count.
     """
 
     SUBJECT = LOG
     SCANS = True
-    ADDED = ("errors", "kinds")
+    ADDED = ("kinds",)
 
     watches: Annotated[tuple[Watch, ...], Meta(min_length=1, max_length=WATCHES)]
     session: Vector = ()
     ticket: Ticket = 0
-    errors: bool = False
     kinds: bool = False
 
     def dimensions_json(self) -> str:

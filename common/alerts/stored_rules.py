@@ -2,8 +2,7 @@
 
 An evaluator that does not know the envelope cannot ignore these options. It shows the tag in the error of the rule.
 
-The time and the zone of a digest are stored as two contradictory filters on one field. Release 0.6.0 keeps such a
-search, and finds no match for it. An unknown envelope would make its list of all rules fail.
+The time and the zone of a digest are stored as two contradictory filters on one field.
 """
 
 from collections.abc import Iterable, Iterator

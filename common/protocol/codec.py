@@ -109,9 +109,7 @@ def encode(message: Request | Reply, context: RequestContext | None = None) -> b
 
 def decode_request(frame: bytes) -> tuple[Request, RequestContext | None]:
     """The request in a frame and its request context; raises InvalidMessageError for any other bytes."""
-    request, context = _decode(frame, REQUESTS)
-    request.after_decode()
-    return request, context
+    return _decode(frame, REQUESTS)
 
 
 def decode_reply(frame: bytes) -> Reply:

@@ -25,7 +25,7 @@ from common.query.protocol.search import staged_of, upgraded_search
 from common.telemetry.metrics import Timing
 from common.topics import is_within
 from facade.alerts import advice as advisor
-from facade.alerts import digest, entries, evaluator, preview, previous_release, validation, views
+from facade.alerts import digest, entries, evaluator, preview, validation, views
 from facade.alerts.schema import (
     Alert,
     AlertDestination,
@@ -126,7 +126,6 @@ def put(services: AlertServices, request: falcon.Request, response: falcon.Respo
     end_of_log = client.since(NOW, 1, NO_SEARCH, each=False, timing=timing).next
     entry = entries.with_rule(old, rule, new_version(old), end_of_log, ids.now_ms())
     if change != "unchanged":
-        previous_release.check_evaluators(client, rule)
         entry = entries.with_author(entry, request.context.client, ids.now_ms())
         if not is_dry_run:
             objects.write(client, RULES, entry, timing)

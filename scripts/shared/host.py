@@ -8,7 +8,7 @@ from typing import Any
 
 from common import config
 from common.cluster import roster
-from scripts.client import Client
+from scripts.client import Client, connection
 from scripts.client.errors import UnavailableError
 from scripts.client.setup.machine import SETTINGS, Machine, SetupError
 from scripts.client.setup.plan import say
@@ -20,7 +20,7 @@ DATA = "/var/lib/threefold"
 CONFIG = f"{SETTINGS}/config.toml"
 SECRETS = f"{SETTINGS}/secrets"
 NOTIFY_URL = f"{SECRETS}/ops-url"
-ADMIN_TOKEN = f"{SETTINGS}/admin-token"
+ADMIN_TOKEN = connection.ADMIN_TOKEN
 
 WAIT_S = 180  # for the host and the first line; a first start with the map downloads a jar
 SILENT_S = 15  # After this time, a wait shows what the service has logged.

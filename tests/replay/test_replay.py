@@ -11,7 +11,11 @@ from tests.replay.corrections import CORRECTIONS, required_versions
 from tests.replay.player import play, release_checkout
 from tests.replay.scenario import CURRENT, RELEASES, SCENARIOS, VERSIONS, read_answers, read_cases
 
-UPGRADES = {"rules": ["0.3.0", "0.4.0", "0.5.0", "0.6.0"], "collected": ["0.4.0", "0.6.0"], "logql": ["0.5.0"]}
+UPGRADES = {
+    "rules": ["0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0"],
+    "collected": ["0.4.0", "0.6.0", "0.7.0"],
+    "logql": ["0.5.0"],
+}
 CHANGELOG = {
     section.split()[0].replace("Unreleased", CURRENT): " ".join(section.split())
     for section in re.split(r"(?m)^## ", (ROOT / "CHANGELOG.md").read_text("utf-8"))[1:]

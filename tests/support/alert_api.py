@@ -1,10 +1,6 @@
 """A messages node for tests of `/v1/alerts`, which reports what a test has set."""
 
-from msgspec.structs import replace
-
-from common import VERSION
 from common.alerts.protocol import AlertReport, Delivery, InspectAlerts, RuleReport, SendTest, SentTest
-from common.protocol.admin import Inspect
 from tests.support.facade import MESSAGES
 
 DESTINATIONS = {"ops": "webhook", "mail": "email"}
@@ -16,21 +12,17 @@ class ScriptedEvaluator:
     Attributes:
         rules, deliveries: its reports, and the outcome of a test.
         tested: the names of the rules that it was asked to test.
-        version: the release that it claims to run.
     """
 
     def __init__(self, system, *names):
         self.rules = [RuleReport(name=name) for name in names]
         self.deliveries, self.tested = (Delivery(destination="ops", state="delivered", attempts=1),), []
-        self.version = VERSION
         handlers = system.transport._handlers
         self._handle_others, handlers[MESSAGES] = handlers[MESSAGES], self._handle
 
     async def _handle(self, request):
         if isinstance(request, InspectAlerts):
             return AlertReport(node=MESSAGES, is_evaluating=True, rules=tuple(self.rules))
-        if isinstance(request, Inspect):
-            return replace(await self._handle_others(request), version=self.version)
         if isinstance(request, SendTest):
             self.tested.append(request.name)
             return SentTest(deliveries=self.deliveries)

@@ -55,18 +55,11 @@ class _Extractions(Expression, frozen=True, tag="stagedquery"):
     stages: Annotated[tuple[_Extraction, ...], Meta(max_length=SEARCH_STAGES)]
 
 
-class _LogqlQuery(StagedQuery, frozen=True, tag="logql"):
-    """The encoding in which facades of 0.6.0 send LogQL. Nothing stores it."""
-
-
 class _KindQuery(StagedQuery, frozen=True, tag="pipeline with kinds"):
-    """The encoding of a search that names RECORD_KIND in a stage, as in `math len(@record(kind))`. Rules store it.
-
-    Nodes of 0.6.0 refuse this tag. They would take the name for a missing field.
-    """
+    """The encoding of a search that names RECORD_KIND in a stage, as in `math len(@record(kind))`. Rules store it."""
 
 
-_decode_tree = msgspec.json.Decoder(Condition | StagedQuery | _KindQuery | _LogqlQuery | _Extractions).decode
+_decode_tree = msgspec.json.Decoder(Condition | StagedQuery | _KindQuery | _Extractions).decode
 
 
 def encoded_search(query: Condition | StagedQuery) -> Search:

@@ -32,7 +32,7 @@ class DailyDigest(Condition):
 
     def __init__(self, entry: RuleEntry, rule: Rule, state: ConditionState, start_ms: int) -> None:
         super().__init__(entry, rule, state, start_ms)
-        self.state.kind = RuleKind.ANY  # Release 0.6.0 cannot decode another one.
+        self.state.kind = RuleKind.ANY  # Stored states of digests have this kind.
         self.state.is_edited = False  # It has no groups to ask about.
         if entry.revision:  # An edit makes no earlier time due.
             self.state.checked_ms = max(self.state.checked_ms, ids.time_ms(entry.revision))
@@ -104,7 +104,7 @@ class DailyDigest(Condition):
         self.must_store = True
 
     def stored(self) -> ConditionState:
-        """Release 0.6.0 keeps `checked_ms` only in a state that it takes for its own."""
+        """In the stored format, the id of the condition leaves out the time of the digest."""
         return replace(self.whole_state(), condition=condition_id(self.entry, replace(self.rule, changes_at="")))
 
     def _notification(self, report: ChangeReport, since_ms: int, until_ms: int) -> Notification:

@@ -23,7 +23,7 @@ from tests.support.versions import PREVIOUS, checkout_of, start_unready
 
 pytestmark = pytest.mark.needs("git")
 
-OUTDATED = "658bf219"  # 0.5.0, whose frames are the same as ours
+OUTDATED = "8aca96bf"  # 0.6.0, whose frames are the same as ours
 SWITCHES = (  # the processes that change their release before each comparison; the second time, they go back
     (),
     ("messages-1", "logging-1"),

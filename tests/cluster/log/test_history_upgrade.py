@@ -1,4 +1,4 @@
-"""What each earlier release has stored opens after a full stop. chaos/test_upgrade.py has the archive of 0.6.0."""
+"""What each earlier release has stored opens after a full stop. chaos/test_upgrade.py has the archive of 0.7.0."""
 
 import contextlib
 import json

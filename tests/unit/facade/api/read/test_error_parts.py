@@ -6,7 +6,7 @@ from collections import Counter
 import msgpack
 import pytest
 
-from common.errors import InvalidMessageError, RequestError
+from common.errors import RequestError
 from common.protocol import codec
 from common.protocol.content import Message, canonical
 from common.query.dimensions import KIND, KIND_PER_FRAME
@@ -96,13 +96,10 @@ def test_a_stored_field_of_that_name_keeps_its_groups(shared_get):
     assert {"mine": 1} == step["by"]
 
 
-def test_nodes_of_this_release_and_of_the_previous_one_refuse_to_group_errors_for_each_other():
+def test_a_request_that_groups_errors_has_the_mark_that_the_previous_release_requires():
     def frame(dimension):
         return codec.encode(Count(step_ms=1_000, group=(dimension,)))
 
     for dimension in ("\0form", KIND, KIND_PER_FRAME):
-        earlier = msgpack.unpackb(frame(dimension))
-        assert earlier.pop("kinds")
-        with pytest.raises(InvalidMessageError):
-            codec.decode_request(msgpack.packb(earlier))
+        assert msgpack.unpackb(frame(dimension))["kinds"]
     assert (KIND,) == codec.decode_request(frame(KIND))[0].group
