@@ -163,7 +163,7 @@ systemd: $(TESTABLE)
 # Pins what pyproject.toml asks for, with hashes and without addresses.
 LOCK := $(BIN)/uv pip compile --quiet --generate-hashes --no-header --no-emit-index-url --no-annotate --python-version 3.11
 lock: $(TESTABLE)
-	$(LOCK) --upgrade --all-extras --output-file .ci/requirements-test.txt pyproject.toml
+	$(LOCK) --upgrade --constraint .ci/constraints.txt --all-extras --output-file .ci/requirements-test.txt pyproject.toml
 	$(LOCK) --constraint .ci/requirements-test.txt --extra cluster --output-file .ci/requirements.txt pyproject.toml
 	$(LOCK) --constraint .ci/requirements-test.txt --output-file .ci/requirements-embedded.txt pyproject.toml
 	$(LOCK) --constraint .ci/requirements-test.txt --extra cluster --extra otel --extra check \
