@@ -87,16 +87,17 @@ class Match(GroupingRequest, WireRequest, frozen=True, kw_only=True):
 
     Attributes:
         session, ticket: as in Read.
-        kinds: as in Count.
+        errors, kinds: as in Count.
     """
 
     SUBJECT = LOG
     SCANS = True
-    ADDED = ("kinds",)
+    ADDED = ("errors", "kinds")
 
     watches: Annotated[tuple[Watch, ...], Meta(min_length=1, max_length=WATCHES)]
     session: Vector = ()
     ticket: Ticket = 0
+    errors: bool = False
     kinds: bool = False
 
     def dimensions_json(self) -> str:

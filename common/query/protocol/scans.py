@@ -36,6 +36,7 @@ class Count(GroupingRequest, BaseScan, frozen=True, kw_only=True):
         sort: the statistic of `of` that chooses the `top` values; "" for their frequency.
         bins: the reply has histograms of `of` for this many bins; 0 for none.
         final: lets a node leave out the points that the sender will not need. It changes no result.
+        errors: ignored. It is accepted because it is part of the documented frame.
         kinds: see GroupingRequest.
     """
 
@@ -53,6 +54,7 @@ class Count(GroupingRequest, BaseScan, frozen=True, kw_only=True):
         "bins",
         "topics",
         "final",
+        "errors",
         "kinds",
     )
     newest_first: ClassVar[bool] = False
@@ -68,6 +70,7 @@ class Count(GroupingRequest, BaseScan, frozen=True, kw_only=True):
     sort: Annotated[str, Meta(pattern=rf"^({STATISTIC})?\Z")] = ""
     bins: Annotated[int, Meta(ge=0, le=MOST_BINS)] = 0
     final: FinalSteps | None = None
+    errors: bool = False
     kinds: bool = False
 
     @property
