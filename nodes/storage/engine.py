@@ -178,7 +178,7 @@ class StorageEngine:
             try:
                 self._reserve.cover(partial(open_with, files))
             except (OSError, sqlite3.Error) as error:
-                can_use_copy = is_full(error) and keeps_reserve and path.exists()
+                can_use_copy = is_full(error) and keeps_reserve and path.exists() and FilesInMemory.IS_SUPPORTED
                 # A copy must not adopt the file of the embedded engine, because that puts the file aside.
                 if not can_use_copy or path.with_name(EMBEDDED).exists():
                     raise

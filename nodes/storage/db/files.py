@@ -144,6 +144,8 @@ class FilesInMemory(Files):
     The segments are the real ones. SQLite limits the copy to 1 GiB. Whatever is written to it is lost.
     """
 
+    IS_SUPPORTED = sqlite3.sqlite_version_info >= (3, 36)  # Connections share a `memdb` since then; RHEL 9 has 3.34.
+
     def __init__(self, path: Path, stack: contextlib.ExitStack) -> None:
         self._uri = f"file:/{uuid.uuid4()}?vfs=memdb"
         super().__init__(path, stack)

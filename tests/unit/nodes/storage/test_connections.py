@@ -232,6 +232,8 @@ def test_a_connection_for_a_full_disk_needs_no_index_file(database, file):
 
 @pytest.mark.parametrize("kind", [files.Files, files.FilesInMemory])
 async def test_readers_see_the_commits_of_the_writer_and_only_the_real_file_keeps_them(database, file, kind):
+    if kind is files.FilesInMemory and sqlite3.sqlite_version_info < (3, 36):
+        pytest.skip("the copy needs SQLite 3.36")
     database.connection.close()
     with contextlib.ExitStack() as stack:
         opened = kind(file, stack)

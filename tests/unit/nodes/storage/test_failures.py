@@ -96,6 +96,17 @@ async def test_a_commit_with_an_in_sync_set_fails_unless_only_the_set_lacks_room
         await journal.commit(ranges, InSyncSet(2, ()))
 
 
+async def test_with_an_old_sqlite_a_lack_of_room_is_not_called_damage(path, monkeypatch):
+    with opened(path) as journal:
+        await journal.commit([sent(11, A)], None)
+    monkeypatch.setattr(engine.FilesInMemory, "IS_SUPPORTED", False)
+    no_room = Mock(side_effect=OSError(errno.ENOSPC, "no space"))
+
+    with pytest.raises(FatalError, match="free some space"):
+        SqliteJournal(path, "test", "a:1", files=no_room, keeps_reserve=True)
+
+
+@pytest.mark.skipif(sqlite3.sqlite_version_info < (3, 36), reason="the copy needs SQLite 3.36")
 async def test_a_journal_that_cannot_be_opened_for_lack_of_room_is_read_from_a_copy(path, monkeypatch):
     """It refuses writes, and is not opened like this beside a file that it would have to adopt."""
     with opened(path) as journal:
