@@ -19,7 +19,8 @@ from scripts.commands.search import SearchCommand, SearchProgress, notify, notif
 from scripts.commands.terminal import Terminal, form_option, read_topics_option
 from scripts.shared import output
 
-ERRORS = "level>=error OR status>=500 status<600 -level=*"  # The lines of access logs have no level.
+ERRORS = "level>=error OR status>=500 status<600"  # An access line has no level, or `info` from the journal.
+PIPED_ERRORS = f"{ERRORS} -level=*"  # Programs rely on this narrower meaning.
 RANKED_KINDS = 500  # The server chooses kinds by their age and not by their count, so more are read than listed.
 NEW_FOR = timedelta(days=1)  # Without a range, a kind is new for this long.
 ADVICE_S = 2.0  # The search for a hint sends no further request after this time.
@@ -43,22 +44,25 @@ def errors(
 ) -> None:
     """List what is broken and since when: the kinds of errors that match QUERY, the new ones first.
 
-    An error has the level error or fatal, or a status of 5xx and no level. A kind is new if it did not occur before
-    --since, or without that option if it began in the last day.
+    An error has the level error or fatal, or a status of 5xx. A kind is new if it did not occur before --since, or
+    without that option if it began in the last day. Output for programs omits a 5xx that has a lower level, unless
+    --marks is open or hidden.
     """
     bounds = query((), **given)
+    is_at_terminal = terminal.form == "table" and sys.stdout.isatty()
+    uses_marks = marks in ("open", "hidden")
     parameters: Parameters = {
         **search,
         **bounds,
-        "q": [ERRORS, *search.get("q", [])],
+        "q": [ERRORS if is_at_terminal or uses_marks else PIPED_ERRORS, *search.get("q", [])],
         "top": str(max(top, RANKED_KINDS)),
         "sort": "new",
         "with": "services",
     }
     optional = dict(kinds.BY_KIND)
-    if marks in ("open", "hidden"):
+    if marks and uses_marks:
         parameters = {**parameters, **kinds.BY_KIND, "marks": marks}
-    elif marks is None and terminal.form == "table" and sys.stdout.isatty():
+    elif marks is None and is_at_terminal:
         optional["marks"] = "open"
     with SearchProgress():
         client = terminal.client()

@@ -189,7 +189,7 @@ def test_the_page_lists_the_kinds_of_errors_and_rows_lead_with_their_cause(stack
     for way in ("files", "otlp"):  # one that is collected, and one that is pushed
         page.goto(url(stack.host, q=f"way={way}", view="errors"))
         expect(kinds.filter(has_text="upstream prematurely closed")).to_contain_text("nginx")
-        failed_requests = list(get_all(stack, "messages", q=f"way={way} status=5* -level=*"))
+        failed_requests = list(get_all(stack, "messages", q=f"way={way} status=5* -level>=error"))
         assert len(failed_requests) >= REFUSED_ORDERS, way
         assert len(ERRORS) + len(failed_requests) == sum(map(int, kinds.locator("b").all_text_contents())), way
 

@@ -8,7 +8,7 @@ import { useAnswer } from "./refresh.js";
 import { withTerms } from "./search.js";
 import { iso } from "./span.js";
 
-const ERRORS = "(level>=error OR status>=500 status<600 -level=*)"; // The lines of access logs have no level.
+const ERRORS = "(level>=error OR status>=500 status<600)"; // Access lines have no level, or info.
 const TOP = 500;
 const NEW_MS = 864e5; // Without a range, a kind is new for this long.
 
@@ -30,7 +30,7 @@ async function loadKinds(get, counts, marks) {
 
 /** The search for a kind. It tests `status` only where needed, because a log without that field would get a hint. */
 function queryOf({ query, level, category }) {
-  const term = level && category !== "request" ? "level>=error" : ERRORS;
+  const term = /error|fatal/.test(level) && category !== "request" ? "level>=error" : ERRORS;
   return query.replace(`(${ERRORS} )`, ERRORS).replace(ERRORS, term); // The server may have added parentheses.
 }
 

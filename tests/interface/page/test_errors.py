@@ -28,7 +28,7 @@ def now():
 def log(module_host, now):
     """Two errors that began days ago, and three of the last hour. Two of those differ only in their frame.
 
-    A request without a level has failed some hours ago.
+    A request has failed some hours ago, once without a level and once with the level that the journal gives it.
     """
     minutes_ago = [
         (raised(LOCKED, "stock"), [4_000, *range(10, 50, 5)]),
@@ -38,7 +38,8 @@ def log(module_host, now):
         ({"msg": "disk <b>full</b>", "level": "fatal"}, [10]),
         (raised(NO_PRICE, "refund"), [5]),
         (raised("TimeoutError: no cache", "list") | {"level": "info"}, [2]),
-        ({"msg": "request", "took_ms": 7, "method": "POST", "path": "/cart/7", "status": 500}, [200, 190]),
+        ({"msg": "request", "took_ms": 7, "method": "POST", "path": "/cart/7", "status": 500}, [200]),
+        ({"msg": "request", "took_ms": 7, "method": "POST", "path": "/cart/7", "status": 500, "PRIORITY": "6"}, [190]),
     ]
     post_at(module_host, *((now - timedelta(minutes=age), record) for record, ages in minutes_ago for age in ages))
     return module_host

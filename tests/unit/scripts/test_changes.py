@@ -23,6 +23,7 @@ def url():
     records = lines("wiki", "page served", range(-300, 120, 10))
     records += lines('sh"op\t[red]', "basket shown", [*range(-300, 0), *range(0, 120, 10)])
     records += lines("wiki", "import started", [-100]) + lines("wiki", "disk full", [-95], level="error")
+    records += lines("nginx", "request", [500], method="GET", path="/cart", status=502, PRIORITY="6")
     system = MemorySystem()
     with serving_http(system.http().app, scheduler=system.scheduler) as server:
         address = f"http://{server.address}"
@@ -85,6 +86,15 @@ def test_a_terminal_omits_only_what_an_old_server_lacks(url, monkeypatch, comman
         assert requests[0].keys() - requests[1].keys() == {parameter}
     else:
         assert ended.returncode != 0
+
+
+def test_errors_shows_people_a_502_from_the_journal_but_leaves_pipes_as_they_were(url, monkeypatch):
+    assert "GET /cart 502" not in threefold("--url", url, "errors").stdout
+    assert "GET /cart 502" in threefold("--url", url, "errors", "--marks", "open").stdout
+
+    monkeypatch.setattr("click.testing._NamedTextIOWrapper.isatty", lambda _: True)
+    assert "GET /cart 502" in threefold("--url", url, "errors", COLUMNS="200").stdout
+    assert "GET /cart 502" not in threefold("--url", url, "errors", "-o", "json").stdout
 
 
 def test_hidden_changes_are_not_called_nothing(url):
