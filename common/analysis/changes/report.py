@@ -15,6 +15,7 @@ from common.protocol.content import Message, fields_of
 from common.query import masking
 from common.query.kinds import keys
 from common.query.kinds.headlines import headline_of
+from common.query.kinds.postgresql import without_details
 from common.query.kinds.terms import ANY
 from common.regex import lazy_regex
 
@@ -129,7 +130,7 @@ def _title(finding: Deviation, example: Message | None, *, is_ranked: bool) -> s
     fields = fields_of(example.fields)
     if keys.category_of(series.key) == "exception" and (cause := causes.root_cause(example.msg, fields)):
         return keys.with_code(cause.line, series.key)
-    text = without_colours(unwrapped(example.msg)[0][:EXAMPLE_CHARACTERS])
+    text = without_colours(without_details(unwrapped(example.msg)[0])[:EXAMPLE_CHARACTERS])
     if (error := masking.error_of(fields)[:TITLE_CHARACTERS]) not in text:
         text += f": {error}"
     # The values of a single line matter, such as the version of a deployment.

@@ -404,3 +404,18 @@ def test_a_new_pattern_has_one_row():
 def test_a_flood_keeps_a_path_that_only_begins_like_another_row():
     counts = spread(500, [1] * 12) | spread(500, [2, 2], "/users/{}") | {key("/users/ann/cart"): 1}
     assert rows(counts) == {"GET /<*> 500": 13, "GET /users/<*> 500": 2}
+
+
+@pytest.mark.parametrize("prefix", ["2025-06-02 08:00:00.000 CEST [7] ann@shop ", "< 2025-06-02 08:00:00 UTC >"])
+def test_the_details_of_an_error_of_postgresql_do_not_count(prefix):
+    error = f'{prefix}ERROR:  duplicate key value violates unique constraint "users_pkey"'
+    details = f"\n{prefix}DETAIL:  Key (name)=(ann) already exists.\n{prefix}STATEMENT:  INSERT\n\tINTO users"
+    assert keys.key_of(error + details, {}) == keys.key_of(error, {})
+
+
+@pytest.mark.parametrize(
+    "text",
+    ["import failed: ERROR:  no\nDETAIL:  a row is short", "[7] LOG:  temporary file\n[7] STATEMENT:  SELECT a"],
+)
+def test_other_texts_with_details_keep_their_kind(text):
+    assert keys.key_of(text, {}) == keys.key_of(text, {}, as_earlier=True)
