@@ -4,19 +4,32 @@ A web server logs all that an application writes to stderr as an error, so the w
 """
 
 from common.analysis.changes.kinds import ServiceSeries
-from common.analysis.changes.periods import HOUR_MS, SECOND_MS, Timeline
+from common.analysis.changes.periods import HOUR_MS, MINUTE_MS, SECOND_MS, Timeline
 from common.analysis.changes.ranking.parts import is_due_to
+from common.analysis.changes.ranking.routine import is_routine
 from common.analysis.changes.ranking.strangers import is_refusal
 from common.analysis.changes.series import Deviation, LineSeries, Severity
 from common.regex import lazy_regex
 
 MANY_WARNINGS = 20
 SHORT_BURST_MS = HOUR_MS
+ONE_VISIT_MS = MINUTE_MS  # A loop repeats its warning many times for one page.
+FLOOD_LINES = 1_000
+FLOOD_FACTOR = 50  # More visitors do not explain such a rise.
 
 # What PHP, Python, Ruby and Node.js remark about code that they go on to run
 _NOTICE = lazy_regex(
     r"(?i)(?:php|severity:) (?:notice|strict)|warning\W{1,6}undefined (?:variable|array key|property)"
     r"|\d[:)] [a-z]+warning: |\.rb:\d+: warning: "
+)
+_PHP_WARNING = lazy_regex(r"(?i)php warning: |severity: warning ")
+# PHP also merely warns when it cannot use a database, a file or the network.
+_NO_RESOURCE = lazy_regex(r"(?i)connect|gone away|unable to|could ?n.t|no such file|\b(?:mysqli?|pg|pdo)[_:]")
+# Advice on settings, which comes with each request or statement that it applies to
+_ADVICE = lazy_regex(
+    r"(?i)is buffered to a temporary file|conflicting server name|unsafe statement written to the binary log"
+    r"|is deprecated and will be removed in a future|certificate does not include an id which matches"
+    r"|there is (?:no|already a) transaction in progress|nonstandard use of .{1,8} in a string literal"
 )
 _DEPRECATION = lazy_regex(r"(?i)(?:deprecation ?|future)warning|(?:php|user|severity:) deprecated|severity: 8192")
 _IGNORED_EXCEPTION = lazy_regex(r"Exception (?:ignored in\b|.{1,300} in <.{1,300}> ignored)")  # in a Python finalizer
@@ -27,6 +40,10 @@ _CLIENT_MISHAP = lazy_regex(
     r"(?i)aborted connection .{0,300}communication packets|could not (?:receive data from|send data to) client"
     r"|unexpected eof on client connection|connection to client lost|client prematurely closed|clientabortexception"
     r"|error: connect_to \S+(?: port \S+ failed| unknown host)|channel_setup_fwd_listener"
+    r"|broken pipe from|unreadableposterror|apache/mod_wsgi (?:failed to write response|request data read)"
+    r"|error dispatching request to .{0,80}\((?:passing brigade|reading input)|timeout, client not responding"
+    r"|ssl_(?:read|write|shutdown)\(\) failed(?!.*upstream).*, client: "
+    r"|sshd.{0,20}(?:read from socket failed|write failed: (?:broken|connection)|read error from remote host)"
 )
 _DAMAGE = lazy_regex(
     r"(?i)fail|fatal|panic|crash|corrupt|killed|deadlock|exhaust|unreachable|unavailable|refused|denied|expir"
@@ -39,24 +56,53 @@ def is_nuisance(finding: Deviation, text: str, service: ServiceSeries, timeline:
     """True if new or risen lines, other than requests, show no damage. `text` is one of them, or empty."""
     key = finding.series.key
     if key is None:
-        return is_due_to(lambda kind: _is_remark(kind) or is_refusal(kind), finding, service, timeline)
+        return is_due_to(lambda kind: _is_harmless_part(kind, finding), finding, service, timeline)
 
     line = text or key
     is_few = finding.lines < MANY_WARNINGS
-    is_known = finding.type == "rose"
+    if is_routine(line):
+        return is_few
     if _CLIENT_MISHAP.search(line):  # If it lasts, the clients may be crashing.
         is_over = finding.end_ms < timeline.range.end_ms
-        return is_few or (is_known and is_over and finding.end_ms - finding.start_ms <= SHORT_BURST_MS)
+        return is_few or (finding.type == "rose" and is_over and finding.end_ms - finding.start_ms <= SHORT_BURST_MS)
     if _IGNORED_EXCEPTION.search(line):
         return all(word == "Exception" for word in _DAMAGE.findall(line))
     if _DAMAGE.search(key) or _ABORTED.search(line):
         return False
+    return _is_mere_warning(finding, line, service, timeline)
+
+
+def _is_mere_warning(finding: Deviation, line: str, service: ServiceSeries, timeline: Timeline) -> bool:
+    """True if lines that name no damage are warnings, and not too many."""
     if _DEPRECATION.search(line) or (_INDENTED.search(line) and _accompanies_remark(finding, service, timeline)):
         return True
+    if _ADVICE.search(line):
+        return not _is_flood(finding)
+    is_few = finding.lines < MANY_WARNINGS
     # A known notice only rises with the use of its code. Many new ones may be a bad release.
-    is_notice = bool(_NOTICE.search(line))
-    is_warning = is_notice or finding.series.severity is Severity.TROUBLE or "deprecat" in key
-    return (is_notice and is_known) or (is_warning and is_few)
+    if _NOTICE.search(line) or (_is_php_warning(line) and not _is_flood(finding)):
+        is_brief = finding.end_ms - finding.start_ms <= ONE_VISIT_MS
+        is_over = finding.end_ms + ONE_VISIT_MS < timeline.range.end_ms
+        return finding.type == "rose" or is_few or (is_brief and is_over)
+    return is_few and (finding.series.severity is Severity.TROUBLE or "deprecat" in (finding.series.key or ""))
+
+
+def _is_harmless_part(kind: LineSeries, total: Deviation) -> bool:
+    """True if a kind does not count towards a rise of all errors or lines of its service."""
+    if _is_remark(kind) or is_refusal(kind):
+        return True
+    if _is_php_warning(kind.key or ""):
+        return not _is_flood(total)
+    return total.lines < MANY_WARNINGS and is_routine(kind.key or "")
+
+
+def _is_flood(finding: Deviation) -> bool:
+    return finding.lines >= max(FLOOD_LINES, FLOOD_FACTOR * finding.usual)
+
+
+def _is_php_warning(line: str) -> bool:
+    """True if PHP warns about the code itself, such as an argument of the wrong type."""
+    return bool(_PHP_WARNING.search(line)) and not (_DAMAGE.search(line) or _NO_RESOURCE.search(line))
 
 
 def _is_remark(kind: LineSeries) -> bool:

@@ -11,6 +11,7 @@ from common.analysis.changes.ranking.parts import is_due_to
 from common.analysis.changes.series import Deviation, LineSeries, sum_steps
 from common.query.kinds import keys, paths
 from common.query.kinds.requests import Request
+from common.query.kinds.terms import ANY
 from common.regex import lazy_regex
 
 MIN_REQUESTS = 3  # Fewer show neither that a route worked, nor that it is refused.
@@ -25,16 +26,19 @@ _TURNED_AWAY = lazy_regex(
     r"|\bufw block|fail2ban.{0,60}\] (?:found|ban|unban) |already banned"  # firewalls
     r"|lost connection after [^\d\s]+ (?:\(.{0,30}\) )?from |connect from unknown|non-smtp command"  # mail
     r"|hostname \S+ does not resolve to address|improper command pipelining|no auth attempts|ssl_accept(?: error|\()"
+    r"|(?:too many errors|timeout) after [a-z-]+ (?:\(.{0,30}\) )?from \S+\[|illegal address syntax from"
+    r"|connection (?:rate|concurrency) limit exceeded: \S+ from|(?:pregreet \S+|hangup) after \S+ from"
+    r"|tls library problem.{0,100}(?:wrong version number|no shared cipher|(?:unknown|unsupported) protocol)"
     r"|(?:incomplete|invalid|length of) startup packet|unsupported frontend protocol|could not accept ssl"  # databases
     r"|no postgresql user name|\] bad handshake|got packets out of order|unauthenticated. host"
-    r"|closed normally without authentication"
+    r"|closed normally without authentication|which resembles \S+ itself"
     r"|(?:404|\b0) page not found:|\|page not found\||page not found: /|no route matches \["  # web
     r"|no route found for \W*(?:get|post|head)\b|actioncontroller::routingerror|(?:notfound|notallowed)httpexception"
     r"|disallowedhost|invalid http_host|not found or unable to stat|primary script unknown|client denied by server"
     r"|access forbidden by rule|directory index (?:of .{0,200} is )?forbidden|invalid (?:uri|method) in request"
     r"|invalid uri path|\[client .{0,80}file does not exist|no such file or directory\), client"
     r"|while ssl handshaking, client|provided via sni|bad request (?:version|syntax)|error parsing http request"
-    r"|invalid http request received"
+    r"|invalid http request received|client sent \S+ request without hostname|attempt to invoke directory as script"
     r"|(?:^|[^a-z] |warning |request )(?-i:Not Found): /(?!(?:etc|var|usr|opt|srv|mnt|run)/)"  # Django
 )
 # Clients write these too, such as a backup that cannot reach its server.
@@ -50,7 +54,7 @@ _REFUSED_LOGIN = lazy_regex(
     r"|(?:failed|invalid|refused) (?:log[io]n|sign.?in)|(?:wrong|bad|invalid|incorrect) (?:password|credentials)"
     r"|access denied for user|no pg_hba|pg_hba.conf (?:rejects|line)|password (?:mismatch|does not match)"
     r"|is not allowed to connect|unknown user|authenticator failed for|relay access denied|noqueue: reject"
-    r"|refused connect from|tls handshake error from"
+    r"|refused connect from|tls handshake error from|ip address \S+ could not be resolved: name or service not known"
 )
 _AS_CLIENT = lazy_regex(
     r"(?i)(?:not|n't|unable to|failed to) (?:connect|send|authenticate to)|connect\w* to (?!this)|sqlstate|upstream"
@@ -142,7 +146,7 @@ def _has_ceased_to_work(successes: LineSeries, finding: Deviation, timeline: Tim
 
 def _successes_of(failed: Request, service: ServiceSeries) -> LineSeries:
     """The successful requests with the method and the path of a failed one, which may be a template."""
-    route = failed.path.replace("[", "[[]")
+    route = failed.path.replace("[", "[[]").replace(ANY, "*")
     successful = []
     for kind in service.kinds:
         request = keys.request_of(kind.key or "")

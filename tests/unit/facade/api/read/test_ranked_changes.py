@@ -156,6 +156,12 @@ TROUBLES = {
     "our login elsewhere": lines("", "cannot connect to 192.0.2.1: authentication failed", BURST, level="error"),
     "a route is refused": requests("", "GET /feed 200", range(BEFORE, 200, 20)) + requests("", "GET /feed 403", BURST),
     "for a while": requests("", "GET /cart 200", [*range(BEFORE, 200, 20), 550]) + requests("", "GET /cart 403", BURST),
+    "a route with names": [
+        line
+        for name in ("shoe", "hat")
+        for status, times in ((200, range(BEFORE, 200, 40)), (403, BURST))
+        for line in requests("", f"GET /products/{name} {status}", times)
+    ],
     "a missing file": lines("", "file not found: /etc/shop.toml", [90], level="error"),
     "a failure without a level": lines("", "backup failed", [90, 91]),
 }
@@ -193,6 +199,12 @@ LOOKALIKES = [
     ("NOQUEUE: reject: a[192.0.2.1]: 554 blocked", "NOQUEUE: reject: a[192.0.2.1]: 452 Insufficient system storage"),
     ("TLS handshake error from 192.0.2.1:7: EOF", "TLS handshake error from 192.0.2.1:7: expired certificate"),
     (f"{NO_FILE}/admin.css", f"{NO_FILE}/site.css, referer: https://shop.example/"),
+    ("timeout after EHLO from unknown[192.0.2.1]", "timeout after request from billing"),
+    ("an upstream response is buffered to a temporary file", "cannot write a temporary file"),
+    (
+        "IP address '192.0.2.1' could not be resolved: Name or service not known",
+        "IP address '192.0.2.1' could not be resolved: Temporary failure in name resolution",
+    ),
     (PYTHON_WARNING, "the payment API is deprecated"),
     (FINALIZER.format("KeyError: KeyError(7,)"), FINALIZER.format("IOError: 'No space left on device'")),
 ]
@@ -200,7 +212,7 @@ LOOKALIKES = [
 
 def importance(http):
     """Whether each listed service has an important row."""
-    rows = ranked(http)
+    rows = [finding for row in ranked(http) for finding in (row, *row["also"])]
     important = {row["service"] for row in rows if row["important"]}
     return {row["service"]: row["service"] in important for row in rows}
 
@@ -217,8 +229,35 @@ def cron(host, start, end):
 
 CODE = "[error]   rows = cursor.fetch()"
 FORWARD = "error: connect_to db.example port 3306: failed."
+PHP_WARNING = "PHP Warning:  Invalid argument supplied for foreach() in /srv/cart.php on line 4"
+DUPLICATE = 'ERROR:  duplicate key value violates unique constraint "users_pkey"'
+ROUTINE = (
+    "[7] shop@shop ERROR:  could not serialize access due to concurrent update",
+    "[7] shop@shop FATAL:  terminating connection due to administrator command",
+    "Forbidden (CSRF cookie not set.): /login",
+    'production.ERROR: Command "migrat" is not defined.',
+    "OCSP responder timed out while requesting certificate status",
+    PHP_WARNING,
+)
 # Harmless lines, and the same ones in circumstances in which they matter
 CIRCUMSTANCES = {
+    **{f"a few, or many: {text}": (errors("", text, 200, every=50), errors("", text, 200)) for text in ROUTINE},
+    "a constraint in the log of the database, or of its client": (
+        errors("", f"[7] shop@shop {DUPLICATE}", 200, every=50),
+        errors("", f"Query error: {DUPLICATE}", 200, every=50),
+    ),
+    "a warning in a loop, or one about the database": (
+        lines("", PHP_WARNING, [200] * 30, level="error"),
+        lines("", "PHP Warning:  mysqli_query(): MySQL server has gone away", [200], level="error"),
+    ),
+    "more of a known warning, or a flood": (
+        lines("", PHP_WARNING, [BEFORE, *BURST], level="error"),
+        lines("", PHP_WARNING, [BEFORE, *list(BURST) * 35], level="error"),
+    ),
+    "an icon has always failed, or has worked": (
+        requests("", "GET /logo.ico 500", [BEFORE, *BURST]),
+        requests("", "GET /logo.ico 500", [BEFORE, *BURST]) + requests("", "GET /logo.ico 200", [-100]),
+    ),
     "a known notice, or many new ones": (
         lines("", NOTICE, [BEFORE, *BURST], level="error"),
         lines("", NOTICE, BURST, level="error"),
@@ -248,6 +287,30 @@ def test_circumstances_tell_noise_from_a_fault(http, case):
     noise, fault = CIRCUMSTANCES[case]
     store(http, WIKI, (line | {"service": "noise"} for line in noise), (line | {"service": "fault"} for line in fault))
     assert importance(http) == {"noise": False, "fault": True}
+
+
+def test_a_500_is_minor_only_where_it_has_long_meant_not_found(http):
+    sites = {
+        "missing": (500, "GET /old"),
+        "served": (500, "GET /cart"),
+        "form": (500, "POST /order"),
+        "healthy": (404, "GET /old"),
+    }
+    for site, (usual_status, failed) in sites.items():
+        probes = requests(site, f"GET /.env {usual_status}", daily([60], EVERY_DAY))
+        store(http, probes, requests(site, "GET /cart 200", [BEFORE, 10]), requests(site, f"{failed} 500", BURST))
+    assert importance(http) == {"missing": False, "served": True, "form": True, "healthy": True}
+
+
+def test_an_error_of_postgresql_is_one_kind_whatever_its_statement(http):
+    def failure(error, statement, second):
+        prefix = f"2025-06-02 08:00:00.000 CEST [{abs(second)}] shop@shop"
+        return lines("db", f"{prefix} ERROR:  {error}\n{prefix} STATEMENT:  {statement}", [second], level="error")
+
+    store(http, WIKI, failure("division by zero", "SELECT a / b FROM carts", BEFORE))
+    store(http, failure("division by zero", "UPDATE stock\n\tSET share = 1 / total", 100))
+    store(http, failure('column "vat" does not exist', "SELECT vat FROM carts", 200))
+    assert [row["title"] for row in ranked(http)] == ['column "vat" does not exist']
 
 
 def test_visits_and_failures_are_no_jobs(http):
