@@ -15,10 +15,11 @@ from msgspec.structs import replace
 from common.alerts.protocol import MatchTally
 from common.alerts.rules import Group, Rule
 from common.analysis.marks.stored import MarkIndex, MarkScope, StoredMark
-from common.protocol.content import Message
+from common.protocol.content import Message, fields_of
 from common.query import dimensions
 from common.query.kinds import keys
 from common.query.reducers.known_kinds import GroupForm
+from common.query.text import FAILED_UNIT
 from nodes.alerts.conditions.spans import Span
 from nodes.alerts.conditions.state import MatchRange, StoredRegressions, digest
 from nodes.alerts.conditions.tables import Tables
@@ -37,6 +38,16 @@ class Regression(NamedTuple):
     forms: list[GroupForm]
     matches: MatchRange
     example: Message
+
+    def covers(self, mark: StoredMark) -> bool:
+        """True if it also reports this resolution.
+
+        A failed unit has a mark for each service that logs its crash, such as systemd and the kernel.
+        """
+        if mark.kind_hash != self.mark.kind_hash or mark.scope.topic != self.mark.scope.topic:
+            return False
+        is_resolved_earlier = mark.at_ms + 1 < self.matches.to_ms
+        return mark == self.mark or (is_resolved_earlier and FAILED_UNIT in fields_of(self.example.fields))
 
 
 class RegressionWatch:
@@ -78,7 +89,7 @@ class RegressionWatch:
             regressions: list[Regression] = []
             postponed = []
             for mark, rows in returned.items():
-                if not span or mark not in watched:
+                if not span or mark not in watched or reported[watched[mark]]:
                     continue
                 its_span = max(span[0], mark.at_ms + 1), span[1]
                 regression = None
@@ -88,7 +99,7 @@ class RegressionWatch:
                     regression = await _regression(tables, rule, mark, exact.get(mark, {}), its_span[0])
                 if regression:
                     regressions.append(regression)
-                    reported[watched[mark]] = True
+                    reported |= {name: True for other, name in watched.items() if regression.covers(other)}
                 else:  # such as during a cooldown
                     postponed.append(its_span)
         finally:

@@ -5,6 +5,7 @@ from asyncio import sleep
 import pytest
 
 from common.errors import RequestError
+from common.query.text import FAILED_UNIT
 from tests.support.alert_world import AlertWorld
 from tests.support.virtual_time import in_virtual_time
 
@@ -51,6 +52,30 @@ async def test_only_a_later_line_of_the_service_is_reported_and_once_for_each_re
         assert [] == told(world, "plain")
         with pytest.raises(RequestError, match="needs new and per_kind"):
             world.define("wrong", "failed", regressions=True)
+
+
+@pytest.mark.parametrize("apart_s", [0, pytest.param(4, marks=pytest.mark.slow)])
+@pytest.mark.usefixtures("one_host")
+@in_virtual_time
+async def test_a_crash_that_two_services_log_is_back_once_but_another_error_once_for_each(apart_s):
+    services = ("kernel", "systemd")
+    async with AlertWorld() as world:
+        world.define("units", f"{FAILED_UNIT}=*", regressions=True, **RULE | {"by": "@host"})
+        world.define("r", "disk", regressions=True, **RULE)
+        await sleep(2)
+        for service in services:
+            for kind in ("shop.service failed", "cart.service failed", "disk failed"):
+                world.mark(kind, service, "resolved")
+        await sleep(0.1)
+        for service in services:
+            for unit in ("shop.service", "cart.service"):
+                world.post("out of memory", service=service, **{FAILED_UNIT: unit})
+            world.post("disk failed", service=service)
+            await sleep(apart_s)
+        await sleep(6)
+
+    assert [(True, 1)] * 2 == told(world, "units")
+    assert [(True, 1)] * 2 == told(world)
 
 
 @pytest.mark.slow
