@@ -63,7 +63,9 @@ def preview(client: Client, rule: Rule, timing: Timing, must_end: Callable[[], b
 
     fired: list[tuple[Group, Firing]] = []
     for group, firings_of_group in client.scheduler.paced(replay.groups.items()):
-        notified = firings.after_cooldown(firings_of_group, rule.cooldown_ms)
+        notified = firings_of_group
+        if rule.cooldown_ms or not rule.new_ms:  # Otherwise, kinds that arrive together each have a notification.
+            notified = firings.after_cooldown(firings_of_group, rule.cooldown_ms)
         fired += [(group, firing) for firing in notified if firing.from_ms < to_ms and firing.to_ms >= replay.from_ms]
 
     latest = heapq.nlargest(LISTED_FIRINGS, client.scheduler.paced(fired), key=_start_ms)

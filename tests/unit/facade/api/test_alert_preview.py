@@ -196,6 +196,13 @@ def test_kinds_that_arrive_together_fire_in_their_groups_at_the_time_of_the_firs
     assert {firing.from_ms for [firing] in fired.values()} == {NOW - MINUTE}
 
 
+@pytest.mark.parametrize(("members", "notifications"), [({}, 2), ({"cooldown": "5m"}, 1)])
+def test_kinds_that_arrive_together_in_one_group_are_merged_only_by_a_cooldown(system, members, notifications):
+    system.store([match(MINUTE), match(MINUTE - 1, "the backup of the disk has failed")])
+
+    assert previewed(system, new="10m", **members).notifications == notifications
+
+
 def test_a_replay_without_time_stops_and_says_so_once(system, monkeypatch):
     monkeypatch.setattr(new_kinds, "COMPARING_S", -1)
     system.store([match(2 * MINUTE), match(MINUTE, "disk full")])
