@@ -61,14 +61,14 @@ def described(failure: Message, lines: Sequence[Message]) -> UnitCrash | None:
     lines = [line for line in lines if _manager(line) == _manager(first)]
     start = lines.index(first)
     cause = _cause(lines[:start], _result(first))
-    return _aftermath(lines[start:], cause)
+    was_stopped = any(_action(line) == "Stopping" for line in lines[:start])
+    return _aftermath(lines[start:], cause, was_stopped=was_stopped)
 
 
-def _aftermath(lines: Sequence[Message], cause: str) -> UnitCrash:
+def _aftermath(lines: Sequence[Message], cause: str, *, was_stopped: bool) -> UnitCrash:
     """Follow a unit through its lines, of which the first is its failure."""
     failures = 0
     state = ""
-    counter = ""
     is_restarted = False
     has_given_up = False
     for line in lines:
@@ -79,8 +79,6 @@ def _aftermath(lines: Sequence[Message], cause: str) -> UnitCrash:
         elif _RESTART.search(line.msg):
             is_restarted = True
             state = "systemd is restarting it"
-            if match := _COUNTER.search(line.msg):
-                counter = match[1]
         elif action in _STATES:
             has_given_up = False
             state = _STATES[action]
@@ -95,12 +93,15 @@ def _aftermath(lines: Sequence[Message], cause: str) -> UnitCrash:
         summary = f"is in a crash loop ({cause}): {failures} failures in {AFTER_S} s"
     elif failures > 1:
         summary = f"failed {failures} times in {AFTER_S} s ({cause}); {state}"
+    elif actions == ["Failed to start"] and was_stopped:  # as in a restart with a broken configuration
+        summary = f"failed to start after a stop ({cause}); {state}"
     elif actions == ["Failed to start"] and not is_restarted:
         # systemd logs the same for a one-shot job as for a service that does not come up.
         summary = f"failed ({cause}); one run or start did not complete, no retry seen within {AFTER_S} s"
     else:
         summary = f"failed ({cause}); {state}"
-    return UnitCrash(summary, [("Restart counter", counter)])
+    counters = [match[1] for line in lines if (match := _COUNTER.search(line.msg))]
+    return UnitCrash(summary, [("Restart counter", counters[-1])] if counters else [])
 
 
 def _cause(earlier: Sequence[Message], result: str) -> str:

@@ -259,6 +259,8 @@ def _facts(content: NotificationContent) -> list[tuple[str, str]]:
     elif unit:  # It need not be new, its values are internal, and one failure has several lines.
         if crash := _crash(content):
             facts += crash.facts
+        if quiet_ms := content.rule.new_ms:  # Silence after "it is running again" does not mean that it still runs.
+            facts.append(("Further failures", f"not reported until it has had none for {_duration(quiet_ms)}"))
     elif notification.new_kinds:
         times = "once" if notification.count == 1 else f"{notification.count:,} times"
         history = f"after it was resolved on {_resolved_at(content)[:10]}" if _resolved_at(content) else "and it is new"

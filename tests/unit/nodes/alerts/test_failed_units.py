@@ -1,13 +1,13 @@
 """The rule `failed-units` of setup: how often it reports, and what it tells people."""
 
 import json
-from asyncio import sleep
+from asyncio import sleep, timeout
 
 import pytest
 
 from common import ids
 from common.alerts.destinations import crashes
-from common.alerts.destinations.notices import heading
+from common.alerts.destinations.notices import NoticeLayout, heading
 from common.protocol.content import Message
 from common.query.text import FAILED_UNIT
 from tests.support.alert_world import AlertWorld
@@ -18,6 +18,7 @@ FAILED = ("Failed with result 'exit-code'.", {FAILED_UNIT: "shop.service", "resu
 EXITED = ("Main process exited, code=exited, status=3/NOTIMPLEMENTED", {})
 KILLED = ("Main process exited, code=killed, status=9/KILL", {})
 STARTED = ("Started shop.service.", {"action": "Started"})
+STOPPING = ("Stopping shop.service...", {"action": "Stopping"})
 RESTART = [("Scheduled restart job, restart counter is at 1.", {}), STARTED]
 NOT_STARTED = ("Failed to start shop.service.", {"action": "Failed to start"})
 REFUSED = [("Start request repeated too quickly.", {}), FAILED, NOT_STARTED]
@@ -29,6 +30,7 @@ REFUSED = [("Start request repeated too quickly.", {}), FAILED, NOT_STARTED]
         ([KILLED, FAILED], "(killed by signal KILL); probably down"),
         ([KILLED, STARTED, FAILED], "(exit-code)"),
         ([EXITED, FAILED, NOT_STARTED], "(exit status 3); one run"),
+        ([STOPPING, EXITED, FAILED, NOT_STARTED], "after a stop (exit status 3); probably down"),
         ([EXITED, FAILED, *RESTART], "running again"),
         ([FAILED, ("Started shop.service.", {"action": "Started", "_PID": "900"})], "probably down"),
         ([EXITED, FAILED, *RESTART] * 3, "crash loop (exit status 3): 3 failures"),
@@ -68,6 +70,42 @@ async def test_people_learn_of_a_restart_but_not_of_erased_lines_or_other_units_
 
     assert "other" == other.rule.name
     assert "web-1: shop.service failed (exit-code); it is running again" == heading([crash])
+    assert "none for 10 min" in NoticeLayout().body([crash])
+
+
+@pytest.mark.parametrize(
+    ("is_killed", "waited_s"),
+    [(True, 1), pytest.param(True, 11, marks=pytest.mark.slow), pytest.param(False, 1, marks=pytest.mark.slow)],
+)
+@in_virtual_time
+async def test_a_failover_while_a_failure_waits_for_a_restart_neither_loses_nor_doubles_it(is_killed, waited_s):
+    def post(line):
+        world.post(line[0], **line[1], unit="shop.service", _HOSTNAME="web-1", SYSLOG_IDENTIFIER="systemd")
+
+    async with AlertWorld() as world:
+        world.receivers.pace = world.receivers.pace._replace(is_for_people=True)
+        world.define("r", f"{FAILED_UNIT}=*", new="10m", per_kind=True)
+        await sleep(4)
+        post(FAILED)
+        async with timeout(10):
+            while not world.report("r").last_fired_ms:
+                await sleep(0.1)
+        post(STARTED)
+        await sleep(waited_s)
+        [evaluator] = world.evaluators()
+        if is_killed:
+            world.kill(evaluator)
+        else:
+            await world.stop(evaluator)
+        assert not world.receivers.attempts["ops"]
+
+        await sleep(30)
+        [crash] = world.receivers.received["ops"]
+        world.start(evaluator)
+        await sleep(30)
+
+    assert [crash] == world.receivers.received["ops"]
+    assert "running again" in heading([crash])
 
 
 @pytest.mark.slow
