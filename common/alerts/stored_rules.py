@@ -2,7 +2,8 @@
 
 An evaluator that does not know the envelope cannot ignore these options. It shows the tag in the error of the rule.
 
-The time and the zone of a digest are stored as two contradictory filters on one field.
+The time and the zone of a digest are stored as two contradictory filters on one field, so the stored search matches
+nothing. Existing rules have this format.
 """
 
 from collections.abc import Iterable, Iterator

@@ -1,4 +1,7 @@
-"""Marks the requests that group by kinds of messages, as nodes of 0.7.0 require. Delete it with their support."""
+"""Marks the requests that group by kinds of messages, as nodes of 0.7.0 require.
+
+Delete this module when 0.7.0 is no longer supported as a peer.
+"""
 
 import re
 

@@ -40,7 +40,7 @@ class Regression(NamedTuple):
     example: Message
 
     def covers(self, mark: StoredMark) -> bool:
-        """True if it also reports this resolution.
+        """True if the notification of this regression also covers `mark`.
 
         A failed unit has a mark for each service that logs its crash, such as systemd and the kernel.
         """

@@ -31,7 +31,7 @@ _RETRIED = lazy_regex(r"(?i)while requesting certificate status|status=deferred 
 
 
 def is_routine(line: str) -> bool:
-    """True if a line, or the key of its kind, is such an error."""
+    """True if a line, or the key of its kind, is an error that a healthy server logs too."""
     if _REFUSED_STATEMENT.search(line) or _ORDERLY_RESTART.search(line):
         return not _DATABASE_CLIENT.search(line)
     return bool(_REFUSED_REQUEST.search(line) or _TYPING_MISTAKE.search(line) or _RETRIED.search(line))
