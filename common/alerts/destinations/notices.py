@@ -39,7 +39,7 @@ from common.formats.causes import root_cause
 from common.formats.exceptions import escaped
 from common.protocol.content import Message, fields_of
 from common.query import sources
-from common.query.kinds import keys
+from common.query.kinds import keys, postgresql
 from common.query.kinds.headlines import headline_of, without_preamble
 from common.topics import shown_name
 from common.wording import counted
@@ -140,7 +140,7 @@ class NoticeLayout(Layout):
             yield caption
         for message in messages:
             share = room // len(messages) - len(" []\n")
-            line = without_preamble(without_trace(message, _before_trace))
+            line = without_preamble(postgresql.with_inline_details(without_trace(message, _before_trace)))
             if line.startswith("{") and _error(content):  # In JSON, the error may lie beyond the cut.
                 error = error_line(message)
                 line = line if error in line[:ERROR_BYTES] else f"{error}{rendering.SEPARATOR}{line}"

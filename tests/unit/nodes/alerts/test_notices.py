@@ -196,3 +196,13 @@ def test_a_rare_line_of_a_ranked_digest_is_no_finding_of_its_own(ranked, caption
 
     assert "new: [ci]" in body
     assert f"{caption}: [ci]" in body
+
+
+def test_an_error_of_postgresql_has_its_details_without_their_prefixes():
+    parts = ("ERROR:  duplicate key value", "DETAIL:  Key (id)=(7) already exists.", "STATEMENT:  insert into users")
+    line = "\n".join(f"2027-01-02 07:46:38.435 UTC [320] shop@shop {part}" for part in parts)
+
+    body = NoticeLayout().body([of_setup("new-errors", "postgresql", line=line, new_kinds=1)])
+
+    assert "value DETAIL: Key (id)=(7) already exists. STATEMENT: insert into users" in body
+    assert "[320]" not in body
