@@ -22,7 +22,6 @@ import structlog
 from common import ownership, startup
 from common.errors import ConfigError, FatalError
 from common.files import explained
-from common.rpc import sockets
 from common.security.keyring import PUBLIC, SECRET, Keyring
 from common.security.tokens import Tokens
 from common.settings import CONFIG_FILE, CoreConfig
@@ -221,6 +220,8 @@ def keyring_of(settings: CoreConfig, folder: Path, own: str) -> Keyring | None:
     """
     if not settings.security.keys:
         return None
+    from common.rpc import sockets  # noqa: PLC0415 (most commands do not need ZeroMQ)
+
     ring = Keyring(folder / settings.security.keys, own)
     if sockets.public_half(ring.secret) != ring.public:
         raise ConfigError(

@@ -1,10 +1,10 @@
 """`threefold`, or `python -m scripts.cli`: every command of the project in one program.
 
-Those that talk to a server are in `scripts.commands`. The others are imported only when they are called:
-`threefold send` must not wait for the libraries of a server.
+Those that talk to a server are in `scripts.commands`. Each command is imported only when it is called: `threefold send`
+must not wait for the libraries of a server, nor `threefold --help` for the client and the configuration.
 """
 
-# ruff: noqa: E402
+# ruff: noqa: E402, F822, PLC0415
 from common import startup
 from scripts import shortcut
 
@@ -12,65 +12,27 @@ if __name__ == "__main__":
     shortcut.serve_if_named()
 startup.speed_up_imports()
 
-import contextlib
 import copy
 import importlib
 import os
-import re
+import pkgutil
 import sys
 from collections.abc import Mapping, Sequence
+from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
-from click.core import ParameterSource
 from click.shell_completion import get_completion_class
 
-from common import VERSION, config, files, process
-from common.config import data_folder, expanded
-from common.errors import ConfigError
-from common.formats.values import number
-from scripts.api import ApiError, field_options, own_errors
-from scripts.client import Client
-from scripts.client.client import TRUNCATED
-from scripts.client.connection import split_urls
-from scripts.client.errors import HttpsRequiredError
-from scripts.client.printing import FORMATS, Format
-from scripts.commands.alerts import alerts
-from scripts.commands.changes import changes
-from scripts.commands.collect import collect
-from scripts.commands.compare import compare
-from scripts.commands.count import count, fields
-from scripts.commands.erase import erase
-from scripts.commands.errors import errors
-from scripts.commands.marks import marks
-from scripts.commands.mcp import mcp
-from scripts.commands.patterns import patterns
-from scripts.commands.read import FOLLOW_S, get, read, tail
-from scripts.commands.search import query
-from scripts.commands.send import bench, send
-from scripts.commands.sources import sources
-from scripts.commands.status import DEGRADED, REFRESH_S, status, top
-from scripts.commands.table import table
-from scripts.commands.terminal import HAS_TOKEN_OPTION, NAME, Duration, Terminal, connection_options, form_option
-from scripts.shared import installed_host, selection
+from common import VERSION, process
+from scripts.commands import catalog
 from scripts.shared.groups import CommandGroup
-from scripts.shared.trust import PinnedContext, pinned_context
 
-__all__ = [
-    "DEGRADED",
-    "FOLLOW_S",
-    "REFRESH_S",
-    "Duration",
-    "Terminal",
-    "configured_url",
-    "field_options",
-    "form_option",
-    "main",
-    "query",
-    "run",
-]
+if TYPE_CHECKING:
+    from scripts.client.printing import Format
 
+NAME = "threefold"
 SHELLS = ("bash", "zsh", "fish")
 # The sections of `threefold --help`. Each command is in one of them.
 TASKS = {
@@ -94,48 +56,46 @@ TASKS = {
     "Try it out": ("demo", "bench"),
     "Get help": ("help", "completion"),
 }
-
-
-def _alias(name: str, command: click.Command) -> click.Command:
-    """The same command under another name."""
-    alias = copy.copy(command)
-    alias.name = name
-    alias.params = list(command.params)  # Options are added to each command below.
-    alias.short_help = f"The same as `{command.name}`."
-    return alias
-
-
-CLIENT_COMMANDS = (
-    send,
-    collect,
-    read,
-    _alias("search", read),
-    tail,
-    count,
-    table,
-    fields,
-    changes,
-    errors,
-    marks,
-    patterns,
-    compare,
-    sources,
-    get,
-    erase,
-    alerts,
-    mcp,
-    status,
-    top,
-    bench,
-)
 WITH_ENGINE = ("cluster", "demo", "serve")  # the commands that have `--engine`
 # The commands that act on a host of `threefold serve` if one runs, or if `--data` names its folder.
 ON_SERVED_HOST = ("backup", "cluster", "export", "import", "repair", "restore")
 FIND_HOST = ("config", "tokens")  # their subcommands find that host themselves; see `selection.data_option`
-UNATTENDED = ("collect", "mcp")  # They never take the address or the admin token of the host of `setup` by themselves.
-LOCAL = f"{NAME}.local"  # in the context's `meta` if no URL was given: the value of `--data`
-# The causes which show that the expected server does not run, and the words of the client's error that precede advice.
-SYMPTOMS: dict[type, str] = {ConnectionRefusedError: "connection refused", HttpsRequiredError: "this port serves HTTPS"}
+# The names that programs can import from here, besides the commands, by the module of `scripts` that has them.
+_MOVED = {
+    "api": ("ApiError", "field_options"),
+    "client": ("Client",),
+    "commands.connecting": ("LOCAL", "SYMPTOMS", "UNATTENDED", "configured_facade", "configured_url"),
+    "commands.read": ("FOLLOW_S",),
+    "commands.search": ("query",),
+    "commands.status": ("DEGRADED", "REFRESH_S"),
+    "commands.terminal": ("Duration", "Terminal", "form_option"),
+}
+__all__ = [
+    "DEGRADED",
+    "FOLLOW_S",
+    "REFRESH_S",
+    "Duration",
+    "Terminal",
+    "configured_url",
+    "field_options",
+    "form_option",
+    "main",
+    "query",
+    "run",
+]
+
+
+def __getattr__(name: str) -> Any:
+    """Import a moved name or a command at its first use."""
+    for module, names in _MOVED.items():
+        if name in names:
+            return pkgutil.resolve_name(f"scripts.{module}:{name}")
+    if name == "CLIENT_COMMANDS":
+        return tuple(map(catalog.load, catalog.CLIENT_COMMANDS))
+    for command, entry in catalog.CLIENT_COMMANDS.items():
+        if entry.path.endswith(f":{name}"):
+            return catalog.load(command)
+    raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 
 
 class LazyCommand(click.Command):
@@ -155,6 +115,10 @@ class LazyCommand(click.Command):
         self, info_name: str | None, args: list[str], parent: click.Context | None = None, **extra: Any
     ) -> click.Context:
         """The context of the imported command, which then runs instead of this one."""
+        from common.config import expanded
+        from scripts.commands import connecting
+        from scripts.shared import selection
+
         command: click.Command = importlib.import_module(self.module).main
         # These options stood before the command's name, as in `threefold --data DIR serve`.
         program_options = parent.params if parent else {}
@@ -169,7 +133,7 @@ class LazyCommand(click.Command):
             if later_data:
                 data = Path(later_data)
         if self.name == "tokens" and parent:
-            data = data or selection.installed_data(_client_config_path())
+            data = data or selection.installed_data(connecting.client_config_path())
             parent.meta[f"{NAME}.data"] = data  # With --cluster it talks to a server, and `new_client` reads this.
         if self.name in FIND_HOST:
             program_options["data"] = data  # `selection.data_option` reads it from there.
@@ -179,7 +143,7 @@ class LazyCommand(click.Command):
             subcommands = [word for word in args if word in getattr(command, "commands", ())]
             full_name = " ".join([self.name, *subcommands[:1]])  # such as "cluster wipe"
             config_option, _ = process.take_option("--config", args)
-            path = expanded(config_option) if config_option else _config_path()
+            path = expanded(config_option) if config_option else connecting.config_path()
             if full_name == "backup" and "--verify" in args:
                 selection.select_if_served(data)
             else:
@@ -190,76 +154,8 @@ class LazyCommand(click.Command):
         return command.make_context(info_name, args, parent, **extra)
 
 
-def configured_url(data: Path | str | None = None) -> str:
-    """The URL of the server of `serve` or `cluster up`. Another program's config.toml in this folder is ignored."""
-    return configured_facade(data)[0]
-
-
-def configured_facade(data: Path | str | None = None) -> tuple[str, PinnedContext | None]:
-    """The URL of `configured_url`, and for HTTPS a context that accepts the certificate of that server."""
-    path = selection.served_config(_client_config_path(), data)
-    settings = config.load(path, os.environ)
-    return settings.facade.local_url, pinned_context(settings, path.parent)
-
-
-def _client_config_path() -> Path:
-    path = _config_path()
-    if not os.environ.get(config.CONFIG_FILE) and path == Path(config.NAME) and _is_foreign(path):
-        return config.state_folder(os.environ) / config.NAME
-    return path
-
-
-def _config_path() -> Path:
-    return expanded(os.environ.get(config.CONFIG_FILE) or config.default_path(os.environ))
-
-
-def _is_foreign(path: Path) -> bool:
-    """True if a file names none of the tables that only Threefold has. A mistake in one of ours stays an error."""
-    with contextlib.suppress(ConfigError):
-        if data_folder.folders_of(path, os.environ):  # a host has run with it
-            return False
-    try:
-        return not re.search(r"""(?m)^[\s\["']*(service_ips|hazelcast|facade)[\s"']*[\].=]""", files.read_text(path))
-    except (OSError, ValueError):
-        return True
-
-
-class Program(CommandGroup):
-    """The program. It lists its commands by task, and reports an error of the client as one sentence."""
-
-    def sections(self, ctx: click.Context) -> Mapping[str, Sequence[str]]:  # noqa: ARG002
-        """The names of the commands for each task."""
-        return TASKS
-
-    def invoke(self, ctx: click.Context) -> Any:
-        """Run a command. If the server of this machine does not run, say where it was looked for."""
-        try:
-            with own_errors():
-                return super().invoke(ctx)
-        except ApiError as error:
-            cause: BaseException = error
-            while cause.__cause__:
-                cause = cause.__cause__
-            symptom = SYMPTOMS.get(type(cause))
-            if not symptom or LOCAL not in ctx.meta:
-                raise
-            advice = selection.why_no_facade(_client_config_path(), ctx.meta[LOCAL])
-            raise ApiError(f"{str(error).partition(symptom)[0]}{symptom}: {advice}") from error
-
-
-def _with_connection_options(command: click.Command) -> click.Command:
-    """Let a command that talks to a server accept the options that select one after its name, too."""
-    connection_options("--url", "--ca-file", "--token", "--data")(command)
-    for subcommand in getattr(command, "commands", {}).values():
-        _with_connection_options(subcommand)
-    return command
-
-
-@click.group(
-    NAME,
-    Program,
-    commands=[
-        *map(_with_connection_options, CLIENT_COMMANDS),
+COMMANDS = catalog.Commands(
+    [
         LazyCommand("backup", "scripts.backup", "Back up the log into a folder."),
         LazyCommand("cluster", "scripts.cluster", "Run a whole cluster on this machine, or remove a host."),
         LazyCommand("config", "scripts.config", "Check and show the configuration."),
@@ -274,8 +170,30 @@ def _with_connection_options(command: click.Command) -> click.Command:
         LazyCommand("serve", "scripts.serve", "Run this host of a cluster in the foreground."),
         LazyCommand("setup", "scripts.setup", "Set up this machine: services, sources, alerts and backup."),
         LazyCommand("tokens", "scripts.tokens", "Add, list and remove the tokens of clients."),
-    ],
+    ]
 )
+
+
+class Program(CommandGroup):
+    """The program. It lists its commands by task, and reports an error of the client as one sentence."""
+
+    def sections(self, ctx: click.Context) -> Mapping[str, Sequence[str]]:  # noqa: ARG002
+        """The names of the commands for each task."""
+        return TASKS
+
+    def listed(self, name: str) -> click.Command:
+        """A command or its placeholder, which needs no import."""
+        return COMMANDS.data[name]
+
+    def invoke(self, ctx: click.Context) -> Any:
+        """Run a command."""
+        from scripts.commands import connecting
+
+        with connecting.explained_errors(ctx):
+            return super().invoke(ctx)
+
+
+@click.group(NAME, Program, commands=COMMANDS)
 @click.version_option(VERSION, message=f"{NAME} %(version)s")
 @click.option(
     "--url",
@@ -295,7 +213,7 @@ def _with_connection_options(command: click.Command) -> click.Command:
     "-o",
     "--output",
     "form",
-    type=click.Choice([*FORMATS, "csv"]),
+    type=click.Choice(["table", "json", "ndjson", "csv"]),
     default="table",
     show_default=True,
     help="Output format; csv only for `query`.",
@@ -309,7 +227,7 @@ def main(
     urls: tuple[str, ...],
     ca_file: Path | None,
     token: str,
-    form: Format,
+    form: "Format",
     data: Path | None,
     engine: str | None,
 ) -> None:
@@ -318,64 +236,22 @@ def main(
     Exit codes: 0 success, 1 failure, 2 wrong usage, 3 cluster degraded (`status`, `top`). Options may come before or
     after the command. So may `--config FILE`, which selects another config.toml.
     """
+    from scripts.client.printing import FORMATS
+    from scripts.commands import connecting
+    from scripts.commands.terminal import Terminal
+
     name = context.invoked_subcommand
     if engine and name not in WITH_ENGINE:
         raise click.UsageError(f"--engine applies to {', '.join(WITH_ENGINE)}, not to {name}")
-    if form not in FORMATS and name != table.name:
-        raise click.UsageError(f"-o {form} applies to {table.name}, not to {name}")
-    if data and name not in ("serve", *ON_SERVED_HOST, *FIND_HOST, *(command.name for command in CLIENT_COMMANDS)):
+    if form not in FORMATS and name != "query":
+        raise click.UsageError(f"-o {form} applies to query, not to {name}")
+    if data and name not in ("serve", *ON_SERVED_HOST, *FIND_HOST, *catalog.CLIENT_COMMANDS):
         raise click.UsageError(f"--data does not apply to {name}")
     if os.environ.get("NO_COLOR"):
         context.color = False
 
-    def new_client(retry_s: float) -> Client:
-        # Options after the command's name are parsed later than this function is defined. `connection_options` puts
-        # them into `meta`, and they take precedence over those before the name.
-        certificates = context.meta.get(f"{NAME}.ca_file", ca_file)
-        url = " ".join(_urls_in_order(context, urls))
-        pinned = None
-        if not url:  # Use the server on this machine.
-            data_option = context.meta.get(f"{NAME}.data", data)
-            if not data_option and name not in UNATTENDED:
-                data_option = selection.installed_data(_client_config_path())
-            context.meta[LOCAL] = data_option
-            selection.check_no_other_cluster(selection.served_config(_client_config_path(), data_option))
-            url, pinned = configured_facade(data_option)
-        return Client(
-            url,
-            context.meta.get(f"{NAME}.token", token) or _token_of_host(context, url),
-            ca_file=str(expanded(certificates)) if certificates else pinned,
-            retry_s=retry_s,
-            proxy_loopback=False,
-            parse_float=number,
-            on_truncated=lambda: click.echo(f"warning: {TRUNCATED}", err=True),
-        )
-
+    new_client = partial(connecting.new_client, context, urls=urls, ca_file=ca_file, token=token, data=data)
     context.obj = Terminal(new_client, form)
-
-
-def _token_of_host(context: click.Context, urls: str) -> str:
-    """The admin token of the host of `setup`, if a person at a terminal addresses that host and has given no token."""
-    # An empty token counts as given: a mistyped variable must not turn a limited token into the admin's.
-    is_given = (
-        "FACADE_TOKEN" in os.environ
-        or HAS_TOKEN_OPTION in context.meta
-        or context.get_parameter_source("token") is ParameterSource.COMMANDLINE
-    )
-    if is_given or context.invoked_subcommand in UNATTENDED or not sys.stdout.isatty():
-        return ""
-    host = installed_host.find()
-    return host.token_for(split_urls(urls)) if host else ""
-
-
-def _urls_in_order(context: click.Context, urls: tuple[str, ...]) -> Sequence[str]:
-    """The URLs in the order in which they are tried. `urls` are from --url before the command, or from FACADE_URL."""
-    options = list(context.meta.get(f"{NAME}.url", ()))  # those after the command's name
-    if context.get_parameter_source("urls") is ParameterSource.COMMANDLINE:
-        options = [*urls, *options]
-    if options:
-        return options[::-1]  # The last one is tried first, because an earlier one may come from a shell alias.
-    return urls
 
 
 @main.command("help")
@@ -397,6 +273,10 @@ def completion(shell: str) -> None:
 
 def run() -> None:
     """Run the command in `sys.argv`, and exit."""
+    if sys.argv[1:] and sys.argv[1] in catalog.CLIENT_COMMANDS:
+        # `entry` hides the modules that are imported by then from the garbage collector, which shortens the exit.
+        catalog.load(sys.argv[1])
+        importlib.import_module("scripts.commands.connecting")
     process.entry(NAME, main)(prog_name=NAME, **process.HELP)
 
 

@@ -5,7 +5,7 @@ import base64
 import click
 
 from common import process
-from scripts.cli import configured_facade
+from scripts.commands.connecting import configured_facade
 
 
 @click.command()

@@ -13,11 +13,15 @@ class CommandGroup(click.Group):
         """The names of the commands under each heading of the list."""
         return {"Commands": self.list_commands(ctx)}
 
+    def listed(self, name: str) -> click.Command:
+        """The command whose summary the list shows."""
+        return self.commands[name]
+
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Write the list of commands. The summaries of all sections start in the same column."""
         width = max(map(len, self.commands))
         for heading, names in self.sections(ctx).items():
-            shown = [name for name in names if not self.commands[name].hidden]
-            rows = [(name.ljust(width), self.commands[name].get_short_help_str(limit=sys.maxsize)) for name in shown]
+            shown = [name for name in names if not self.listed(name).hidden]
+            rows = [(name.ljust(width), self.listed(name).get_short_help_str(limit=sys.maxsize)) for name in shown]
             with formatter.section(heading):
                 formatter.write_dl(rows)

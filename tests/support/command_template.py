@@ -18,6 +18,7 @@ import psutil
 
 from common.process import die_with_parent
 from scripts import cli, shortcut
+from scripts.commands import catalog
 from tests.support.forking import MODULES
 
 COMMANDS = ("serve", "backup", "restore", "repair", "cluster", "tokens", "export")
@@ -29,8 +30,11 @@ def main():
     inherited = set(os.environ)
     storage = pkgutil.walk_packages(importlib.import_module("nodes.storage").__path__, "nodes.storage.")
     modules = [module for modules in MODULES.values() for module in modules]
+    modules.append("scripts.commands.connecting")
     for module in (*modules, *(f"scripts.{name}" for name in COMMANDS), *(module.name for module in storage)):
         importlib.import_module(module)
+    for name in catalog.CLIENT_COMMANDS:
+        catalog.load(name)
     assert 1 == psutil.Process().num_threads(), "a process with threads must not fork"
     gc.freeze()
     defaults = {name: os.environ[name] for name in os.environ.keys() - inherited}  # Imports have set these.

@@ -12,6 +12,7 @@ from common import VERSION
 from common.query.spellings import as_sent
 from scripts import cli, export
 from scripts.api import ApiError
+from scripts.commands import catalog, connecting
 from scripts.launcher.processes import ROOT
 from tests.support.servers import respond
 
@@ -154,7 +155,7 @@ def test_url_and_token_may_be_in_the_environment(serve):
 def test_the_last_url_is_asked_first(monkeypatch):
     """A script may add one to a command that has one already. In the environment, the first one counts."""
     asked = []
-    monkeypatch.setattr(cli, "Client", lambda urls, *_token, **_options: asked.append(urls))
+    monkeypatch.setattr(connecting, "Client", lambda urls, *_token, **_options: asked.append(urls))
     run("--url", "http://a", "--url", "http://b", "status")
     run("status", FACADE_URL="http://a http://b")
 
@@ -243,6 +244,35 @@ def test_a_command_of_the_client_imports_no_library_of_a_server():
     assert [] == [library for library in LIBRARIES if library in imported]
 
 
+@pytest.mark.parametrize(
+    ("arguments", "unneeded"),
+    [
+        (["--help"], {"scripts.client", "common.config", "common.query", "rich", "urllib3", "zmq", "psutil"}),
+        (["collect", "--help"], {"scripts.commands.read", "rich", "prometheus_client", "pyarrow"}),
+    ],
+)
+def test_only_the_named_command_is_imported(arguments, unneeded):
+    program = "import atexit, sys; atexit.register(lambda: print(*sys.modules)); from scripts import cli; cli.run()"
+    command = [sys.executable, "-c", program, *arguments]
+    output = subprocess.run(command, capture_output=True, text=True, cwd=ROOT, check=True, timeout=60).stdout
+    imported = set(output.splitlines()[-1].split())
+
+    assert "click" in imported
+    assert set() == unneeded & imported
+
+
+def test_the_list_of_commands_agrees_with_their_own_help():
+    for name, entry in catalog.CLIENT_COMMANDS.items():
+        assert entry.summary == cli.main.commands[name].get_short_help_str(limit=sys.maxsize)
+
+
+def test_commands_and_moved_names_can_be_imported():
+    assert [] == [name for name in cli.__all__ if not hasattr(cli, name)]
+    assert cli.read is cli.main.commands["read"]
+    assert cli.table is cli.main.commands["query"]
+    assert not hasattr(cli, "unknown")
+
+
 def test_serve_is_started_before_the_client_is_imported():
     """A host would keep those modules in memory for as long as it runs."""
     program = (
@@ -285,7 +315,7 @@ def test_search_is_another_name_of_read(serve):
 def test_a_url_after_the_command_is_asked_before_all_others(monkeypatch):
     """It also replaces those in the environment."""
     asked = []
-    monkeypatch.setattr(cli, "Client", lambda urls, *_token, **_options: asked.append(urls))
+    monkeypatch.setattr(connecting, "Client", lambda urls, *_token, **_options: asked.append(urls))
     run("--url", "http://a", "status", "--url", "http://b", "--url", "http://c")
     run("status", "--url", "http://b", FACADE_URL="http://a")
 
