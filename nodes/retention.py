@@ -29,6 +29,9 @@ log = structlog.get_logger()
 
 EXPIRE_S = 60.0  # longest pause between two rounds of a limit
 GROWTH_S = 0.25  # pause between two looks at the sizes, while the journal changes
+# While each topic is so far below its limit, the sizes are looked at only after so many messages, which cannot fill it.
+AMPLE_BYTES = 250_000_000
+UNMEASURED_MESSAGES = 200
 QUIET_S = 1.0  # the writes to a topic have paused if its size has not changed for so long
 RETRY_S = 5.0  # pause after a round has failed, or has found no size limit in force
 WAIT_S = 4.0  # limit on a batch's wait for a round, which takes seconds if times are unordered
@@ -136,6 +139,7 @@ class RetentionJob:
         # A limit that this node lacks is never in force, so it needs no task.
         self._aging = [topic for topic, own in agreement.topics.items() if own.retention_days]
         self._sizes = {topic: _RoughSize() for topic, own in agreement.topics.items() if own.retention_gb}
+        self._measured_arrival: int | None = None  # the last arrival number that the sizes include
         self._problems: dict[tuple[str, str], str] = {}  # why the last round has failed, by topic and setting
 
     async def run(self, *, pause_s: float = EXPIRE_S) -> None:
@@ -177,7 +181,7 @@ class RetentionJob:
     async def wait_if_behind(self, topics: Iterable[str]) -> None:
         """Wait up to WAIT_S while a topic outgrows its rounds. Called before each batch, this slows a flood down."""
         limited = self._sizes.keys() & topics
-        if not limited:
+        if not limited or self._has_ample_room():
             return
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(WAIT_S):
@@ -308,15 +312,26 @@ class RetentionJob:
     async def _watch_sizes(self) -> None:
         while self._sizes:
             seen = self._journal.changes.count
-            await self._note_sizes()
+            if not self._has_ample_room():
+                await self._note_sizes()
             self._note_limits(self._sizes)
             await asyncio.sleep(GROWTH_S)
             await self._journal.changes.wait(seen)
 
+    def _has_ample_room(self) -> bool:
+        """True if the messages since the last look at the sizes cannot have brought any topic near its limit."""
+        if self._measured_arrival is None:
+            return False
+        if self._journal.last_arrival() - self._measured_arrival >= UNMEASURED_MESSAGES:
+            return False
+        return all(size.limit_bytes - size.usage.stored_bytes > AMPLE_BYTES for size in self._sizes.values())
+
     async def _note_sizes(self) -> None:
+        arrival = self._journal.last_arrival()
         with contextlib.suppress(StoreError):  # the last sizes stay, and a round is due after EXPIRE_S anyway
             for topic, usage in (await self._journal.usages(self._sizes)).items():
                 self._sizes[topic].note(usage)
+            self._measured_arrival = arrival
 
     def _note_limits(self, topics: Iterable[str]) -> None:
         for topic in topics:

@@ -1,6 +1,6 @@
 """Applies the terms of a tree to one message in a facade: to filter a live stream, and to highlight matches.
 
-Stored messages are never searched this way; nodes scan them by column.
+Nodes scan stored messages by column. They use this only to match alert rules on a few new records.
 """
 
 import itertools
@@ -298,6 +298,8 @@ class DecodedMessage:
         if label := label_of(subject):
             value = self._label_value(label)
             return {subject: value} if value else {}
+        if self._encoded_fields.isascii() and "\\u" not in self._encoded_fields:  # Each name has one composition.
+            return {subject: as_text(self.fields[subject])} if subject in self.fields else {}
         return {name: as_text(value) for name, value in self.fields.items() if composed(name) == subject}
 
     def _label_value(self, label: Label) -> str | None:

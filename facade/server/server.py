@@ -34,6 +34,7 @@ RESERVE_ONE_IN = 4  # while mostly writes are running, a quarter as many reads m
 TOO_MANY_REQUESTS = "too many requests are queued; this one was not processed"
 TOO_MANY_CONNECTIONS = "too many connections are open; the request was not processed"
 CHECK_S = 0.1  # The server checks this often for clients that are too slow.
+CALM_FACTOR = 5  # It checks so much less often while it has room and no new client, as with one collector.
 QUIET_S = 0.2  # A draining server stops only after this long without a request, so that one in transit is answered.
 
 
@@ -152,15 +153,21 @@ class HttpServer:
         """True if responses that nobody reads take much memory; then each of their requests keeps its place."""
         return sum(connection.unsent for connection in self.connections if connection.unread) > UNREAD_BYTES
 
-    def _schedule_check(self) -> None:
-        if not self._next_check:
-            self._next_check = self.scheduler.loop.call_later(CHECK_S, self._check)
+    def _schedule_check(self, *, is_calm: bool = False) -> None:
+        """Schedule the next check, unless an earlier one is due."""
+        loop = self.scheduler.loop
+        due_s = loop.time() + (CALM_FACTOR * CHECK_S if is_calm else CHECK_S)
+        if self._next_check:
+            if self._next_check.when() <= due_s:
+                return
+            self._next_check.cancel()
+        self._next_check = loop.call_at(due_s, self._check)
 
     def _check(self) -> None:
         """Close the connections of clients that are too slow, and accept others in their places."""
         self._next_check = None
         if self.connections or self._connecting:  # a server without clients sleeps
-            self._schedule_check()
+            self._schedule_check(is_calm=not self._connecting and 2 * len(self.connections) < self._limits.connections)
         for connection in tuple(self.connections):
             connection.check()
         self.crowded = len(self.connections) > self._limits.connections

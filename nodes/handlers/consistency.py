@@ -35,8 +35,9 @@ class ReadBarrier:
         replica = self._replicator.core.replica
         seen = dict(getattr(request, "session", ()))
         try:
-            async with asyncio.timeout(BEHIND_S):
-                await self._replicator.until(lambda: covers(replica.vector, seen))
+            if not covers(replica.vector, seen):
+                async with asyncio.timeout(BEHIND_S):
+                    await self._replicator.until(lambda: covers(replica.vector, seen))
         except TimeoutError:
             reason = f"{self._address} has less than this session has seen"
             raise RefusedError(self._address, reason, Code.BEHIND) from None

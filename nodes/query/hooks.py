@@ -41,6 +41,7 @@ ORDER = (
     "cutting",
     "error_shapes",
     "extract_shapes",
+    "few_records",
     "hourly_sums",
     "line_sizes",
     "omissions",

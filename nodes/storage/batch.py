@@ -10,6 +10,7 @@ This module imports pyarrow.
 from nodes.storage.segments.arrow.fields import FieldArrays, escape, interleaved, narrowed, offsets
 from nodes.storage.segments.batch import (
     Batch,
+    JsonBatch,
     MessageBatch,
     RecordChunk,
     Run,
@@ -23,6 +24,7 @@ from nodes.storage.segments.index.cubes import lack_fraction
 __all__ = [
     "Batch",
     "FieldArrays",  # fields in long form: equally long arrays `rows`, `names`, `values` and `is_text`
+    "JsonBatch",
     "MessageBatch",
     "RecordChunk",
     "Run",

@@ -17,7 +17,7 @@ import math
 import re
 from bisect import bisect, bisect_left
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from functools import partial
+from functools import lru_cache, partial
 from itertools import accumulate, chain
 from typing import Annotated, Any, Literal, NamedTuple
 
@@ -56,6 +56,7 @@ LOOKAHEAD_BYTES = 16_384  # So much is left after the cut of a line, so that a p
 KEY_TIME = 12  # A request's key begins with so many characters of a time, which make the keys ascend.
 ZONE_BYTES = 65_536  # of a chunk are searched for a time without an offset
 MAX_SAMPLED = 4_000  # limit on the sampled records of a request; trying all formats takes about 0.3 ms for each
+KEPT_HEADS = 64  # Each chunk repeats the head of its file, which is longer than the data of a quiet log.
 COLLECTOR_HOST, PATH = "collector.host", "log.file.path"  # fields that the collector adds
 
 _LAST_DIGITS = [f"{number:02x}" for number in range(256)]  # of the number in a key
@@ -370,10 +371,7 @@ class _GrowingFile:
         head = (chunk.head or chunk.data)[:ENTRY_BYTES]
         self._utf_16 = next((name for name, start in _UTF_16.items() if start.match(head)), "")  # "" for UTF-8
         if not self._utf_16:
-            next(text_lines([head]), None)  # raises RequestError if it is no text
-            first_line = head.lstrip(b"\0").partition(b"\n")[0]
-            if b"\0\0\0\0" in first_line:  # such as wtmp
-                raise RequestError("the input is a binary file")
+            _check_is_text(head)
         self._ends_with_cr = not self._utf_16 and b"\r" in head[:-1] and b"\n" not in head
         # The lines of the head are kept only if the data does not begin with them.
         self._head = [] if chunk.is_first or not chunk.head else self._lines(head)
@@ -398,7 +396,7 @@ class _GrowingFile:
     def show_hosts(self, hosts: Hosts) -> None:
         """Add what the name and the first lines of the file tell about its prefixes."""
         lines = self._head[:FLAT_LINES] or self._lines(self._chunk.data[:1_024])[:1]
-        named = list(map(certain_host, lines))
+        named = _hosts_in_head(tuple(lines))
         hosts.names.update(filter(None, named))
         hosts.is_syslog = any(named[:1]) or bool(_SYSLOG_NAME.search(self._chunk.fields.get(PATH, "")[-255:]))
 
@@ -618,6 +616,20 @@ class _GrowingFile:
         if self._utf_16:
             data = data.decode(self._utf_16, "replace").encode()
         return lines_within(data.replace(b"\r", b"\n") if self._ends_with_cr else data)
+
+
+@lru_cache(maxsize=KEPT_HEADS)
+def _check_is_text(head: bytes) -> None:
+    """Raise RequestError if the start of a file is no text."""
+    next(text_lines([head]), None)
+    first_line = head.lstrip(b"\0").partition(b"\n")[0]
+    if b"\0\0\0\0" in first_line:  # such as wtmp
+        raise RequestError("the input is a binary file")
+
+
+@lru_cache(maxsize=KEPT_HEADS)
+def _hosts_in_head(lines: tuple[str, ...]) -> tuple[str | None, ...]:
+    return tuple(map(certain_host, lines))
 
 
 def _time_of_undated(chunk: FileChunk, taken: int) -> int:

@@ -54,6 +54,11 @@ class MatchTallies:
             self._tallies[key, step] = tally
             self.size_bytes += _size_of(key, tally)
 
+    def add_match(self, watch: Watch, key: str, time_ms: int, message_id: str) -> None:
+        """Add one match of a watch."""
+        step = time_ms // watch.step_ms if watch.step_ms else 0
+        self.add(key, step, _MatchSum(1, [message_id] if watch.needs_ids else [], time_ms, time_ms))
+
     def addition(self) -> "MatchTallies":
         """Empty tallies that share the limit on groups with these, for an `update`."""
         return MatchTallies(self._groups, self._keys)
@@ -107,9 +112,9 @@ class Selector:
         keys = dimensions.keys(fields, watch.by, mask) if watch.by else pa.repeat("", count).dictionary_encode()
         if count <= FEW_MATCHES:
             match_keys = keys.dictionary_decode().to_pylist()
-            ids = self._ids(rows) if lines else []
-            for index, (key, time_ms) in enumerate(zip(match_keys, times.to_pylist(), strict=True)):
-                tallies.add(key, time_ms // step_ms, _MatchSum(1, ids[index : index + 1], time_ms, time_ms))
+            ids = self._ids(rows) if lines else [""] * count
+            for key, time_ms, message_id in zip(match_keys, times.to_pylist(), ids, strict=True):
+                tallies.add_match(watch, key, time_ms, message_id)
             return
 
         steps = pc.divide(times, pa.scalar(step_ms, pa.int64()))

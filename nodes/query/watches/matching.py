@@ -316,10 +316,14 @@ def _evaluate(
     searches = frozenset(watcher.watch.search for watcher in watchers)
     limits.budget.limit_s = BATCH_S if is_single else SHARED_S
     for topic, batch in chunk.batches:
+        interested = [watcher for watcher in additions if watcher.view.shows(topic)]
+        finished = tally_directly(batch, topic, {additions[watcher]: watcher.watch for watcher in interested})
+        remaining = [watcher for watcher in interested if additions[watcher] not in finished]
+        if not remaining:
+            continue
         evaluator = evaluator_for(batch, searches, limits.budget)
         selector = Selector(batch)
-        interested = [watcher for watcher in additions if watcher.view.shows(topic)]
-        for watcher in interested:
+        for watcher in remaining:
             if watcher.cost > UNLIMITED_COST and not is_single and time.thread_time() > ends_s:
                 del additions[watcher]
                 continue
@@ -336,6 +340,12 @@ def _evaluate(
                 staged_batch, mask = batch, constant(len(batch), value=True)
             selector.tally(additions[watcher], staged_batch, mask, watcher.watch)
     return additions
+
+
+@hook
+def tally_directly(_batch: Batch, _topic: str, _watches: Mapping[MatchTallies, Watch], /) -> set[MatchTallies]:
+    """Add the matches of any watches that need no evaluator to their tallies, and return those tallies."""
+    return set()
 
 
 @hook

@@ -22,6 +22,8 @@ LOCK_S = 2.0  # wait for a collector that is just ending
 SMALL_BYTES = 32_768  # a larger commit is worth a flush of its own
 BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 
+_as_json = json.JSONEncoder(separators=(",", ":"), check_circular=False).encode
+
 
 class StateError(Error):
     """Raised when the state cannot be read or written."""
@@ -38,6 +40,7 @@ class State:
         self.folder = folder
         self._lock = threading.Lock()
         self._changes: dict[str, Any] = {}
+        self._appended: dict[str, Any] = {}  # the values that this run has appended since the last checkpoint
         self._needs_checkpoint = True  # what a start saves, such as the first use of a pattern, must be on disk
         self._db, self._saved, self._row_checksums = _open_sqlite(folder, lock_s)
         try:
@@ -104,9 +107,12 @@ class State:
 
     def _append(self, texts: dict[str, str]) -> bool:
         """Append a commit; False without room. Of an object that an earlier entry has, it saves only the changes."""
-        values, members = {}, {}
+        values, members, decoded = {}, {}, {}
         for name, text in texts.items():
-            earlier, value = json.loads(self._not_in_sqlite.get(name, "null")), json.loads(text)
+            if text == self._not_in_sqlite.get(name):
+                continue
+            earlier = self._appended.get(name)
+            value = decoded[name] = json.loads(text)
             if isinstance(earlier, dict) and isinstance(value, dict) and earlier.keys() == value.keys():
                 members[name] = {key: value[key] for key in value if value[key] != earlier[key]}
             else:
@@ -114,6 +120,7 @@ class State:
         if not self._recent.append(_as_json([values, members]).encode()):
             return False
         self._not_in_sqlite |= texts
+        self._appended |= decoded
         return True
 
     def _checkpoint(self, texts: dict[str, str]) -> None:
@@ -125,6 +132,7 @@ class State:
                 else:
                     self._db.execute("REPLACE INTO state VALUES (?, ?)", (name, text))
         self._not_in_sqlite, self._needs_checkpoint = {}, False
+        self._appended.clear()
         for name, text in texts.items():
             if text == "null":
                 self._row_checksums.pop(name, None)
@@ -249,10 +257,6 @@ def _replayed(entries: list[bytes]) -> dict[str, Any]:
         for name, changed in members.items():
             latest[name] |= changed
     return latest
-
-
-def _as_json(value: Any) -> str:
-    return json.dumps(value, separators=(",", ":"))
 
 
 def _boot_id() -> str:

@@ -1,0 +1,85 @@
+"""Matches alert rules on a few new records in Python.
+
+At a few lines a second, each round of the rules reads two or three records. Arrow needs some hundred calls for a batch
+of any length, and compiles its regular expressions anew in each.
+"""
+
+from collections.abc import Mapping
+from functools import lru_cache
+
+from common import ids
+from common.alerts.protocol import Watch
+from common.errors import InvalidMessageError
+from common.protocol.content import check_fields
+from common.protocol.search import Search
+from common.query import sources, tree
+from common.query.dimensions import characters_of, key_of
+from common.query.message import DecodedMessage
+from common.query.protocol.search import condition_of, search_cost, stages_of
+from common.query.tree import Builtin
+from nodes.query.evaluation import dimensions, filters
+from nodes.query.hooks import shortcut_for
+from nodes.query.watches import matching
+from nodes.query.watches.match_tallies import MatchTallies
+from nodes.storage.batch import Batch, JsonBatch
+
+FEW_RECORDS = 50
+FEW_CHARACTERS = 50_000  # This work has no time budget, so its size and the cost of each search are limited.
+
+_BUILTINS = (Builtin.TEXT, Builtin.ANY_TEXT, Builtin.LEVEL, Builtin.TOPIC, Builtin.SERVICE, Builtin.HOST)
+
+
+@shortcut_for(matching.tally_directly)
+def _one_by_one(batch: Batch, topic: str, watches: Mapping[MatchTallies, Watch]) -> set[MatchTallies] | None:
+    messages = _decoded(batch, topic)
+    if not messages:
+        return None
+    finished = set()
+    for tallies, watch in watches.items():
+        condition = _simple_condition(watch.search)
+        if condition is None:
+            continue
+        matches = [message for message in messages if message.satisfies(condition)]
+        subjects = [sources.DERIVED.get(name, name) for name in watch.by]
+        if matches and (stages_of(watch.search) or not all(map(_is_simple, subjects))):
+            continue  # Stages and computed groups are left to the plain engine.
+        for message in matches:
+            key = key_of(_group_value(message, name) for name in watch.by)
+            tallies.add_match(watch, key, ids.time_ms(message.id), message.id)
+        finished.add(tallies)
+    return finished or None
+
+
+def _decoded(batch: Batch, topic: str) -> list[DecodedMessage]:
+    """The messages of a small unsealed batch; [] for any other."""
+    if not isinstance(batch, JsonBatch) or len(batch) > FEW_RECORDS:
+        return []
+    stored = batch.messages(range(len(batch)))
+    messages = [DecodedMessage(message.msg, message.fields, topic, message.id) for message in stored]
+    if sum(message.characters for message in messages) > FEW_CHARACTERS:
+        return []
+    try:
+        for message in stored:
+            if message.fields:
+                check_fields(message.fields)  # Decoding would change the spelling of a number such as 1.50.
+    except InvalidMessageError:
+        return []
+    # A message composes the names of its fields, by which the Kelvin sign would become a K.
+    return messages if all("".join(message.fields).isascii() for message in messages) else []
+
+
+@lru_cache(maxsize=1_024)
+def _simple_condition(search: Search) -> tree.Condition | None:
+    """The condition before the stages of a search; None if it is costly, or tests a computed value."""
+    condition = condition_of(search)
+    is_simple = search_cost(search) <= filters.PYTHON_COST and all(map(_is_simple, tree.subjects(condition)))
+    return condition if is_simple else None
+
+
+def _is_simple(subject: tree.Subject) -> bool:
+    return dimensions.is_stored_name(subject) if isinstance(subject, str) else subject in _BUILTINS
+
+
+def _group_value(message: DecodedMessage, dimension: str) -> str | None:
+    values = message.values_of(sources.DERIVED.get(dimension, dimension)).values()
+    return next((value[: characters_of(dimension)] for value in values), None)
