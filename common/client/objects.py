@@ -117,6 +117,11 @@ class CompactedTopic:
         self._read_bytes = 0  # since the last compaction
         self._live_bytes = 0  # that the last compaction has copied
 
+    @property
+    def position(self) -> str:
+        """The position up to which the topic has been read."""
+        return self._position
+
     async def read(self, on_page: Callable[[Sequence[str]], None]) -> None:
         """Read to the end of the topic, and pass on the new texts page by page."""
         while True:

@@ -1,13 +1,14 @@
 """Tells the evaluator whether the log has changed, and whether it grows fast."""
 
-import asyncio
-
-from common.client.log import LogClient
+from common.client.log import LogClient, loop_time
 from common.pacing import RateMeter
 from common.protocol.messages import Tail, Tailed
 
 RATE_S = 1.0  # least time over which the rate of arrivals is measured
 FAST_RATE = 2_000  # records a second; at a higher rate the evaluator leaves the processor to the writers
+TRICKLE_RATE = 200  # records a second; below it, a round costs more than its records
+TRICKLE_POLLS = 3  # So many consecutive polls must find new records in a trickle.
+TRICKLE_S = 5.0  # A trickle is assumed to go on for this long after a poll.
 
 
 class Arrivals:
@@ -25,15 +26,32 @@ class Arrivals:
         self._client = client
         self._end = "", 0
         self.is_idle = False
-        self._meter = RateMeter(RATE_S, asyncio.get_running_loop().time())
+        self._meter = RateMeter(RATE_S, loop_time())
+        self._trickle_polls = 0
+        self._polled_s = 0.0
+        self._has_paused = False
+
+    @property
+    def is_trickle(self) -> bool:
+        """True if the next poll would probably find a few new records, so that it can be left out."""
+        return self._trickle_polls >= TRICKLE_POLLS and loop_time() - self._polled_s < TRICKLE_S
+
+    def note_pause(self) -> None:
+        """Another request has just found nothing new, so the log counts as idle after the next poll."""
+        self._has_paused = True
 
     async def poll(self, *, may_wait: bool) -> bool:
         """True if the log has changed since the last call. Only an idle log is waited for, for up to TAIL_S."""
         journal, after = self._end
         request = Tail(journal=journal if may_wait and self.is_idle else "", after=after, topics=())
         reply = await self._client.ask(request, Tailed)
-        self.is_idle = (reply.journal, reply.next) == self._end and not reply.more
+        has_changed = (reply.journal, reply.next) != self._end or reply.more
+        self.is_idle = self._has_paused or not has_changed
+        self._has_paused = False
         self._end = reply.journal, reply.next
         self.count += max(reply.next - after, 0) if reply.journal == journal else bool(journal)
-        self.is_fast = self._meter.per_second(asyncio.get_running_loop().time(), self.count) > FAST_RATE
-        return not self.is_idle
+        self._polled_s = loop_time()
+        rate = self._meter.per_second(self._polled_s, self.count)
+        self.is_fast = rate > FAST_RATE
+        self._trickle_polls = 0 if self.is_idle or rate > TRICKLE_RATE else self._trickle_polls + 1
+        return has_changed

@@ -14,7 +14,7 @@ A *split* is a network partition, during which each side may have an evaluator o
 import asyncio
 import itertools
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 import msgspec
 import structlog
@@ -30,14 +30,17 @@ from common.alerts.protocol import (
     Matched,
     RuleCaveats,
     RuleReport,
+    Watch,
+    Watched,
 )
-from common.alerts.rules import RuleKind
+from common.alerts.rules import TOPIC, RuleKind
 from common.batches import batched
 from common.client.discovery import Discovery
 from common.client.log import LogClient, loop_time
 from common.errors import CostlyQueryError, TableLimitError, UnavailableError
 from common.pacing import Pacer
 from common.protocol.messages import LIST_BYTES, REASON_CHARACTERS, TAIL_S
+from common.protocol.search import NO_SEARCH
 from common.query.caveats import Caveats
 from nodes.alerts.active_rule import CHANGE_ATTEMPTS, CHECKPOINT_S, ActiveRule
 from nodes.alerts.arrivals import RATE_S, Arrivals
@@ -93,6 +96,7 @@ class RuleEvaluator:
         self._source_search = SourceSearch(self._tables, QUERY_WAIT_S)
         self._rules: dict[str, ActiveRule] = {}
         self._is_topic_read = False
+        self._topic_position = ""  # up to which the rules agree with the topic
         self._version = ""  # of this round
         self._epoch_ms = epoch_of(now_ms())
         self._predecessor_epoch_ms = predecessor_epoch_ms
@@ -108,12 +112,13 @@ class RuleEvaluator:
             UnavailableError, CostlyQueryError: no logging node has served a request. The next round makes up for it.
         """
         try:
-            await self._wait()
-            if not self._is_topic_read:
-                await self._read_topic()
-                self._convert_predecessor_times()
-            self._version = self._store.next_version()
-            await self._match()
+            if not await self._match_trickle():
+                await self._wait()
+                if not self._is_topic_read:
+                    await self._read_topic()
+                    self._convert_predecessor_times()
+                self._version = self._store.next_version()
+                await self._match()
             await self._reception.update()
             self._advance()
             await self._query()
@@ -177,6 +182,38 @@ class RuleEvaluator:
         )
         return self.outbox.report(report, has_history=has_details)
 
+    async def _match_trickle(self) -> bool:
+        """While records trickle in, rest and match them with one request instead of three; False if none was matched.
+
+        The Match also watches the topic. If that has a new message, a rule may have changed, so the reply is discarded.
+        """
+        if not (self._arrivals.is_trickle and self._is_topic_read and self._rest_s == TRICKLE_PAUSE_S):
+            return False
+        self._rest_s = 0.0
+        await asyncio.sleep(TRICKLE_PAUSE_S)
+
+        asked_s = loop_time()
+        rules = [active for active in self._rules.values() if not active.has_ended and asked_s >= active.retry_s]
+        topic_watch = Watch(position=self._topic_position, search=NO_SEARCH, topics=(TOPIC,), needs_ids=False)
+        request = Match(watches=(topic_watch, *(active.watch() for active in rules)))
+        if not rules or len(request.watches) > WATCHES or _encoded_bytes(request) > LIST_BYTES:
+            return False
+        topic, *results = (await self._client.ask(request, Matched)).results
+        if topic.tallies or topic.behind or topic.error:
+            return False
+        if topic.next == self._topic_position:  # The log has become idle, and only a poll can wait for it.
+            self._arrivals.note_pause()
+            return False
+
+        self._topic_position = topic.next
+        self._version = self._store.next_version()
+        for active in self._rules.values():
+            active.is_current = False
+        self._observe(rules, results, asked_s)
+        if not any(active.behind for active in rules):
+            self._rest_s = TRICKLE_PAUSE_S
+        return True
+
     async def _wait(self) -> None:
         """Rest, and then find out whether the log has changed. A long rest ends when the writers slow down."""
         rest_s = self._rest_s
@@ -206,6 +243,7 @@ class RuleEvaluator:
         """Start, change and drop rules as the topic says. Where another evaluator has got further, go on from there."""
         await self.outbox.read()  # The outbox shares `_store`, and brings it up to date.
         self._is_topic_read = True
+        self._topic_position = self._store.topic.position
         self._follow_clock()
         store = self._store
         now_ms = self._now_ms()
@@ -270,10 +308,7 @@ class RuleEvaluator:
             request = Match(watches=tuple(watches[active.entry.name] for active in batch))
             reply = await self._client.ask(request, Matched)
             worked_s += max(loop_time() - asked_s, reply.took_ms / 1_000)  # `took_ms` lacks the attempts before PENDING
-            for active, result in zip(batch, reply.results, strict=True):
-                active.observe(result, asked_s, self._now_ms())
-                if not result.error:
-                    active.version = self._version
+            self._observe(batch, reply.results, asked_s)
 
         # A rule that has not advanced is not asked again at once, because that would be a busy loop.
         behind = [
@@ -283,6 +318,12 @@ class RuleEvaluator:
             self._rest_s = MATCH_PACER.rest_s(worked_s)  # leaves the logging nodes time for the writers
         elif not behind:
             self._rest_s = IDLE_PAUSE_S if self._arrivals.is_idle else TRICKLE_PAUSE_S
+
+    def _observe(self, rules: Sequence[ActiveRule], results: Sequence[Watched], asked_s: float) -> None:
+        for active, result in zip(rules, results, strict=True):
+            active.observe(result, asked_s, self._now_ms())
+            if not result.error:
+                active.version = self._version
 
     def _follow_clock(self) -> None:
         """If the clock was set, tell the conditions, because no time has passed for their senders."""

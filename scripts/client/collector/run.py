@@ -7,10 +7,10 @@ import signal
 import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
-from concurrent.futures import Future, wait
 from contextlib import ExitStack, closing, suppress
 from functools import partial
 from http import HTTPStatus
+from queue import Empty, SimpleQueue
 from typing import Any
 from urllib.parse import parse_qs
 
@@ -35,6 +35,8 @@ STOP_S = 5.0  # after a signal, for the request under way and the queue of syslo
 ONCE_S = 30.0  # --once gives up when requests have failed for this long.
 RETRY_AFTER_S = 60.0  # limit on a pause that a server asks for
 NEW_PARAMETERS = {"drop": "word", "since": "1"}  # those that release 0.4.0 refuses, each with a valid value
+
+_Outcomes = SimpleQueue[dict[str, Any] | Exception]
 
 
 def collect(connection: Connection, settings: Settings | Plan) -> int:
@@ -67,6 +69,7 @@ def collect(connection: Connection, settings: Settings | Plan) -> int:
         loop = _Loop(
             connection, delivery, heartbeat, inputs.listeners, reports, discovery=Discovery(plan, reports), hosts=hosts
         )
+        stack.callback(loop.close)
         for number in (signal.SIGTERM, signal.SIGINT):
             previous_handler = signal.signal(number, loop.stop)
             stack.callback(signal.signal, number, previous_handler)
@@ -115,6 +118,12 @@ class _Loop:
         self._discovery = discovery
         self._hosts = hosts
         self._ends_s = math.inf
+        self._requests = SimpleQueue[tuple[Callable[[], dict[str, Any]], _Outcomes] | None]()
+        # Unlike the thread of an executor, a daemon lets the process end while a request hangs.
+        threading.Thread(target=self._send_requests, daemon=True).start()
+
+    def close(self) -> None:
+        self._requests.put(None)
 
     def stop(self, *_signal: object) -> None:
         """End within STOP_S, or at once after a second signal."""
@@ -207,23 +216,28 @@ class _Loop:
 
     def _wait_for(self, request: Callable[[], dict[str, Any]]) -> dict[str, Any]:
         """Run a request in a thread, and keep polling the sources until it has a result."""
-        answer: Future[dict[str, Any]] = Future()
-
-        def ask() -> None:
-            try:
-                answer.set_result(request())
-            except Exception as error:
-                answer.set_exception(error)
-
-        threading.Thread(target=ask, daemon=True).start()
-        while not wait([answer], POLL_S).done:
+        outcomes: _Outcomes = SimpleQueue()
+        self._requests.put((request, outcomes))
+        while True:
+            with suppress(Empty):
+                outcome = outcomes.get(timeout=POLL_S)
+                break
             if time.monotonic() >= self._ends_s:
                 raise UnavailableError("no server has answered before the stop", may_be_stored=True)
             self._delivery.poll()
         try:
-            return answer.result()
+            if isinstance(outcome, Exception):
+                raise outcome
+            return outcome
         finally:
-            answer = Future()  # else an error and this frame keep each other alive, and with them the body
+            del outcome  # else an error and this frame keep each other alive, and with them the body
+
+    def _send_requests(self) -> None:
+        for request, outcomes in iter(self._requests.get, None):
+            try:
+                outcomes.put(request())
+            except Exception as error:
+                outcomes.put(error)
 
     def _ask_each_facade(self, query: str, body: bytes) -> dict[str, Any]:
         """Unlike other clients, go on after a refusal: that server may be the last to be upgraded or configured."""

@@ -33,6 +33,8 @@ if TYPE_CHECKING:
 logger = structlog.get_logger()
 
 TICK_S = 1.0  # While writes go on, the backlog is measured at this interval.
+TRICKLE_S = 5.0  # It is measured only at this interval while each tick brings new messages ...
+TRICKLE_SHARE = 0.005  # ... and together they fill less than this share of a segment.
 RETRY_S = 10.0  # The sealer pauses this long after a failure.
 SHRINK_S = 30.0  # While writes go on, which would reuse free pages, SQLite returns those only at this interval.
 RETRIES_S = 30.0  # A repeated fresh id is recognised for this long. Clients send it as fresh for a third of this time.
@@ -85,23 +87,32 @@ class Sealer:
         arrival = self._journal.last_arrival()
         written_s = shrunk_s = sampled_s = clock()
         # The last arrival number at each tick. Ticks are counted, not timed, because the process may stand still.
-        samples = deque[int]()
+        samples = deque[int](maxlen=int(retries_s / TICK_S) + 1)
         retries_ended_at: int | None = None  # an arrival number
+        measured_arrival = arrival
+        measured_s = -math.inf  # the time of the last measurement, if it has found nothing due
         while True:
             seen_changes = self._journal.changes.count
             if arrival != self._journal.last_arrival():
                 arrival = self._journal.last_arrival()
                 written_s = clock()
+                is_little = arrival - measured_arrival < TRICKLE_SHARE * self._journal.sizes.segment_rows
+                if is_little and written_s - measured_s < TRICKLE_S:
+                    samples.append(arrival)
+                    await asyncio.sleep(TICK_S)
+                    continue
             try:
                 if clock() - sampled_s >= TICK_S:
                     sampled_s = clock()
                     samples.append(arrival)
                     if len(samples) > retries_s / TICK_S:
-                        retries_ended_at = samples.popleft()
+                        retries_ended_at = samples[0]
                         await self._end_retries(retries_ended_at)
                 else:
                     retries_ended_at = None
                 due_in_s = await self._seal_if_due(written_s) if self._journal.sealing else math.inf
+                measured_arrival = arrival
+                measured_s = clock() if due_in_s > TICK_S else -math.inf
                 if self._has_freed and (clock() - written_s >= PAUSE_S or clock() - shrunk_s >= SHRINK_S):
                     self._has_freed = not await self._journal.scrub()
                     shrunk_s = clock()
