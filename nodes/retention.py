@@ -32,6 +32,7 @@ GROWTH_S = 0.25  # pause between two looks at the sizes, while the journal chang
 # While each topic is so far below its limit, the sizes are looked at only after so many messages, which cannot fill it.
 AMPLE_BYTES = 250_000_000
 UNMEASURED_MESSAGES = 200
+AMPLE_S = 2.0  # replaces GROWTH_S meanwhile
 QUIET_S = 1.0  # the writes to a topic have paused if its size has not changed for so long
 RETRY_S = 5.0  # pause after a round has failed, or has found no size limit in force
 WAIT_S = 4.0  # limit on a batch's wait for a round, which takes seconds if times are unordered
@@ -315,7 +316,7 @@ class RetentionJob:
             if not self._has_ample_room():
                 await self._note_sizes()
             self._note_limits(self._sizes)
-            await asyncio.sleep(GROWTH_S)
+            await asyncio.sleep(AMPLE_S if self._has_ample_room() else GROWTH_S)
             await self._journal.changes.wait(seen)
 
     def _has_ample_room(self) -> bool:

@@ -6,6 +6,7 @@ here, its syntax to the parser, and its Arrow kernel to the evaluator.
 
 import enum
 import functools
+import itertools
 import operator
 import re
 from collections.abc import Callable, Iterator
@@ -384,14 +385,12 @@ def holds(condition: Condition, passes: Callable[[Term], bool]) -> bool:
 
     `nodes.query.evaluation.filters` does so for whole batches.
     """
-    match condition:
-        case And(operands):
-            return all(holds(operand, passes) for operand in operands)
-        case Or(operands):
-            return any(holds(operand, passes) for operand in operands)
-        case Not(operand):
-            return not holds(operand, passes)
-    return passes(condition)
+    if isinstance(condition, Term):
+        return passes(condition)
+    if isinstance(condition, Not):
+        return not holds(condition.operand, passes)
+    results = map(holds, condition.operands, itertools.repeat(passes))
+    return all(results) if isinstance(condition, And) else any(results)
 
 
 @functools.lru_cache(maxsize=128)

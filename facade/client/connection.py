@@ -121,6 +121,7 @@ class ClusterConnection:
             is_abandoned=is_abandoned,
         )
         self._session = session
+        self._covered: dict[int, int] = {}  # the session at the last probe, if the only node has covered it
         self._clock = clock
         self._waiting_s: dict[object, float] = {}  # since when each request waits for its reply, the oldest first
         self._is_waiting = scheduler.event()
@@ -186,12 +187,20 @@ class ClusterConnection:
         session = self._session
         if not session.vector or self._clock() - session.covered_s < SESSION_PROBE_S:
             return
+        seen = dict(session.vector)
+        nodes = self.discovery.listed.get(LOGGING, ())
+        if len(nodes) == 1 and seen.keys() == self._covered.keys() and seen != self._covered:
+            # The only node has acknowledged further writes. After a restore, they would have a new origin.
+            self._covered = seen
+            return
+        self._covered = {}
         ping = Ping(session=session.vector)  # A ready node treats it as a read, and refuses it if it is behind.
         failures = list[PeerError]()
-        for address in self.discovery.detector.suspects_last(self.discovery.listed.get(LOGGING, ())):
+        for address in self.discovery.detector.suspects_last(nodes):
             try:
                 if ask(self.transport, address, ping, Status, timeout_s=PING_TIMEOUT_S).state is State.READY:
                     session.caught_up()
+                    self._covered = seen if len(nodes) == 1 else {}
                     return
             except PeerError as error:
                 failures.append(error)

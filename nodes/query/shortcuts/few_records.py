@@ -40,7 +40,7 @@ def _one_by_one(batch: Batch, topic: str, watches: Mapping[MatchTallies, Watch])
         if condition is None:
             continue
         matches = [message for message in messages if message.satisfies(condition)]
-        subjects = [sources.DERIVED.get(name, name) for name in watch.by]
+        subjects = (sources.DERIVED.get(name, name) for name in watch.by)
         if matches and (stages_of(watch.search) or not all(map(_is_simple, subjects))):
             continue  # Stages and computed groups are left to the plain engine.
         for message in matches:

@@ -59,6 +59,7 @@ class Sealer:
         self._hurrying = 0  # the number of running calls that seal without rests
         self._awaiting = 0  # the number of running calls that do not yield to readers
         self._has_freed = bool(journal.segments.last_id)  # SQLite may have free pages
+        self._has_pyarrow = False
         self._schedule = SealingSchedule()
         self._keeps_up = asyncio.Event()
         self._keeps_up.set()
@@ -193,9 +194,12 @@ class Sealer:
 
     async def load_pyarrow(self) -> None:
         """Import the modules that need pyarrow, outside the event loop."""
+        if self._has_pyarrow:
+            return
         for module in ("storage.maintenance.seal.sealing", "storage.log.read_ahead", "query.scan"):
             await self._journal.in_thread(partial(importlib.import_module, f"nodes.{module}"))
         await self._journal.in_thread(partial(importlib.import_module, "pyarrow.acero"))  # or the first count would
+        self._has_pyarrow = True
 
     async def _seal(self, read: "Callable[[Log], list[SealInput]]") -> bool:
         """Write the rows and blocks that `read` returns into files, and hand them over; False if there are none."""
