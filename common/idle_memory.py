@@ -6,6 +6,7 @@ search. Unmapped pages stay in the kernel's cache until it needs room, so the ne
 
 import contextlib
 import ctypes
+import math
 import mmap
 import re
 import sys
@@ -18,6 +19,10 @@ LEAST_INTERVAL_S = 2.5  # a shorter time says little about idleness; below CHECK
 IDLE_CORES = 0.03  # a process that has used less since the last check is idle
 GROWTH_BYTES = 1_000_000  # since the last release; less is not worth another one
 REMAPPED_BYTES = 10_000_000  # limit on the pages that even an idle process maps again after a release
+# With a trickle of records, the rules map the same pages again each minute, so a small growth is released less often.
+TRICKLE_CORES = 0.012
+TRICKLE_BYTES = 25_000_000
+TRICKLE_S = 300.0
 
 _READ_ONLY_LIBRARY = re.compile(rb"(\w+)-(\w+) r-[x-]p .*\.so[.\d]*\n")  # the first line of a mapping in smaps
 _CHANGED_PAGES = re.compile(rb"^(?:Anonymous|Swap): +[1-9]", re.MULTILINE)
@@ -32,6 +37,7 @@ class IdleMemory:
     ) -> None:
         self._clock, self._cpu_clock = clock, cpu_clock
         self._checked_s, self._cpu_s = clock(), cpu_clock()
+        self._released_s = -math.inf
         self._least_bytes = 0  # the lowest resident size since the last release, with what an idle process needs
         self._candidates: set[range] = set()  # the mappings that were unchanged at the previous check
         self._libc = ctypes.CDLL(None) if sys.platform == "linux" else None
@@ -41,15 +47,17 @@ class IdleMemory:
         elapsed_s = self._clock() - self._checked_s
         if elapsed_s < LEAST_INTERVAL_S or not self._libc or not hasattr(self._libc, "malloc_trim"):
             return
-        if self._cpu_clock() - self._cpu_s < IDLE_CORES * elapsed_s:
+        cores = (self._cpu_clock() - self._cpu_s) / elapsed_s
+        if cores < IDLE_CORES:
+            may_wait = cores > TRICKLE_CORES and self._clock() - self._released_s < TRICKLE_S
             with contextlib.suppress(OSError):  # a sandbox may hide /proc
-                self._release_if_grown(self._libc)
+                self._release_if_grown(self._libc, TRICKLE_BYTES if may_wait else GROWTH_BYTES)
         self._checked_s, self._cpu_s = self._clock(), self._cpu_clock()
 
-    def _release_if_grown(self, libc: ctypes.CDLL) -> None:
+    def _release_if_grown(self, libc: ctypes.CDLL, growth_bytes: int) -> None:
         resident_bytes = _resident_bytes()
         self._least_bytes = min(self._least_bytes, resident_bytes)
-        if resident_bytes < self._least_bytes + GROWTH_BYTES:
+        if resident_bytes < self._least_bytes + growth_bytes:
             return
         # A library that another thread is loading looks unchanged for a moment, and unmapping would then discard its
         # relocations. So a mapping must look the same at two checks.
@@ -62,6 +70,7 @@ class IdleMemory:
             libc.madvise(ctypes.c_void_p(mapping.start), ctypes.c_size_t(len(mapping)), mmap.MADV_DONTNEED)
         libc.malloc_trim(ctypes.c_size_t(0))
         self._least_bytes = _resident_bytes() + REMAPPED_BYTES
+        self._released_s = self._clock()
 
 
 def _resident_bytes() -> int:

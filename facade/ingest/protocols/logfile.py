@@ -10,6 +10,7 @@ from collections import deque
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from functools import cached_property
 from itertools import groupby, repeat
 from operator import itemgetter, not_
 from typing import Any
@@ -79,8 +80,6 @@ class LogFile:
         self._inference = inference = inference.within({})
         self._counts = counts
         self._joins_containers = joins_containers
-        text_column = "message" if inference.msg_field else ""  # a table renames the columns of the text and the time
-        self._row_inference = replace(inference, msg_field=text_column, time_field="", may_be_shipped=False)
         self._joiner = EntryJoiner(inference.timestamps, self._time_of_record, level_of, entry_bytes, inference.formats)
         self._reader = LineReader(inference.timestamps)
         self._containers = ContainerLines(entry_bytes, inference.formats)
@@ -277,6 +276,12 @@ class LogFile:
     def _of_values(self, values: Iterable[object]) -> Iterator[Inferred]:
         for value in values:
             yield from self._inference.of_value(value)
+
+    @cached_property
+    def _row_inference(self) -> Inference:
+        inference = self._inference
+        text_column = "message" if inference.msg_field else ""  # a table renames the columns of the text and the time
+        return replace(inference, msg_field=text_column, time_field="", may_be_shipped=False)
 
     def _of_rows(self, rows: Iterable[dict[str, object]]) -> Iterator[Inferred]:
         return map(self._row_inference.of_object, rows)

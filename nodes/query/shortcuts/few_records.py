@@ -4,6 +4,7 @@ At a few lines a second, each round of the rules reads two or three records. Arr
 of any length, and compiles its regular expressions anew in each.
 """
 
+import time
 from collections.abc import Mapping
 from functools import lru_cache
 
@@ -24,7 +25,8 @@ from nodes.query.watches.match_tallies import MatchTallies
 from nodes.storage.batch import Batch, JsonBatch
 
 FEW_RECORDS = 50
-FEW_CHARACTERS = 50_000  # This work has no time budget, so its size and the cost of each search are limited.
+FEW_CHARACTERS = 50_000  # With the limit on the cost of a search, this bounds the work for one watch.
+LONGEST_S = 0.05  # After this much processor time, the other watches are left to the plain engine and its budgets.
 
 _BUILTINS = (Builtin.TEXT, Builtin.ANY_TEXT, Builtin.LEVEL, Builtin.TOPIC, Builtin.SERVICE, Builtin.HOST)
 
@@ -35,7 +37,10 @@ def _one_by_one(batch: Batch, topic: str, watches: Mapping[MatchTallies, Watch])
     if not messages:
         return None
     finished = set()
+    ends_s = time.thread_time() + LONGEST_S
     for tallies, watch in watches.items():
+        if time.thread_time() > ends_s:
+            break
         condition = _simple_condition(watch.search)
         if condition is None:
             continue

@@ -91,3 +91,13 @@ def test_memory_is_released_again_only_after_it_has_grown_from_its_lowest_size(i
     assert [False, False] == [idle.check(2 * REMAPPED_BYTES) for _ in range(2)]
     assert not idle.check(REMAPPED_BYTES)
     assert [False, True] == [idle.check(REMAPPED_BYTES + 2 * GROWTH_BYTES) for _ in range(2)]
+
+
+def test_at_a_trickle_only_a_large_growth_is_released_at_once(idle):
+    def releases(megabytes, after_s=CHECK_S):
+        return any(idle.check(megabytes * 10**6, after_s, cores=0.02) for _ in range(2))
+
+    assert releases(50)
+    assert not releases(70)
+    assert releases(70, idle_memory.TRICKLE_S)
+    assert releases(120)

@@ -43,6 +43,7 @@ class Node:
         self.core.in_sync = InSyncSet(1, tuple(Member(address, 1, 1, listed=True) for address in self.excess))
         self.journal = SimpleNamespace(
             changes=ChangeSignal(),
+            last_arrival=lambda: 0,
             maintenance=AsyncMock(),
             usages=AsyncMock(side_effect=lambda _topics: {"app": self.usage}),
             find_excess=AsyncMock(side_effect=lambda *_, **__: self.excess["own"]),
@@ -474,3 +475,17 @@ async def test_a_stored_cutoff_counts_even_if_it_cannot_be_applied_yet():
     journal.maintenance.apply_cutoffs.side_effect = StoreError("the disk is full")
 
     assert await expire(journal, replicator, IDS[2])
+
+
+@in_virtual_time
+async def test_far_below_the_limit_a_topic_is_measured_only_after_many_messages():
+    node = Node()
+    node.limits = TopicSettings(retention_gb=20)
+    for _ in range(3):
+        await node.job.wait_if_behind(["app"])
+    assert 1 == node.journal.usages.call_count
+
+    node.journal.last_arrival = lambda: 1_000
+    node.grow_to(21 * GB)
+    await node.job.wait_if_behind(["app"])
+    assert ("app",) == node.job.flooded(["app"])

@@ -12,7 +12,9 @@ from common.protocol.messages import (
     TAIL_S,
     Appended,
     Arrived,
+    Code,
     Erased,
+    Failure,
     Lookup,
     LookupResult,
     Page,
@@ -261,3 +263,21 @@ def test_a_test_notification_says_that_no_node_evaluates_without_waiting_for_dea
 def test_a_coroutine_that_suspends_is_a_defect():
     with pytest.raises(RuntimeError, match="scheduler"):
         connection.run(asyncio.sleep(0))
+
+
+def test_writes_to_the_only_node_replace_the_probe_of_the_session_until_it_has_restarted(nodes, monkeypatch):
+    nodes.listed = NODES[:1]
+
+    def is_probed(origin, sequence):
+        monkeypatch.setitem(REPLIES, "Append", partial(Appended, vector=(VectorEntry(origin, sequence),)))
+        nodes.client.append(Message(ID, "a"))
+        nodes.scheduler.sleep(1)
+        nodes.client.connection.probe_session()
+        return isinstance(nodes.requests[-1], Ping)
+
+    assert is_probed(3, 1)
+    assert not is_probed(3, 2)
+    assert is_probed(3, 2)
+    monkeypatch.setitem(REPLIES, "Ping", lambda node: Failure(code=Code.BEHIND, reason=node))
+    assert is_probed(4, 1)
+    assert is_probed(4, 2)

@@ -552,3 +552,32 @@ async def test_the_last_match_survives_a_restart_but_not_another_query():
         world.define("r", "bang", above=5, window="1h")
         await term.rounds(4)
         assert 0 == term.report.last_matched_ms
+
+
+@in_virtual_time
+async def test_a_round_of_a_trickle_is_one_request_and_misses_no_match_and_no_change_of_a_rule():
+    world = world_with()
+    async with evaluating(world) as term:
+
+        async def requests_after(*texts):
+            for text in texts:
+                world.post(text)
+                term.asked.clear()
+                await term.rounds()
+            return term.asked
+
+        assert [Match] == await requests_after("calm", "calm", "calm", "calm")
+        await requests_after("boom")
+        assert 1 == len(world.told("r"))
+
+        await requests_after("calm", "calm", "calm")
+        world.put("r", "")
+        world.define("other", "boom")
+        await requests_after("boom")
+        assert 1 == len(world.told("r"))
+        assert 1 == len(world.told("other"))
+
+        await term.rounds(4)
+        term.asked.clear()
+        await term.rounds(3)
+        assert Match not in term.asked

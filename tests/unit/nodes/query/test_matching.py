@@ -40,6 +40,12 @@ QUERIES = [
 ]
 
 
+@pytest.fixture(autouse=True)
+def _matched_by_column(monkeypatch):
+    """The few records of these tests stand for many. test_few_records.py compares both ways of matching."""
+    monkeypatch.setattr("nodes.query.shortcuts.few_records.FEW_RECORDS", 0)
+
+
 def drawn(rng, topic):
     """A message with a random text, time and fields."""
     fields = {"host": f"h{rng.randrange(3)}", "status": rng.choice([200, 503]), "note": rng.choice(WORDS)}

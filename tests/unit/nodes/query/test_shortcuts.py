@@ -207,6 +207,7 @@ def test_each_shortcut_is_taken_and_changes_no_answer(seed):
             log.merge()
         for question in QUESTIONS[seed % 2 :: 2]:
             compare(log.ask, *question, log.chance.choice([(-30, 240), (30, 150), (0, 90)]))
+        log.add(3, hour=2)
         compare(log.watch)
 
     untaken = set(shortcuts.NAMES) - set(hooks.taken)
