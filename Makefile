@@ -140,7 +140,7 @@ SEED ?= 1
 fuzz: $(TESTABLE)
 	$(BIN)/python -m tests.fuzz.run --http 200000 --frames 1000000 --seconds-of-coverage 300 --seed $(SEED)
 
-# Writes the tables of docs/measurements.md; about 7 minutes, on a machine that does nothing else.
+# Writes the tables of docs/measurements.md and the README; about 9 minutes, on a machine that does nothing else.
 measure: $(INSTALLED)
 	$(BIN)/python -m tests.bench
 

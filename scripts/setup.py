@@ -141,6 +141,18 @@ def _check_usage(
         raise click.UsageError(JOIN_USAGE)
 
 
+def config_text(days: int, gigabytes: int) -> str:
+    """The config.toml of a new host with these limits of retention."""
+    return (
+        f"# See docs/operate/configuration.md. After a change: systemctl restart {UNIT}\n"
+        "[storage]\n"
+        "# The oldest messages are deleted beyond either limit. 0 means no limit.\n"
+        f"retention_days = {days}\n"
+        f"retention_gb = {gigabytes}\n"
+        "detect_formats = true\n"
+    )
+
+
 class HostSetup:
     """Adds the steps for a host to a plan. An existing unit, configuration or log wins over the defaults."""
 
@@ -263,14 +275,7 @@ class HostSetup:
             half_of_free_gb = max(1, shutil.disk_usage(disk).free // 2 // 10**9)
             days = collecting.HISTORY_DAYS if days is None else days
             gigabytes = min(RETENTION_GB, half_of_free_gb) if gigabytes is None else gigabytes
-        text = (
-            f"# See docs/operate/configuration.md. After a change: systemctl restart {UNIT}\n"
-            "[storage]\n"
-            "# The oldest messages are deleted beyond either limit. 0 means no limit.\n"
-            f"retention_days = {days or 0}\n"
-            f"retention_gb = {gigabytes or 0}\n"
-            "detect_formats = true\n"
-        )
+        text = config_text(days or 0, gigabytes or 0)
         limits = " or ".join(f"{limit} {unit}" for limit, unit in ((days, "days"), (gigabytes, "GB")) if limit)
         plan.add_file(
             CONFIG, text, f"detect formats, and delete {f'messages beyond {limits}' if limits else 'nothing'}"

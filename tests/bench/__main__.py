@@ -18,17 +18,18 @@ import psutil
 
 from common import VERSION
 from scripts.launcher.processes import ROOT
-from tests.bench.measure import cluster, history, ingestion, steady, tables
+from tests.bench.measure import cluster, collected, history, ingestion, tables
 from tests.bench.measure.host import Run
 from tests.support.versions import checkout_of
 
 PARTS = {
-    "steady": steady.measure,
+    "collected": collected.measure,
     "ingestion": ingestion.measure,
     "history": history.measure,
     "cluster": cluster.measure,
 }
 PAGE = ROOT / "docs/measurements.md"
+README = ROOT / "README.md"
 FOLDER = ROOT / "build/measure"  # /tmp may be in memory, where a flush costs nothing
 FILE = click.Path(exists=True, dir_okay=False, resolve_path=True, path_type=Path)
 
@@ -45,7 +46,7 @@ FILE = click.Path(exists=True, dir_okay=False, resolve_path=True, path_type=Path
     "--folder", default=FOLDER, type=click.Path(resolve_path=True, path_type=Path), help="For the hosts' data."
 )
 def main(*, names, lines, scale, file, against, pairs, page, folder):
-    """Run the named parts, or all, and write their tables to docs/measurements.md.
+    """Run the named parts, or all, and write their tables to docs/measurements.md and the README.
 
     The other parts keep the figures of the last whole run. With --file, --against or --scale, results are only printed.
     """
@@ -72,7 +73,7 @@ def main(*, names, lines, scale, file, against, pairs, page, folder):
 
 def _measure(parts, run_part, results, page, saved):
     """Add each part to `results`, and print the tables that it changes. A failure costs only its own part."""
-    results = {name: figures for name, figures in results.items() if name not in parts}
+    results = {name: figures for name, figures in results.items() if name in PARTS and name not in parts}
     machine, printed = _machine(), set()
     for name, measure in parts.items():
         try:
@@ -83,6 +84,8 @@ def _measure(parts, run_part, results, page, saved):
         if page:
             saved.write_text(json.dumps(results, indent=1))
             page.write_text(tables.filled(page.read_text(), figures))
+        if page == PAGE:
+            README.write_text(tables.filled(README.read_text(), figures))
         for title, table in tables.rendered(figures).items():
             if table not in printed:
                 printed.add(table)

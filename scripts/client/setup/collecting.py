@@ -157,7 +157,7 @@ def plan_files(plan: SetupPlan, program: str, patterns: Sequence[str], *, since:
         plan.note(f"the log may have this machine's old lines already; `since` in {SOURCES} decides which are read")
     listing = "".join(f"\n       {name_of(source)}" for source in sources)
     history = {"": "", "now": ", from now on,"}.get(since, f", with the history of the last {since},")
-    plan.add_file(SOURCES, _sources_text(sources, since), f"collect{history}{listing}")
+    plan.add_file(SOURCES, sources_text(sources, since), f"collect{history}{listing}")
     # The comment above the example's ExecStart is about its flags, so it is replaced, too.
     command = f"ExecStart={program} collect --state {STATE} --sources {SOURCES}"
     plan.add_file(f"{UNITS}/{UNIT}", re.sub(r"#.*\nExecStart=.*", command, template(UNIT)), "the collector")
@@ -258,7 +258,8 @@ def _list_of(table: Mapping[str, Any], key: str) -> list[str]:
     return list(map(str, value if isinstance(value, list) else [value]))
 
 
-def _sources_text(sources: Sequence[SourceTable], since: str) -> str:
+def sources_text(sources: Sequence[SourceTable], since: str) -> str:
+    """The file of sources for a new collector."""
     lines = [f"# See docs/use/collect.md. After a change: systemctl restart {UNIT}", 'heartbeat = "1m"']
     lines.append(f"{DISCOVER}  # `threefold sources` lists the logs that no source below covers")
     if since:

@@ -2,6 +2,7 @@
 
 import os
 import random
+import re
 import sys
 import threading
 import time
@@ -70,11 +71,21 @@ class Run:
         command = [sys.executable, "-m", "scripts.cli", *arguments]
         return Foreground(command, log, cwd=self.checkout, env=environ | {"XDG_STATE_HOME": str(self.folder)})
 
+    def output_of(self, *arguments):
+        """Run `threefold` to its end, and return its output."""
+        command = self.start(self.folder / "command.out", *arguments)
+        try:
+            exit_code = command.process.wait(COMMAND_S)
+        finally:
+            command.kill()
+        check(f"the exit code after {command.log.read_text()!r}", 0, exit_code)
+        return command.log.read_text()
+
 
 class MeasuredHost:
     """A host with a folder and an address of its own. It is killed at the end of its `with` block."""
 
-    def __init__(self, run, name="host"):
+    def __init__(self, run, name="host", *, has_secrets=False):
         self._run = run
         self._folder = run.folder / name
         self._folder.mkdir()
@@ -83,6 +94,11 @@ class MeasuredHost:
         port = hostport.split(free_addresses(1)[0])[1]
         self.address = f"127.{random.randrange(1, 255)}.{random.randrange(255)}.1:{port}"  # so all its ports are free
         self.url = f"http://{self.address}"
+        self._secrets = self._folder / "secrets" if has_secrets else None
+        self._token = ""
+        if self._secrets:  # The token is the only word on its line.
+            self._token = re.search(r"(?m)^\S+$", run.output_of("keys", "init", self._secrets))[0]
+        self.options = ["--url", self.url, f"--token={self._token}"]  # with which a command reaches it
         self.client = self.new_client()
 
     def __enter__(self):
@@ -95,13 +111,15 @@ class MeasuredHost:
 
     def new_client(self):
         """A client that hides no failure by a retry."""
-        return Client(self.url, token="", retry_s=0.0, proxy_loopback=False)
+        return Client(self.url, token=self._token, retry_s=0.0, proxy_loopback=False)
 
     def launch(self, *options, engine="embedded", config=""):
         """Start the host without waiting for it. The default engine is that of a plain installation."""
         path = self._folder / "config.toml"
         path.write_text(f"# All other settings have their defaults.\n{config}")
         options += ("--host", self.address, "--engine", engine, "--config", path, "--data", self._folder / "data")
+        if self._secrets:
+            options += ("--secrets", self._secrets)
         self._served = self._run.start(self._folder / "log", "serve", *options)
 
     def wait_until_ready(self):
@@ -123,7 +141,10 @@ class MeasuredHost:
         return [psutil.Process(self._served.process.pid), *self._served.descendants()]
 
     def request(self, method, path, **options):
-        response = self._pool.request(method, self.url + path, headers={"Content-Type": "application/json"}, **options)
+        headers = {"Content-Type": "application/json"}
+        if self._token:
+            headers["Authorization"] = f"Bearer {self._token}"
+        response = self._pool.request(method, self.url + path, headers=headers, **options)
         if response.status not in (200, 201, 204):
             raise WrongResultError(f"{method} {path}: {response.status} {response.data[:500].decode(errors='replace')}")
         return response
@@ -145,19 +166,14 @@ class MeasuredHost:
             list(threads.map(send, range(SENDERS)))
         return time.perf_counter() - began_s
 
-    def stored(self):
-        """The number of stored records."""
-        return self.client.table("| stats count()").messages
+    def stored(self, query=""):
+        """The number of stored records that match a query."""
+        return self.client.table(f"{query} | stats count()").messages
 
     def compact(self):
         """Seal and merge everything, as the host does by itself with older records."""
         config = self._folder / "data/serve.toml"
-        command = self._run.start(self._folder / "compact.log", "cluster", "--config", config, "compact")
-        try:
-            exit_code = command.process.wait(COMMAND_S)
-        finally:
-            command.kill()
-        check(f"the exit code after {command.log.read_text()!r}", 0, exit_code)
+        self._run.output_of("cluster", "--config", config, "compact")
 
     def disk_bytes(self):
         """The size of the journal and the segments, without the write-ahead log, which `compact` empties."""

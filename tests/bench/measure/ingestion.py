@@ -1,14 +1,14 @@
-"""The highest rates of one host: small pushes, single posts and the collector."""
+"""The highest rates of one host: small pushes, single posts, and the collector on a user's file."""
 
 import glob
 import re
 import time
-from collections import defaultdict
 from statistics import median
 
 import msgspec
 import psutil
 
+from scripts import setup
 from tests.bench.measure.host import (
     COMMAND_S,
     POST,
@@ -22,8 +22,6 @@ from tests.bench.measure.host import (
 from tests.bench.measure.logs import MixedLogs
 from tests.bench.measure.usage import Meter, cpu_s, memory_mb
 
-COLLECTED_LINES = 60_000
-
 
 def measure(run):
     """The workloads share a host. Memory stays in use for a while, so those that need least come first."""
@@ -34,14 +32,13 @@ def measure(run):
             "single posts": send(run, [host], logs, requests=500, size=1),
             "pushes of 10": send(run, [host], logs, requests=400, size=10),
             "pushes of 100": send(run, [host], logs, requests=80, size=100),
-            "collector": _collect_generated(run, host, logs),
         }
 
 
 def measure_file(run, path):
     """Collect a user's file into a new host."""
     with MeasuredHost(run) as host:
-        host.start()
+        host.start(setup.config_text(days=0, gigabytes=0))
         figures = _collect(run, host, glob.escape(str(path)))
         host.compact()
         lines = figures["lines"]
@@ -73,18 +70,6 @@ def figures_of(used, lines, rates):
     """The figures of a workload, from its Meter and the rate of each round."""
     cpu_us = 1e6 * used.cpu_s / lines
     return {"lines": lines, "rounds": len(rates), "rate": median(rates), "cpu_us": cpu_us, "peak_mb": used.peak_mb}
-
-
-def _collect_generated(run, host, logs):
-    count = run.scaled(COLLECTED_LINES)
-    files = defaultdict(list)
-    for line in logs.lines(count):
-        files[f"{line.service}-{line.pod}.log"].append(f"{line.text}\n")
-    for name, texts in files.items():
-        (run.folder / name).write_text("".join(texts))
-    figures = _collect(run, host, f"{glob.escape(str(run.folder))}/*.log")
-    check("collected lines", count, figures["lines"])
-    return figures
 
 
 def _collect(run, host, pattern):

@@ -1,4 +1,4 @@
-"""The tables of docs/measurements.md. Each is a function of the figures, and stands between two markers in the page."""
+"""The tables of docs/measurements.md and the README. Each is a function of the figures, between two markers there."""
 
 import math
 import re
@@ -42,30 +42,57 @@ def _cell(value, unit=""):
     return f"{value} {unit}".rstrip()
 
 
-def _one_host(figures):
-    idle, steady, pushes, log = (figures[name] for name in ("idle", "steady", "pushes of 10", "log"))
-    at_steady_rate = f"at {steady['rate']:.0f} lines a second"
+def _summary(figures):
+    backlog, steady = figures["backlog"], figures["steady"]
+    first_s = [times["first_ms"] / 1_000 for times in figures["views"].values()]
     return markdown(
-        ["mixed logs in pushes of 10 lines", "measured"],
-        ["highest rate", _cell(pushes["rate"], "lines a second")],
-        ["CPU time of a line at that rate", _cell(pushes["cpu_us"], "µs")],
-        ["peak memory at that rate", _cell(pushes["peak_mb"], "MB")],
-        [f"CPU {at_steady_rate}", _cell(steady["cores"], "cores")],
-        [f"written to the disk {at_steady_rate}", _cell(steady["written_gb_a_day"], "GB a day")],
-        ["CPU when idle", _cell(idle["cores"], "cores")],
-        ["memory when idle", _cell(idle["memory_mb"], "MB")],
-        ["a line as it was logged", _cell(log["sent_bytes"], "bytes")],
-        ["a line on disk, with its labels and indexes", _cell(log["disk_bytes"], "bytes")],
+        ["work", "measured"],
+        *(
+            [_load(rate), f"{_cell(used['cores'], 'cores')} and {_cell(used['peak_mb'], 'MB')}"]
+            for rate, used in steady.items()
+        ),
+        ["a backlog", _cell(backlog["rate"], "lines a second")],
+        [f"a line of {backlog['sent_bytes']:.0f} bytes on disk", _cell(backlog["disk_bytes"], "bytes")],
+        [
+            f"a view of {backlog['lines']:,} lines in the web UI, after a restart",
+            f"{_cell(min(first_s))} to {_cell(max(first_s), 's')}",
+        ],
     )
 
 
-def _rules(figures):
-    steady, ruled = figures["steady"], figures["with rules"]
-    columns = ("lines", "cores", "peak_mb", "written_gb_a_day")
+def _load(rate):
+    return "idle" if rate == "0" else f"{rate} lines a second"
+
+
+def _one_host(figures):
+    columns = ("cores", "peak_mb", "written_gb_a_day", "seconds")
     return markdown(
-        [f"at {steady['rate']:.0f} lines a second", "lines", "cores", "peak memory, MB", "GB written a day"],
-        ["no rules", *(steady[column] for column in columns)],
-        [f"{ruled['rules']} rules", *(ruled[column] for column in columns)],
+        ["load", "cores", "peak memory, MB", "GB written a day", "seconds measured"],
+        *([_load(rate), *(used[column] for column in columns)] for rate, used in figures["steady"].items()),
+    )
+
+
+def _backlog(figures):
+    load = figures["backlog"]
+    return markdown(
+        [f"{load['lines']:,} lines, one run", "measured"],
+        ["rate", _cell(load["rate"], "lines a second")],
+        ["CPU time of a line, with sealing and merging", _cell(load["cpu_us"], "µs")],
+        ["peak memory", _cell(load["peak_mb"], "MB")],
+        *_sizes(load),
+    )
+
+
+def _sizes(load):
+    yield ["a line in its file", _cell(load["sent_bytes"], "bytes")]
+    yield ["a line on disk, with its fields and indexes", _cell(load["disk_bytes"], "bytes")]
+
+
+def _times(subject, rows):
+    columns = ("first_ms", "first_cpu_ms", "again_ms", "again_cpu_ms")
+    return markdown(
+        [subject, "first, ms", "its CPU time, ms", "again, ms", "its CPU time, ms"],
+        *([name, *(times[column] for column in columns)] for name, times in rows.items()),
     )
 
 
@@ -79,10 +106,12 @@ def _ingestion(figures):
     if log := figures.get("log"):
         cpu_time, peak = _cell(log["merge_us"], "µs"), _cell(log["merge_peak_mb"], "MB")
         table += f"\n\nMerging later takes {cpu_time} a line, at a peak of {peak}."
+        table += f" A line of {log['sent_bytes']:.0f} bytes then takes {log['disk_bytes']:.0f} on disk."
     return table
 
 
-def _collected(load, *more_rows):
+def _file(figures):
+    load = figures["file"]
     return markdown(
         [f"{load['lines']:,} lines, one run", "measured"],
         ["rate", _cell(load["rate"], "lines a second")],
@@ -90,27 +119,14 @@ def _collected(load, *more_rows):
         ["CPU time of a line in the host", _cell(load["cpu_us"], "µs")],
         ["peak memory of the collector", _cell(load["own_peak_mb"], "MB")],
         ["peak memory of the host", _cell(load["peak_mb"], "MB")],
-        *more_rows,
-    )
-
-
-def _file(figures):
-    load = figures["file"]
-    return _collected(
-        load,
-        ["a line in the file", _cell(load["sent_bytes"], "bytes")],
-        ["a line on disk, with its indexes", _cell(load["disk_bytes"], "bytes")],
+        *_sizes(load),
     )
 
 
 def _search(figures):
     log, questions = figures["log"], figures["questions"]
     rounds = min(times["rounds"] for times in questions.values())
-    columns = ("first_ms", "first_cpu_ms", "again_ms", "again_cpu_ms")
-    table = markdown(
-        [f"question about {log['lines']:,} lines", "first, ms", "its CPU time, ms", "again, ms", "its CPU time, ms"],
-        *([name, *(times[column] for column in columns)] for name, times in questions.items()),
-    )
+    table = _times(f"question about {log['lines']:,} lines", questions)
     return f'{table}\n\n"Again" is a median, with N = {rounds}. The peak memory is {_cell(log["search_peak_mb"])} MB.'
 
 
@@ -148,41 +164,47 @@ def _failover(figures):
 
 
 def _sizing(figures):
-    log, steady, idle_cores = figures["log"], figures["steady"], figures["idle"]["cores"]
-    lines_a_day = [gb * 1e9 / log["sent_bytes"] for gb in GB_A_DAY]
-    rates = [lines / 86_400 for lines in lines_a_day]
+    backlog, steady, log = figures["backlog"], figures["steady"], figures["log"]
 
-    def cores(name, cpu_us):
-        line_s = (cpu_us + log["merge_us"]) / 1e6
-        cells = (idle_cores + rate * line_s if rate <= figures[name]["rate"] else "too many lines" for rate in rates)
+    def cores(name, base_cores, line_us, line_bytes, highest_rate):
+        rates = (gb * 1e9 / line_bytes / 86_400 for gb in GB_A_DAY)
+        cells = (base_cores + rate * line_us / 1e6 if rate <= highest_rate else "too many lines" for rate in rates)
         return [f"cores, with {name}", *cells]
 
-    def seconds(name, time_ms):
-        return [f"{name} over one day, s", *(time_ms / 1_000 * lines / log["lines"] for lines in lines_a_day)]
+    def pushed(name):
+        line_us = figures[name]["cpu_us"] + log["merge_us"]
+        return cores(name, steady["0"]["cores"], line_us, log["sent_bytes"], figures[name]["rate"])
 
-    first_ms = [times["first_ms"] for times in figures["questions"].values()]
+    def disk(name, load):
+        return [
+            f"disk for 30 days of {name}, GB",
+            *(30 * gb * load["disk_bytes"] / load["sent_bytes"] for gb in GB_A_DAY),
+        ]
+
+    median_s = median(times["first_ms"] for times in figures["questions"].values()) / 1_000
+    searched_gb = log["lines"] * log["sent_bytes"] / 1e9
     return markdown(
         ["computed for", *(f"{gb} GB a day" for gb in GB_A_DAY)],
-        ["lines a second", *rates],
-        # Small pushes cost more at a low rate, where each has a commit of its own.
-        cores("pushes of 10", 1e6 * (steady["cores"] - idle_cores) / steady["rate"]),
-        *(cores(name, figures[name]["cpu_us"]) for name in ("pushes of 100", "pushes of 1,000")),
-        ["disk for 30 days, GB", *(30 * lines * log["disk_bytes"] / 1e9 for lines in lines_a_day)],
-        seconds("the median question", median(first_ms)),
-        seconds("the slowest question", max(first_ms)),
+        cores("the collector", steady["50"]["cores"], backlog["cpu_us"], backlog["sent_bytes"], backlog["rate"]),
+        pushed("pushes of 100"),
+        pushed("pushes of 1,000"),
+        disk("text logs", backlog),
+        disk("mixed logs", log),
+        ["the median question over one day, s", *(median_s * gb / searched_gb for gb in GB_A_DAY)],
     )
 
 
 TABLES = {  # the function of each, and the figures that it needs
-    "one host": (_one_host, "steady", "pushes of 10", "log"),
-    "rules": (_rules, "steady"),
+    "summary": (_summary, "backlog"),  # in the README
+    "one host": (_one_host, "backlog"),
+    "backlog": (_backlog, "backlog"),
+    "views": (lambda figures: _times("view, one run", figures["views"]), "views"),
     "ingestion": (_ingestion, "pushes of 10"),
-    "collector": (lambda figures: _collected(figures["collector"]), "collector"),
     "file": (_file, "file"),
     "search": (_search, "log"),
     "small host": (_small_host, "small host"),
     "three hosts": (_three_hosts, "three hosts"),
     "failover": (_failover, "failover"),
-    "sizing": (_sizing, "steady", "pushes of 10", "log"),
+    "sizing": (_sizing, "backlog", "pushes of 10", "log"),
     "machine": (lambda figures: markdown(["subject", "value"], *figures["machine"].items()), "machine"),
 }
