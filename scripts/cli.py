@@ -154,7 +154,7 @@ class LazyCommand(click.Command):
         return command.make_context(info_name, args, parent, **extra)
 
 
-COMMANDS = catalog.Commands(
+COMMANDS = catalog.CommandTable(
     [
         LazyCommand("backup", "scripts.backup", "Back up the log into a folder."),
         LazyCommand("cluster", "scripts.cluster", "Run a whole cluster on this machine, or remove a host."),

@@ -97,6 +97,7 @@ class HttpServer:
         self._free_reserve = requests // RESERVE_ONE_IN
         self._limits = limits
         self._connecting: set[asyncio.Task[None]] = set()
+        self._is_calm = False  # The next check is a late one.
         self._next_check: asyncio.TimerHandle | None = None
         self.listen(listening, tls)
 
@@ -154,14 +155,13 @@ class HttpServer:
         return sum(connection.unsent for connection in self.connections if connection.unread) > UNREAD_BYTES
 
     def _schedule_check(self, *, is_calm: bool = False) -> None:
-        """Schedule the next check, unless an earlier one is due."""
-        loop = self.scheduler.loop
-        due_s = loop.time() + (CALM_FACTOR * CHECK_S if is_calm else CHECK_S)
-        if self._next_check:
-            if self._next_check.when() <= due_s:
-                return
+        if self._next_check and self._is_calm:  # A new client ends the long wait.
             self._next_check.cancel()
-        self._next_check = loop.call_at(due_s, self._check)
+            self._next_check = None
+        if not self._next_check:
+            self._is_calm = is_calm
+            delay_s = CALM_FACTOR * CHECK_S if is_calm else CHECK_S
+            self._next_check = self.scheduler.loop.call_later(delay_s, self._check)
 
     def _check(self) -> None:
         """Close the connections of clients that are too slow, and accept others in their places."""

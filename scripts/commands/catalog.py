@@ -53,7 +53,7 @@ CLIENT_COMMANDS = {
 }
 
 
-class Commands(UserDict[str, click.Command]):
+class CommandTable(UserDict[str, click.Command]):
     """The CLIENT_COMMANDS and some others, by name. For the former, `data` has placeholders with their summaries."""
 
     def __init__(self, others: Iterable[click.Command]) -> None:
