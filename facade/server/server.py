@@ -167,7 +167,7 @@ class HttpServer:
         """Close the connections of clients that are too slow, and accept others in their places."""
         self._next_check = None
         if self.connections or self._connecting:  # a server without clients sleeps
-            self._schedule_check(is_calm=not self._connecting and 2 * len(self.connections) < self._limits.connections)
+            self._schedule_check(is_calm=not self._connecting and len(self.connections) <= self._limits.connections)
         for connection in tuple(self.connections):
             connection.check()
         self.crowded = len(self.connections) > self._limits.connections

@@ -282,3 +282,17 @@ def test_the_bodies_of_a_client_that_is_disconnected_are_released(admission):
     request = Mock(error=None, path="/v1/ingest")
     admission.server.start(Mock(requests=[request], unread=True, spare=True))
     request.close.assert_called_once()
+
+
+def test_a_calm_server_checks_less_often_until_a_new_client_connects(admission):
+    loop = admission.scheduler.loop
+    _socket, accept = loop.add_reader.call_args.args
+    admission.server.opened(Mock())
+    accept()
+    short_s, check = loop.call_later.call_args.args
+    check()
+    assert loop.call_later.call_args.args[0] > short_s
+
+    accept()
+    loop.call_later.return_value.cancel.assert_called_once()
+    assert loop.call_later.call_args.args[0] == short_s

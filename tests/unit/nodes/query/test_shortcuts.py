@@ -155,8 +155,8 @@ class RandomLog:
         answer.get("data", {}).pop("stats", None)
         return {name: value for name, value in answer.items() if name not in ("node", "took_ms")}
 
-    def watch(self):
-        watches = tuple(Watch(search=search_of(query), position="") for query in SEARCHES)
+    def watch(self, position=""):
+        watches = tuple(Watch(search=search_of(query), position=position) for query in SEARCHES)
         return asyncio.run(Scanner(self.journal).match(Match(watches=watches), dict(self.system.tables.vector), []))
 
     def _time_s(self, hour):
@@ -207,8 +207,9 @@ def test_each_shortcut_is_taken_and_changes_no_answer(seed):
             log.merge()
         for question in QUESTIONS[seed % 2 :: 2]:
             compare(log.ask, *question, log.chance.choice([(-30, 240), (30, 150), (0, 90)]))
+        position = compare(log.watch)[0].next
         log.add(3, hour=2)
-        compare(log.watch)
+        compare(log.watch, position)
 
     untaken = set(shortcuts.NAMES) - set(hooks.taken)
     assert not untaken, f"no question takes {untaken}; add one to QUESTIONS, or lower a threshold in SMALL_INPUTS"

@@ -304,6 +304,22 @@ async def with_slow_sealer(monkeypatch, seal_s):
     return journal
 
 
+@in_virtual_time
+async def test_a_trickle_is_measured_less_often_and_is_still_sealed_after_it_ends(monkeypatch):
+    monkeypatch.setattr(backlog, "measure", measure := Mock(wraps=backlog.measure))
+    journal = in_memory(SIZES._replace(segment_rows=65_536))
+    with in_background(journal.engine.sealer.run()):
+        await asyncio.sleep(0.5)
+        for after, message_id in enumerate(IDS[:6]):
+            await journal.commit([sent(ORIGIN, Record(0, message_id, "text"), after=after)], None)
+            await asyncio.sleep(1)
+        assert 2 == measure.call_count
+        assert not journal.maintenance.has_sealed
+
+        await asyncio.sleep(backlog.QUIET_S + 2)
+        assert journal.maintenance.has_sealed
+
+
 async def waited_s(journal):
     began_s = now_s()
     await journal.engine.sealer.wait_if_behind()
