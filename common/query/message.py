@@ -126,7 +126,11 @@ class DecodedMessage:
     @cached_property
     def kind(self) -> str:
         """Its `@record(kind)`."""
-        return keys.spelled(keys.key_of(self._text, self.fields))
+        return keys.spelled(self.kind_key)
+
+    @cached_property
+    def kind_key(self) -> str:
+        return keys.key_of(self._text, self.fields)
 
     def satisfies(self, condition: Condition) -> bool:
         return tree.holds(condition, self.passes)

@@ -192,6 +192,7 @@ class ClusterConnection:
         if len(nodes) == 1 and seen.keys() == self._covered.keys() and seen != self._covered:
             # The only node has acknowledged further writes. After a restore, they would have a new origin.
             self._covered = seen
+            session.caught_up()
             return
         self._covered = {}
         ping = Ping(session=session.vector)  # A ready node treats it as a read, and refuses it if it is behind.

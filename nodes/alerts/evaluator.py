@@ -60,6 +60,7 @@ log = structlog.get_logger()
 
 IDLE_PAUSE_S = 0.1  # The pause after a round that found no new records.
 TRICKLE_PAUSE_S = 0.5  # The pause after a round while records trickle in.
+TRICKLE_MATCH_MS = 50  # A longer Match may be the start of a flood.
 LONGEST_REST_S = 8.0
 MATCH_PACER = Pacer(9, TRICKLE_PAUSE_S, LONGEST_REST_S)  # rests after the Match of a round while records arrive fast
 TABLE_PACER = Pacer(19, longest_s=LONGEST_REST_S)  # rests after a table while records arrive fast
@@ -198,7 +199,8 @@ class RuleEvaluator:
         request = Match(watches=(topic_watch, *(active.watch() for active in rules)))
         if not rules or len(request.watches) > WATCHES or _encoded_bytes(request) > LIST_BYTES:
             return False
-        topic, *results = (await self._client.ask(request, Matched)).results
+        reply = await self._client.ask(request, Matched)
+        topic, *results = reply.results
         if topic.tallies or topic.behind or topic.error:
             return False
         if topic.next == self._topic_position:  # The log has become idle, and only a poll can wait for it.
@@ -212,6 +214,8 @@ class RuleEvaluator:
         self._observe(rules, results, asked_s)
         if not any(active.behind for active in rules):
             self._rest_s = TRICKLE_PAUSE_S
+        if reply.took_ms > TRICKLE_MATCH_MS:
+            self._arrivals.doubt_trickle()
         return True
 
     async def _wait(self) -> None:

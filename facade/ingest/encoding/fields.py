@@ -32,6 +32,7 @@ from common.query.text import SPELLINGS
 from facade.ingest.caches import LabelCache
 from facade.ingest.turns import SLICE_ITEMS, checkpoint
 
+REMEMBERED_FIELDS, REMEMBERED_CHARACTERS = 16, 512  # limits on the shared fields that are cached, and on each one
 CUT, DROPPED = "threefold.cut", "threefold.dropped"  # the names of truncated values; the number of dropped fields
 NOTES_BYTES = 160  # of JSON for both
 REST = "threefold.rest"  # the dropped fields as one text of JSON, as far as there is room
@@ -85,7 +86,7 @@ class FieldEncoder:
             shared = {**defaults, **shared}
         self._shared: Flat = {}
         if shared:
-            self._shared = _fitted(shared, limits.fields, limits.fields_bytes)
+            self._shared = _fitted_shared(shared, limits.fields, limits.fields_bytes)
             if CUT in self._shared or DROPPED in self._shared:  # they fill the limit: leave a quarter to the records
                 self._shared = _fitted(shared, limits.fields * 3 // 4, limits.fields_bytes * 3 // 4)
         self.shared_json = _marked(self._shared) if self._shared else ""
@@ -263,6 +264,21 @@ def exceeds(texts: list[str], most_bytes: int) -> bool:
 
 
 # Repair
+
+
+def _fitted_shared(shared: Mapping[str, object], most_fields: int, most_bytes: int) -> Flat:
+    """`_fitted`, remembered for a few short texts, because each request of a collector repeats them."""
+    is_short = len(shared) <= REMEMBERED_FIELDS and all(
+        type(value) is str and len(name) + len(value) <= REMEMBERED_CHARACTERS for name, value in shared.items()
+    )
+    if is_short:
+        return _fitted_texts(tuple(shared.items()), most_fields, most_bytes)
+    return _fitted(shared, most_fields, most_bytes)
+
+
+@lru_cache(maxsize=128)
+def _fitted_texts(members: tuple[tuple[str, object], ...], most_fields: int, most_bytes: int) -> Flat:
+    return _fitted(dict(members), most_fields, most_bytes)
 
 
 def _fitted(

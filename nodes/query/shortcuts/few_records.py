@@ -14,7 +14,7 @@ from common.errors import InvalidMessageError
 from common.protocol.content import check_fields
 from common.protocol.search import Search
 from common.query import sources, tree
-from common.query.dimensions import characters_of, key_of
+from common.query.dimensions import RECORD_KEY, characters_of, key_of
 from common.query.message import DecodedMessage
 from common.query.protocol.search import condition_of, search_cost, stages_of
 from common.query.tree import Builtin
@@ -45,9 +45,9 @@ def _one_by_one(batch: Batch, topic: str, watches: Mapping[MatchTallies, Watch])
         if condition is None:
             continue
         matches = [message for message in messages if message.satisfies(condition)]
-        subjects = (sources.DERIVED.get(name, name) for name in watch.by)
+        subjects = (sources.DERIVED.get(name, name) for name in watch.by if name != RECORD_KEY)
         if matches and (stages_of(watch.search) or not all(map(_is_simple, subjects))):
-            continue  # Stages and computed groups are left to the plain engine.
+            continue  # Stages and other computed groups are left to the plain engine.
         for message in matches:
             key = key_of(_group_value(message, name) for name in watch.by)
             tallies.add_match(watch, key, ids.time_ms(message.id), message.id)
@@ -86,5 +86,7 @@ def _is_simple(subject: tree.Subject) -> bool:
 
 
 def _group_value(message: DecodedMessage, dimension: str) -> str | None:
+    if dimension == RECORD_KEY:
+        return message.kind_key[: characters_of(dimension)]
     values = message.values_of(sources.DERIVED.get(dimension, dimension)).values()
     return next((value[: characters_of(dimension)] for value in values), None)

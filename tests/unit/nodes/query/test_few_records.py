@@ -4,6 +4,7 @@ import random
 
 import pytest
 
+from common.query.dimensions import RECORD_KEY
 from nodes.query import hooks
 from tests.support.nodes.matching import watch_of
 from tests.support.selection.cases import quick_only
@@ -28,6 +29,14 @@ GROUPS = [(), ("host",), ("@service", "@host"), ("@level", "@topic"), ("n", "not
 
 def drawn(rng):
     fields = {name: rng.choice(VALUES) for name in rng.sample(NAMES, rng.randrange(6))}
+    if rng.random() < 0.3:
+        fields |= {
+            "method": "GET",
+            "path": rng.choice(["/cart/7?a=1", "/", 7]),
+            "status": rng.choice([503, "404", 2.5]),
+        }
+    if rng.random() < 0.3:
+        fields[rng.choice(["err", "error", "error.type"])] = rng.choice([*TEXTS, *VALUES])
     text = rng.choice(TEXTS).format(n=rng.randrange(4))
     return message(text, rng.choice(["", "audit"]), NOW_MS - rng.randrange(5_000), **fields)
 
@@ -51,6 +60,7 @@ async def test_the_tallies_equal_the_plain_ones(seed, monkeypatch):
     rng = random.Random(seed)
     choices = {"by": GROUPS, "step_ms": [0, 1_000], "groups": [2, 1_000], "needs_ids": [True, False]}
     watches = [watch_of(query, **{name: rng.choice(values) for name, values in choices.items()}) for query in QUERIES]
+    watches.append(watch_of(by=("@service", RECORD_KEY)))
 
     assert await match_both_ways([drawn(rng) for _ in range(40)], watches)
 
