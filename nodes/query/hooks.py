@@ -50,6 +50,7 @@ ORDER = (
     "readability",
     "required_words",
     "stored_shapes",
+    "unique_keys",
     "word_shapes",
 )
 

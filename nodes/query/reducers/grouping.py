@@ -13,14 +13,16 @@ import pyarrow.compute as pc
 
 from common.query.arrow.columns import plain, without_nulls
 from common.query.functions.base import Groups, State
+from nodes.query.hooks import hook
 from nodes.query.reducers.shards import Shards, drained
 from nodes.query.resources import threads
 from nodes.query.resources.spill import Workspace, release_spilled_pages
 
 GROUPS = 3_000_000  # limit on the groups of one Grouping
 STATE_BYTES = 600_000_000  # limit on the merged partials of one query, in memory or on the disk
-WAITING_ROWS, WAITING_PARTIALS = 100_000, 2_000  # Fewer are not merged before the end.
+WAITING_ROWS, WAITING_PARTIALS = 300_000, 2_000  # More are merged before the end.
 SHARDED_GROUPS = 50_000  # The hash table of more groups would not fit into the processor's cache.
+SHARDED_ROWS = 400_000  # Dividing fewer rows into shards takes longer than it saves.
 SAMPLE_ROWS = 1_024  # tell whether grouping a batch is worth it
 SLICE_ROWS = 100_000  # that one thread takes at once
 
@@ -52,23 +54,28 @@ class Grouping:
 
     def __init__(self, keys: Sequence[str], merges: Merges, workspace: Workspace) -> None:
         self.keys, self.merges = list(keys), merges
-        self._workspace = workspace
+        self.workspace = workspace
         self.rows = self.nbytes = self.groups = 0
         self._partials: list[pa.Table] = []  # those that are not in the shards
         self._shards: Shards | None = None
 
     def add(self, partial: pa.Table) -> None:
-        self._partials.append(self._workspace.keep(partial))
+        self._partials.append(self.workspace.keep(partial))
         self.rows += len(partial)
         self.nbytes += partial.nbytes
-        most_waiting = GROUPS if self.groups > SHARDED_GROUPS else WAITING_ROWS
+        if self.groups > SHARDED_GROUPS:
+            most_waiting = GROUPS
+        elif 2 * self.nbytes > self.workspace.memory.small_bytes:  # A merge may keep the query from counting as large.
+            most_waiting = WAITING_ROWS // 3
+        else:
+            most_waiting = WAITING_ROWS
         if self.rows > self.groups + most_waiting or len(self._partials) > WAITING_PARTIALS:
             self.merged()
 
     def spill(self) -> None:
         """Move the partials to the disk; raises TableLimitError if it is full."""
         for number, partial in enumerate(self._partials):
-            self._partials[number] = self._workspace.spilled(partial)
+            self._partials[number] = self.workspace.spilled(partial)
         if self._shards:
             self._shards.spill()
 
@@ -86,14 +93,23 @@ class Grouping:
             self._merge_all()
         return self._shards.table() if self._shards else pa.concat_tables(self._partials, promote_options="default")
 
+    @property
+    def is_sharded(self) -> bool:
+        return self._shards is not None
+
+    @hook
+    def merge_partials(self, partials: list[pa.Table]) -> pa.Table:
+        """One row for each key in a list of partials and in the shards. It empties the list to free their memory."""
+        has_many_groups = self.groups > SHARDED_GROUPS and self.rows > SHARDED_ROWS
+        if not (self._shards or has_many_groups or self.nbytes > self.workspace.memory.merged_bytes):
+            return self._merge(drained(partials))
+        self._shards = self._shards or Shards(self.keys, self.workspace)
+        self._shards.absorb(partials)
+        return self._shards.merged(self._merge)
+
     def _merge_all(self) -> None:
-        if self._shards or self.groups > SHARDED_GROUPS or self.nbytes > self._workspace.memory.merged_bytes:
-            self._shards = self._shards or Shards(self.keys, self._workspace)
-            self._shards.absorb(self._partials)
-            table = self._shards.merged(self._merge)
-        else:
-            table = self._merge(drained(self._partials))
-            self._partials = [table]
+        table = self.merge_partials(self._partials)
+        self._partials = [] if self._shards else [table]
         self.rows = self.groups = len(table)
         self.nbytes = table.nbytes
 

@@ -5,7 +5,7 @@ mostly show that without a read. This only saves work: the stages still sort and
 """
 
 from collections.abc import Sequence
-from typing import NamedTuple, Self
+from typing import Any, NamedTuple, Self
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -24,6 +24,7 @@ from nodes.query.evaluation.dimensions import is_stored_name
 from nodes.query.evaluation.rows import BatchRows
 from nodes.query.evaluation.steps import Steps
 from nodes.query.hooks import once_per_object, shortcut_for, without_shortcuts
+from nodes.query.reducers.base import ParallelReducer
 from nodes.query.reducers.table.listing import MessageList
 from nodes.query.reducers.table.reducer import ReducedBatch, TableReducer
 from nodes.query.shortcuts.index.cube_counts import CubeCounter
@@ -150,6 +151,18 @@ def _count_outranked(reducer: TableReducer, batch: Batch, _limits: object) -> Re
         return None
     steps = _match_counter(reducer).steps(batch.index)
     return None if steps is None else ReducedBatch(sum(groups[()] for _, groups in steps), Caveats())
+
+
+@shortcut_for(ParallelReducer.condensed)
+def _rows_together(reducer: ParallelReducer[Any, Any], prepared: list[ReducedBatch]) -> list[ReducedBatch] | None:
+    """Makes one batch of the few rows that a window has left, because each application of the limit is slow."""
+    if not (isinstance(reducer, TableReducer) and _present_ranking(reducer)):
+        return None
+    tables = [batch.rows for batch in prepared if batch.rows is not None]
+    if len(tables) <= 1 or sum(table.nbytes for table in tables) > reducer.limits.memory.small_bytes:
+        return None
+    together = ReducedBatch(0, Caveats(), rows=pa.concat_tables(tables).combine_chunks())
+    return [*(batch._replace(rows=None) for batch in prepared), together]
 
 
 @shortcut_for(MessageList.has_grown)

@@ -24,7 +24,7 @@ from common.query.stages.stats import Stats, makes_steps
 from common.query.tree import EVERYTHING, Condition
 from nodes.query.evaluation.rows import POSITION_CHARACTERS, BatchRows
 from nodes.query.reducers import grouping
-from nodes.query.reducers.grouping import CustomMerge, Grouping, grouped, partial_of
+from nodes.query.reducers.grouping import CustomMerge, Grouping, partial_of
 from nodes.query.reducers.table import value_lists
 from nodes.query.reducers.table.value_lists import ValueLists
 from nodes.query.resources import threads
@@ -55,6 +55,14 @@ class _Output(NamedTuple):
 
     def named(self, state: State) -> State:
         return {self.prefix + part: cells for part, cells in state.items()}
+
+
+class _PresentNumbers(NamedTuple):
+    """The rows of a batch that have a number, with the states of the aggregates that read it."""
+
+    keys: State
+    numbers: pa.Array
+    states: State
 
 
 class Aggregation:
@@ -116,7 +124,7 @@ class Aggregation:
         partials = Partials()
         states = State()
         picked = State()  # the values among which an aggregate picks by position
-        sparse = list[pa.Table]()  # further rows of the main partial
+        sparse: dict[object, _PresentNumbers] = {}  # They give further rows of the main partial.
         masks: dict[Condition, pa.Array | None] = {EVERYTHING: None}
         for output in self._outputs:
             condition = output.aggregate.condition
@@ -129,9 +137,11 @@ class Aggregation:
             if output.side or not isinstance(output.function, StateAggregate):
                 continue
             if _is_worth_grouping_apart(output, keys, values):
-                its_keys, numbers = _where_present(keys, values)
-                state = output.named(output.function.add(columns.plain(numbers)))
-                sparse.append(partial_of(its_keys, state, self._groupings[MAIN].merges))
+                source = output.aggregate.value, condition  # Aggregates of the same numbers are grouped together.
+                if source not in sparse:
+                    its_keys, numbers = _where_present(keys, values)
+                    sparse[source] = _PresentNumbers(its_keys, columns.plain(numbers), State())
+                sparse[source].states.update(output.named(output.function.add(sparse[source].numbers)))
                 continue
             state = output.named(
                 output.function.add(columns.plain(values) if output.function.reads_numbers else values)
@@ -148,7 +158,8 @@ class Aggregation:
             texts = pc.binary_join_element_wise(rows.positions(indices), cells.take(indices).cast(pa.string()), "")
             main = main.set_column(main.column_names.index(part), part, texts)
         if sparse:
-            main = pa.concat_tables([main, *sparse], promote_options="default").combine_chunks()
+            further = (partial_of(each.keys, each.states, self._groupings[MAIN].merges) for each in sparse.values())
+            main = pa.concat_tables([main, *further], promote_options="default").combine_chunks()
         return partials | {MAIN: main}
 
     def counted_partials(self, keys: Sequence[pa.Array], counts: Callable[[Condition], pa.Array]) -> Partials:
@@ -265,10 +276,9 @@ class Aggregation:
         for output in self._users_of(side):
             if isinstance(output.function, StateAggregate):
                 states |= output.named(output.function.add(values["value"]))
-        table = values.select(self.keys)
-        for part, cells in states.items():
-            table = table.append_column(part, cells.cast(pa.int64()) if cells.type == pa.bool_() else cells)
-        return self.workspace.keep(grouped(table, self.keys, _main_merges(self._users_of(side))))
+        keys = {key: values[key].combine_chunks() for key in self.keys}
+        states = {part: cells.combine_chunks() for part, cells in states.items()}
+        return self.workspace.keep(partial_of(keys, states, _main_merges(self._users_of(side))))
 
     def _results_of_lists(self, lists: pa.RecordBatch, side: str) -> pa.Table:
         """The main partial for some rows of `ValueLists`."""

@@ -14,7 +14,7 @@ from common import ids
 from common.query import tree
 from common.query.caveats import Caveats
 from common.query.cost import FORM_COST, cost_of
-from common.query.dimensions import is_field
+from common.query.dimensions import LEVEL, is_field
 from common.query.plan import Plan, schema_after
 from common.query.protocol.tables import Tabulate, decoded_plan
 from common.query.schema import TIME, Kind, SortKey, Timeframe
@@ -168,7 +168,8 @@ class TableReducer(ParallelReducer[Tabulate, ReducedBatch]):
         self.condition_cost = cost_of(And(tuple(conditions))) - 1 - saved_by_sharing
         self.condition_cost += sum(stage.cost() for stage in self.scanned)
         aggregates = len(self.stats.aggregates) if self.stats else len(subjects)
-        self.cost = dimensions.cost_of([name for name in names if not is_field(name)]) + aggregates // 8
+        computed = [name for name in names if not is_field(name) and name != LEVEL]
+        self.cost = dimensions.cost_of(computed) + aggregates // 8
         self.reads_texts = dimensions.reads_texts(names) or not subjects.isdisjoint(
             (Builtin.TEXT, Builtin.ANY_TEXT, *ERROR_DIMENSIONS)
         )

@@ -48,7 +48,7 @@ class ValueLists(Grouping):
 
     def _merge(self, partials: pa.Table) -> pa.Table:
         """Merge piece by piece, because shards cannot divide the values of one group."""
-        limit_bytes = self._workspace.memory.merged_bytes
+        limit_bytes = self.workspace.memory.merged_bytes
         most_numbers = max(sketch.EXACT_POINTS, limit_bytes // NUMBER_BYTES)
         batches = partials.to_batches()
         merged = partials[:0]

@@ -13,6 +13,7 @@ from common.query.arrow.columns import without_nulls
 from common.query.cost import TimeBudget
 from common.query.parser import parse_table
 from common.query.schema import Schema, Timeframe
+from nodes.query import hooks
 from nodes.query.evaluation.rows import TableRows
 from nodes.query.reducers import grouping, shards
 from nodes.query.reducers.table import value_lists
@@ -20,6 +21,7 @@ from nodes.query.reducers.table.aggregation import Aggregation
 from nodes.query.resources import spill, threads
 from nodes.query.resources.memory import DEFAULT_MEMORY, QueryMemory
 from nodes.query.resources.spill import Workspace
+from nodes.query.shortcuts import unique_keys
 
 
 def aggregation_of(query, values, memory=DEFAULT_MEMORY):
@@ -49,6 +51,23 @@ def test_equal_keys_meet_whatever_the_other_rows_of_their_partials(workspace):
         groups.add(pa.table({"key": ["cut", *keys], "n": [1] * (1 + len(keys))})[1:])
         assert expected == Counter(dict(zip(*groups.merged().to_pydict().values(), strict=True)))
         assert len(expected) == groups.groups
+
+
+@pytest.mark.parametrize(("form", "rounds"), [("{}", 16), ("request-{:09}", 1), ("{:08}@example.org", 16)])
+def test_rare_repeats_among_ids_are_merged(monkeypatch, form, rounds):
+    """Texts that differ only in the middle or by blanks have the same fingerprint, and stay apart."""
+    for name, value in {"FEW_ROWS": 300, "ROUNDS": rounds, "SLICE_ROWS": 700}.items():
+        monkeypatch.setattr(unique_keys, name, value)
+    monkeypatch.setattr(hooks, "switched_off", set())
+    hooks.taken.clear()
+    chance, groups, expected = random.Random(1), grouping.Grouping(["id"], {"n": "sum"}, Workspace()), Counter()
+    for _ in range(3):
+        texts = [None, "", " ", "a" * 20, "a" * 21, *map(form.format, chance.choices(range(30_000), k=1_000))]
+        expected.update(texts)
+        groups.add(pa.table({"id": texts, "n": [1] * len(texts)}))
+
+        assert expected == dict(zip(*groups.merged().to_pydict().values(), strict=True))
+    assert hooks.taken["unique_keys"] == 3
 
 
 @pytest.mark.parametrize("values", [[-1.5, 0.0, 2.0, 10.0], ["9", "10", "", "a"]])
@@ -104,7 +123,7 @@ def test_equal_values_of_a_dictionary_are_listed_once():
 
 @pytest.mark.slow
 def test_the_merges_of_many_groups_read_at_most_twice_the_rows_that_were_added(monkeypatch):
-    for name, value in {"GROUPS": 60, "SHARDED_GROUPS": 5, "WAITING_ROWS": 9}.items():
+    for name, value in {"GROUPS": 60, "SHARDED_GROUPS": 5, "SHARDED_ROWS": 5, "WAITING_ROWS": 9}.items():
         monkeypatch.setattr(grouping, name, value)
     monkeypatch.setattr(shards, "SHARDS", 2)
     sizes, original = [], grouping.grouped

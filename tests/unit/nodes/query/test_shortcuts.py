@@ -37,6 +37,7 @@ SMALL_INPUTS = {  # With these limits, a log of a few hundred messages is long e
     "nodes.query.shortcuts.cutting.FEW_TEXTS": 0,
     "nodes.query.shortcuts.prefilter.FEW_BYTES": 0,
     "nodes.query.shortcuts.remembered_parts.LEAST_PRUNING_S": 0,
+    "nodes.query.shortcuts.unique_keys.FEW_ROWS": 20,
     "nodes.query.scan.loop.THREAD_ROWS": 26,
 }
 TIME_LIMITS = [  # No answer may depend on the speed of the machine.
@@ -71,6 +72,7 @@ QUESTIONS = [
     ("/v1/table", {"q": "| stats count(), count() if (level=error) by service", "step": "1h"}),
     ("/v1/table", {"q": "| stats p50(took), first(n), distinct(n) by service"}),
     ("/v1/table", {"q": "| stats count(), p50(took), sum(n) by service"}),
+    ("/v1/table", {"q": "| stats count(), stddev(n), sum(took), last(n) by ref"}),
     ("/v1/table", {"q": "n>2 | stats avg(n), max(absent) by @level, @service"}),
     ("/v1/table", {"q": "| stats count() by @error(kind), @error(message), @record(kind)"}),
     ("/v1/table", {"q": '| extract "from <ip> port" | stats count() by ip'}),
@@ -117,6 +119,7 @@ class RandomLog:
             rare["err"] = chance.choice(["HttpError: a", "HTTPError: a"])
             fields = {name: value for name, value in rare.items() if chance.random() < 0.3}
             fields |= chance.choice([{"service": "cart"}, {"service": "shop"}, {"service": "cart"} if hour else {}])
+            fields["ref"] = f"r{(len(self.stored) + len(messages)) % 145}"  # The last few repeat.
             text = chance.choice(TEXTS).format(n=chance.randrange(4))
             n = chance.randint(*[(0, 8), (3, 5), (0, 9)][hour])
             messages.append(message(text, ms=1_000 * self._time_s(hour), n=n, **fields))

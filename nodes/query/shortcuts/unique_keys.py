@@ -1,0 +1,114 @@
+"""Groups only the few rows whose key may repeat, if most keys differ, as request ids do.
+
+Arrow needs about 200 ns to make a group. Showing that no other row has the same eight bytes at one end of a text, its
+*fingerprint*, takes a third of that, and copies no row.
+"""
+
+import functools
+import math
+from collections.abc import Iterator
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from nodes.query.hooks import shortcut_for
+from nodes.query.reducers.grouping import Grouping, grouped
+from nodes.query.reducers.table.value_lists import ValueLists
+from nodes.query.resources import threads
+
+FEW_ROWS = 10_000  # So few rows are grouped as quickly.
+ROW_BYTES = 40  # Comparing the fingerprints takes about so much memory for a row.
+SAMPLE_PAIRS = 32  # the pairs of equal keys that a sample is expected to have if each key occurs twice
+DISTINCT_SHARE = 0.9  # a table has many groups if this share of its sample is distinct
+SLICE_ROWS = 65_536  # that a thread takes at once
+ROUNDS = 16  # each decides about three quarters of the remaining rows
+
+_ENDS = (-8, 2**31), (0, 8)  # as slices of bytes
+_MIXER = pa.scalar(0x9E3779B97F4A7C15, pa.uint64())  # odd, so that different numbers stay different
+
+
+@shortcut_for(Grouping.merge_partials)
+def _merge_repeated(grouping: Grouping, partials: list[pa.Table]) -> pa.Table | None:
+    if grouping.rows <= FEW_ROWS or isinstance(grouping, ValueLists):  # A merge of lists also changes single rows.
+        return None
+    workspace = grouping.workspace
+    if grouping.is_sharded or workspace.is_spilling or ROW_BYTES * grouping.rows > workspace.memory.resident_bytes:
+        return None
+    table = pa.concat_tables(partials, promote_options="default")
+    texts = [key for key in grouping.keys if table[key].type == pa.string()]
+    may_repeat = _candidates(table.select(texts)) if texts else None
+    if may_repeat is None:
+        return None
+    if not may_repeat.true_count:
+        return table
+    if grouping.nbytes > workspace.memory.resident_bytes:  # There is no room for a copy of the rows.
+        return None
+    groups = grouped(table.filter(may_repeat), grouping.keys, grouping.merges)
+    if len(groups) < may_repeat.true_count:
+        table = pa.concat_tables([groups, table.filter(pc.invert(may_repeat))], promote_options="default")
+    return table
+
+
+def _candidates(keys: pa.Table) -> pa.Array | None:
+    """A mask that is true at least for each row whose texts recur; None if that may be half of the rows."""
+    # A sample tells which column differs most, and at which end.
+    stride = math.isqrt(len(keys) // (2 * SAMPLE_PAIRS)) + 1
+    sample = pa.concat_batches([rows.take(pa.arange(0, len(rows), stride)) for rows in keys.to_batches()])
+    counts = {
+        (key, end): _fingerprints(sample[key], end).value_counts().field("counts")
+        for key in sample.column_names
+        for end in _ENDS
+    }
+    (key, end), best = max(counts.items(), key=lambda item: len(item[1]))
+    if len(best) < DISTINCT_SHARE * len(sample) or pc.greater(best, 1).true_count > SAMPLE_PAIRS / 2:
+        return None
+    slices = [rows[key] for rows in keys.select([key]).to_batches(SLICE_ROWS) if len(rows)]
+    return _repeated(pa.concat_arrays(threads.each(functools.partial(_fingerprints, end=end), slices)))
+
+
+def _fingerprints(texts: pa.Array, end: tuple[int, int]) -> pa.Array:
+    ends = pc.binary_slice((texts.fill_null("") if texts.null_count else texts).view(pa.binary()), *end)
+    if ends.total_values_length < 8 * len(ends):
+        ends = pc.ascii_rpad(ends.view(pa.string()), 8)
+    return pc.multiply(pa.Array.from_buffers(pa.uint64(), len(ends), [None, ends.buffers()[2]]), _MIXER)
+
+
+def _repeated(hashes: pa.Array) -> pa.Array | None:
+    """Like `_candidates`, for hashes."""
+    length = len(hashes)
+    repeated = []
+    rows = pa.arange(0, length)
+    for _ in range(ROUNDS):
+        equal, undecided = _round(hashes)
+        if len(equal) > length / 2:
+            return None
+        repeated.append(rows.take(equal))
+        rows, hashes = rows.take(undecided), pc.multiply(hashes.take(undecided), _MIXER)
+        if not len(rows):
+            break
+    rows = pa.concat_arrays([*repeated, rows])
+    return pc.inverse_permutation(rows, max_index=length - 1, output_type=pa.int32()).is_valid()
+
+
+def _round(hashes: pa.Array) -> Iterator[pa.Array]:
+    """The indices of the hashes that repeat, and of those that are undecided. All others are unique.
+
+    Each hash writes its index into a slot of a table, and the last one owns that slot. Equal hashes meet in one slot,
+    so either they all equal its owner, or they all remain undecided.
+    """
+    bits = (3 * len(hashes) // 2).bit_length()
+    slots = pc.shift_right(hashes, pa.scalar(64 - bits, pa.uint64())).view(pa.int64())
+    written = pc.inverse_permutation(slots, max_index=2**bits - 1, output_type=pa.int32()).buffers()[1]
+    owners_by_slot = pa.Array.from_buffers(pa.int32(), 2**bits, [None, written])  # nulls would slow down `take`
+
+    def decide(start: int) -> tuple[pa.Array, pa.Array]:
+        owners = owners_by_slot.take(slots.slice(start, SLICE_ROWS)).cast(pa.int64(), safe=False)
+        indices = pa.arange(start, start + len(owners))
+        others = pc.indices_nonzero(pc.not_equal(owners, indices))
+        owners, indices = owners.take(others), indices.take(others)
+        is_equal = pc.equal(hashes.take(owners), hashes.take(indices))
+        equal = pa.concat_arrays([owners.filter(is_equal), indices.filter(is_equal)])
+        return equal, indices.filter(pc.invert(is_equal))
+
+    decided = threads.each(decide, range(0, len(hashes), SLICE_ROWS)) if len(hashes) > SLICE_ROWS else [decide(0)]
+    return map(pa.concat_arrays, zip(*decided, strict=True))
