@@ -8,6 +8,7 @@ This module imports pyarrow.
 """
 
 from nodes.storage.segments.arrow.fields import FieldArrays, escape, interleaved, narrowed, offsets
+from nodes.storage.segments.arrow.joined_batch import FieldBatch, JoinedBatch, SparseBatch
 from nodes.storage.segments.batch import (
     Batch,
     JsonBatch,
@@ -24,11 +25,14 @@ from nodes.storage.segments.index.cubes import lack_fraction
 __all__ = [
     "Batch",
     "FieldArrays",  # fields in long form: equally long arrays `rows`, `names`, `values` and `is_text`
+    "FieldBatch",
+    "JoinedBatch",
     "JsonBatch",
     "MessageBatch",
     "RecordChunk",
     "Run",
     "ScanWindow",
+    "SparseBatch",
     "columns_named",
     "escape",
     "interleaved",

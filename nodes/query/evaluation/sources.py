@@ -23,6 +23,7 @@ MAY_NAME: dict[Subject, str] = {
 DENIED = "\ud800"  # stands for the name of a message whose note says that it has none; no stored text has this
 
 
+@hook
 def column(batch: Batch, subject: Subject) -> pa.Array:
     """The service or the host of each stored message, as a dictionary array with null for none."""
     batch = batch.as_stored()
@@ -34,7 +35,11 @@ def column(batch: Batch, subject: Subject) -> pa.Array:
     def filled_in(names: Iterable[str | None], name_indices: pa.Array) -> pa.Array:
         """`row_codes`, in which each row that has no name yet gets the one of `names` that its index selects."""
         name_codes = [None if name is None else codes.setdefault(name, len(codes)) for name in names]
-        return pc.coalesce(row_codes, pa.array(name_codes, pa.int32()).take(name_indices))
+        if name_codes == list(range(len(name_codes))):  # as usual for the first field
+            new_codes = name_indices.cast(pa.int32())
+        else:
+            new_codes = pa.array(name_codes, pa.int32()).take(name_indices)
+        return new_codes if row_codes.null_count == len(row_codes) else pc.coalesce(row_codes, new_codes)
 
     for field in FIELDS[subject]:  # They are in the order of precedence.
         if not row_codes.null_count:

@@ -110,7 +110,7 @@ class CountReducer(ParallelReducer[Count, BatchSteps], answers=Count):
         mask = searching.matching(batch, request.search, limits)
         if not mask.true_count:
             return BatchSteps()
-        groups = _groups(batch, request, mask)
+        groups = groups_of(batch, request, mask)
         steps = self.count(batch, mask, groups)
         if not (request.of and (number_columns := columns_named(batch, request.of))):
             return steps
@@ -357,7 +357,7 @@ class CountReducer(ParallelReducer[Count, BatchSteps], answers=Count):
             self._bytes += PART_BYTES + POINT_BYTES * len(numbers.points)
 
 
-def _groups(batch: Batch, request: Count, mask: pa.Array) -> pa.Array | None:
+def groups_of(batch: Batch, request: Count, mask: pa.Array) -> pa.Array | None:
     """The value or key under which each match is counted; None if no match has one."""
     if request.group:
         return dimensions.keys(batch, request.group, mask)

@@ -1,133 +1,183 @@
-"""Groups the rows of several parts at once, for a `stats` that reads only fields with few different values.
+"""Searches and groups several parts at once, for a count or a `stats` that reads only fields with few different values.
 
 Each call to Arrow has a fixed cost, and the values of a field mostly repeat in every part. With one dictionary for many
-parts, each value is parsed and sorted once.
+parts, each value is parsed, tested and sorted once. If the search requires a field that most messages lack, such as a
+status, those messages are left out before anything is decoded.
 
 Only whole runs of one large segment are joined. A later scan then joins the same parts, wherever its range and its
 turns begin, and so `remembered_parts` can keep the result.
 """
 
 import itertools
-from collections.abc import Sequence
-from operator import attrgetter
-from typing import Any, cast
+from collections.abc import Collection, Iterable, Iterator
+from functools import partial
+from typing import Any, NamedTuple, TypeGuard, cast
 
 import pyarrow as pa
 
 from common.batches import batched
-from common.query.arrow import columns
-from common.query.caveats import Caveats
+from common.query import tree
 from common.query.dimensions import LEVEL
-from common.query.protocol.search import stages_of
+from common.query.protocol.search import condition_of, search_cost, stages_of
 from common.query.sources import SUBJECTS
-from common.query.tree import EVERYTHING
-from nodes.query.evaluation import dimensions, searching
-from nodes.query.evaluation.rows import BatchRows, TableRows
+from common.query.steps import ALL_MS
+from common.query.tree import Builtin, Condition, Subject
+from nodes.query.evaluation import dimensions, searching, sources
 from nodes.query.hooks import hook, once_per_object, shortcut_for
 from nodes.query.reducers.base import Reducer
-from nodes.query.reducers.table.aggregation import Aggregation
-from nodes.query.reducers.table.reducer import ReducedBatch, TableReducer
-from nodes.query.resources.limits import ScanLimits
+from nodes.query.reducers.counts import BatchSteps, CountReducer, groups_of
+from nodes.query.reducers.table.reducer import TableReducer
+from nodes.query.resources.limits import ORDINARY_COST, ScanLimits
 from nodes.query.scan.loop import Scan, ScannedBatch
-from nodes.storage.batch import Batch, MessageBatch
+from nodes.storage.batch import Batch, FieldBatch, JoinedBatch, SparseBatch
 
 MOST_ROWS = 600_000  # A large segment then keeps two threads busy.
-CELL_BYTES = 48  # Each dimension or aggregate takes up to so much memory for a row.
+CELL_BYTES = 32  # Each field, dimension or aggregate takes about so much memory for a row.
 
-_DERIVED = (LEVEL, *SUBJECTS)
+# These are computed for each part separately. In a term, the names would stand for stored fields.
+_DERIVED_NAMES = {LEVEL, *SUBJECTS}
+_DERIVED_SUBJECTS = {Builtin.LEVEL, *SUBJECTS.values()}
 
 
-class JoinedParts(MessageBatch):
-    """Stands in for some whole parts until they are prepared. It has no columns of its own."""
+class _Inputs(NamedTuple):
+    """What a reducer reads besides its search, and the number of the columns that it computes from that."""
 
-    allows_threads = True
+    subjects: Collection[Subject]
+    conditions: Iterable[Condition]
+    columns: int
 
-    def __init__(self, parts: Sequence[Batch]) -> None:
-        super().__init__(())
-        self.parts = parts
 
-    def __len__(self) -> int:
-        return sum(map(len, self.parts))
+class _JoinPlan(NamedTuple):
+    """The stored fields that a scan reads, and the limit on the rows of a joined batch."""
+
+    fields: list[str]
+    most_rows: int
 
 
 @shortcut_for(Scan.units_of_work)
 def _join(scan: Scan, batches: list[Batch]) -> list[Batch] | None:
-    names = _names_read(scan.reducer)
-    limits = scan.reducer.limits
-    if not (names and limits.allows_threads):
+    plan = _plan_for(scan.reducer)
+    if not (plan and scan.reducer.limits.allows_threads):
         return None
+    search = scan.reducer.request.search
+    whole_parts = {batch.index for batch in batches if batch.is_whole_part}
 
-    def joinable_set(parts: list[Batch]) -> str:
-        """The large segment of a run whose parts can all be joined; otherwise ""."""
-        run = parts[0].run
-        is_whole = run is not None and sum(map(len, parts)) == run.length
-        return run.set_id if run and is_whole and all(_is_joinable(scan, part, names) for part in parts) else ""
+    def join_key(part: Batch) -> tuple[str, list[str]]:
+        """A part's large segment if its run is whole, and the wanted fields that it has if all have a dictionary."""
+        if not (part.index and part.is_whole_part) or scan.reducer.is_summarised(part.index):
+            return "", []
+        present = [name for name in plan.fields if not part.index.lacks(name)]
+        if not all(map(part.has_dictionary, present)):
+            return "", []
+        run = part.run
+        if run and all(index in whole_parts or not searching.may_match(search, index) for index in run.indexes):
+            return run.set_id, present
+        return "", present
 
-    stats = cast("TableReducer", scan.reducer).scanned[0]
-    row_bytes = CELL_BYTES * len(stats.writes())
-    most_rows = min(MOST_ROWS, limits.memory.merged_bytes // row_bytes)
     units: list[Batch] = []
-    by_run = [list(parts) for _, parts in itertools.groupby(batches, attrgetter("run"))]
-    for set_id, runs in itertools.groupby(by_run, joinable_set):
-        most_parts = len(batches) if set_id else 1
-        bundles = batched(list(itertools.chain(*runs)), len, max_bytes=most_rows, max_items=most_parts)
-        units += [JoinedParts(parts) if len(parts) > 1 else parts[0] for parts in bundles]
-    return units if len(units) < len(batches) else None
+    for (set_id, fields), alike in itertools.groupby(batches, join_key):
+        if set_id and fields:
+            bundles = batched(alike, len, max_bytes=plan.most_rows, max_items=JoinedBatch.MOST_PARTS)
+            units += [JoinedBatch(parts, fields) for parts in bundles]
+        else:  # Even a single part gains by leaving out messages.
+            units += [JoinedBatch([part], fields) if _rare_field(scan, part, fields) else part for part in alike]
+    return None if units == batches else units
 
 
 @shortcut_for(Scan.prepare)
 def _prepare(scan: Scan, batch: Batch, limits: ScanLimits) -> list[ScannedBatch] | None:
-    return [prepare_together(scan, batch.parts, limits)] if isinstance(batch, JoinedParts) else None
+    return prepare_together(scan, batch, limits) if isinstance(batch, JoinedBatch) else None
+
+
+@shortcut_for(sources.column)
+def _sources_by_part(batch: Batch, subject: Subject) -> pa.Array | None:
+    """A service or a host may come from other fields or from the text, which only the parts have."""
+    stored = batch.as_stored()
+    return stored.by_part(partial(sources.column, subject=subject)) if isinstance(stored, FieldBatch) else None
 
 
 @hook
-def prepare_together(scan: Scan, parts: Sequence[Batch], limits: ScanLimits) -> ScannedBatch:
-    """Search each part by itself, with its index, and group all matches at once."""
-    reducer = cast("TableReducer", scan.reducer)
-    names = _names_read(reducer)
-    matches = []
-    for part in parts:
+def prepare_together(scan: Scan, joined: JoinedBatch, limits: ScanLimits) -> list[ScannedBatch]:
+    """`Scan.prepare` for joined parts."""
+    reducer = cast("CountReducer | TableReducer", scan.reducer)
+    for part in joined.parts:
         reducer.omissions.add(part, limits.budget)
         reducer.readability.add(part, limits.budget)
-        mask = searching.matching(part, reducer.request.search, limits)
-        if mask.true_count:
-            matches.append(_cells_of(part, mask, names, limits))
-    if not matches:
-        return ScannedBatch(ReducedBatch(0, Caveats()), [])
-    table = pa.concat_tables(matches).unify_dictionaries()
-    rows = TableRows({name: table[name].combine_chunks() for name in names}, limits.budget)
-    partials = cast("Aggregation", reducer.collected).partials(rows)
-    return ScannedBatch(ReducedBatch(len(rows), rows.caveats, partials), [])
+    if _counts_steps(reducer):
+        return [ScannedBatch(steps, []) for steps in _count_by_part(reducer, joined, limits)]
+    # The first part stands for the others, because the choice affects only the speed.
+    required = _rare_field(scan, joined.parts[0], joined.columns)
+    return [ScannedBatch(reducer.prepare(SparseBatch(joined, required) if required else joined, limits), [])]
+
+
+def _counts_steps(reducer: Reducer[Any]) -> TypeGuard[CountReducer]:
+    return isinstance(reducer, CountReducer) and reducer.request.step_ms != ALL_MS
+
+
+def _count_by_part(reducer: CountReducer, joined: JoinedBatch, limits: ScanLimits) -> Iterator[BatchSteps]:
+    """Search all parts at once, and count the matches of each. Only within a part do the times ascend."""
+    mask = searching.matching(joined, reducer.request.search, limits)
+    groups = groups_of(joined, reducer.request, mask) if mask.true_count else None
+    first_row = first_match = 0
+    for part in joined.parts:
+        within = mask.slice(first_row, len(part))
+        if within.true_count:
+            yield reducer.count(part, within, groups and groups.slice(first_match, within.true_count))
+        first_row += len(part)
+        first_match += within.true_count
+
+
+def _rare_field(scan: Scan, part: Batch, fields: Collection[str]) -> str | None:
+    """One of some fields that the search requires, and that most messages of a part lack."""
+    if not part.index or _counts_steps(scan.reducer):
+        return None
+    required = _required_fields(condition_of(scan.reducer.request.search)).intersection(fields)
+    return next((name for name in sorted(required) if 2 * part.index.values(name).messages < len(part)), None)
+
+
+def _required_fields(condition: Condition) -> set[str]:
+    match condition:
+        case tree.And(operands):
+            return set().union(*map(_required_fields, operands))
+        case tree.Or(operands):
+            return set.intersection(*map(_required_fields, operands)) if operands else set()
+        case tree.Not():
+            return set()
+    return {condition.subject} if isinstance(condition.subject, str) else set()
 
 
 @once_per_object
-def _names_read(reducer: Reducer[Any]) -> list[str]:
-    """The names that the `stats` of a table reads; none if it needs more of the messages, or if its search is slow."""
+def _plan_for(reducer: Reducer[Any]) -> _JoinPlan | None:
+    """None if a scan needs more of the messages than a joined batch has, or if its conditions are slow."""
     search = reducer.request.search
-    if not (isinstance(reducer, TableReducer) and reducer.stats):
-        return []
-    if len(reducer.scanned) > 1 or stages_of(search) or searching.reads_texts(search):
-        return []
-    if any(each.condition != EVERYTHING or each.implementation().picks_row for each in reducer.stats.aggregates):
-        return []
-    subjects = set(reducer.stats.reads())
-    names = [name for name in subjects if isinstance(name, str)]
-    are_fields = all(name in _DERIVED or dimensions.is_stored_name(name) for name in names)
-    return names if are_fields and len(names) == len(subjects) else []
+    inputs = _inputs_of(reducer)
+    if not inputs or stages_of(search) or search_cost(search) + reducer.condition_cost > ORDINARY_COST:
+        return None
+    terms = [term for condition in (condition_of(search), *inputs.conditions) for term, _ in tree.terms(condition)]
+    if any(isinstance(term, tree.IsNumber) for term in terms):  # It needs the types of the values.
+        return None
+    subjects = (set(inputs.subjects) - _DERIVED_NAMES) | {term.subject for term in terms}
+    subjects -= _DERIVED_SUBJECTS
+    fields = [name for name in subjects if isinstance(name, str) and dimensions.is_stored_name(name)]
+    if not fields or len(fields) < len(subjects):
+        return None
+    row_bytes = CELL_BYTES * max(inputs.columns, len(fields))
+    return _JoinPlan(fields, min(MOST_ROWS, reducer.limits.memory.merged_bytes // row_bytes))
 
 
-def _is_joinable(scan: Scan, part: Batch, names: Sequence[str]) -> bool:
-    index = part.index
-    if not index or scan.reducer.is_summarised(index):
-        return False
-    return all(name in _DERIVED or index.lacks(name) or part.has_dictionary(name) for name in names)
-
-
-def _cells_of(part: Batch, mask: pa.Array, names: Sequence[str], limits: ScanLimits) -> pa.Table:
-    """Some columns of the matches, as dictionary arrays."""
-    cells = part.encoded_fields([name for name in names if name not in _DERIVED])
-    if mask.false_count:
-        cells = {name: column.filter(mask) for name, column in cells.items()}
-    for name in set(names) - set(cells):
-        cells[name] = columns.widened(BatchRows(part, mask, limits.budget).read(name).dictionary_encode())
-    return pa.table({name: cells[name] for name in names})
+def _inputs_of(reducer: Reducer[Any]) -> _Inputs | None:
+    """None unless a reducer can take its rows in any order."""
+    if isinstance(reducer, TableReducer) and reducer.stats and len(reducer.scanned) == 1:
+        stats = reducer.stats
+        needs_order = any(aggregate.implementation().picks_row for aggregate in stats.aggregates)
+        return None if needs_order else _Inputs(stats.reads(), stats.conditions(), len(stats.writes()))
+    if not isinstance(reducer, CountReducer):
+        return None
+    request = reducer.request
+    if request.of and request.step_ms != ALL_MS:  # Its replies end inside parts, so the same join would not recur.
+        return None
+    stored = [*request.by, request.of] if request.of else request.by
+    if LEVEL in stored or request.of in SUBJECTS:  # There these name stored fields.
+        return None
+    names = [*request.group, *stored]
+    return _Inputs(names, (), len(names))

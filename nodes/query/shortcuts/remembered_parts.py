@@ -10,7 +10,6 @@ it. A page needs the messages themselves, so only the numbers of its matching ro
 
 import hashlib
 import time
-from collections.abc import Sequence
 from dataclasses import dataclass, field
 from types import GenericAlias
 from typing import Any, NamedTuple
@@ -32,7 +31,7 @@ from nodes.query.resources.limits import ScanLimits
 from nodes.query.resources.packing import PackedResult, packed
 from nodes.query.scan.loop import Scan, ScannedBatch
 from nodes.query.shortcuts.joined_parts import prepare_together
-from nodes.storage.batch import Batch
+from nodes.storage.batch import Batch, JoinedBatch
 from nodes.storage.index import PartIndex
 
 MOST_PIECES = 64  # of one part
@@ -147,19 +146,23 @@ def _prepare(scan: Scan, batch: Batch, limits: ScanLimits) -> list[ScannedBatch]
 
 
 @shortcut_for(prepare_together)
-def _prepare_together(scan: Scan, batches: Sequence[Batch], limits: ScanLimits) -> ScannedBatch | None:
-    """Joined parts have one result, which serves only the same parts."""
+def _prepare_together(scan: Scan, joined: JoinedBatch, limits: ScanLimits) -> list[ScannedBatch] | None:
+    """Joined parts have one entry, which serves only the same parts."""
     if not (question := _question_of(scan.reducer)):
         return None
-    first, *others = (batch.index for batch in batches if batch.index)
+    question += b" joined"  # A single joined part must not share the entry of its pieces.
+    first, *others = (part.index for part in joined.parts if part.index)
     if known := first.recall(question, *others):
-        result, doubts = known
+        results, doubts = known
         _restore_doubts(scan.reducer, doubts)
-        return ScannedBatch(*result.unpacked())
-    scanned = without_shortcuts(prepare_together)(scan, batches, limits)
-    if result := _packed(scanned, MOST_BYTES * len(batches)):
-        first.remember(question, (result, _doubts_of(scan.reducer)), PIECE_BYTES + len(result.content), *others)
-    return scanned
+        return [ScannedBatch(*result.unpacked()) for result in results]
+    prepared = without_shortcuts(prepare_together)(scan, joined, limits)
+    most_bytes = MOST_BYTES * len(joined.parts)
+    results = [result for scanned in prepared if (result := _packed(scanned, most_bytes // len(prepared)))]
+    if len(results) == len(prepared):
+        size_bytes = sum(PIECE_BYTES + len(result.content) for result in results)
+        first.remember(question, (results, _doubts_of(scan.reducer)), size_bytes, *others)
+    return prepared
 
 
 @shortcut_for(PageReducer.matching_rows)

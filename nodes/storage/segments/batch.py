@@ -18,11 +18,10 @@ from nodes.storage.segments.index.part_index import PartIndex
 
 
 class Run(NamedTuple):
-    """A file of a large segment: the id that all its files share, its own name, and its rows, with hidden ones."""
+    """A file of a large segment: the id that all its files share, and the indexes of its parts."""
 
     set_id: str
-    name: str
-    length: int
+    indexes: Sequence[PartIndex]
 
 
 class Batch(ABC):
@@ -83,10 +82,6 @@ class Batch(ABC):
     def has_dictionary(self, _name: str, /) -> bool:
         """True if a field is stored with a dictionary, because its values repeat."""
         return False
-
-    def encoded_fields(self, _names: Sequence[str], /) -> dict[str, pa.ChunkedArray]:
-        """Read the dictionary-encoded, non-constant fields among some names. Each chunk has its own dictionary."""
-        return {}
 
     def as_stored(self) -> "Batch":
         """The same messages without what the stages of a query have changed."""

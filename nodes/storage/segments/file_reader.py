@@ -30,7 +30,7 @@ from nodes.storage.segments.arrow.fields import narrowed
 from nodes.storage.segments.catalog import Segment, Span, is_intact
 from nodes.storage.segments.index.part_index import PartIndex
 from nodes.storage.segments.index.parts import parts_of
-from nodes.storage.segments.parquet import chunks, columns, field_columns, footers, images
+from nodes.storage.segments.parquet import chunks, columns, dictionaries, field_columns, footers, images
 from nodes.storage.segments.parquet.columns import FIELD, RECORDS, UNCHANGED, Footer, tuples
 from nodes.storage.segments.reader import Probe, Reader
 from nodes.storage.segments.remote import (
@@ -332,19 +332,33 @@ class FileReader(Reader):
         return arrays.unify_dictionaries().combine_chunks()  # Alone, the second step takes twice as long with nulls.
 
     def scanned_column(self, name: str, groups: Sequence[int]) -> pa.Array:
-        """Like `column`. A dictionary-encoded one is cached, with the narrowest type of indices."""
+        """Like `column`. A dictionary-encoded one is a `cached_column`."""
         if name not in self.footer.dictionaries:
             return self.column(name, groups)
-        fresh = None
+
+        def decode() -> pa.Array:
+            field = dictionaries.EncodedField.of(self.stored_chunks(name, groups)) if name.startswith(FIELD) else None
+            return field.cells() if field else self.column(name, groups)
+
+        return self.cached_column((self.segment.name, name, *groups), decode)
+
+    def cached_column(self, key: tuple[object, ...], decode: Callable[[], pa.Array]) -> pa.Array:
+        """A dictionary array with the narrowest type of indices. It is cached while the files in its key exist."""
 
         def load() -> tuple[pa.Array, int]:
-            nonlocal fresh
-            fresh = self.column(name, groups)
-            array = narrowed(fresh)
+            array = narrowed(decode())
             return array, array.get_total_buffer_size() + 2 * OBJECT_BYTES
 
-        cached = self._segments.columns.get((self.segment.name, name, *groups), load)
-        return cached if fresh is None else fresh  # Most callers would only widen the indices again.
+        return self._segments.columns.get(key, load)
+
+    def stored_chunks(self, name: str, groups: Sequence[int]) -> list[dictionaries.ColumnChunk]:
+        """The verified chunks of a column."""
+        starts = self.footer.starts
+        with self._verified(groups, [name]) as (image, places):
+            return [
+                dictionaries.ColumnChunk(starts[group + 1] - starts[group], bytes(image[start:end]))
+                for group, (start, end) in zip(groups, places, strict=True)
+            ]
 
     def texts(self, groups: Sequence[int], *, may_cache: bool = True) -> Iterator[pa.Array]:
         """The texts of each row group, decoded on demand. A few are cached, because a page decodes its matches next."""
@@ -641,7 +655,7 @@ class FileReader(Reader):
         """Some columns of some ascending rows of a row group. Decoding stops after the last of these rows."""
         part = self.part_of(group)
         length = within[-1] + 1
-        with self._verified([group], names) as image:
+        with self._verified([group], names) as (image, _):
             parquet = self._open(image, part, names)
             unread = parquet.iter_batches(length, [group - part.start], self._leaves(names), use_threads=False)
             batches = [next(unread)]
@@ -662,7 +676,7 @@ class FileReader(Reader):
     def _tables(self, groups: Sequence[int], names: Sequence[str], *, by_group: bool = False) -> Iterator[pa.Table]:
         """Some columns of some row groups, in a table for each part or for each row group."""
         numbers = self._leaves(names)
-        with self._verified(groups, names) as image:
+        with self._verified(groups, names) as (image, _):
             for part, its_groups in itertools.groupby(groups, self.part_of):
                 parquet = self._open(image, part, names)
                 indices = [group - part.start for group in its_groups]
@@ -684,8 +698,8 @@ class FileReader(Reader):
         return [leaf for name in names for leaf in self._metadata.leaves[name]]
 
     @contextlib.contextmanager
-    def _verified(self, groups: Sequence[int], names: Sequence[str]) -> Iterator[memoryview]:
-        """Provide a buffer of the file's size that has only these columns of these row groups.
+    def _verified(self, groups: Sequence[int], names: Sequence[str]) -> Iterator[tuple[memoryview, list[ByteRange]]]:
+        """Provide a buffer of the file's size that has only these columns of these row groups, and their places.
 
         They are verified against their checksums. An I/O or Arrow error, also one in the caller's `with` body, is
         reported as damage of the segment.
@@ -710,7 +724,7 @@ class FileReader(Reader):
                 for (start, end), number in needed.items():
                     if not chunks.is_intact(checksums, number, image[start:end]):
                         raise self._segments.report(name, "the checksum of a column is wrong")
-                yield image
+                yield image, list(needed)
         except (OSError, pa.ArrowException) as error:
             raise self._segments.report(name, error) from error
 
@@ -742,6 +756,13 @@ class FileReader(Reader):
     def _chunks(self, groups: Sequence[int], names: Sequence[str]) -> dict[ByteRange, int]:
         """Map the byte range of each requested column chunk to its number among the chunks of the file."""
         leaves = self._leaves(names)
+        data, footer, all_leaves = self._metadata
+        if isinstance(data, bytes) and len(names) == 1 and names[0].startswith(FIELD):
+            # Parsing the metadata of all columns would take half as long as decoding this one.
+            places = footers.dictionary_chunks(data, footer.offsets, groups, names[0])
+            if places:
+                width = sum(map(len, all_leaves.values()))
+                return {place: group * width + leaves[0] for group, place in zip(groups, places, strict=True)}
         numbers: dict[ByteRange, int] = {}
         for part, its_groups in itertools.groupby(groups, self.part_of):
             parquet = self._parquet(part)

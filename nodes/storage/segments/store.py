@@ -159,7 +159,7 @@ class Segments:
             self.folder.remove(name)
             del self._garbage[name]
         if unlisted:  # Their cached columns may have erased values.
-            self.columns.discard_if(lambda key: key[0] in unlisted)
+            self.columns.discard_if(lambda key: not unlisted.isdisjoint(key))
             self.results.discard_if(lambda key: key.file in unlisted)
         return not self._garbage
 

@@ -66,18 +66,10 @@ class FileBatch(Batch):
     @property
     def run(self) -> Run | None:
         segment = self.reader.segment
-        return Run(segment.run_set, segment.name, segment.length) if segment.run_set and self.reader.is_local else None
+        return Run(segment.run_set, self.reader.indexes) if segment.run_set and self.reader.is_local else None
 
     def has_dictionary(self, name: str, /) -> bool:
         return name in self.columns and FIELD + name in self.reader.footer.dictionaries
-
-    def encoded_fields(self, names: Sequence[str], /) -> dict[str, pa.ChunkedArray]:
-        names = [name for name in names if self.has_dictionary(name) and self.constant(name) is None]
-        if not names:
-            return {}
-        groups = self.groups
-        table = self.reader.table(groups, [FIELD + name for name in names])
-        return {name: self._visible(table[FIELD + name], self.reader.footer.starts[groups[0]]) for name in names}
 
     def of_rows(self, rows: range, /) -> "FileBatch":
         if rows == self._rows:

@@ -7,15 +7,22 @@ In that protocol, each field of a struct begins with a header byte. Its high fou
 number, or 0 if the number follows. Its low four bits are the type. A byte 0 ends the struct.
 """
 
+import functools
+import re
 from collections.abc import Sequence
 
 from nodes.storage.segments.parquet.columns import FOOTER_KEY
+
+NUMBER = rb"[\x80-\xff]*[\x00-\x7f]"  # matches an encoded integer
 
 _ROW_GROUPS = 4  # the number of that field
 _TRUE, _FALSE, _BYTE, _I16, _I32, _I64, _DOUBLE, _BINARY, _LIST, _SET, _MAP, _STRUCT = range(1, 13)  # Thrift's types
 _LONG_LIST = 15  # in the header of a list whose length follows
 _CONTINUING = bytes(range(0x80, 0x100))  # all bytes of a number but its last
 _ENTRY = bytes([len(FOOTER_KEY), *FOOTER_KEY, 0x10 | _BINARY])  # our key, and the header of its value
+_PATH = b"\x19\x18"  # begins the path of a chunk that is not nested. Names of columns have no control characters.
+# After the path come the codec, the rows, the full and the stored size, and the offsets of the data and the dictionary.
+_AFTER_PATH = re.compile(rb"\x15N\x16N\x16N\x16(N)\x26N\x26(N)".replace(b"N", NUMBER))
 
 
 def row_group_offsets(footer: bytes) -> list[int]:
@@ -50,6 +57,20 @@ def schema_only(footer: bytes, offsets: Sequence[int]) -> bytes:
     return closed(before_rows + bytes([0, 0x10 | _LIST, _STRUCT, 0]))
 
 
+def dictionary_chunks(footer: bytes, offsets: Sequence[int], groups: Sequence[int], name: str) -> list[tuple[int, int]]:
+    """The byte ranges of a column in some row groups; none unless each of those chunks has a dictionary."""
+    path = _PATH + encode_number(len(name.encode())) + name.encode()
+    ranges = []
+    for group in groups:
+        position = footer.find(path, offsets[group + 1], offsets[group + 2])
+        match = _AFTER_PATH.match(footer, position + len(path)) if position >= 0 else None
+        if not match:
+            return []
+        size, start = map(integer_of, match.groups())
+        ranges.append((start, start + size))
+    return ranges
+
+
 def description(footer: bytes) -> bytes:
     """The value of the entry FOOTER_KEY. It is JSON, which cannot contain the control characters around its key."""
     length, start = _decode_number(footer, footer.rindex(_ENTRY) + len(_ENTRY))
@@ -61,6 +82,15 @@ def with_description(footer: bytes, value: bytes) -> bytes:
     start = footer.rindex(_ENTRY) + len(_ENTRY)
     rest = footer[_skip(footer, start, _BINARY) : -8]
     return closed(footer[:start] + encode_number(len(value)) + value + rest)
+
+
+@functools.lru_cache(maxsize=4_096)
+def integer_of(encoded: bytes) -> int:
+    """The non-negative integer that NUMBER has matched."""
+    number = 0
+    for byte in encoded[::-1]:
+        number = number << 7 | byte & 0x7F
+    return number >> 1  # The lowest bit is the sign.
 
 
 def encode_number(number: int) -> bytes:

@@ -1,0 +1,137 @@
+"""Presents whole parts of several files as one batch, for a scan that needs only some fields, in any order.
+
+A field of all parts is decoded in one call, with one dictionary. The indices of that dictionary may have any width.
+"""
+
+import itertools
+from abc import abstractmethod
+from collections.abc import Callable, Collection, Hashable, Sequence
+from functools import cached_property, partial
+from operator import attrgetter, methodcaller
+from typing import NoReturn, cast
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from nodes.storage.segments.arrow.file_batch import FileBatch
+from nodes.storage.segments.batch import Batch
+from nodes.storage.segments.parquet.columns import FIELD
+from nodes.storage.segments.parquet.dictionaries import EncodedField
+
+
+class FieldBatch(Batch):
+    """A batch that has only some fields and the levels."""
+
+    allows_threads = True
+
+    def __init__(self, parts: Sequence[Batch], fields: Collection[str]) -> None:
+        self.parts = cast("Sequence[FileBatch]", parts)
+        self.columns = fields
+        self._fields: dict[str, pa.Array] = {}
+
+    def field(self, name: str) -> pa.Array | None:
+        if name in self.columns and name not in self._fields:
+            self._fields[name] = self._read(name)
+        return self._fields.get(name)
+
+    def levels(self) -> pa.Array:
+        return self.by_part(methodcaller("levels"))
+
+    def time_bounds(self) -> tuple[int, int]:
+        earliest, latest = zip(*(part.time_bounds() for part in self.parts), strict=True)
+        return min(earliest), max(latest)
+
+    def by_part(self, derive: Callable[[Batch], pa.Array]) -> pa.Array:
+        """A column that is computed for each part separately."""
+        return pa.concat_arrays(list(map(derive, self.parts)))
+
+    @abstractmethod
+    def _read(self, name: str) -> pa.Array: ...
+
+    def _refuse(self, *_: object, **__: object) -> NoReturn:
+        raise TypeError("a joined batch has only fields and levels")
+
+    ids = texts = topics = overflow = messages = _refuse
+
+
+class JoinedBatch(FieldBatch):
+    """The messages of some whole parts of local files, part after part. Each part has a dictionary for each field."""
+
+    MOST_PARTS = 256  # The code of a part's constant value must fit into one byte.
+
+    def __init__(self, parts: Sequence[Batch], fields: Collection[str]) -> None:
+        super().__init__(parts, fields)
+        self._length = sum(map(len, parts))
+        self._encoded: dict[str, EncodedField | None] = {}
+
+    def __len__(self) -> int:
+        return self._length
+
+    def encoded(self, name: str) -> EncodedField | None:
+        """A field as it is stored; None if Arrow must read it."""
+        if name not in self._encoded:
+            chunks = []
+            for reader, parts in itertools.groupby(self.parts, attrgetter("reader")):
+                chunks += reader.stored_chunks(FIELD + name, [group for part in parts for group in part.groups])
+            self._encoded[name] = EncodedField.of(chunks)
+        return self._encoded[name]
+
+    def cached(self, key: Hashable, decode: Callable[[], pa.Array]) -> pa.Array:
+        """Cache a dictionary array until any of the files is removed."""
+        files = (part.reader.segment.name for part in self.parts)
+        rows = tuple(part.file_rows for part in self.parts)
+        return self.parts[0].reader.cached_column((*files, rows, key), decode)
+
+    def _read(self, name: str) -> pa.Array:
+        return self._constants(name) or self.cached(name, partial(self._decode, name))
+
+    def _decode(self, name: str) -> pa.Array:
+        field = self.encoded(name)
+        return field.cells() if field else self.by_part(methodcaller("field", name))
+
+    def _constants(self, name: str) -> pa.Array | None:
+        """A field that has one value in each part, such as the service of runs; None for any other."""
+        codes: dict[str, int] = {}
+        by_part = []
+        for part in self.parts:
+            value = part.constant(name)
+            if value is None:
+                return None
+            by_part.append(codes.setdefault(value, len(codes)).to_bytes() * len(part))
+        indices = pa.Array.from_buffers(pa.uint8(), len(self), [None, pa.py_buffer(b"".join(by_part))])
+        return pa.DictionaryArray.from_arrays(indices, pa.array(list(codes), pa.string()), safe=False)
+
+
+class SparseBatch(FieldBatch):
+    """The messages of a joined batch that have a `required` field.
+
+    Fields such as a status and a duration occur together. Their values are then decoded without finding their rows.
+    """
+
+    def __init__(self, whole: JoinedBatch, required: str) -> None:
+        super().__init__(whole.parts, whole.columns)
+        self._whole = whole
+        self._required = required
+        self._fields[required] = self._read(required)
+
+    def __len__(self) -> int:
+        return len(self._fields[self._required])
+
+    def by_part(self, derive: Callable[[Batch], pa.Array]) -> pa.Array:
+        return super().by_part(derive).take(self._rows)
+
+    def _read(self, name: str) -> pa.Array:
+        def decode() -> pa.Array:
+            field = self._whole.encoded(name)
+            required = self._whole.encoded(self._required)
+            if field and required and field.accompanies(required):
+                return field.values()
+            return pc.take(self._whole.field(name), self._rows)
+
+        return self._whole.cached((name, self._required), decode)
+
+    @cached_property
+    def _rows(self) -> pa.Array:
+        """The indices of its messages in the whole batch."""
+        field = self._whole.encoded(self._required)
+        return pc.indices_nonzero(field.presence() if field else pc.is_valid(self._whole.field(self._required)))

@@ -1,0 +1,73 @@
+"""Takes a column chunk apart without decoding its values, for `dictionaries`.
+
+The patterns match PageHeader of parquet.thrift in the compact protocol, which `footers` explains. They know only
+headers without statistics, as fields have them. Arrow's own reader gets any other chunk.
+"""
+
+import re
+from typing import NamedTuple
+
+from nodes.storage.segments.parquet.footers import NUMBER, integer_of
+
+_SIZES = rb"\x15(?P<full>N)\x15(?P<stored>N)\x15N"  # The third number is a checksum.
+_DICTIONARY = rb"\x15\x04" + _SIZES + rb"\x3c\x15(?P<values>N)\x15N\x12\0\0"
+_DATA_1 = rb"\x15\x00" + _SIZES + rb"\x1c\x15N\x15(?P<encoding>N)\x15N\x15N"
+# Only version 2 has the levels, which mark the nulls, outside of the compressed content. That may also be `raw`.
+_COUNTS = rb"\x4c\x15(?P<rows>N)\x15(?P<nulls>N)\x15N"
+_DATA_2 = rb"\x15\x06" + _SIZES + _COUNTS + rb"\x15(?P<encoding>N)\x15(?P<levels>N)\x15\0(\x11|(?P<raw>\x12))"
+_END = rb"(?:\x1c\0)?\0\0"  # maybe after empty statistics
+_dictionary_header, _header_1, _header_2 = (
+    re.compile(pattern.replace(b"N", NUMBER)).match for pattern in (_DICTIONARY, _DATA_1 + _END, _DATA_2 + _END)
+)
+_INDEXED = {b"\x04", b"\x10"}  # the encodings PLAIN_DICTIONARY and RLE_DICTIONARY
+
+
+class DictionaryPage(NamedTuple):
+    """The first page of a chunk. `content` is compressed, and `end` is the position at which the data pages begin."""
+
+    values: int
+    full_bytes: int
+    content: bytes
+    end: int
+
+
+class DataPage(NamedTuple):
+    """A page of version 2. `content` has its `values`, and `levels` says in which of its `rows` they are."""
+
+    rows: int
+    levels: bytes
+    values: int
+    full_bytes: int
+    content: bytes
+    is_compressed: bool
+
+
+def dictionary_of(chunk: bytes) -> DictionaryPage | None:
+    """The dictionary of a verified chunk; None unless all pages use it. A writer gives up one that grows too large."""
+    header = _dictionary_header(chunk)
+    if not header:
+        return None
+    full_bytes, stored_bytes, values = map(integer_of, header.groups())
+    end = header.end() + stored_bytes
+    dictionary = DictionaryPage(values, full_bytes, chunk[header.end() : end], end)
+    while end < len(chunk):
+        header = _header_2(chunk, end) or _header_1(chunk, end)
+        if not header or header["encoding"] not in _INDEXED:
+            return None
+        end = header.end() + integer_of(header["stored"])
+    return dictionary
+
+
+def data_pages(chunk: bytes, start: int) -> list[DataPage]:
+    """The pages of a verified chunk from a position on; none unless all have version 2."""
+    pages = []
+    while start < len(chunk):
+        header = _header_2(chunk, start)
+        if not header:
+            return []
+        numbers = header.group("full", "stored", "levels", "rows", "nulls")
+        full_bytes, stored_bytes, level_bytes, rows, nulls = map(integer_of, numbers)
+        middle, start = header.end() + level_bytes, header.end() + stored_bytes
+        levels, content = chunk[header.end() : middle], chunk[middle:start]
+        pages.append(DataPage(rows, levels, rows - nulls, full_bytes - level_bytes, content, not header["raw"]))
+    return pages
