@@ -36,21 +36,25 @@ ORDER = (
     "ranking",
     "joined_parts",  # before `remembered_parts`
     "remembered_parts",
+    "shared_matches",  # before `pruning`
+    "pruning",
     # The others share no hook.
     "bounds",
     "cutting",
     "error_shapes",
     "extract_shapes",
+    "few_matches",
     "few_records",
     "hourly_sums",
     "line_sizes",
     "omissions",
     "prefilter",
-    "pruning",
+    "rare_words",
     "readability",
     "required_words",
     "stored_shapes",
     "unique_keys",
+    "undecoded_pages",
     "word_shapes",
 )
 

@@ -19,6 +19,7 @@ from nodes.storage.segments.index.cubes import GRAINS_MS, MINUTE_MS, MOST_VALUES
 from nodes.storage.segments.index.layout import OVERFLOW_COLUMN, TEXT_COLUMN, Cube, PartEntry, Values
 from nodes.storage.segments.index.part_index import PartIndex, PartTests
 from nodes.storage.segments.index.shapes import shapes_of
+from nodes.storage.segments.matches import KnownMatches
 from nodes.storage.segments.parquet.columns import FIELD
 
 __all__ = [
@@ -29,6 +30,7 @@ __all__ = [
     "OVERFLOW_COLUMN",
     "TEXT_COLUMN",
     "Cube",
+    "KnownMatches",
     "PartEntry",
     "PartIndex",
     "PartTests",

@@ -114,6 +114,11 @@ class Evaluator:
         """The wanted messages whose lines must be restored for a term of LogQL. The others do not pass it."""
         return wanted
 
+    @hook
+    def rows_to_test(self, _term: tree.Term, _column: str, wanted: pa.Array, /) -> pa.Array:
+        """The wanted messages for which a stored column must be decoded. The others do not pass the term there."""
+        return wanted
+
     def _evaluate_term(self, term: tree.Term, wanted: pa.Array) -> pa.Array:
         if isinstance(term, tree.IsNumber):
             return self._test_numbers(term, wanted)
@@ -148,7 +153,7 @@ class Evaluator:
         needs_strings = term.subject is Builtin.ANY_TEXT  # Numbers and booleans are stored as texts, too.
         for name in filter(is_searched, batch.columns):
             if self.may_pass_in(term, FIELD + name):
-                mask = self._test_field(term, batch, name, wanted)
+                mask = self._test_field(term, batch, name, self.rows_to_test(term, FIELD + name, wanted))
                 if mask.true_count:
                     yield pc.and_(mask, batch.is_text(name)) if needs_strings else mask
 
@@ -194,7 +199,7 @@ class Evaluator:
 
         for name in filter(is_subject, batch.columns):
             if self.may_pass_in(term, FIELD + name):
-                mask = self._test_field(term, batch, name, wanted)
+                mask = self._test_field(term, batch, name, self.rows_to_test(term, FIELD + name, wanted))
                 masks.append(pc.and_not(mask, batch.is_text(name)) if mask.true_count else mask)
         if (
             self.may_pass_in(term, OVERFLOW_COLUMN)
@@ -207,6 +212,8 @@ class Evaluator:
 
     def _test_field(self, term: tree.Term, batch: Batch, name: str, wanted: pa.Array) -> pa.Array:
         """Whether one field of each message passes a term. If few messages are wanted, only their values are read."""
+        if not wanted.true_count:
+            return wanted
         is_sparse = wanted.true_count < SPARSE * len(wanted)
         column = batch.field_where(name, wanted if is_sparse else None)
         if column is None:
@@ -227,12 +234,14 @@ class Evaluator:
     def read_and_test(self, term: tree.Term, wanted: pa.Array) -> pa.Array:
         """Decode the wanted texts and test them. For any other text, the mask has either its result or false."""
         is_dense = wanted.true_count > (OFTEN if is_verbatim(term) else MOSTLY) * len(wanted)
-        if not (is_dense or self._keeps_texts):
-            return spread_results(self._test_column(term, self.batch.texts_where(wanted)), wanted)
-        chunks = self.batch.text_chunks(wanted, keep=self._keeps_texts)
+        wanted = self.rows_to_test(term, TEXT_COLUMN, wanted)
+        if not wanted.true_count:
+            return wanted
         if is_dense:
-            results = [within if texts is None else self._test_column(term, texts) for within, texts in chunks]
-            return pa.concat_arrays(results)
+            return self.batch.test_texts(wanted, partial(self._test_column, term), keep=self._keeps_texts)
+        if not self._keeps_texts:
+            return spread_results(self._test_column(term, self.batch.texts_where(wanted)), wanted)
+        chunks = self.batch.text_chunks(wanted, keep=True)
         chosen = pa.concat_arrays([texts.filter(within) for within, texts in chunks if texts is not None])
         return spread_results(self._test_column(term, chosen), wanted)  # each test compiles its expression again
 
@@ -268,7 +277,7 @@ class Evaluator:
                 values = strings.without_colours(values)
             match term:
                 case tree.Contains(text=text):
-                    results = _containing(text, self._comparable(values, text))
+                    results = containing(text, self._comparable(values, text))
                 case tree.Equals(text=text):
                     results = pc.equal(self._comparable(values, text), pa.scalar(text, pa.string()))
                 case tree.OneOf():
@@ -278,13 +287,18 @@ class Evaluator:
                 case tree.Wildcard() if 2 * term_cost(term) > tree.PATTERN_INSTRUCTIONS:  # RE2 may take seconds
                     results = pa.array(value is not None and term.accepts(value) for value in values.to_pylist())
                 case tree.Wildcard() | tree.WildWord() | tree.Regex():
-                    comparable = strings.composed(values) if isinstance(term, tree.Regex) else self._fold(values)
-                    results = pc.match_substring_regex(comparable, term.expression)
+                    results = self.test_expression(term, values)
                 case tree.HasSkeleton(skeleton=skeleton):
                     results = pc.equal(strings.skeletons(values), skeleton)
                 case tree.ParsingTerm():
                     results = parsing_terms.accepted(term, values)
         return results
+
+    @hook
+    def test_expression(self, term: tree.Wildcard | tree.WildWord | tree.Regex, values: pa.Array) -> pa.Array:
+        """Whether each string matches the expression of a term."""
+        comparable = strings.composed(values) if isinstance(term, tree.Regex) else self._fold(values)
+        return pc.match_substring_regex(comparable, term.expression)
 
     def _comparable(self, values: pa.Array, word: str) -> pa.Array:
         return self._fold(values) if needs_folding(word) else values
@@ -365,7 +379,8 @@ def is_verbatim(term: tree.Term) -> TypeGuard[tree.Contains]:
     return isinstance(term, tree.Contains) and not needs_folding(term.text)
 
 
-def _containing(word: str, values: pa.Array) -> pa.Array:
+@hook
+def containing(word: str, values: pa.Array) -> pa.Array:
     """Whether each string contains a word."""
     if len(word) >= LONG_WORD:
         return pc.match_substring(values, word)

@@ -30,12 +30,22 @@ def matching(batch: Batch, search: Search, limits: ScanLimits | None = None) -> 
     if isinstance(batch, StagedBatch):  # the scan has searched it
         return batch.mask
     limits = limits or ScanLimits(math.inf)
-    return staged(batch, search, limits).mask if stages_of(search) else _matching_stored(batch, search, limits)
+    return staged(batch, search, limits).mask if stages_of(search) else meeting_condition(batch, search, limits)
 
 
 def staged(batch: Batch, search: Search, limits: ScanLimits) -> StagedBatch:
     """A batch after the conditions and stages of a search; raises OverrunError beyond the limits."""
-    return after_stages(batch, _matching_stored(batch, search, limits), search, limits.budget)
+    return after_stages(batch, meeting_condition(batch, search, limits), search, limits.budget)
+
+
+@hook
+def meeting_condition(batch: Batch, search: Search, limits: ScanLimits) -> pa.Array:
+    """Whether each message meets the condition before the stages of a search."""
+    limits.start_batch(len(batch))
+    kept_slices = FOLDED_SLICES if search_cost(search) > UNLIMITED_COST else 0
+    index = batch.index if uses_indexes(search) else None
+    evaluator = Evaluator(batch, index, limits.budget, kept_slices, keeps_texts=_text_readers(search) > 1)
+    return evaluator.evaluate(condition_of(search))
 
 
 def after_stages(batch: Batch, mask: pa.Array, search: Search, budget: TimeBudget) -> StagedBatch:
@@ -74,14 +84,6 @@ def index_cost(search: Search) -> int:
 
 def _count_words(terms: Iterable[tree.Term]) -> int:
     return sum(max(1, len(list(words.required_by(term)))) for term in terms if not isinstance(term, tree.HasElement))
-
-
-def _matching_stored(batch: Batch, search: Search, limits: ScanLimits) -> pa.Array:
-    limits.start_batch(len(batch))
-    kept_slices = FOLDED_SLICES if search_cost(search) > UNLIMITED_COST else 0
-    index = batch.index if uses_indexes(search) else None
-    evaluator = Evaluator(batch, index, limits.budget, kept_slices, keeps_texts=_text_readers(search) > 1)
-    return evaluator.evaluate(condition_of(search))
 
 
 @lru_cache(maxsize=256)

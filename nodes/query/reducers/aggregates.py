@@ -15,7 +15,7 @@ from common.query.functions.min import Minimum
 from common.query.functions.sum import Sum
 from common.query.reducers.distributions import Distribution
 from common.query.reducers.histograms import Histogram
-from common.query.reducers.summaries import REST, Summary, Tally
+from common.query.reducers.summaries import REST, Summary
 from nodes.storage.batch import narrowed
 
 WAITING_NUMBERS = 100_000  # that are collected before the equal ones of each group are counted as points
@@ -46,15 +46,6 @@ def groups(column: pa.Array, *, keeps_empty: bool = False) -> pa.Array:
     if not keeps_empty:
         values = pc.if_else(pc.equal(values, ""), pa.scalar(None, pa.string()), values)
     return values.dictionary_encode().take(column.indices)
-
-
-def add_values(tally: Tally, column: pa.Array) -> None:
-    """Count the values of a dictionary array."""
-    counted = column.indices.drop_null().value_counts()
-    if has_more := len(counted) > tally.limit:
-        counted = counted.take(pc.top_k_unstable(counted.field("counts"), tally.limit))
-    values = column.dictionary.take(counted.field("values")).to_pylist()
-    tally.add(list(zip(values, counted.field("counts").to_pylist(), strict=True)), has_more=has_more)
 
 
 def add_cells(histogram: Histogram, column: pa.Array) -> None:

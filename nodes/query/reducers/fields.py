@@ -1,10 +1,13 @@
 """Lists the fields of the matching messages, with their most frequent values."""
 
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from typing import NamedTuple
 
 import pyarrow as pa
+import pyarrow.compute as pc
 
+from common.query.arrow.columns import compact
 from common.query.protocol.scans import Survey, Surveyed
 from common.query.protocol.summaries import SENT_VALUES, SentSummary
 from common.query.reducers.summaries import FIELD_NAMES, KEPT_VALUES, Summary, Tally, most_common
@@ -20,26 +23,45 @@ from nodes.storage.batch import Batch
 REPLY_VALUES = 8_000  # limit on the values of all fields in a reply; each has at most 400 bytes
 
 
+class CountedField(NamedTuple):
+    """The most frequent values of a field in some `messages`, with their counts. `has_more` if there are others."""
+
+    name: str
+    messages: int
+    values: list[str]
+    counts: list[int]
+    has_more: bool
+
+
+class BatchFields(NamedTuple):
+    """The number of matches in a batch, their fields, and the names beyond the limit."""
+
+    messages: int
+    fields: list[CountedField]
+    skipped: list[str]
+
+
 class FieldReducer(Reducer[Survey], answers=Survey):
     """A summary of the values of each field."""
 
-    cost = 7
+    cost = 3
+    reads_all = True  # A part that the end of a window cuts is decoded twice, and its index is useless.
 
     def __init__(self, request: Survey, limits: ScanLimits) -> None:
         super().__init__(request, limits)
-        limit = KEPT_VALUES if request.name else SENT_VALUES
+        self._limit = limit = KEPT_VALUES if request.name else SENT_VALUES
         self.fields: dict[str, Summary] = defaultdict(lambda: Summary(values=Tally(limit)))
         self._messages = 0
         self._skipped: set[str] = set()  # names beyond the limit of some batch
 
     def add(self, batches: Iterable[Batch]) -> None:
-        for batch in batches:
-            if (mask := self.matches(batch)).true_count:
-                self._messages += mask.true_count
-                names = [self.request.name] if self.request.name else _names(batch, mask)
-                self._skipped.update(names[FIELD_NAMES:])
-                for name in names[:FIELD_NAMES]:
-                    self.add_field(name, batch, mask)
+        for counted in map(self.count, batches):
+            self._messages += counted.messages
+            self._skipped.update(counted.skipped)
+            for field in counted.fields:
+                summary = self.fields[field.name]
+                summary.messages += field.messages
+                summary.values.add_distinct(field.values, field.counts, has_more=field.has_more)
 
     def finish(self, cursor: str | None) -> Surveyed:
         listed = most_common(self.fields)
@@ -50,20 +72,37 @@ class FieldReducer(Reducer[Survey], answers=Survey):
         return Surveyed(messages=self._messages, fields=fields, has_more=has_more, next=cursor)
 
     @hook
-    def add_field(self, name: str, batch: Batch, mask: pa.Array) -> bool:
-        """Count the values of one field in the messages that a mask selects. Returns whether the list has it now."""
-        fields = self.fields
-        # A name in the request may also be `@service`, `@host` or a label. Any other name is that of a stored field.
-        columns = staged.columns_of(batch, name) if self.request.name else [batch.field(name)]
-        for column in columns:
-            if column is None:
-                continue
-            values = column.filter(mask).drop_null()
-            if len(values):
-                fields[name].messages += len(values)
-                groups = aggregates.groups(values.dictionary_encode(), keeps_empty=True)
-                aggregates.add_values(fields[name].values, groups)
-        return name in fields
+    def count(self, batch: Batch) -> BatchFields:
+        """Count the values of all wanted fields in the matches of a batch."""
+        mask = self.matches(batch)
+        if not mask.true_count:
+            return BatchFields(0, [], [])
+        names = [self.request.name] if self.request.name else _names(batch, mask)
+        return BatchFields(mask.true_count, self.count_fields(names[:FIELD_NAMES], batch, mask), names[FIELD_NAMES:])
+
+    @hook
+    def count_fields(self, names: Sequence[str], batch: Batch, mask: pa.Array) -> list[CountedField]:
+        return [field for name in names for field in self.count_field(name, batch, mask)]
+
+    @hook
+    def count_field(self, name: str, batch: Batch, mask: pa.Array) -> list[CountedField]:
+        """Count the values in the messages that a mask selects, for each column that has the field."""
+        if self.request.name:  # It may also be `@service`, `@host` or a label.
+            columns = [column.filter(mask) for column in staged.columns_of(batch, name) if column is not None]
+        else:
+            columns = [batch.field_where(name, mask if mask.false_count else None)]
+        present = (column for column in columns if column is not None and column.null_count < len(column))
+        return [_counted(name, column, self._limit) for column in present]
+
+
+def _counted(name: str, column: pa.Array, limit: int) -> CountedField:
+    groups = aggregates.groups(compact(column.drop_null().dictionary_encode()), keeps_empty=True)
+    counted = groups.indices.value_counts()
+    has_more = len(counted) > limit
+    if has_more:
+        counted = counted.take(pc.top_k_unstable(counted.field("counts"), limit))
+    values = groups.dictionary.take(counted.field("values")).to_pylist()
+    return CountedField(name, len(groups), values, counted.field("counts").to_pylist(), has_more)
 
 
 def _names(batch: Batch, mask: pa.Array) -> list[str]:

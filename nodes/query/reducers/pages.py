@@ -3,12 +3,10 @@
 import heapq
 from collections.abc import Iterable, Iterator
 
-import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.protocol.content import Message, content_bytes
 from common.protocol.messages import PAGE_BYTES, Page, Read
-from nodes.query.hooks import hook
 from nodes.query.reducers.base import Reducer
 from nodes.query.resources.limits import ScanLimits
 from nodes.storage.batch import Batch
@@ -41,13 +39,8 @@ class PageReducer(Reducer[Read], answers=Read):
     def stops(self, _cursor: str | None) -> list[str]:
         return [message.id for message in self._messages]
 
-    @hook
-    def matching_rows(self, batch: Batch) -> pa.Array:
-        """The indices of the matches in a batch."""
-        return pc.indices_nonzero(self.matches(batch))
-
     def _first_matches(self, batch: Batch) -> Iterator[Message]:
-        rows, limit = self.matching_rows(batch), self.request.limit
+        rows, limit = pc.indices_nonzero(self.matches(batch)), self.request.limit
         rows = rows[-limit:].to_pylist()[::-1] if self.request.newest_first else rows[:limit].to_pylist()
         for start in range(0, len(rows), DECODED):
             yield from batch.messages(rows[start : start + DECODED])

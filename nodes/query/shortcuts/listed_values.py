@@ -8,21 +8,18 @@ from common.query.protocol.scans import Survey
 from common.query.sources import SUBJECTS
 from nodes.query.hooks import shortcut_for
 from nodes.query.reducers.base import Reducer
-from nodes.query.reducers.fields import FieldReducer
+from nodes.query.reducers.fields import CountedField, FieldReducer
 from nodes.storage.batch import Batch
 from nodes.storage.index import PartIndex, Values
 
 
-@shortcut_for(FieldReducer.add_field)
-def _add_listed(reducer: FieldReducer, name: str, batch: Batch, mask: pa.Array) -> bool | None:
+@shortcut_for(FieldReducer.count_field)
+def _count_listed(reducer: FieldReducer, name: str, batch: Batch, mask: pa.Array) -> list[CountedField] | None:
     if not (batch.index and batch.is_whole_part) or mask.false_count:
         return None
     if not (listed := _listed(reducer.request, batch.index, name)):
         return None
-    summary = reducer.fields[name]
-    summary.messages += listed.messages
-    summary.values.add_distinct(listed.values, listed.counts, has_more=listed.has_more)
-    return True
+    return [CountedField(name, listed.messages, listed.values, listed.counts, listed.has_more)]
 
 
 @shortcut_for(Reducer.is_summarised)

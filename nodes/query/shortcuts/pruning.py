@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from common.formats.colours import without_colours
 from common.protocol.search import Search
-from common.query import tree, words
+from common.query import quantities, tree, words
 from common.query.arrow.columns import constant
 from common.query.labels import Label, label_of
 from common.query.loki import required as loki_required
@@ -314,7 +314,7 @@ def _columns_with_number(term: tree.IsNumber, part: PartIndex) -> list[str]:
     """The columns of fields, and the overflow, that may have a value with the spelling of a number."""
     entry = part.entry
     names = (name for name in entry.fields if term.subject is Builtin.ANY_TEXT or term.subject == composed(name))
-    columns = [FIELD + name for name in names]
+    columns = [FIELD + name for name in names if _may_be_within(term, entry.number_bounds.get(FIELD + name))]
     if entry.may_have_overflow:
         columns.append(OVERFLOW_COLUMN)
     return [
@@ -323,6 +323,13 @@ def _columns_with_number(term: tree.IsNumber, part: PartIndex) -> list[str]:
         for column in part.candidates_for_number(columns, spelling)
         if may_pass_column(tree.Equals(term.subject, spelling), column, part)
     ]
+
+
+def _may_be_within(term: tree.IsNumber, bounds: tuple[float, float] | None) -> bool:
+    if not bounds:
+        return True
+    lowest, highest = bounds
+    return any(number is None or lowest <= number <= highest for number in map(quantities.number, term.spellings))
 
 
 def _may_share_a_shape(required: Words, part: PartIndex) -> bool:

@@ -5,27 +5,27 @@ Late records, merges and restores bring other files, and a token's topics select
 after an erasure or a cut-off, gets no result from here. A scan that reads `now()` is never remembered.
 
 A window may end inside a part. The part is then remembered in *pieces*, and a later batch takes those that lie within
-it. A page needs the messages themselves, so only the numbers of its matching rows are remembered.
+it. A page needs the messages themselves, so only the parts that it skips are remembered here.
 """
 
 import hashlib
 import time
 from dataclasses import dataclass, field
 from types import GenericAlias
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, cast
 
 import pyarrow as pa
 from msgspec.structs import replace
 
 from common.protocol.messages import Read
-from common.query.protocol.scans import Classify, Count
+from common.query.protocol.scans import Classify, Count, Survey
 from common.query.protocol.search import stages_of
 from common.query.schema import NOW
 from common.query.stages.base import Stage
 from nodes.query import hooks
 from nodes.query.hooks import once_per_object, shortcut_for, without_shortcuts
 from nodes.query.reducers.base import Reducer
-from nodes.query.reducers.pages import PageReducer
+from nodes.query.reducers.fields import BatchFields, FieldReducer
 from nodes.query.reducers.table.reducer import TableReducer
 from nodes.query.resources.limits import ScanLimits
 from nodes.query.resources.packing import PackedResult, packed
@@ -36,10 +36,8 @@ from nodes.storage.index import PartIndex
 
 MOST_PIECES = 64  # of one part
 MOST_BYTES = 2_000_000  # A larger result takes about as long to merge as to compute.
-MOST_MATCHES = 1_000  # With more matches in a part, a page is soon full anyway.
 LEAST_PRUNING_S = 0.0002  # Skipping a part that quickly is not worth remembering.
 PIECE_BYTES = 500  # memory for a piece, besides its content
-MATCH_BYTES = 40
 
 _SKIPPED = "skipped"  # stands for a part that has no match, and that has passed the checks for advice
 
@@ -63,13 +61,6 @@ class _Pieces(NamedTuple):
     """The pieces of a part, in the order of their rows. They do not overlap."""
 
     pieces: tuple[_Piece, ...] = ()
-
-
-class _MatchingRows(NamedTuple):
-    """The matches among the `searched` rows of a part."""
-
-    searched: range
-    matches: list[int]
 
 
 @dataclass
@@ -165,24 +156,22 @@ def _prepare_together(scan: Scan, joined: JoinedBatch, limits: ScanLimits) -> li
     return prepared
 
 
-@shortcut_for(PageReducer.matching_rows)
-def _matching_rows(reducer: PageReducer, batch: Batch) -> pa.Array | None:
+@shortcut_for(FieldReducer.count)
+def _count_fields(reducer: FieldReducer, batch: Batch) -> BatchFields | None:
+    """Serves only the same rows again, because the most frequent values of pieces do not add up exactly."""
     question = _question_of(reducer)
     part, rows = batch.index, batch.file_rows
-    if not (question and part and rows):
+    if not (question and part and rows) or (batch.is_whole_part and reducer.is_summarised(part)):
         return None
-    known = part.recall(question)
-    if not isinstance(known, _MatchingRows) or rows.stop < known.searched.start or known.searched.stop < rows.start:
-        known = _MatchingRows(rows[:0], [])
-    searched = range(min(rows.start, known.searched.start), max(rows.stop, known.searched.stop))
-    if searched == known.searched:
-        return pa.array([row - rows.start for row in known.matches if row in rows], pa.uint64())
-
-    indices = without_shortcuts(PageReducer.matching_rows)(reducer, batch)
-    if len(known.matches) + len(indices) <= MOST_MATCHES:
-        matches = sorted({*known.matches, *(rows[index] for index in indices.to_pylist())})
-        part.remember(question, _MatchingRows(searched, matches), MATCH_BYTES * len(matches))
-    return indices
+    question += b"fields"  # Unlike other results, these do not make a part summarised: adding them up takes long.
+    pieces = _pieces_of(part, question)
+    for piece in pieces:
+        if piece.rows == rows:
+            return cast("BatchFields", piece.result.unpacked())
+    counted = without_shortcuts(FieldReducer.count)(reducer, batch)
+    if counted.messages and (result := packed(counted, BatchFields, MOST_BYTES)):
+        _store_piece(part, question, _Piece(rows, result, _doubts_of(reducer)))
+    return counted
 
 
 @once_per_object
@@ -193,7 +182,7 @@ def _question_of(reducer: Reducer[Any]) -> bytes | None:
     question: object
     if isinstance(request, Read):
         question = request.search
-    elif isinstance(request, Count | Classify):
+    elif isinstance(request, Count | Classify | Survey):
         whole = replace(request, after="", before="", session=(), ticket=0, scanners=0, brief=False, topics=None)
         question = replace(whole, final=None) if isinstance(whole, Count) else whole
     elif isinstance(reducer, TableReducer) and reducer.stats:  # The rows that a list keeps depend on earlier parts.
@@ -221,10 +210,13 @@ def _add_piece(part: PartIndex, question: bytes, rows: range, scanned: ScannedBa
     """Remember a result, unless it overlaps an earlier one, as the moving edge of a range does."""
     if any(piece.rows.start < rows.stop and rows.start < piece.rows.stop for piece in _pieces_of(part, question)):
         return
-    result = _packed(scanned, MOST_BYTES)
-    if not result:
-        return
-    new = _Piece(rows, result, doubts)
+    if result := _packed(scanned, MOST_BYTES):
+        _store_piece(part, question, _Piece(rows, result, doubts))
+
+
+def _store_piece(part: PartIndex, question: bytes, new: _Piece) -> None:
+    """Remember a piece in place of those that it overlaps."""
+    rows = new.rows
     earlier = _pieces_of(part, question)  # Another thread may have added one meanwhile.
     if len(earlier) == MOST_PIECES:  # Narrow ranges have fragmented the part. A wider one can then start over.
         earlier = ()

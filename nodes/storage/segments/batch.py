@@ -15,6 +15,7 @@ from common.topics import shown_name
 from nodes.storage.segments.arrow import levels
 from nodes.storage.segments.arrow.fields import FieldArrays, offsets, split
 from nodes.storage.segments.index.part_index import PartIndex
+from nodes.storage.segments.matches import PartMatches
 
 
 class Run(NamedTuple):
@@ -31,7 +32,7 @@ class Batch(ABC):
         columns: the names of the fields that have a column of their own. All others are in `overflow`.
         index: of the part of a file that has these messages, and maybe others.
         is_whole_part: the batch has all messages of that part, so the counts in the index describe it exactly.
-        file_rows: its rows in the file, if it has an index and no row of that part is hidden.
+        file_rows: its rows in the file, if no row of its part is hidden. A file without an index is one part.
         allows_threads: another thread may read it. Otherwise it needs the connection of the snapshot's thread.
         caches_texts: decoded texts may stay in a cache. Clear it if `messages` will not be called.
     """
@@ -72,6 +73,14 @@ class Batch(ABC):
 
     def of_rows(self, _rows: range, /) -> "Batch":
         """Other rows of the same part. Only a batch with `file_rows` has them."""
+        raise NotImplementedError
+
+    def cached_matches(self) -> PartMatches:
+        """What searches have found in the part that has its `file_rows`."""
+        raise NotImplementedError
+
+    def decoded_rows(self) -> range:
+        """Its `file_rows` with the rest of their row groups, which a read decodes anyway."""
         raise NotImplementedError
 
     @property
@@ -148,6 +157,18 @@ class Batch(ABC):
         With `keep`, a later call does not decode these texts again.
         """
         yield mask, self.texts()
+
+    def test_texts(self, mask: pa.Array, test: Callable[[pa.Array], pa.Array], *, keep: bool) -> pa.Array:  # noqa: ARG002
+        """The results of a test for all `text_chunks`, with false for the slices that have no texts."""
+        return test(self.texts())
+
+    def narrowed(self, mask: pa.Array, _column: str, _word: bytes, /) -> pa.Array:
+        """A mask without some of the messages that lack a word in a column, which is named as in an index."""
+        return mask
+
+    def cells_where(self, _mask: pa.Array, /) -> dict[str, list[str | None]]:
+        """The values of all `columns` in at least one selected message; empty unless one read gives them all."""
+        return {}
 
     def field_where(self, name: str, mask: pa.Array | None) -> pa.Array | None:
         """Like `field`, for all messages or at least one that a mask selects. Dictionary indices may have any width."""

@@ -30,7 +30,8 @@ from nodes.storage.segments.arrow.fields import narrowed
 from nodes.storage.segments.catalog import Segment, Span, is_intact
 from nodes.storage.segments.index.part_index import PartIndex
 from nodes.storage.segments.index.parts import parts_of
-from nodes.storage.segments.parquet import chunks, columns, dictionaries, field_columns, footers, images
+from nodes.storage.segments.matches import PartMatches
+from nodes.storage.segments.parquet import chunks, columns, dictionaries, field_columns, footers, images, pages
 from nodes.storage.segments.parquet.columns import FIELD, RECORDS, UNCHANGED, Footer, tuples
 from nodes.storage.segments.reader import Probe, Reader
 from nodes.storage.segments.remote import (
@@ -268,14 +269,10 @@ class FileReader(Reader):
         """The texts of up to RARE_ROWS ascending rows. Each is cached, because a page decodes its matches next."""
         texts = {row: self._rare_text(row) for row in rows}
         if missing := [row for row, text in texts.items() if text is None]:
-            by_group = dict(self._by_group(missing))
-            self.require(["msg"], list(by_group))  # in one round trip to the bucket
-            for group, within in by_group.items():
-                for row, text in zip(within, self._read_rows(group, within, ["msg"])[0].to_pylist(), strict=True):
-                    row_in_file = self.footer.starts[group] + row
-                    texts[row_in_file] = text
-                    size = sys.getsizeof(text) + OBJECT_BYTES
-                    self._segments.columns.put((self.segment.name, "text of", row_in_file), text, size)
+            for row, text in zip(missing, self.cells(missing, ["msg"])[0].to_pylist(), strict=True):
+                texts[row] = text
+                size = sys.getsizeof(text) + OBJECT_BYTES
+                self._segments.columns.put((self.segment.name, "text of", row), text, size)
         return pa.array(texts.values(), pa.string())
 
     def records_in(self, rows: Sequence[int]) -> pa.RecordBatch:
@@ -365,6 +362,33 @@ class FileReader(Reader):
         if may_cache and len(groups) <= CACHED_TEXT_GROUPS:
             return (self._cached(("msg", group), partial(self.column, "msg", [group])) for group in groups)
         return (table.column(0).chunk(0) for table in self._tables(groups, ["msg"], by_group=True))
+
+    def groups_lacking(self, name: str, groups: Sequence[int], word: bytes) -> list[int]:
+        """Some of the row groups in which no value of a column contains a word. It decodes no value."""
+        lacking: list[int] = []
+        uncached = [group for group in groups if not self._is_cached((name, group))]
+        if not uncached:
+            return lacking
+        with self._verified(uncached, [name]) as (image, places):
+            for tried, (start, end) in enumerate(places):
+                if 2 * len(lacking) < tried:  # Most have the word, and would be decompressed twice.
+                    break
+                if not pages.may_contain(image[start:end], word):
+                    lacking.append(uncached[tried])
+        return lacking
+
+    def forget_texts(self, group: int) -> None:
+        """Remove what `texts` has cached for a row group."""
+        self._segments.decoded.discard((self.segment.name, ("msg", group)))
+
+    def cells(self, rows: Sequence[int], names: Sequence[str]) -> pa.Table:
+        """Some columns of a few ascending rows."""
+        by_group = dict(self._by_group(rows))
+        self.require(names, list(by_group))  # in one round trip to the bucket
+        return pa.concat_tables(self._read_rows(group, within, names) for group, within in by_group.items())
+
+    def matches(self, rows: range) -> PartMatches:
+        return PartMatches(self._segments.matches, self.segment.name, rows)
 
     def corrected_levels(self, group: int) -> pa.Array | None:
         """What `keep_levels` has cached for a row group, or None."""

@@ -26,6 +26,7 @@ logger = structlog.get_logger()
 FOOTER_BYTES = 40_000_000  # about 10 million messages
 DECODED_BYTES = 64_000_000  # a row group of each run of a large segment, which each page in the order of time needs
 COLUMN_BYTES = 48_000_000  # rare matches, and dictionary-encoded columns: about three fields of 10 million messages
+MATCH_BYTES = 12_000_000  # which rows a search finds: 80 million rows if it finds many, and ten times as many if few
 HASH_BYTES = 48_000_000  # 12 million ids and keys
 INDEX_BYTES = 40_000_000  # the shapes and small cubes of about 70 million messages
 INDEX_SHARE = 1 / 3  # of the limit on all caches stays with the indexes, however much a scan reads
@@ -102,6 +103,7 @@ class Segments:
         self.indexes = Cache(INDEX_BYTES, budget, reserved_share=INDEX_SHARE)
         self.checksums = Cache(CHECKSUM_BYTES, budget)
         self.columns = Cache(COLUMN_BYTES, budget)
+        self.matches = Cache(MATCH_BYTES, budget)
         self.results = ResultCache(budget)
         self._pins: set[object] = set()  # a token for each read that is running; see `pinned`
         self._suspects: set[str] = set()  # files that may not be listed
@@ -160,6 +162,7 @@ class Segments:
             del self._garbage[name]
         if unlisted:  # Their cached columns may have erased values.
             self.columns.discard_if(lambda key: not unlisted.isdisjoint(key))
+            self.matches.discard_if(lambda key: key[0] in unlisted)
             self.results.discard_if(lambda key: key.file in unlisted)
         return not self._garbage
 

@@ -22,6 +22,7 @@ from nodes.storage.segments.arrow.fields import FieldArrays
 from nodes.storage.segments.batch import Batch, Run, rows_by_code
 from nodes.storage.segments.file_reader import RARE_ROWS, FileReader
 from nodes.storage.segments.index.part_index import PartIndex
+from nodes.storage.segments.matches import PartMatches
 from nodes.storage.segments.parquet import columns
 from nodes.storage.segments.parquet.columns import FIELD
 from nodes.storage.values import Stored
@@ -47,7 +48,8 @@ class FileBatch(Batch):
         self.columns = index.entry.fields if index else reader.footer.fields
         self.index = index
         self.is_whole_part = index is not None and index.rows == rows and self._mask is None
-        self.file_rows = rows if index and reader.shows_all(index.rows) else None
+        self._part_rows = index.rows if index else range(reader.segment.length)
+        self.file_rows = rows if reader.shows_all(self._part_rows) else None
 
     def __len__(self) -> int:
         return len(self._rows) if self._mask is None else int(self._mask.true_count)
@@ -77,6 +79,12 @@ class FileBatch(Batch):
         batch = FileBatch(self.reader, rows, self._message, self.index)
         batch.caches_texts = self.caches_texts
         return batch
+
+    def cached_matches(self) -> PartMatches:
+        return self.reader.matches(self._part_rows)
+
+    def decoded_rows(self) -> range:
+        return self._rows if self.is_whole_part else self.reader.rows_of(self.groups)
 
     def ids(self) -> pa.Array:
         return self._column("id")
@@ -125,6 +133,36 @@ class FileBatch(Batch):
             if keep and texts is not None:
                 self._texts[group] = texts
             yield within, texts
+
+    def test_texts(self, mask: pa.Array, test: Callable[[pa.Array], pa.Array], *, keep: bool) -> pa.Array:
+        """Caches only row groups with a match, because filling new memory takes as long as decoding."""
+        if "msg" in self._arrays:
+            return test(self.texts())
+        may_forget = self.caches_texts and self._has_whole_groups()
+        results = []
+        for group, (within, texts) in zip(self.groups, self.text_chunks(mask, keep=keep), strict=True):
+            results.append(within if texts is None else test(texts))
+            if may_forget and not results[-1].true_count:
+                self.reader.forget_texts(group)
+        return pa.concat_arrays(results)
+
+    def narrowed(self, mask: pa.Array, column: str, word: bytes, /) -> pa.Array:
+        """Clears the row groups whose undecoded pages lack the word, unless the values are probably at hand."""
+        if column in self._arrays or (column == "msg" and (self._texts or mask.true_count <= RARE_ROWS)):
+            return mask
+        masks = {group: mask[rows] for group, rows in self._group_slices.items()}
+        for group in self.reader.groups_lacking(column, [group for group in masks if masks[group].true_count], word):
+            masks[group] = pc.and_not(masks[group], masks[group])
+        return pa.concat_arrays(list(masks.values()))
+
+    def cells_where(self, mask: pa.Array, /) -> dict[str, list[str | None]]:
+        constants = {name: self.constant(name) for name in self.columns}
+        cells: dict[str, list[str | None]] = {name: [value] * mask.true_count for name, value in constants.items()}
+        if varying := [name for name, value in constants.items() if value is None]:
+            rows = self._in_file(pc.indices_nonzero(mask).to_pylist())
+            table = self.reader.cells(rows, [FIELD + name for name in varying])
+            cells |= {name: table[FIELD + name].cast(pa.string()).to_pylist() for name in varying}
+        return cells
 
     def field_where(self, name: str, mask: pa.Array | None) -> pa.Array | None:
         """Reads only the row groups that have such messages, unless most do."""

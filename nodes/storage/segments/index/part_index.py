@@ -19,6 +19,7 @@ from nodes.storage.segments.cache import Cache
 from nodes.storage.segments.index import address_filter, id_filter, layout, number_filter, shapes
 from nodes.storage.segments.index.id_filter import EVERYTHING
 from nodes.storage.segments.index.layout import TEXT_COLUMN, Cube, PartEntry, Values
+from nodes.storage.segments.matches import PartMatches
 from nodes.storage.segments.parquet.columns import FIELD
 from nodes.storage.segments.results import ResultKey
 from nodes.storage.segments.store import Segments
@@ -138,6 +139,11 @@ class PartIndex:
             and (column not in self.entry.text_columns or self._may_be_in_texts(word))
         )
 
+    @property
+    def is_full_of_numbers(self) -> bool:
+        """True if the texts have so many long numbers that most row groups have each short one."""
+        return layout.LONG_NUMBERS in self.entry.sections
+
     def may_equal(self, column: str, value: str) -> bool:
         """False if no whole value of a column equals a value. It does not repeat the tests of `may_contain`."""
         if value and column.startswith(FIELD) and (listed := self.folded_values(column.removeprefix(FIELD))):
@@ -179,6 +185,8 @@ class PartIndex:
 
         One with colours is there twice: with and without them.
         """
+        if FIELD + field in self.entry.hashed_columns:  # It has too many values to list.
+            return None
 
         def load() -> tuple[bytes | None, int]:
             if not (known := self.values(field)).is_complete:
@@ -280,6 +288,10 @@ class PartIndex:
     def remember(self, question: bytes, result: object, size_bytes: int, *others: "PartIndex") -> None:
         """Keep the result for this part and some `others`, if there is room. An erasure in any of them discards it."""
         self._source.segments.results.remember(self._result_key(question, others), result, size_bytes)
+
+    @property
+    def matches(self) -> PartMatches:
+        return PartMatches(self._source.segments.matches, self._source.name, self.rows)
 
     # For the rest of storage
 

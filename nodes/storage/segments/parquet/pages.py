@@ -1,12 +1,15 @@
-"""Takes a column chunk apart without decoding its values, for `dictionaries`.
+"""Takes a column chunk apart without decoding its values: for a search that may rule it out, and for `dictionaries`.
 
 The patterns match PageHeader of parquet.thrift in the compact protocol, which `footers` explains. They know only
-headers without statistics, as fields have them. Arrow's own reader gets any other chunk.
+headers without statistics, as texts and fields have them. Arrow's own reader gets any other chunk.
 """
 
 import re
 from typing import NamedTuple
 
+import pyarrow as pa
+
+from common.query.arrow import memmem
 from nodes.storage.segments.parquet.footers import NUMBER, integer_of
 
 _SIZES = rb"\x15(?P<full>N)\x15(?P<stored>N)\x15N"  # The third number is a checksum.
@@ -19,6 +22,7 @@ _END = rb"(?:\x1c\0)?\0\0"  # maybe after empty statistics
 _dictionary_header, _header_1, _header_2 = (
     re.compile(pattern.replace(b"N", NUMBER)).match for pattern in (_DICTIONARY, _DATA_1 + _END, _DATA_2 + _END)
 )
+_SEARCHABLE = {b"\x00", b"\x0c"}  # the encodings PLAIN and DELTA_LENGTH_BYTE_ARRAY, which keep each value together
 _INDEXED = {b"\x04", b"\x10"}  # the encodings PLAIN_DICTIONARY and RLE_DICTIONARY
 
 
@@ -71,3 +75,25 @@ def data_pages(chunk: bytes, start: int) -> list[DataPage]:
         levels, content = chunk[header.end() : middle], chunk[middle:start]
         pages.append(DataPage(rows, levels, rows - nulls, full_bytes - level_bytes, content, not header["raw"]))
     return pages
+
+
+def may_contain(chunk: memoryview, word: bytes) -> bool:
+    """False if no string in a verified zstd chunk contains a word."""
+    codec = pa.Codec("zstd")
+    if _dictionary_header(chunk):
+        page = dictionary_of(bytes(chunk))
+        return not page or memmem.find(codec.decompress(page.content, page.full_bytes), word) >= 0
+    end = 0
+    while end < len(chunk):
+        header = _header_2(chunk, end) or _header_1(chunk, end)
+        if not header or header["encoding"] not in _SEARCHABLE:
+            return True
+        details = header.groupdict()
+        end = header.end() + integer_of(details["stored"])
+        level_bytes = integer_of(details.get("levels", b""))
+        content = pa.py_buffer(chunk[header.end() + level_bytes : end])
+        if not details.get("raw"):
+            content = codec.decompress(content, integer_of(details["full"]) - level_bytes)
+        if memmem.find(content, word) >= 0:
+            return True
+    return False

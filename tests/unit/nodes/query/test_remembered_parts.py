@@ -6,9 +6,8 @@ from types import SimpleNamespace
 import pyarrow as pa
 import pytest
 
-from common.protocol.messages import Read
 from common.query.caveats import Caveats, UnreadableValue
-from common.query.protocol.scans import Classify, Count
+from common.query.protocol.scans import Classify, Count, Survey
 from common.query.tree import Unreadable
 from nodes.query.evaluation import searching
 from nodes.query.reducers.table.reducer import ReducedBatch
@@ -34,7 +33,7 @@ ASKS = {
     "count": lambda node, **bounds: node.scan(Count(step_ms=1_000, search=DISK, of="n", **bounds)),
     "table": lambda node, **bounds: node.table(BY_USER, **bounds),
     "patterns": lambda node, **bounds: node.scan(Classify(**bounds)),
-    "page": lambda node, after="": node.scan(Read(after=after, limit=100, search=DISK)),
+    "fields": lambda node, **bounds: node.scan(Survey(search=DISK, **bounds)),
 }
 
 
@@ -66,7 +65,7 @@ async def test_a_range_that_has_moved_on_costs_only_its_edge_and_the_new_file(as
 
     await ASKS[ask](node, after=FILES[0][0].id)
 
-    assert sorted(searched) == ([4] if ask == "page" else [3, 4])
+    assert sorted(searched) == [3, 4]
 
 
 @pytest.mark.slow
@@ -102,6 +101,7 @@ async def test_an_erased_value_leaves_the_cache_at_once_and_does_not_return(monk
     node = await node_with(FILES[:2])
     entries = node.journal.engine.segments.results._values
     await node.table(BY_USER)
+    await node.scan(Survey(search=DISK))
     await node.table("user=user00 | stats sum(n)")
     assert "user00" in repr(entries)
 

@@ -68,6 +68,7 @@ QUESTIONS = [
     ("/v1/counts", {"step": "10m", "q": "disk"}),
     ("/v1/fields", {}),
     ("/v1/fields", {"q": "disk"}),
+    ("/v1/fields", {"q": "47113"}),
     ("/v1/patterns", {"q": "-full"}),
     ("/v1/table", {"q": "| stats count(), count() if (level=error) by service", "step": "1h"}),
     ("/v1/table", {"q": "| stats p50(took), first(n), distinct(n) by service"}),

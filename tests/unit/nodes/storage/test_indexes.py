@@ -906,7 +906,7 @@ async def test_a_file_of_an_earlier_release_gains_an_index(tmp_path):
     with closing(SqliteJournal(path, "test", "a:1", sizes=sizes)) as journal:
         for unindexed in (3, 2, 1, 0):
             with columns_read() as names:
-                assert [] == await searched(journal, encoded_search(parse("nothing")))
+                assert [] == await searched(journal, encoded_search(parse(f"nothing{unindexed}")))  # not cached
             assert [messages[400].id] == await searched(journal, encoded_search(parse("needle")))
             assert unindexed == len(names)
             assert (unindexed > 0) == await journal.engine.compactor.add_index()

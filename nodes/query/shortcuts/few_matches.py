@@ -1,0 +1,30 @@
+"""Lists the fields of a few matches with one read of their rows, because each read of a column has a fixed cost."""
+
+from collections import Counter
+from collections.abc import Sequence
+
+import pyarrow as pa
+
+from common.query.dimensions import VALUE_CHARACTERS
+from nodes.query.hooks import shortcut_for
+from nodes.query.reducers.fields import CountedField, FieldReducer
+from nodes.storage.batch import Batch
+
+FEW_MATCHES = 500  # Python counts so many values as quickly as Arrow, and a list has room for them all.
+
+
+@shortcut_for(FieldReducer.count_fields)
+def _count_rows(reducer: FieldReducer, names: Sequence[str], batch: Batch, mask: pa.Array) -> list[CountedField] | None:
+    is_listed = batch.is_whole_part and not mask.false_count  # Its index has the counts.
+    if reducer.request.name or is_listed or mask.true_count > FEW_MATCHES:
+        return None
+    cells = batch.cells_where(mask)
+    if not cells:
+        return None
+    fields = []
+    for name in names:
+        if name not in cells:  # It is in the overflow.
+            fields += reducer.count_field(name, batch, mask)
+        elif counts := Counter(value[:VALUE_CHARACTERS] for value in cells[name] if value is not None):
+            fields.append(CountedField(name, counts.total(), list(counts), list(counts.values()), has_more=False))
+    return fields

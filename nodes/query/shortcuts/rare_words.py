@@ -1,0 +1,62 @@
+"""Finds a rare word in the joined bytes of many strings, which is several times as fast as testing each string."""
+
+import bisect
+import functools
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from common.query import tree
+from common.query.arrow import memmem, strings
+from common.query.words import required_by
+from nodes.query.evaluation import filters
+from nodes.query.evaluation.filters import Evaluator
+from nodes.query.hooks import shortcut_for, without_shortcuts
+from nodes.query.shortcuts.prefilter import keywords_of
+
+ROWS_PER_HIT = 32  # Testing so many strings takes about as long as handling one hit in Python.
+FREE_HITS = 16  # A word is judged to be frequent only after so many hits, because they often come in bursts.
+UNLOCKED_CALLS = 4  # Later calls keep the interpreter lock: they are short, and getting it back may take milliseconds.
+FEW_KEYWORDS = 4  # Looking for more takes as long as the regular expression that requires one of them.
+
+
+@shortcut_for(filters.containing)
+def containing(word: str, values: pa.Array) -> pa.Array | None:
+    """Whether each string contains a word, with false for null; None if the word is frequent or long."""
+    if not 0 < len(word) < filters.LONG_WORD:
+        return None
+    needle = word.encode()
+    offsets = strings.offsets_of(values)
+    data = values.buffers()[2][: offsets[-1]]
+    start = offsets[0]
+    bits = bytearray(len(values) // 8 + 1)
+    hits = 0
+    while (position := memmem.find(data, needle, start, keeps_lock=hits >= UNLOCKED_CALLS)) >= 0:
+        row = bisect.bisect_right(offsets, position) - 1
+        start = offsets[row + 1]
+        if position + len(needle) <= start:  # Otherwise the hit continues in the next string.
+            bits[row // 8] |= 1 << (row % 8)
+        hits += 1
+        if hits > FREE_HITS + row // ROWS_PER_HIT:
+            return None
+    mask = pa.Array.from_buffers(pa.bool_(), len(values), [None, pa.py_buffer(bits)])
+    return pc.and_(mask, values.is_valid()) if hits and values.null_count else mask  # A null may have bytes, too.
+
+
+@shortcut_for(Evaluator.test_expression)
+def _expression(
+    evaluator: Evaluator, term: tree.Wildcard | tree.WildWord | tree.Regex, values: pa.Array
+) -> pa.Array | None:
+    """Runs an expression only on the strings that have one of its keywords."""
+    keywords = keywords_of(required_by(term))
+    if not (0 < len(keywords) <= FEW_KEYWORDS and strings.is_ascii(values)):  # RE2 is faster than folding Unicode.
+        return None
+    folded = pc.ascii_lower(values)
+    masks = [containing(keyword, folded) for keyword in keywords]
+    if any(mask is None for mask in masks):
+        return None
+    candidates: pa.Array = functools.reduce(pc.or_, masks)
+    if not candidates.true_count:
+        return candidates
+    results = without_shortcuts(Evaluator.test_expression)(evaluator, term, values.filter(candidates))
+    return filters.spread_results(results, candidates)

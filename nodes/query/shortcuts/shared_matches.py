@@ -1,0 +1,110 @@
+"""Tests each row of a file once for all requests with the same condition, such as a page, its chart and its fields.
+
+For each part and condition, a cache has two bitmaps: the rows that were searched, and the matches among them. A request
+waits while another one searches the same part, so requests that arrive together share their work, too.
+
+The rows of a file never change, and a token's topics select whole files. A part that hides a row, after an erasure or a
+cut-off, gets no matches from here. The cache has no value of a message, and only a digest of the condition.
+"""
+
+import contextlib
+import functools
+import hashlib
+import threading
+import weakref
+from collections.abc import Hashable, Iterator
+
+import pyarrow as pa
+
+from common.protocol.search import Search
+from common.query import tree
+from common.query.protocol.search import condition_of, search_cost, stages_of
+from common.query.readability import unreadable_tests
+from nodes.query import hooks
+from nodes.query.evaluation import searching
+from nodes.query.hooks import shortcut_for, without_shortcuts
+from nodes.query.resources.limits import UNLIMITED_COST, ScanLimits
+from nodes.storage.batch import Batch
+from nodes.storage.index import KnownMatches, PartIndex
+
+WAIT_S = 1.0  # After waiting so long for another request, a request searches the part itself.
+
+_locks = weakref.WeakValueDictionary[Hashable, threading.Lock]()
+_locks_lock = threading.Lock()
+
+
+@shortcut_for(searching.meeting_condition)
+def _shared(batch: Batch, search: Search, limits: ScanLimits) -> pa.Array | None:
+    rows = batch.file_rows
+    digest = _digest_of(search, frozenset(hooks.switched_off))
+    if not (digest and rows):
+        return None
+    part = batch.cached_matches()
+    wanted = part.bitmap_of(rows)
+    limits.start_batch(len(batch))
+    with _exclusive((part, digest)):
+        searched, matches = part.recall(digest)
+        if wanted & ~searched:
+            missing = part.bitmap_of(batch.decoded_rows() if _takes_whole_groups(search) else rows) & ~searched
+            lowest_bit = missing & -missing
+            gap = part.rows[lowest_bit.bit_length() - 1 : missing.bit_length()]
+            mask = without_shortcuts(searching.meeting_condition)(batch.of_rows(gap), search, limits)
+            limits.messages = len(batch)  # The stages and the reducer work on the batch, not on the gap.
+            matches |= _bitmap_of(mask) << (gap.start - part.rows.start)
+            part.remember(digest, KnownMatches(searched | part.bitmap_of(gap), matches))
+    return _mask_of((matches & wanted) >> (rows.start - part.rows.start), len(rows))
+
+
+@shortcut_for(searching.may_match)
+def _may_match(search: Search, part: PartIndex) -> bool | None:
+    """Skips a part in which a search has found nothing. Its index is not asked again about a searched part."""
+    digest = _digest_of(search, frozenset(hooks.switched_off))
+    if not digest:
+        return None
+    searched, matches = part.matches.recall(digest)
+    if not searched:
+        return None
+    if matches or searched.bit_count() < len(part.rows):
+        return True
+    # The check for unreadable values needs the rows of a part, unless the facade is to search them again.
+    return bool(stages_of(search) or unreadable_tests(condition_of(search)))
+
+
+@functools.lru_cache(maxsize=256)
+def _digest_of(search: Search, switched_off: frozenset[str]) -> bytes | None:
+    """A digest of the condition before the stages of a search; None if it has none."""
+    condition = condition_of(search)
+    while isinstance(condition, tree.And) and len(condition.operands) == 1:  # A table wraps its condition.
+        [condition] = condition.operands
+    if condition == tree.EVERYTHING:
+        return None
+    return hashlib.sha256(repr((condition, sorted(switched_off))).encode()).digest()
+
+
+def _takes_whole_groups(search: Search) -> bool:
+    """True if the rest of a row group is searched too, so that the next window need not decode it again.
+
+    A costly search must keep to its narrow windows, and stages reuse the columns that were decoded for their batch.
+    """
+    return searching.reads_texts(search) and not stages_of(search) and search_cost(search) <= UNLIMITED_COST
+
+
+@contextlib.contextmanager
+def _exclusive(key: Hashable) -> Iterator[None]:
+    """Wait up to WAIT_S until no other thread is in a block with this key. Overlapping blocks only repeat work."""
+    with _locks_lock:
+        lock = _locks.setdefault(key, threading.Lock())
+    is_held = lock.acquire(timeout=WAIT_S)
+    try:
+        yield
+    finally:
+        if is_held:
+            lock.release()
+
+
+def _bitmap_of(mask: pa.Array) -> int:
+    return (int.from_bytes(mask.buffers()[1], "little") >> int(mask.offset)) & ((1 << len(mask)) - 1)
+
+
+def _mask_of(bitmap: int, length: int) -> pa.Array:
+    return pa.Array.from_buffers(pa.bool_(), length, [None, pa.py_buffer(bitmap.to_bytes(length // 8 + 1, "little"))])

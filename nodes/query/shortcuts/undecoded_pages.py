@@ -1,0 +1,32 @@
+"""Looks for a number in the decompressed pages of a column, and decodes only the row groups that have it.
+
+No index knows the numbers of five digits, because a search also finds them inside longer numbers and ids. Many parts
+therefore have each of them, but few row groups do.
+"""
+
+import pyarrow as pa
+
+from common.query import tree
+from nodes.query.evaluation.filters import LONG_WORD, Evaluator, is_verbatim
+from nodes.query.hooks import shortcut_for
+from nodes.storage.index import TEXT_COLUMN
+
+RARE_NUMBER = 5  # A number of at least so many characters is missing in most row groups.
+
+
+@shortcut_for(Evaluator.rows_to_test)
+def _groups_with_number(evaluator: Evaluator, term: tree.Term, column: str, wanted: pa.Array) -> pa.Array | None:
+    part = evaluator.index
+    if not part:
+        return None
+    if isinstance(term, tree.IsNumber) and term.spellings[0] in term.spellings[-1]:
+        word = term.spellings[0]
+    elif is_verbatim(term) and not part.may_have_colours(column):  # A colour code may divide a number.
+        word = term.text
+    else:
+        return None
+    if not RARE_NUMBER <= len(word) < LONG_WORD:
+        return None
+    if column == TEXT_COLUMN and len(word) == RARE_NUMBER and part.is_full_of_numbers:
+        return None  # Each row group that has the number would be decompressed twice.
+    return evaluator.batch.narrowed(wanted, column, word.encode())

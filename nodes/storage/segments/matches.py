@@ -1,0 +1,49 @@
+"""The cache for which rows of a file a search finds. It holds bitmaps, and no value of a message."""
+
+from typing import NamedTuple
+
+import pyarrow as pa
+
+from nodes.storage.segments.cache import Cache
+
+ENTRY_BYTES = 500  # memory for an entry, besides its bitmaps
+
+_CODEC = pa.Codec("lz4_raw")
+
+
+class KnownMatches(NamedTuple):
+    """The rows that were searched, and the matches among them. Bit `i` stands for row `i` of a part."""
+
+    searched: int = 0
+    matches: int = 0
+
+
+class PartMatches(NamedTuple):
+    """The cached matches in the `rows` of a part, or of a file without an index, by the digest of a search."""
+
+    cache: Cache
+    file: str
+    rows: range
+
+    def recall(self, digest: bytes) -> KnownMatches:
+        packed = self.cache.peek((self.file, self.rows, digest))
+        if packed is None:
+            return KnownMatches()
+        size = self._bitmap_bytes
+        both = _CODEC.decompress(packed, 2 * size, asbytes=True)
+        return KnownMatches(int.from_bytes(both[:size], "little"), int.from_bytes(both[size:], "little"))
+
+    def remember(self, digest: bytes, known: KnownMatches) -> None:
+        both = b"".join(bitmap.to_bytes(self._bitmap_bytes, "little") for bitmap in known)
+        packed = _CODEC.compress(both, asbytes=True)
+        key = self.file, self.rows, digest
+        self.cache.discard(key)
+        self.cache.put(key, packed, len(packed) + ENTRY_BYTES)
+
+    def bitmap_of(self, rows: range) -> int:
+        """The bitmap of some consecutive rows of the file."""
+        return ((1 << len(rows)) - 1) << (rows.start - self.rows.start)
+
+    @property
+    def _bitmap_bytes(self) -> int:
+        return len(self.rows) // 8 + 1
