@@ -101,6 +101,8 @@ def first_of(columns: Sequence[pa.Array], mask: pa.Array) -> pa.Array:
 
 
 def _selected(values: pa.Array, mask: pa.Array) -> pa.Array:
+    if isinstance(values, pa.DictionaryArray) and len(values.dictionary) == 1 and not values.null_count:
+        return values[: mask.true_count]  # All cells are equal, as for the service of a run.
     if values.type == pa.string() and mask == values.is_valid():
         return without_nulls(values, pc.indices_nonzero(mask))
     return values.filter(mask)

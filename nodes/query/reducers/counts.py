@@ -29,7 +29,7 @@ from nodes.query.reducers import aggregates, grouping
 from nodes.query.reducers.base import ParallelReducer
 from nodes.query.resources.limits import ScanLimits
 from nodes.query.resources.spill import Workspace
-from nodes.storage.batch import Batch, columns_named
+from nodes.storage.batch import Batch, spellings_of
 from nodes.storage.index import GRAINS_MS
 
 POINT_BYTES = 12  # One point of a distribution takes this much of a reply.
@@ -112,7 +112,10 @@ class CountReducer(ParallelReducer[Count, BatchSteps], answers=Count):
             return BatchSteps()
         groups = groups_of(batch, request, mask)
         steps = self.count(batch, mask, groups)
-        if not (request.of and (number_columns := columns_named(batch, request.of))):
+        spellings = spellings_of(batch, request.of) if request.of else []
+        # `field_where` spares widening the indices of a dictionary, which `rows_of` would only narrow again.
+        number_columns = [column for name in spellings if (column := batch.field_where(name, None)) is not None]
+        if not number_columns:
             return steps
         numbers = dimensions.first_of(number_columns, mask)
         having = pc.indices_nonzero(numbers.is_valid())

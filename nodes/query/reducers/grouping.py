@@ -15,7 +15,6 @@ from common.query.arrow.columns import plain, without_nulls
 from common.query.functions.base import Groups, State
 from nodes.query.hooks import hook
 from nodes.query.reducers.shards import Shards, drained
-from nodes.query.resources import threads
 from nodes.query.resources.spill import Workspace, release_spilled_pages
 
 GROUPS = 3_000_000  # limit on the groups of one Grouping
@@ -176,14 +175,34 @@ def first_rows(table: pa.Table, order: Order, limit: int) -> pa.Table:
 
     if not limit or not len(table):
         return table[:0]
-    if len(table) > SLICE_ROWS:
-        table = pa.concat_tables(threads.each(first_of, slices_of(table)))
-    return first_of(table)
+    first = table[:0]
+    slice_rows = max(SLICE_ROWS, 4 * limit)
+    for start in range(0, len(table), slice_rows):
+        rows = table.slice(start, slice_rows)
+        # Comparing with the last row so far rules out most rows, and is several times as fast as selecting among them.
+        candidates = _preceding(rows, first[-1:], order) if len(first) == limit else rows
+        first = first_of(pa.concat_tables([first, candidates]))
+    return first
 
 
 def slices_of(table: pa.Table) -> list[pa.Table]:
     """A table in slices for threads."""
     return [table.slice(start, SLICE_ROWS) for start in range(0, len(table), SLICE_ROWS)]
+
+
+def _preceding(rows: pa.Table, bounds: pa.Table, order: Order) -> pa.Table:
+    """The rows that come before the one row of `bounds` in an order."""
+    # The comparison is built from the last sort key to the first: a later key only breaks a tie of an earlier one.
+    is_before = None
+    for name, direction in reversed(order):
+        column, bound = rows[name], bounds[name][0]
+        compare = pc.less if direction == "ascending" else pc.greater
+        precedes = compare(column, bound) if bound.is_valid else column.is_valid()  # Nulls come last.
+        if is_before is not None:
+            is_tie = pc.equal(column, bound) if bound.is_valid else column.is_null()
+            precedes = pc.or_kleene(precedes, pc.and_kleene(is_tie, is_before))
+        is_before = precedes
+    return rows[:0] if is_before is None else rows.filter(is_before)
 
 
 def _grouped_where_absent(

@@ -31,8 +31,8 @@ from nodes.query.resources.limits import ORDINARY_COST, ScanLimits
 from nodes.query.scan.loop import Scan, ScannedBatch
 from nodes.storage.batch import Batch, FieldBatch, JoinedBatch, SparseBatch
 
-MOST_ROWS = 600_000  # A large segment then keeps two threads busy.
-CELL_BYTES = 32  # Each field, dimension or aggregate takes about so much memory for a row.
+MOST_ROWS = 1_100_000  # A large segment usually has fewer.
+CELL_BYTES = 24  # Each field, dimension or aggregate takes about so much memory for a row.
 
 # These are computed for each part separately. In a term, the names would stand for stored fields.
 _DERIVED_NAMES = {LEVEL, *SUBJECTS}

@@ -28,6 +28,7 @@ from nodes.storage.segments.parquet.columns import FIELD
 from nodes.storage.values import Stored
 
 _LEVEL_TYPE = pa.dictionary(pa.int32(), pa.string())  # as the column is read
+_ZEROS = pa.repeat(pa.scalar(0, pa.int32()), 65_536)  # the indices of all constant columns
 
 
 class FileBatch(Batch):
@@ -324,7 +325,7 @@ class FileBatch(Batch):
 
 
 def _repeated(value: str, length: int) -> pa.Array:
-    indices = pa.Array.from_buffers(pa.int32(), length, [None, pa.py_buffer(bytes(4 * length))])
+    indices = _ZEROS[:length] if length <= len(_ZEROS) else pa.repeat(_ZEROS[0], length)
     return pa.DictionaryArray.from_arrays(indices, pa.array([value], pa.string()), safe=False)
 
 

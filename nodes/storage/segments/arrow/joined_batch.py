@@ -122,8 +122,9 @@ class SparseBatch(FieldBatch):
 
     def _read(self, name: str) -> pa.Array:
         def decode() -> pa.Array:
-            field = self._whole.encoded(name)
             required = self._whole.encoded(self._required)
+            is_dense = name != self._required and self.parts[0].index and self.parts[0].index.has_everywhere(name)
+            field = None if is_dense else self._whole.encoded(name)  # A dense field may be constant or cached.
             if field and required and field.accompanies(required):
                 return field.values()
             return pc.take(self._whole.field(name), self._rows)
