@@ -36,6 +36,13 @@ def true_or_null(length: int, mask: pa.Array | None) -> pa.Array:
     return pa.Array.from_buffers(pa.bool_(), length, [bits, bits], offset=mask.offset)
 
 
+def has_one_value(column: pa.Array) -> bool:
+    """True if a dictionary shows that all rows have the same value, as for the service of a run."""
+    if not isinstance(column, pa.DictionaryArray) or column.null_count:
+        return False
+    return len(column.dictionary) == 1 and not column.dictionary.null_count
+
+
 def plain(column: pa.Array) -> pa.Array:
     """A column without dictionary encoding."""
     return column.cast(column.type.value_type) if pa.types.is_dictionary(column.type) else column

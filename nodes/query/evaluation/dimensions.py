@@ -6,7 +6,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.query.arrow import strings
-from common.query.arrow.columns import compact, without_nulls
+from common.query.arrow.columns import compact, has_one_value, without_nulls
 from common.query.dimensions import (
     END,
     ERROR_PARTS,
@@ -101,8 +101,8 @@ def first_of(columns: Sequence[pa.Array], mask: pa.Array) -> pa.Array:
 
 
 def _selected(values: pa.Array, mask: pa.Array) -> pa.Array:
-    if isinstance(values, pa.DictionaryArray) and len(values.dictionary) == 1 and not values.null_count:
-        return values[: mask.true_count]  # All cells are equal, as for the service of a run.
+    if has_one_value(values):
+        return values[: mask.true_count]
     if values.type == pa.string() and mask == values.is_valid():
         return without_nulls(values, pc.indices_nonzero(mask))
     return values.filter(mask)

@@ -236,7 +236,7 @@ class BatchRows(Rows):
         if subject == NOW:
             return self.constant(float(ids.now_ms() if self._now_ms is None else self._now_ms))
         if subject == TIME:
-            return batch.stored.times_where(batch.mask).cast(pa.float64())
+            return batch.stored.times_where(batch.mask).cast(pa.float64(), safe=False)
         if subject == ID:
             return batch.stored.ids_where(batch.mask)
         if not isinstance(subject, str):

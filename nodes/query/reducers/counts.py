@@ -15,7 +15,7 @@ import pyarrow.compute as pc
 
 from common import ids
 from common.protocol.messages import PAGE_BYTES, PAGE_MESSAGES, REPLY_BYTES
-from common.query.arrow.columns import constant
+from common.query.arrow.columns import constant, has_one_value
 from common.query.dimensions import LEVEL, PATTERN
 from common.query.protocol.scans import COUNTED_VALUES, Count, Counted, StepCount
 from common.query.protocol.summaries import SENT_VALUES, FinalSteps, SentCaveats, SentHistogram, SentSummary
@@ -214,6 +214,10 @@ class CountReducer(ParallelReducer[Count, BatchSteps], answers=Count):
         if groups is None:
             return BatchSteps(starts, messages)
 
+        if has_one_value(groups):
+            value = groups.dictionary[0].as_py()
+            return BatchSteps(starts, messages, [{value: count} for count in messages])
+
         length = sum(messages)  # The matches beyond these steps are left to the next reply.
         keys = {"step": pc.run_end_decode(encoded[:length])} if len(starts) > 1 else {}
         states = {"messages": constant(length, value=True)}
@@ -222,7 +226,10 @@ class CountReducer(ParallelReducer[Count, BatchSteps], answers=Count):
         if len(starts) > 1:
             partial = partial.sort_by("step")
             bounds = pc.search_sorted(partial["step"].combine_chunks(), pa.array(starts, pa.int64())).to_pylist()
-        return BatchSteps(starts, messages, partial=partial.select(["group", "messages"]), partial_starts=bounds)
+        partial = partial.select(["group", "messages"])
+        if len(partial) <= FEW_VALUES:
+            return BatchSteps(starts, messages, list(self._sliced(partial, bounds)))
+        return BatchSteps(starts, messages, partial=partial, partial_starts=bounds)
 
     @hook
     def encoded_starts(self, batch: Batch, mask: pa.Array) -> pa.RunEndEncodedArray:

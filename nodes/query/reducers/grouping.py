@@ -11,7 +11,7 @@ from typing import NamedTuple
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from common.query.arrow.columns import plain, without_nulls
+from common.query.arrow.columns import has_one_value, plain, without_nulls
 from common.query.functions.base import Groups, State
 from nodes.query.hooks import hook
 from nodes.query.reducers.shards import Shards, drained
@@ -276,8 +276,7 @@ def _counts(codes: pa.Array, distinct: pa.Array) -> pa.Array:
 
 def _is_constant(column: pa.Array) -> bool:
     """True if a dictionary array has rows, and plainly the same cell in each."""
-    has_one_value = len(column.dictionary) == 1 and not column.null_count
-    return bool(len(column) and (has_one_value or column.null_count == len(column)))
+    return bool(len(column) and (has_one_value(column) or column.null_count == len(column)))
 
 
 def _total(state: pa.Array, kernel: str) -> pa.Array:

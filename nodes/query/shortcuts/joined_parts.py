@@ -11,18 +11,20 @@ turns begin, and so `remembered_parts` can keep the result.
 import itertools
 from collections.abc import Collection, Iterable, Iterator
 from functools import partial
-from typing import Any, NamedTuple, TypeGuard, cast
+from typing import Any, NamedTuple, cast
 
 import pyarrow as pa
 
 from common.batches import batched
 from common.query import tree
+from common.query.arrow.columns import without_unused
 from common.query.dimensions import LEVEL
 from common.query.protocol.search import condition_of, search_cost, stages_of
 from common.query.sources import SUBJECTS
 from common.query.steps import ALL_MS
 from common.query.tree import Builtin, Condition, Subject
 from nodes.query.evaluation import dimensions, searching, sources
+from nodes.query.evaluation.filters import spread_results
 from nodes.query.hooks import hook, once_per_object, shortcut_for
 from nodes.query.reducers.base import Reducer
 from nodes.query.reducers.counts import BatchSteps, CountReducer, groups_of
@@ -103,33 +105,35 @@ def prepare_together(scan: Scan, joined: JoinedBatch, limits: ScanLimits) -> lis
     for part in joined.parts:
         reducer.omissions.add(part, limits.budget)
         reducer.readability.add(part, limits.budget)
-    if _counts_steps(reducer):
-        return [ScannedBatch(steps, []) for steps in _count_by_part(reducer, joined, limits)]
     # The first part stands for the others, because the choice affects only the speed.
     required = _rare_field(scan, joined.parts[0], joined.columns)
-    return [ScannedBatch(reducer.prepare(SparseBatch(joined, required) if required else joined, limits), [])]
+    batch = SparseBatch(joined, required) if required else joined
+    if isinstance(reducer, CountReducer) and reducer.request.step_ms != ALL_MS:
+        mask = searching.matching(batch, reducer.request.search, limits)
+        if isinstance(batch, SparseBatch):
+            mask = spread_results(mask, batch.mask)
+        return [ScannedBatch(steps, []) for steps in _count_by_part(reducer, joined, mask)]
+    return [ScannedBatch(reducer.prepare(batch, limits), [])]
 
 
-def _counts_steps(reducer: Reducer[Any]) -> TypeGuard[CountReducer]:
-    return isinstance(reducer, CountReducer) and reducer.request.step_ms != ALL_MS
-
-
-def _count_by_part(reducer: CountReducer, joined: JoinedBatch, limits: ScanLimits) -> Iterator[BatchSteps]:
-    """Search all parts at once, and count the matches of each. Only within a part do the times ascend."""
-    mask = searching.matching(joined, reducer.request.search, limits)
+def _count_by_part(reducer: CountReducer, joined: JoinedBatch, mask: pa.Array) -> Iterator[BatchSteps]:
+    """Count the matches of each part by step. Only within a part do the times ascend."""
     groups = groups_of(joined, reducer.request, mask) if mask.true_count else None
     first_row = first_match = 0
     for part in joined.parts:
         within = mask.slice(first_row, len(part))
         if within.true_count:
-            yield reducer.count(part, within, groups and groups.slice(first_match, within.true_count))
+            its_groups = groups and groups.slice(first_match, within.true_count)
+            if isinstance(its_groups, pa.DictionaryArray) and len(its_groups.dictionary) <= len(joined.parts):
+                its_groups = without_unused(its_groups)  # A part may have one value, which is counted fastest.
+            yield reducer.count(part, within, its_groups)
         first_row += len(part)
         first_match += within.true_count
 
 
 def _rare_field(scan: Scan, part: Batch, fields: Collection[str]) -> str | None:
     """One of some fields that the search requires, and that most messages of a part lack."""
-    if not part.index or _counts_steps(scan.reducer):
+    if not part.index:
         return None
     required = _required_fields(condition_of(scan.reducer.request.search)).intersection(fields)
     return next((name for name in sorted(required) if 2 * part.index.values(name).messages < len(part)), None)

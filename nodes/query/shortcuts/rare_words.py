@@ -17,6 +17,7 @@ from nodes.query.shortcuts.prefilter import keywords_of
 ROWS_PER_HIT = 32  # Testing so many strings takes about as long as handling one hit in Python.
 FREE_HITS = 16  # A word is judged to be frequent only after so many hits, because they often come in bursts.
 UNLOCKED_CALLS = 4  # Later calls keep the interpreter lock: they are short, and getting it back may take milliseconds.
+FEW_VALUES = 8  # So few strings, as an index leaves them, mostly have a keyword.
 FEW_KEYWORDS = 4  # Looking for more takes as long as the regular expression that requires one of them.
 
 
@@ -48,6 +49,8 @@ def _expression(
     evaluator: Evaluator, term: tree.Wildcard | tree.WildWord | tree.Regex, values: pa.Array
 ) -> pa.Array | None:
     """Runs an expression only on the strings that have one of its keywords."""
+    if len(values) <= FEW_VALUES:
+        return None
     keywords = keywords_of(required_by(term))
     if not (0 < len(keywords) <= FEW_KEYWORDS and strings.is_ascii(values)):  # RE2 is faster than folding Unicode.
         return None

@@ -8,8 +8,11 @@ A window may end inside a part. The part is then remembered in *pieces*, and a l
 it. A page needs the messages themselves, so only the parts that it skips are remembered here.
 """
 
+import functools
 import hashlib
+import itertools
 import time
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 from types import GenericAlias
 from typing import Any, NamedTuple, cast
@@ -36,6 +39,11 @@ from nodes.storage.index import PartIndex
 
 MOST_PIECES = 64  # of one part
 MOST_BYTES = 2_000_000  # A larger result takes about as long to merge as to compute.
+# A result is bulky if it keeps this size and this share when it is compressed. Packing such results slows a scan by a
+# fifth, so the first scan of a question stops remembering after FIRST_BULKY_BYTES of them.
+BULKY_BYTES = 200_000
+BULKY_SHARE = 0.7
+FIRST_BULKY_BYTES = 2_000_000
 LEAST_PRUNING_S = 0.0002  # Skipping a part that quickly is not worth remembering.
 PIECE_BYTES = 500  # memory for a piece, besides its content
 
@@ -73,16 +81,16 @@ class _UnpackedParts:
 
 @shortcut_for(Scan.may_match)
 def _may_match(scan: Scan, part: PartIndex) -> bool | None:
-    if not (question := _question_of(scan.reducer)):
+    if not (scan.reducer.request.search and (question := _question_of(scan.reducer))):
         return None
-    known = part.recall(question)
+    known = part.recall(question) if _was_asked_before(scan.reducer) else None
     if known is _SKIPPED:
         return False
     began_s = time.perf_counter()
     if known or without_shortcuts(Scan.may_match)(scan, part):
         return True
-    is_checked = False not in (scan.reducer.readability.holds, scan.reducer.omissions.holds)
-    if is_checked and time.perf_counter() - began_s >= LEAST_PRUNING_S:
+    was_slow = time.perf_counter() - began_s >= LEAST_PRUNING_S
+    if was_slow and False not in (scan.reducer.readability.holds, scan.reducer.omissions.holds):
         part.remember(question, _SKIPPED, 0)
     return False
 
@@ -90,6 +98,8 @@ def _may_match(scan: Scan, part: PartIndex) -> bool | None:
 @shortcut_for(Scan.is_summarised)
 def _has_whole_part(scan: Scan, part: PartIndex) -> bool | None:
     """True if a whole part is cached. A window unpacks all such parts at once, so their total size is limited."""
+    if not _was_asked_before(scan.reducer):
+        return None
     request = scan.reducer.request
     if isinstance(request, Count) and request.of:  # The numbers of so long a window would only fit a reply as a sketch.
         return None
@@ -122,7 +132,7 @@ def _prepare(scan: Scan, batch: Batch, limits: ScanLimits) -> list[ScannedBatch]
         if not gap:
             return []
         [computed] = without_shortcuts(Scan.prepare)(scan, batch.of_rows(gap), limits)
-        _add_piece(part, question, gap, computed, _doubts_of(scan.reducer))
+        _add_piece(part, question, gap, computed, scan.reducer)
         return [computed]
 
     prepared = []
@@ -197,6 +207,23 @@ def _question_of(reducer: Reducer[Any]) -> bytes | None:
 
 
 @once_per_object
+def _was_asked_before(reducer: Reducer[Any]) -> bool:
+    """False for the first scan of a question, which then plans its windows without a look-up for each part."""
+    return next(_scan_counter(_question_of(reducer))) > 0
+
+
+@functools.lru_cache(maxsize=4_096)
+def _scan_counter(_question: bytes | None) -> Iterator[int]:
+    return itertools.count()
+
+
+@once_per_object
+def _bulky_results(_reducer: Reducer[Any]) -> list[int]:
+    """The sizes of the results of a scan that are large and hardly compress, as lists of ids do."""
+    return []
+
+
+@once_per_object
 def _unpacked_in(_turn: ScanLimits) -> _UnpackedParts:
     return _UnpackedParts()
 
@@ -206,12 +233,15 @@ def _pieces_of(part: PartIndex, question: bytes) -> tuple[_Piece, ...]:
     return known.pieces if isinstance(known, _Pieces) else ()
 
 
-def _add_piece(part: PartIndex, question: bytes, rows: range, scanned: ScannedBatch, doubts: _Doubts) -> None:
+def _add_piece(part: PartIndex, question: bytes, rows: range, scanned: ScannedBatch, reducer: Reducer[Any]) -> None:
     """Remember a result, unless it overlaps an earlier one, as the moving edge of a range does."""
     if any(piece.rows.start < rows.stop and rows.start < piece.rows.stop for piece in _pieces_of(part, question)):
         return
-    if result := _packed(scanned, MOST_BYTES):
-        _store_piece(part, question, _Piece(rows, result, doubts))
+    bulky_sizes = _bulky_results(reducer)
+    if sum(bulky_sizes) < FIRST_BULKY_BYTES and (result := _packed(scanned, MOST_BYTES)):
+        _store_piece(part, question, _Piece(rows, result, _doubts_of(reducer)))
+        if len(result.content) > max(BULKY_BYTES, BULKY_SHARE * result.full_bytes) and not _was_asked_before(reducer):
+            bulky_sizes.append(len(result.content))
 
 
 def _store_piece(part: PartIndex, question: bytes, new: _Piece) -> None:

@@ -40,10 +40,14 @@ def _shared(batch: Batch, search: Search, limits: ScanLimits) -> pa.Array | None
     if not (digest and rows):
         return None
     part = batch.cached_matches()
-    wanted = part.bitmap_of(rows)
     limits.start_batch(len(batch))
     with _exclusive((part, digest)):
         searched, matches = part.recall(digest)
+        if not searched and rows == part.rows:
+            mask = without_shortcuts(searching.meeting_condition)(batch, search, limits)
+            part.remember_all(digest, mask)
+            return mask
+        wanted = part.bitmap_of(rows)
         if wanted & ~searched:
             missing = part.bitmap_of(batch.decoded_rows() if _takes_whole_groups(search) else rows) & ~searched
             lowest_bit = missing & -missing

@@ -45,8 +45,7 @@ class Cache:
 
     def peek(self, key: Hashable) -> Any:
         """The value of a key; None if it is not cached."""
-        with self._lock:
-            return self._values.get(key, (None,))[0]
+        return self._values.get(key, (None,))[0]  # A single look-up needs no lock.
 
     def get(self, key: Hashable, load: Callable[[], tuple[T, int]]) -> T:
         """The value of a key; `load` returns a missing one with its size in bytes."""

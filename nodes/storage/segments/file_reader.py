@@ -340,10 +340,12 @@ class FileReader(Reader):
         return self.cached_column((self.segment.name, name, *groups), decode)
 
     def cached_column(self, key: tuple[object, ...], decode: Callable[[], pa.Array]) -> pa.Array:
-        """A dictionary array with the narrowest type of indices. It is cached while the files in its key exist."""
+        """Cache an array while the files in its key exist. A dictionary gets the narrowest type of indices."""
 
         def load() -> tuple[pa.Array, int]:
-            array = narrowed(decode())
+            array = decode()
+            if isinstance(array, pa.DictionaryArray):
+                array = narrowed(array)
             return array, array.get_total_buffer_size() + 2 * OBJECT_BYTES
 
         return self._segments.columns.get(key, load)

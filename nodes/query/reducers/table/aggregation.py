@@ -221,7 +221,7 @@ class Aggregation:
             else:
                 cells = rows.read(dimension.value.source)
             if dimension in self._timed:
-                cells = self._starts_of(cells.cast(pa.int64()), rows).cast(pa.float64()).dictionary_encode()
+                cells = _encoded_steps(self._starts_of(cells.cast(pa.int64(), safe=False), rows))
             keys.append(cells)
         no_key = pa.nulls(len(rows), pa.dictionary(pa.int8(), pa.int8()))
         return dict(zip(self.keys, keys or [no_key], strict=True))
@@ -345,6 +345,14 @@ def _values_of(output: _Output, rows: BatchRows, wanted: pa.Array | None) -> pa.
     with rows.reporting_only(wanted):
         cells = rows.evaluate(value, output.aggregate.name, as_number=output.function.reads_numbers)
     return columns.only(cells, wanted)
+
+
+def _encoded_steps(starts: pa.Array) -> pa.Array:
+    """The starts of steps as a dictionary array of cells. Equal ones are mostly neighbours, so few are hashed."""
+    runs = pc.run_end_encode(starts)
+    steps = runs.values.cast(pa.float64()).dictionary_encode()
+    indices = pc.run_end_decode(pa.RunEndEncodedArray.from_arrays(runs.run_ends, steps.indices))
+    return pa.DictionaryArray.from_arrays(indices, steps.dictionary, safe=False)
 
 
 def _where_present(keys: State, values: pa.Array) -> tuple[State, pa.Array]:

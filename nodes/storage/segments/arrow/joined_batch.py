@@ -77,7 +77,7 @@ class JoinedBatch(FieldBatch):
         return self._encoded[name]
 
     def cached(self, key: Hashable, decode: Callable[[], pa.Array]) -> pa.Array:
-        """Cache a dictionary array until any of the files is removed."""
+        """Cache an array until any of the files is removed."""
         files = (part.reader.segment.name for part in self.parts)
         rows = tuple(part.file_rows for part in self.parts)
         return self.parts[0].reader.cached_column((*files, rows, key), decode)
@@ -117,6 +117,16 @@ class SparseBatch(FieldBatch):
     def __len__(self) -> int:
         return len(self._fields[self._required])
 
+    @cached_property
+    def mask(self) -> pa.Array:
+        """Whether it has each message of the whole batch."""
+
+        def decode() -> pa.Array:
+            field = self._whole.encoded(self._required)
+            return field.presence() if field else pc.is_valid(self._whole.field(self._required))
+
+        return self._whole.cached(("rows", "with", self._required), decode)
+
     def by_part(self, derive: Callable[[Batch], pa.Array]) -> pa.Array:
         return super().by_part(derive).take(self._rows)
 
@@ -133,6 +143,4 @@ class SparseBatch(FieldBatch):
 
     @cached_property
     def _rows(self) -> pa.Array:
-        """The indices of its messages in the whole batch."""
-        field = self._whole.encoded(self._required)
-        return pc.indices_nonzero(field.presence() if field else pc.is_valid(self._whole.field(self._required)))
+        return pc.indices_nonzero(self.mask)
