@@ -35,6 +35,7 @@ from nodes.storage.batch import Batch, FieldBatch, JoinedBatch, SparseBatch
 
 MOST_ROWS = 1_100_000  # A large segment usually has fewer.
 CELL_BYTES = 24  # Each field, dimension or aggregate takes about so much memory for a row.
+LEAST_COLUMNS = 4  # With up to so many, all scans join the same parts, and so share the cached fields.
 
 # These are computed for each part separately. In a term, the names would stand for stored fields.
 _DERIVED_NAMES = {LEVEL, *SUBJECTS}
@@ -79,7 +80,7 @@ def _join(scan: Scan, batches: list[Batch]) -> list[Batch] | None:
     units: list[Batch] = []
     for (set_id, fields), alike in itertools.groupby(batches, join_key):
         if set_id and fields:
-            bundles = batched(alike, len, max_bytes=plan.most_rows, max_items=JoinedBatch.MOST_PARTS)
+            bundles = batched(alike, JoinedBatch.weight_of, max_bytes=plan.most_rows, max_items=JoinedBatch.MOST_PARTS)
             units += [JoinedBatch(parts, fields) for parts in bundles]
         else:  # Even a single part gains by leaving out messages.
             units += [JoinedBatch([part], fields) if _rare_field(scan, part, fields) else part for part in alike]
@@ -165,7 +166,7 @@ def _plan_for(reducer: Reducer[Any]) -> _JoinPlan | None:
     fields = [name for name in subjects if isinstance(name, str) and dimensions.is_stored_name(name)]
     if not fields or len(fields) < len(subjects):
         return None
-    row_bytes = CELL_BYTES * max(inputs.columns, len(fields))
+    row_bytes = CELL_BYTES * max(inputs.columns, len(fields), LEAST_COLUMNS)
     return _JoinPlan(fields, min(MOST_ROWS, reducer.limits.memory.merged_bytes // row_bytes))
 
 

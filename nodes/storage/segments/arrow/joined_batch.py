@@ -18,6 +18,8 @@ from nodes.storage.segments.batch import Batch
 from nodes.storage.segments.parquet.columns import FIELD
 from nodes.storage.segments.parquet.dictionaries import EncodedField
 
+LONG_ROW_BYTES = 400
+
 
 class FieldBatch(Batch):
     """A batch that has only some fields and the levels."""
@@ -66,6 +68,12 @@ class JoinedBatch(FieldBatch):
 
     def __len__(self) -> int:
         return self._length
+
+    @staticmethod
+    def weight_of(part: Batch) -> int:
+        """The rows of a part. A long row counts as several, because the wanted fields may be most of it."""
+        row_bytes = cast("FileBatch", part).reader.row_bytes()
+        return len(part) * max(row_bytes, LONG_ROW_BYTES) // LONG_ROW_BYTES
 
     def encoded(self, name: str) -> EncodedField | None:
         """A field as it is stored; None if Arrow must read it."""

@@ -68,6 +68,18 @@ async def test_a_range_that_has_moved_on_costs_only_its_edge_and_the_new_file(as
     assert sorted(searched) == [3, 4]
 
 
+async def test_bulky_results_are_remembered_once_their_question_is_asked_again(searched, monkeypatch):
+    for name, value in {"BULKY_BYTES": 0, "BULKY_SHARE": 0, "FIRST_BULKY_BYTES": 1}.items():
+        monkeypatch.setattr(f"nodes.query.shortcuts.remembered_parts.{name}", value)
+    node = await node_with(FILES)
+    for searched_parts in (3, 2, 0):
+        searched.clear()
+        table = await node.table("disk | stats distinct(user) as bulky")
+
+        assert list(table.rows()) == [[12]]
+        assert len(searched) == searched_parts
+
+
 @pytest.mark.slow
 async def test_a_widened_range_adds_only_the_rest_of_a_part(searched):
     node = await node_with(FILES[:1])
