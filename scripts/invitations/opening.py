@@ -135,7 +135,7 @@ class HostOpening:
                 name = network.choose_host(may_ask=may_ask)
         name = network.checked_host(name)
         if name != current and (self._host.has_peers() or not is_local):
-            raise SetupError(f"this host has the address {current}; to change it, see docs/operate/change-hosts.md")
+            raise SetupError(f"this host has the address {current}; to change it, see docs/operate/hosts.md")
         return hostport.join(name, port)
 
     def _check_map(self, name: str, *, moves_map: bool) -> None:

@@ -26,7 +26,7 @@ from scripts.shared.host import UNIT, LocalHost
 
 KEPT_POSITIONS = 7  # A restore from a copied backup, or from another host's backup, may need older positions.
 CATCH_UP_S = 600
-MANUAL = "docs/operate/restore.md"
+MANUAL = "docs/operate/backup.md"
 
 
 class SavedPositions(NamedTuple):

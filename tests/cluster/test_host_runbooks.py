@@ -22,7 +22,7 @@ from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.needs("ip", "nft", "root")
 
-PAGES = ("operate/hosts.md", "operate/change-hosts.md", "reference/clusters.md")
+PAGES = ("operate/hosts.md", "reference/clusters.md")
 MANUAL = "".join((ROOT / "docs" / page).read_text() for page in PAGES)
 EXAMPLES = ROOT / "docs" / "examples"
 LOAD = LoadProfile(writers=1, write_every_s=0.1, read_pause_s=2.0, look_pause_s=0.5, curl=False)

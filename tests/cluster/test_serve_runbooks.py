@@ -102,7 +102,7 @@ def test_three_hosts_are_backed_up_sealed_repaired_and_restored(hosts):
     copy = "sqlite3 'file:disk/journal-5002.sqlite?mode=ro' \"VACUUM INTO 'backups/threefold/journal.sqlite'\""
     follow(hosts, 2, "mkdir -p backups/threefold", copy)
     assert "restored 2 messages" in hosts.run(2, "threefold restore backups/threefold --data drill")
-    assert "backed up 2 messages" in follow(hosts, 1, steps("backup", "# Back up the log")[0])
+    assert "backed up 2 messages" in follow(hosts, 1, steps("backup", "## Back up the log")[0])
     forgotten = hosts.attempt(1, "threefold status")
     assert 1 == forgotten.returncode
     assert f"--data {hosts.home(1) / 'disk'}" in forgotten.stderr
@@ -117,7 +117,7 @@ def test_three_hosts_are_backed_up_sealed_repaired_and_restored(hosts):
     hosts.repeat(1, *steps("older-releases", "## Turn on sealing", "reference"))
     assert manifest_of(hosts.home(2) / "disk" / "journal-5002.sqlite").segments
 
-    wipe, start, verify = steps("change-hosts", "## Replace a disk")
+    wipe, start, verify = steps("hosts", "### Replace a disk")
     hosts.running[3].kill()
     assert "removed 0 files" not in follow(hosts, 3, wipe)
     hosts.start(3, start)
@@ -130,8 +130,8 @@ def test_three_hosts_are_backed_up_sealed_repaired_and_restored(hosts):
     eventually(lambda: call(first, "DELETE", f"/v1/messages/{secret}")[0] == 204)
     wait_until_in_sync(*hosts.facades(*everyone))  # the erasure is read from the first host's journal
     hosts.kill_all()
-    restore = steps("restore", "# Restore a backup")[0]
-    (wipe,) = steps("restore", "## Restore a cluster of several hosts")
+    restore = steps("backup", "## Restore")[0]
+    (wipe,) = steps("backup", "### Restore a cluster of several hosts")
     forgotten = hosts.attempt(1, wipe.replace(DATA, ""))
     assert 1 == forgotten.returncode
     assert f"--data {hosts.home(1) / 'disk'}" in forgotten.stderr
@@ -162,7 +162,7 @@ def test_a_host_starts_on_a_full_disk_and_frees_space(hosts, disk):
     eventually(restarts_full, timeout_s=LONGEST_S)
     assert 200 == call(address, "GET", f"/v1/messages/{old[0]}")[0]
     assert 204 == call(address, "DELETE", f"/v1/messages/{old[-1]}")[0]
-    hosts.repeat(1, *steps("full-disk", "# Free a full disk"))
+    hosts.repeat(1, *steps("retention", "## A full disk"))
     assert 0 == hosts.running[1].stop()
     fill(disk)
 
@@ -233,7 +233,7 @@ def test_a_host_is_upgraded_on_a_full_disk(hosts, disk, tmp_path):
     assert ["kept"] == hosts.read(1)
     eventually(lambda: says_disk_full(address))
     eventually(lambda: "disk full" in post(address, "refused")[1]["detail"])  # the deadline may cut an attempt short
-    assert "backed up 1 messages" in follow(hosts, 1, steps("backup", "# Back up the log")[0])
+    assert "backed up 1 messages" in follow(hosts, 1, steps("backup", "## Back up the log")[0])
     (disk / "other").unlink()
     hosts.post(1, "later")
     assert ["kept", "later"] == hosts.read(1)

@@ -44,16 +44,10 @@ Below, words in capitals and `x` stand for what you fill in, and `…` means tha
 _FORMATS_HEAD = """# Built-in formats
 
 Each format applies where you [name it](../use/formats.md#built-in-formats). `threefold formats haproxy` shows one with
-examples of its fields. In this list:
-
-- *By itself*: it recognises its lines in any source, by text that no other program writes.
-- *Detected as*: with [`detect_formats`](line-formats.md#detection), it reads a service, file or image with such a name.
-- *Needs `base`*: to change it, your table needs that key, as in `base = "celery"`.
+examples of its fields, and the names of the services, files and images for which it is
+[detected](line-formats.md#detection). To change a format with a †, your table needs `base`, as in `base = "celery"`.
 
 `make docs` generates this page from the code; do not edit it.
-
-## Formats
-
 """
 # For these keys, `threefold serve` does not use the default of the schema.
 _CHOSEN_BY_SERVE = {
@@ -81,19 +75,22 @@ def language():
 
 def formats():
     """The document: each built-in format, and where it applies."""
-    return _FORMATS_HEAD + "".join(_format(name, description) for name, description in builtins(detects=True).items())
-
-
-def _format(name, description):
-    facts = []
-    if description.mark or description.members:
-        facts.append("by itself with `detect_formats`" if is_new_mark(name) else "by itself")
-    if description.names:
-        facts.append("detected as " + ", ".join(f"`{glob}`" for glob in description.names))
-    if description.needs_detection:
-        facts.append("needs `base`")
-    how = "; ".join(facts) or "only where you name it"
-    return _wrapped(f"- **`{name}`**: {description.summary}. {how[0].upper()}{how[1:]}.")
+    always, by_lines, by_name = [], [], []
+    for name, description in builtins(detects=True).items():
+        needs_base = "†" if description.needs_detection else ""
+        entry = _wrapped(f"- **`{name}`**{needs_base}: {description.summary}.")
+        if not (description.mark or description.members):
+            by_name.append(entry)
+        elif is_new_mark(name):
+            by_lines.append(entry)
+        else:
+            always.append(entry)
+    sections = {
+        "Recognised in any source": always,
+        "Recognised in any source with `detect_formats`": by_lines,
+        "Recognised by the source's name with `detect_formats`": by_name,
+    }
+    return _FORMATS_HEAD + "".join(f"\n## {title}\n\n{''.join(entries)}" for title, entries in sections.items())
 
 
 def bookkeeping_copies():
