@@ -8,6 +8,7 @@ RATE_S = 1.0  # least time over which the rate of arrivals is measured
 FAST_RATE = 2_000  # records a second; at a higher rate the evaluator leaves the processor to the writers
 TRICKLE_RATE = 200  # records a second; below it, a round costs more than its records
 TRICKLE_POLLS = 3  # So many consecutive polls must find new records in a trickle.
+LASTING_S = 1.0  # One poll is enough after a short gap in a trickle that has lasted this long.
 TRICKLE_S = 15.0  # A trickle is assumed to go on for this long after a poll.
 
 
@@ -51,11 +52,17 @@ class Arrivals:
         reply = await self._client.ask(request, Tailed)
         has_changed = (reply.journal, reply.next) != self._end or reply.more
         self.is_idle = self._has_paused or not has_changed
+        may_resume = self._has_paused and loop_time() - self._polled_s > LASTING_S
         self._has_paused = False
         self._end = reply.journal, reply.next
         self.count += max(reply.next - after, 0) if reply.journal == journal else bool(journal)
         self._polled_s = loop_time()
         rate = self._meter.per_second(self._polled_s, self.count)
         self.is_fast = rate > FAST_RATE
-        self._trickle_polls = 0 if self.is_idle or rate > TRICKLE_RATE else self._trickle_polls + 1
+        if may_resume:
+            self._trickle_polls = TRICKLE_POLLS - 1
+        elif self.is_idle or rate > TRICKLE_RATE:
+            self._trickle_polls = 0
+        else:
+            self._trickle_polls += 1
         return has_changed
