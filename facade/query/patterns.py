@@ -15,7 +15,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import NamedTuple
 
-from msgspec import UNSET, UnsetType
+from msgspec import UNSET, UnsetType, structs
 
 from common import ids
 from common.errors import QueryError, RequestError
@@ -166,6 +166,26 @@ class _FormMerger(Merger[Classified]):
 
     def is_done(self) -> bool:
         return _is_full(len(self.tallies), self._characters)
+
+
+class _FirstTimeMerger(Merger[Classified]):
+    """The time of the first message of each form. It stops at a node of 0.7.0, whose undated replies have no times."""
+
+    def __init__(self, paced: Paced) -> None:
+        self.first_ms: dict[str, int] = {}
+        self.lacks_times = False
+        self._paced = paced
+        self._characters = 0  # of all forms together
+
+    def add(self, reply: Classified) -> None:
+        for counted in self._paced(reply.forms):
+            if counted.form not in self.first_ms:
+                self._characters += len(counted.form)
+            self.first_ms[counted.form] = min(counted.first_ms, self.first_ms.get(counted.form, ids.HIGHEST_MS))
+            self.lacks_times |= not (counted.first_ms or counted.last_id)
+
+    def is_done(self) -> bool:
+        return self.lacks_times or _is_full(len(self.first_ms), self._characters)
 
 
 class _HistoryMerger(Merger[Classified]):
@@ -396,23 +416,29 @@ class PatternSearch:
 
     def _first_times(self, listed_templates: Iterable[str], history: Classify) -> dict[str, int]:
         """The time of the first message in the history that fits each of some templates, if there is one."""
-        scan = DividedScan(self._client, history, Classified, self._timing)
-        merger = _FormMerger(self._paced)
-        if cursor := scan.merge(merger, HISTORY_S, self._must_end, self._clock, drains=False):
+        # Without trends, nodes answer for kinds from their indexes alone.
+        ends_s = self._clock() + HISTORY_S
+        for request in (structs.replace(history, dated=not history.kinds), history):
+            scan = DividedScan(self._client, request, Classified, self._timing)
+            merger = _FirstTimeMerger(self._paced)
+            cursor = scan.merge(merger, ends_s - self._clock(), self._must_end, self._clock, drains=False)
+            if not merger.lacks_times:
+                break
+        if cursor:
             self._notes.append(
                 f"Some patterns may be older: the messages before {ids.time_text(cursor)} were not examined; "
                 "narrow the query."
             )
-        earlier = merger.tallies
+        earlier = merger.first_ms
         oldest_first = defaultdict[str, list[str]](list)
-        for form in self._paced(sorted(earlier, key=lambda form: earlier[form].first_ms)):
+        for form in self._paced(sorted(earlier, key=earlier.__getitem__)):
             oldest_first[listing.family_of(form)].append(form)
         first_ms = {}
         for template in self._paced(listed_templates):
             similar = oldest_first[listing.family_of(template)] if listing.is_template(template) else [template]
             first = listing.first_of(template, filter(earlier.__contains__, self._paced(similar)))
             if first is not None:
-                first_ms[template] = earlier[first].first_ms
+                first_ms[template] = earlier[first]
         return first_ms
 
     def _services(

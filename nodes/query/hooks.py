@@ -34,15 +34,17 @@ ORDER = (
     "cubes",  # before `listed_values` and `ranking`
     "listed_values",
     "ranking",
+    "kind_cells",  # before `remembered_parts`
     "joined_parts",  # before `remembered_parts`
     "remembered_parts",
     "shared_matches",  # before `pruning`
     "pruning",
+    "stored_kinds",  # before `extract_shapes`
+    "extract_shapes",
     # The others share no hook.
     "bounds",
     "cutting",
     "error_shapes",
-    "extract_shapes",
     "few_matches",
     "few_records",
     "hourly_sums",
@@ -52,6 +54,7 @@ ORDER = (
     "rare_words",
     "readability",
     "required_words",
+    "series_lists",
     "stored_shapes",
     "unique_keys",
     "undecoded_pages",

@@ -29,6 +29,7 @@ from nodes.agreement import Agreement
 from nodes.cluster_id import IdKeeper
 from nodes.metrics import NodeMetrics
 from nodes.query.resources import threads
+from nodes.query.shortcuts import kinds
 from nodes.replication import transfer
 from nodes.replication.anti_entropy import AntiEntropy
 from nodes.replication.core.effects import Settings
@@ -270,7 +271,7 @@ def _open_journal(
         options.address,
         on_commit=metrics.commit_s.observe,
         retention=Retention(storage.retention_days, storage.retention_gb),
-        sizes=SegmentLimits.for_segments_of(storage.segment_records),
+        sizes=SegmentLimits.for_segments_of(storage.segment_records)._replace(kinds=kinds.INDEXER),
         memory=memory.shares(settings),
         remote=bucket,
         keeps_reserve=True,

@@ -2,7 +2,7 @@
 
 import hashlib
 import zlib
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple, get_type_hints
 
@@ -17,6 +17,7 @@ ABOVE_ALL = "g"  # greater than every id, because ids are hexadecimal
 EVERY_TOPIC = ("*",)  # as the topics of a read: all, also internal ones. No frame can have it.
 BEFORE_ARRIVALS = -(2**63)  # less than every arrival number; messages that come from the archive have negative ones
 AFTER_ARRIVALS = 2**63 - 1  # greater than every arrival number
+KIND_RULES = 1  # the version of the rules and the layout of stored kinds; `test_kind_rules.py` says when it must rise
 KEY_S = 86_400  # lifetime of an idempotency key: a day, as long as clients are likely to retry
 # Two messages with one key are one only if they arrived within this time, whenever a journal receives them. It is a
 # little less than the lifetime, because the clocks of facades differ.
@@ -175,6 +176,18 @@ class IdRange(NamedTuple):
 ALL_IDS = IdRange("", ABOVE_ALL)
 
 
+class KindIndexer(NamedTuple):
+    """Adds the stored kinds to indexes. The query engine supplies it, because storage cannot derive a kind.
+
+    Attributes:
+        build: takes a part as a `Batch`, and a function to call between its steps. It returns sections by name.
+        least_rows: the fewest records of a file that gets them.
+    """
+
+    build: Callable[[Any, Callable[[], None]], dict[str, bytes]]
+    least_rows: int
+
+
 class SegmentLimits(NamedTuple):
     """The sizes of blocks, segments and row groups.
 
@@ -193,6 +206,7 @@ class SegmentLimits(NamedTuple):
         indexed_rows: the fewest records of a file that gets a search index. Fewer are scanned as quickly.
         unpacked_erasures: the number of erasures at which a journal begins to pack them.
         page_erasures: limit on the erasures of a page, which one transaction writes and a look-up decodes.
+        kinds: without it, no file gets stored kinds.
     """
 
     segment_rows: int = 65_536
@@ -208,6 +222,11 @@ class SegmentLimits(NamedTuple):
     indexed_rows: int = 200
     unpacked_erasures: int = 10_000
     page_erasures: int = 500
+    kinds: KindIndexer | None = None
+
+    def kind_indexer(self, rows: int) -> KindIndexer | None:
+        """The indexer for a file with so many records, if it gets stored kinds."""
+        return self.kinds if self.kinds and rows >= min(self.kinds.least_rows, self.segment_rows // 2) else None
 
     @property
     def run_group_rows(self) -> int:

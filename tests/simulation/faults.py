@@ -5,6 +5,7 @@ from collections import Counter
 from dataclasses import asdict, dataclass, field, replace
 from functools import partial
 
+from nodes.query.shortcuts import kinds
 from nodes.replication.core.effects import Settings
 from nodes.storage.archive.archiver import ArchiveLimits
 from tests.chaos.checker import WriteOutcome, check
@@ -317,6 +318,7 @@ def run(seed, *, light=False, has_topics=False, lasting_cut=False):
     quarter of both have segments so small that they are merged into large ones, with a run for each service. With
     `has_topics`, all clients use three topics, and half of the archives upload so seldom that quiet topics wait in the
     spool. With `lasting_cut`, the nodes certainly restart during a cut that lasts; else in a quarter of the runs.
+    In a fifth of the seeds, segments have stored kinds.
     """
     result, chance = Result(seed), World(seed).random
     limits = None
@@ -342,6 +344,8 @@ def run(seed, *, light=False, has_topics=False, lasting_cut=False):
         simulation.debug_gb = chance.choice(DEBUG_GB)
     if seed % 4 == 0:
         simulation.sizes = simulation.sizes._replace(segment_rows=FEW_ROWS, group_rows=6, step_rows=10)
+    if seed % 5 == 0:
+        simulation.sizes = simulation.sizes._replace(kinds=kinds.INDEXER)
     if limits:
         with spools.sized(seed):
             _run_with_archive(run, result, chance, light=light)

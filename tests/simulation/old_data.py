@@ -15,7 +15,8 @@ from common.protocol.content import Message
 from common.protocol.messages import Append, Appended, Erase, Erased, Page, Read
 from common.protocol.packed import topic_counts_of
 from common.protocol.search import Search
-from common.query.protocol.scans import Count, Counted
+from common.query.protocol.scans import Classified, Classify, Count, Counted
+from common.query.steps import ALL_MS
 from common.topics import includes, key_prefix
 from facade.query.client.scans import rest_of
 from nodes.storage.values import HOUR_MS
@@ -298,6 +299,13 @@ class OldData:
             counts.update({begin_ms: messages for begin_ms, messages, _ in reply.steps})
         kind = "a scan" if request.needs_scan else "a count"
         self._answers.append(Answer(kind, began_s, self.world.now_s, first_ms, end_ms, counts, word, step_ms, topics))
+        if self.simulation.sizes.kinds:
+            began_s = self.world.now_s
+            request = Classify(after=after, before=request.before, search=request.search, topics=topics, kinds=True)
+            replies = await _scan(facade, replace(request, dated=False), Classified)
+            total = Counter({0: sum(form.messages for reply in replies for form in reply.forms)})
+            ended_s = self.world.now_s
+            self._answers.append(Answer("kinds", began_s, ended_s, first_ms, end_ms, total, word, ALL_MS, topics))
 
     # Verdict
 
@@ -374,7 +382,7 @@ class OldData:
         if any(kind == "read_all" for kind, *_ in self.failed):
             yield "history cannot be read at rest"
             return
-        pages, *counts = self._answers[-3:]
+        pages, *counts = [answer for answer in self._answers if answer.kind != "kinds"][-3:]
         if all(at_s < pages.began_s - 1 for at_s, *_ in self.history.cutoffs):
             old = Counter({text: final[text] for text, line in self.lines.items() if line.time_ms < OLD_MS})
             hours = Counter(self.lines[text].time_ms // HOUR_MS * HOUR_MS for text in old.elements())

@@ -2,11 +2,13 @@
 
 Two small tables select candidates, each with a threshold that its durations usually stay below. The lines above the
 threshold form a series, which is tested for a rise like any other. So an hour that is slow every night is not reported.
+
+Each table covers all sources of durations, so a period is read once for the candidates, and once for their series.
 """
 
 import itertools
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from statistics import median_low
 from typing import NamedTuple
@@ -20,7 +22,7 @@ from common.analysis.changes.statistics import MIN_PARTS
 from common.analysis.changes.terms import query_of
 from common.query.dimensions import RECORD_KIND
 from common.query.kinds import keys
-from common.query.syntax.conditions import QUERY_CHARACTERS
+from common.query.syntax.conditions import QUERY_CHARACTERS, TERMS
 
 MAX_CANDIDATES = 10  # for each field
 MAX_CANDIDATES_PER_SERVICE = 5
@@ -29,6 +31,8 @@ MIN_LINES = 3  # in a step whose mean can be a peak
 MIN_FACTOR = 2  # The limit is this multiple of the usual peak.
 NOTICEABLE_S = 0.1
 HUNG_FACTOR = 10  # If a line exceeds the limit this far, two lines above it are a finding.
+MAX_STEP_ROWS = 2 * MAX_GROUPS  # the steps of all kinds in one period
+CANDIDATES_AT_ONCE = TERMS // 8  # Each takes up to six terms of a query.
 
 _DIMENSIONS = f"@service, {RECORD_KIND}"
 
@@ -41,30 +45,52 @@ class _DurationStats(NamedTuple):
     worst: float
 
 
+class _StepDurations(NamedTuple):
+    """The durations of a kind in one step."""
+
+    lines: int
+    oldest_ms: int
+    average: float
+    worst: float
+
+
+_ServiceKind = tuple[str | None, str]
+_StatsByKind = dict[_ServiceKind, list[_DurationStats]]
+
+
+class _SlowCandidate(NamedTuple):
+    """A kind that may have become slower. `slow` gets its lines above the limit."""
+
+    kind: _ServiceKind
+    measure: DurationSource
+    slowdown: Slowdown
+    slow: LineSeries
+
+
 def slowdowns(reader: LogReader, totals: Iterable[LineSeries], timeline: Timeline) -> RequestGenerator[list[Deviation]]:
     """Find the kinds of lines whose durations have grown. `totals` has one series of all lines for each service."""
-    findings: dict[tuple[str | None, str | None], Deviation] = {}
     measures = yield from find_duration_sources(reader, totals, timeline.range)
-    for measure, services in measures.items():
-        service_filter = f"({' OR '.join(sorted(map(query_of, services)))}) "
-        candidates = yield from _find_candidates(
-            reader, timeline, measure, service_filter if len(service_filter) < QUERY_CHARACTERS // 2 else ""
-        )
-        candidates = {group: slowdown for group, slowdown in candidates.items() if group not in findings}
-        for finding in (yield from _confirm_candidates(reader, timeline, measure, candidates)):
-            findings[finding.series.service, finding.series.key] = finding
+    if not measures:
+        return []
+    now = yield from _duration_stats(reader, timeline.range, measures)
+    before = yield from _duration_stats(reader, timeline.before, measures)
+    candidates = []
+    for measure in measures:
+        for (service, key), slowdown in _find_candidates(reader, measure, now[measure], before[measure]).items():
+            slow = LineSeries(service, {}, key, Severity.TROUBLE, condition=measure.query_above(slowdown.limit))
+            candidates.append(_SlowCandidate((service, key), measure, slowdown, slow))
+
+    findings: dict[_ServiceKind, Deviation] = {}
+    for candidate in (yield from _confirm_candidates(reader, timeline, candidates)):
+        if finding := _finding(candidate.slow, candidate.slowdown, timeline):
+            findings.setdefault(candidate.kind, finding)
     return list(findings.values())
 
 
-_Candidates = dict[tuple[str | None, str], Slowdown]  # by service and key
-
-
 def _find_candidates(
-    reader: LogReader, timeline: Timeline, measure: DurationSource, query: str
-) -> RequestGenerator[_Candidates]:
+    reader: LogReader, measure: DurationSource, now: _StatsByKind, before: _StatsByKind
+) -> dict[_ServiceKind, Slowdown]:
     """Select the kinds whose peak duration most exceeds a threshold, which is derived from the preceding period."""
-    now = yield from _duration_stats(reader, timeline.range, measure, query)
-    before = yield from _duration_stats(reader, timeline.before, measure, query)
     candidates = {}
     excess = {}
     for group in reader.paced(group for group in now if group in before):
@@ -81,7 +107,7 @@ def _find_candidates(
         if 0 < limit < peak:
             candidates[group] = Slowdown(limit, worst, usual, measure.unit_s)
             excess[group] = peak / limit
-    chosen: _Candidates = {}
+    chosen: dict[_ServiceKind, Slowdown] = {}
     for service, key in sorted(excess, key=excess.__getitem__, reverse=True):
         if len(chosen) < MAX_CANDIDATES and sum(other == service for other, _ in chosen) < MAX_CANDIDATES_PER_SERVICE:
             chosen[service, key] = candidates[service, key]
@@ -89,44 +115,101 @@ def _find_candidates(
 
 
 def _duration_stats(
-    reader: LogReader, period: SteppedPeriod, measure: DurationSource, query: str
-) -> RequestGenerator[dict[tuple[str | None, str], list[_DurationStats]]]:
-    """Query the duration statistics of each (service, key), separately for MIN_PARTS equal parts of a period."""
-    value = f"seconds({measure.field})" if measure.has_unit else measure.field
+    reader: LogReader, period: SteppedPeriod, measures: Mapping[DurationSource, list[LineSeries]]
+) -> RequestGenerator[dict[DurationSource, _StatsByKind]]:
+    """Query the statistics of each source, service and key, separately for MIN_PARTS equal parts of a period."""
+    service_filter = " OR ".join(sorted({query_of(total) for totals in measures.values() for total in totals}))
+    query = f"({service_filter}) " if len(service_filter) < QUERY_CHARACTERS // 2 else ""
+    query += _where(measures, [measure.presence for measure in measures])
+    aggregates = []
+    for number, measure in enumerate(measures):
+        value = f"seconds({measure.field})" if measure.has_unit else measure.field
+        # An aggregate skips absent values by itself, and a query has a limit on its length.
+        condition = f" if ({measure.presence})" if measure.in_text else ""
+        aggregates += [
+            f"count({value}){condition} as n{number}",
+            f"min(@time) if ({measure.presence}) as t{number}",
+            f"mean({value}){condition} as a{number}",
+            f"max({value}){condition} as w{number}",
+        ]
+    times_as_numbers = "".join(f" | math t{number} as t{number}" for number in range(len(measures)))
     table = (
-        f"| stats count({value}) as n, min(@time) as oldest, mean({value}) as average,"
-        f" max({value}) as worst by {_DIMENSIONS}, @time | where worst=*"
-        f" | math floor((oldest - {period.start_ms}) * {MIN_PARTS} / {period.length_ms}) as part"
-        " | math (average * n - worst) / (n - 1) as trimmed"  # One outlier makes no slow step.
-        f" | stats p50(average), max(trimmed) if (n>={MIN_LINES}), max(worst), sum(n) as lines"
-        f" by {_DIMENSIONS}, part | sort lines desc | limit {MAX_GROUPS}"
+        f"| stats count() as lines, {', '.join(aggregates)} by {_DIMENSIONS}, @time"
+        f"{times_as_numbers} | sort lines desc | limit {MAX_STEP_ROWS}"
     )
-    in_long_steps = replace(period, step_ms=STEPS_IN_MEAN * period.step_ms)
-    stats_by_kind = defaultdict(list)
-    for service, key, _, *stats, _ in (
-        yield from reader.rows(in_long_steps, f"{query}{measure.stage}{measure.field}=*", table)
-    ):
-        stats_by_kind[service, keys.listed(key or "")].append(_DurationStats(*stats))
-    return stats_by_kind
+    rows = yield from reader.rows(replace(period, step_ms=STEPS_IN_MEAN * period.step_ms), query, table)
+
+    measures_of = defaultdict[str | None, list[tuple[int, DurationSource]]](list)
+    for number, (measure, totals) in enumerate(measures.items()):
+        for total in totals:
+            measures_of[total.service].append((number, measure))
+    width = len(_StepDurations._fields)
+    parts = defaultdict[tuple[DurationSource, str | None, str, int], list[_StepDurations]](list)
+    for service, key, _, _, *cells in rows:
+        for number, measure in measures_of[service]:
+            step = cells[number * width : (number + 1) * width]
+            if None not in step:
+                durations = _StepDurations(*step)
+                part = (durations.oldest_ms - period.start_ms) * MIN_PARTS // period.length_ms
+                parts[measure, service, key or "", part].append(durations)
+
+    stats: dict[DurationSource, _StatsByKind] = {measure: {} for measure in measures}
+    for (measure, service, key, _), steps in reader.paced(parts.items()):
+        # A step's longest duration is left out, because one outlier makes no slow step.
+        trimmed = [(average * lines - worst) / (lines - 1) for lines, _, average, worst in steps if lines >= MIN_LINES]
+        median = median_low([step.average for step in steps])
+        of_part = _DurationStats(median, max(trimmed, default=None), max(step.worst for step in steps))
+        stats[measure].setdefault((service, keys.listed(key)), []).append(of_part)
+    return stats
 
 
 def _confirm_candidates(
-    reader: LogReader, timeline: Timeline, measure: DurationSource, candidates: _Candidates
-) -> RequestGenerator[list[Deviation]]:
+    reader: LogReader, timeline: Timeline, candidates: list[_SlowCandidate]
+) -> RequestGenerator[list[_SlowCandidate]]:
     """Count each candidate's lines above its threshold, and keep the candidate if the history has far fewer."""
-    findings = []
-    for (service, key), slowdown in candidates.items():
-        series = LineSeries(service, {}, key, Severity.TROUBLE, condition=measure.stage + measure.above(slowdown.limit))
-        counts: CountsByGroup = {}
-        days = (day for _, day in reader.days_within_budget(timeline.days))
-        for period in itertools.chain((timeline.range, timeline.before), days):
-            yield from reader.count(counts, period, "@service", query_of(series))
-            series.steps = sum_steps(counts.values())
-            if not _finding(series, slowdown, timeline):
-                break  # Further history could only make it more usual.
-        if finding := _finding(series, slowdown, timeline):
-            findings.append(finding)
-    return findings
+    days = (day for _, day in reader.days_within_budget(timeline.days))
+    for period in itertools.chain((timeline.range, timeline.before), days):
+        for batch in _batches(candidates):
+            counts: CountsByGroup = {}
+            yield from reader.count(counts, period, _DIMENSIONS, _slow_query(batch))
+            for kind, _, _, slow in batch:
+                counted = [steps for (service, key), steps in counts.items() if (service, keys.listed(key)) == kind]
+                slow.steps |= sum_steps(counted)
+        # Further history could only make the others more usual.
+        candidates = [candidate for candidate in candidates if _finding(candidate.slow, candidate.slowdown, timeline)]
+        if not candidates:
+            break
+    return candidates
+
+
+def _batches(candidates: Iterable[_SlowCandidate]) -> list[list[_SlowCandidate]]:
+    """Divide candidates among as few queries as their limits allow. A table can count a kind for only one source."""
+    batches: list[list[_SlowCandidate]] = []
+    for candidate in candidates:
+        for batch in batches:
+            has_room = len(batch) < CANDIDATES_AT_ONCE and len(_slow_query([*batch, candidate])) <= QUERY_CHARACTERS
+            if has_room and all(other.kind != candidate.kind for other in batch):
+                batch.append(candidate)
+                break
+        else:
+            batches.append([candidate])
+    return batches
+
+
+def _slow_query(batch: Sequence[_SlowCandidate]) -> str:
+    """The query for the slow lines of some candidates. Their kinds come first, so that the stages read few texts."""
+    kinds = [query_of(replace(candidate.slow, condition="")) for candidate in batch]
+    slow = [candidate.measure.above(candidate.slowdown.limit) for candidate in batch]
+    if len(batch) > 1:
+        slow = [f"{kind} {terms}" for kind, terms in zip(kinds, slow, strict=True)]
+    return f"({' OR '.join(kinds)}) {_where([candidate.measure for candidate in batch], slow)}"
+
+
+def _where(measures: Iterable[DurationSource], alternatives: Iterable[str]) -> str:
+    """The end of a query that keeps the lines which match any alternative, with the stages that the sources need."""
+    stages = "".join(dict.fromkeys(measure.stage for measure in measures))
+    condition = f"({' OR '.join(alternatives)})"
+    return f"{stages}| where {condition}" if stages else condition
 
 
 def _finding(slow: LineSeries, slowdown: Slowdown, timeline: Timeline) -> Deviation | None:

@@ -1,6 +1,8 @@
 """Finds the jobs that have not run at their usual time of the day or the week."""
 
+import bisect
 import math
+from operator import itemgetter
 from statistics import median_low
 
 from common.analysis.changes.periods import MINUTE_MS, SteppedPeriod, Timeline
@@ -29,22 +31,18 @@ def missed_run_of(series: LineSeries, timeline: Timeline) -> Deviation | None:
     recent = [series.within(timeline.before), series.within(timeline.range)]
     spans = [span for active in recent for span in zip(active.firsts_ms, active.lasts_ms, strict=True)]
     # Recent runs that have no counterpart on the baseline day
-    moved_ms = [
-        first_ms
-        for first_ms, _ in spans
-        if all(abs(first_ms - candidate_ms) > tolerance_ms for candidate_ms in candidates_ms)
-    ]
+    moved_ms = [first_ms for first_ms, _ in spans if not _within(candidates_ms, first_ms, tolerance_ms)]
 
     for candidate_ms in candidates_ms:
-        if any(first_ms - tolerance_ms <= candidate_ms <= last_ms + tolerance_ms for first_ms, last_ms in spans):
+        following = bisect.bisect_left(spans, candidate_ms - tolerance_ms, key=itemgetter(1))
+        if following < len(spans) and spans[following][0] - tolerance_ms <= candidate_ms:
             continue  # The job has run today.
         # These days have a run at about that time. A job also runs equally often on them, unlike a visitor.
         times_ms = {
             days_ago: start_ms
             for days_ago, starts_ms in runs.items()
-            for start_ms in starts_ms
-            if abs(start_ms - candidate_ms) <= tolerance_ms
-            and abs(len(starts_ms) - len(candidates_ms)) <= len(starts_ms) // 4
+            if abs(len(starts_ms) - len(candidates_ms)) <= len(starts_ms) // 4
+            for start_ms in _within(starts_ms, candidate_ms, tolerance_ms)
         }
         earliest_ms, latest_ms = min(times_ms.values()), max(times_ms.values())
         spread_ms = max(latest_ms - earliest_ms, MIN_SPREAD_MS)
@@ -75,6 +73,12 @@ def missed_run_of(series: LineSeries, timeline: Timeline) -> Deviation | None:
                 is_missed_run=True,
             )
     return None
+
+
+def _within(ascending_ms: list[int], time_ms: int, tolerance_ms: int) -> list[int]:
+    """The times that are at most `tolerance_ms` from a time."""
+    start = bisect.bisect_left(ascending_ms, time_ms - tolerance_ms)
+    return ascending_ms[start : bisect.bisect_right(ascending_ms, time_ms + tolerance_ms)]
 
 
 def _run_starts_ms(series: LineSeries, day: SteppedPeriod) -> list[int]:

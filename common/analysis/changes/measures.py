@@ -5,7 +5,6 @@ import itertools
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
-from functools import lru_cache
 from typing import NamedTuple
 
 from common.analysis.changes.periods import SteppedPeriod
@@ -14,21 +13,18 @@ from common.analysis.changes.series import LineSeries
 from common.analysis.changes.terms import query_of
 from common.protocol.content import Message, fields_of
 from common.query import quantities
+from common.query.kinds.durations import AFTER_AGENT, AMOUNT, IN_TEXT, TextDuration, is_duration_name, words_of
 from common.query.syntax.quoting import quoted
 from common.query.text import as_text
 from common.query.tree import compiled
-from common.regex import lazy_regex
 
 SAMPLED_SERVICES = 30  # the busiest ones
 SAMPLE_LINES = 100
 MIN_LINES = 5
 MAX_SOURCES = 10
+MAX_NAME_CHARACTERS = 600  # of all sources together, because one query names each of them four times
 
 # These are matched against the words of a field's name, such as "response time ms".
-_DURATION_NAME = lazy_regex(
-    r"(?:\b(?:took|elapsed|duration|dur|latency|runtime|(?:request|response|resp|total|exec\w*|query) ?time|time taken)"
-    r"(?: (?:[mun]?s|\w*seconds|secs?|millis|micros|nanos))?|^(?:(?:time |total |response )?ms|rt|seconds))$"
-)
 _UNITS_S = {
     r"\b(?:ns|nano\w+)$|^event duration$": 1e-9,
     r"\b(?:us|micro\w+)$": 1e-6,
@@ -44,28 +40,42 @@ class DurationSource(NamedTuple):
         field: as a query spells it.
         unit_s: the seconds in one of its units, if that is known.
         has_unit: its values are texts such as `25ms`.
-        stage: extracts it from the text, if it is no stored field.
+        in_text: its place in the text, if it is no stored field.
     """
 
     field: str
     unit_s: float | None = 1.0
     has_unit: bool = True
-    stage: str = ""
+    in_text: TextDuration | None = None
+
+    @property
+    def stage(self) -> str:
+        """The stage that makes `field`, if it needs one."""
+        return self.in_text.stage if self.in_text else ""
+
+    @property
+    def presence(self) -> str:
+        """The terms that select the lines with such a duration, after `stage`."""
+        return f"{self._needed}{self.field}=*"
 
     def above(self, limit: float) -> str:
-        """The query term that selects the lines with a duration above `limit`."""
+        """The terms that select the lines with a duration above `limit`, after `stage`."""
+        return f"{self._needed}{self.field}>{self._spelled(limit)}"
+
+    def query_above(self, limit: float) -> str:
+        """Like `above`, as a whole query for users."""
+        if not self.in_text:
+            return self.above(limit)
+        search = self._needed or rf'msg~"{AMOUNT}\b" '  # It lets the index rule out other lines.
+        return f"{search}| regexp {quoted(self.in_text.pattern)} | duration>{self._spelled(limit)}"
+
+    @property
+    def _needed(self) -> str:
+        return f"{self.in_text.needs}=* " if self.in_text and self.in_text.needs else ""
+
+    def _spelled(self, limit: float) -> str:
         number = f"{limit:.9f}".rstrip("0").removesuffix(".")
-        return f"{self.field}>{number}{'s' if self.has_unit else ''}"
-
-
-_AMOUNT = "[0-9][0-9.]* ?(?:[mµu]?s|sec|seconds)"
-_AMOUNT_IN_TEXT = f"[ =(](?P<duration>{_AMOUNT})(?:$|[ ,.)])"
-_SECONDS_AFTER_USER_AGENT = '" (?P<duration>[0-9]+[.][0-9]{3})(?:$| )'  # nginx's `$request_time`, which no format names
-# The search before the stage is much faster than its captures.
-_IN_TEXT = DurationSource("duration", stage=rf'msg~"{_AMOUNT}\b" | regexp {quoted(_AMOUNT_IN_TEXT)} | ')
-_AFTER_USER_AGENT = DurationSource(
-    "duration", has_unit=False, stage=f"agent=* | regexp {quoted(_SECONDS_AFTER_USER_AGENT)} | "
-)
+        return f"{number}s" if self.has_unit else number
 
 
 def find_duration_sources(
@@ -88,29 +98,25 @@ def find_duration_sources(
             source for message in reader.paced(sample) for source in _duration_sources(message)
         ):
             services[measure].append(total)
-    return dict(itertools.islice(services.items(), MAX_SOURCES))
+    characters = list(itertools.accumulate(len(measure.field) for measure in services))
+    count = min(MAX_SOURCES, bisect.bisect_right(characters, MAX_NAME_CHARACTERS))
+    return dict(itertools.islice(services.items(), count))
 
 
 def _duration_sources(message: Message) -> Iterator[DurationSource]:
     """Yield the fields of a message that hold a duration. Search its text only if no field is named like one."""
     fields = fields_of(message.fields)
-    names = [name for name in fields if _DURATION_NAME.search(_words_of(name))]
+    names = [name for name in fields if is_duration_name(name)]
     for name in names:
         field = name if re.fullmatch(r"[\w.]+", name) else quoted(name)
         if quantities.number(as_text(fields[name])) is not None:
-            unit_s = next((unit_s for ending, unit_s in _UNITS_S.items() if re.search(ending, _words_of(name))), None)
+            unit_s = next((unit_s for ending, unit_s in _UNITS_S.items() if re.search(ending, words_of(name))), None)
             yield DurationSource(field, unit_s, has_unit=False)
         elif quantities.seconds(as_text(fields[name])) is not None:
             yield DurationSource(field)
     if names:
         return
-    if "agent" in fields and compiled(_SECONDS_AFTER_USER_AGENT).search(message.msg):
-        yield _AFTER_USER_AGENT
-    elif compiled(_AMOUNT_IN_TEXT).search(message.msg):
-        yield _IN_TEXT
-
-
-@lru_cache(1_024)
-def _words_of(name: str) -> str:
-    """Split a field name into lowercase words: "responseTime_ms" gives "response time ms"."""
-    return re.sub(r"[\W_]+|(?<=[a-z])(?=[A-Z])", " ", name).lower()
+    if AFTER_AGENT.needs in fields and compiled(AFTER_AGENT.pattern).search(message.msg):
+        yield DurationSource(AFTER_AGENT.field, has_unit=False, in_text=AFTER_AGENT)
+    elif compiled(IN_TEXT.pattern).search(message.msg):
+        yield DurationSource(IN_TEXT.field, in_text=IN_TEXT)

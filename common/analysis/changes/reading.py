@@ -97,7 +97,7 @@ class LogReader:
         )
         rows = yield from self.rows(period, query, table)
         for number, (*group, firsts, lasts, packed, _) in enumerate(rows, 1):
-            lines = (cell % _PACKING_BASE for cell in msgspec.json.decode(packed))
+            lines = [cell % _PACKING_BASE for cell in msgspec.json.decode(packed)]
             active = ActiveSteps.of(msgspec.json.decode(firsts), msgspec.json.decode(lasts), lines)
             counts.setdefault(tuple(group), {})[period] = active
             self._active_steps += len(active.lines)

@@ -30,9 +30,9 @@ class ActiveSteps(NamedTuple):
     lines: Sequence[int] = ()
 
     @classmethod
-    def of(cls, *columns: Iterable[float]) -> "ActiveSteps":
+    def of(cls, *columns: Iterable[int]) -> "ActiveSteps":
         """Build it from the three columns, stored as arrays, which take a fifth of the memory of lists."""
-        return cls(*(array("q", map(int, column)) for column in columns))
+        return cls(*[array("q", column) for column in columns])
 
 
 _NO_STEPS = ActiveSteps()
@@ -79,8 +79,10 @@ class LineSeries:
         """The number of lines in each step."""
         counts = [0] * (len(period.edges_ms) - 1)
         active = self.within(period)
+        step_ms = period.step_ms
+        first_step = period.start_ms // step_ms
         for first_ms, lines in zip(active.firsts_ms, active.lines, strict=True):
-            counts[period.step_at(first_ms)] = lines
+            counts[first_ms // step_ms - first_step] = lines
         return counts
 
     def counts_before(self, timeline: Timeline) -> list[int]:
@@ -160,6 +162,9 @@ class Deviation:
 
 def sum_steps(members: Iterable[StepsByPeriod]) -> StepsByPeriod:
     """Sum several series, step by step."""
+    members = list(members)
+    if len(members) == 1:
+        return dict(members[0])
     by_period = defaultdict[SteppedPeriod, list[ActiveSteps]](list)
     for member in members:
         for period, active in member.items():
@@ -171,12 +176,16 @@ def _sum_active_steps(actives: Sequence[ActiveSteps], step_ms: int) -> ActiveSte
     """Merge histograms of one period. Each step gets the earliest time, the latest time and the sum of the counts."""
     if len(actives) == 1:
         return actives[0]
-    by_step = defaultdict[int, list[tuple[int, ...]]](list)
+    by_step: dict[int, list[int]] = {}
     for active in actives:
-        for step in zip(*active, strict=True):
-            by_step[step[0] // step_ms].append(step)
-    merged = []
-    for number in sorted(by_step):
-        firsts_ms, lasts_ms, lines = zip(*by_step[number], strict=True)
-        merged.append((min(firsts_ms), max(lasts_ms), sum(lines)))
-    return ActiveSteps.of(*zip(*merged, strict=True))
+        for first_ms, last_ms, lines in zip(*active, strict=True):
+            merged = by_step.get(first_ms // step_ms)
+            if merged is None:
+                by_step[first_ms // step_ms] = [first_ms, last_ms, lines]
+                continue
+            if first_ms < merged[0]:  # noqa: PLR1730 (calls of `min` and `max` would double the time)
+                merged[0] = first_ms
+            if last_ms > merged[1]:  # noqa: PLR1730
+                merged[1] = last_ms
+            merged[2] += lines
+    return ActiveSteps.of(*zip(*sorted(by_step.values()), strict=True))

@@ -106,7 +106,8 @@ class Classify(BaseScan, frozen=True, kw_only=True):
     """Asks a logging node for the forms of messages (`common.query.masking`), newest first. Answered by Classified.
 
     Attributes:
-        dated: False leaves out the times, trend and example of each form, which is faster.
+        dated: False leaves out the times, trend and example of each form, which is faster. From 0.8.0 on, `kinds`
+            still have their first time.
         kinds: asks for the keys of `@record(kind)` instead of the forms; see `common.query.kinds.keys.listed`.
     """
 

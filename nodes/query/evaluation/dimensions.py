@@ -37,7 +37,8 @@ COMPUTED_COST = 8  # of a dimension that is computed from each value, in the uni
 def cost_of(dimensions: Sequence[str]) -> int:
     """The work that some dimensions add to a scan."""
     # Kinds cost more for each batch than for each message, so windows that cut the parts of files would be slower.
-    return sum(1 if is_field(name) or name in (LEVEL, TOPIC, RECORD_KIND) else COMPUTED_COST for name in dimensions)
+    cheap = (LEVEL, TOPIC, RECORD_KIND, RECORD_KEY)
+    return sum(1 if is_field(name) or name in cheap else COMPUTED_COST for name in dimensions)
 
 
 def reads_texts(dimensions: Sequence[str]) -> bool:

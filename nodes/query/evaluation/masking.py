@@ -18,6 +18,7 @@ from nodes.query.hooks import hook
 from nodes.storage.batch import Batch
 from nodes.storage.index import shapes_of
 
+EARLY_STEPS = 3  # These mask URLs and paths, which leaves far fewer different texts for the other steps.
 SLICE_BYTES = 500_000  # Shapes are computed for so many bytes of text at once, because that holds the interpreter lock.
 
 
@@ -86,7 +87,9 @@ def forms_of(shapes: pa.Array) -> pa.Array:
         if (is_wrapped := pc.match_substring_regex(shapes, expression)).true_count:
             shapes = pc.replace_with_mask(shapes, is_wrapped, _applied(steps, shapes.filter(is_wrapped)))
     starts = pc.utf8_slice_codeunits(_applied(masking.CLEANING, shapes), 0, masking.READ_CHARACTERS)
-    return pc.utf8_slice_codeunits(_applied(masking.STEPS, starts), 0, masking.FORM_CHARACTERS).dictionary_encode()
+    halfway = _applied(masking.STEPS[:EARLY_STEPS], starts).dictionary_encode()
+    forms = _applied(masking.STEPS[EARLY_STEPS:], halfway.dictionary)
+    return pc.utf8_slice_codeunits(forms, 0, masking.FORM_CHARACTERS).dictionary_encode().take(halfway.indices)
 
 
 def _applied(steps: tuple[masking.Step, ...], texts: pa.Array) -> pa.Array:

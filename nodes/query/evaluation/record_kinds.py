@@ -1,6 +1,8 @@
 """Computes `@record(kind)` for whole batches. Python sees only the distinct combinations of its inputs."""
 
-from collections.abc import Callable, Sequence
+import itertools
+import math
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 import pyarrow as pa
@@ -8,25 +10,38 @@ import pyarrow.compute as pc
 
 from common.query.arrow import strings
 from common.query.arrow.columns import compact
+from common.query.error_kinds import ErrorMarks
 from common.query.kinds import keys, requests
 from common.query.kinds.requests import METHOD, PATH, STATUS, Role
 from common.query.skeletons import SKELETON_CHARACTERS
 from nodes.query.evaluation import errors, masking
+from nodes.query.hooks import hook
 from nodes.storage.batch import Batch
 
 FEW_VALUES = 32  # Python converts so many values in less time than Arrow takes to compile the expressions.
 
 
+class TooDiverseError(Exception):
+    """The keys of some messages would take more work than the caller allows."""
+
+
+@hook
 def of_batch(batch: Batch, mask: pa.Array, spell: Callable[[str], str] = keys.spelled) -> pa.Array:
     """The key of each selected message, converted by `spell`, as a dictionary array without unused values."""
     stored = batch.as_stored()
     if not mask.true_count:
         return pa.array([], pa.string()).dictionary_encode()
-    column = _keys(stored, mask)
+    column = keys_of(stored, mask)
     return _taken(pa.array(map(spell, column.dictionary.to_pylist()), pa.string()).dictionary_encode(), column.indices)
 
 
-def _keys(batch: Batch, mask: pa.Array) -> pa.Array:
+def keys_of(batch: Batch, mask: pa.Array, limit: float = math.inf) -> pa.Array:
+    """The keys of at least one stored message.
+
+    Raises:
+        TooDiverseError: it would take more than `limit` forms, or more errors that Python must read.
+    """
+    reads = itertools.count()
     selection = mask if mask.false_count else None
     names = batch.names()
 
@@ -37,12 +52,20 @@ def _keys(batch: Batch, mask: pa.Array) -> pa.Array:
     def of_role(role: Role) -> pa.Array | None:
         return first_of(role.fields_among(names), lambda values: _valid_parts(values, role))
 
-    marks, cause_forms, mark_numbers = errors.marks(batch, mask, keys.marks_of)
+    def marks_of(text: str, fields: Mapping[str, str]) -> ErrorMarks:
+        if next(reads) > limit:
+            raise TooDiverseError
+        return keys.marks_of(text, fields)
+
+    forms = masking.of_stored_texts(batch, selection)
+    error_forms = first_of(keys.error_fields(names), masking.of_texts)
+    if any(column is not None and len(column.dictionary) > limit for column in (forms, error_forms)):
+        raise TooDiverseError
+    marks, cause_forms, mark_numbers = errors.marks(batch, mask, marks_of)
     statuses = of_role(STATUS)
     methods = None if statuses is None else of_role(METHOD)
     paths = None if methods is None else of_role(PATH)
-    error_forms = first_of(keys.error_fields(names), masking.of_texts)
-    columns = [masking.of_stored_texts(batch, selection), mark_numbers, error_forms, methods, paths, statuses]
+    columns = [forms, mark_numbers, error_forms, methods, paths, statuses]
 
     rows, indices = _distinct_rows(columns)
     distinct = (

@@ -17,7 +17,7 @@ from common.query.kinds.keys import listed
 from common.query.levels import LEVELS
 from common.query.protocol.scans import Classified, Classify
 from common.query.protocol.summaries import REPLY_FORMS, FormCount
-from common.query.steps import TREND_STEPS, trend_step_ms
+from common.query.steps import ALL_MS, TREND_STEPS, trend_step_ms
 from nodes.query.evaluation import masking, record_kinds, searching
 from nodes.query.reducers.base import ParallelReducer, WindowOverflowError
 from nodes.query.resources.limits import ScanLimits
@@ -31,7 +31,7 @@ _LEVELS = pa.array(LEVELS)
 _TOTALS = {"messages": "sum", "level": "max", "first_ms": "min"}
 
 
-class _BatchForms(NamedTuple):
+class BatchForms(NamedTuple):
     """The matches in one batch, as in `_FormTable`."""
 
     forms: pa.Array
@@ -41,7 +41,7 @@ class _BatchForms(NamedTuple):
     last_ms: int
 
 
-class PatternReducer(ParallelReducer[Classify, _BatchForms | None], answers=Classify):
+class PatternReducer(ParallelReducer[Classify, BatchForms | None], answers=Classify):
     """The number, level and trend of the messages of each form. The facade merges similar forms into patterns."""
 
     cost = 1
@@ -49,24 +49,30 @@ class PatternReducer(ParallelReducer[Classify, _BatchForms | None], answers=Clas
 
     def __init__(self, request: Classify, limits: ScanLimits) -> None:
         super().__init__(request, limits)
-        self._table = _FormTable()
+        self._table = _FormTable(step_ms=ALL_MS) if request.kinds and not request.dated else _FormTable()
 
-    def prepare(self, batch: Batch, limits: ScanLimits) -> _BatchForms | None:
+    @property
+    def step_ms(self) -> int:
+        """The step of the trends so far. The step of the reply will be a multiple of it."""
+        return self._table.step_ms
+
+    def prepare(self, batch: Batch, limits: ScanLimits) -> BatchForms | None:
         """Count the matches of one batch by form, step and level; None if it has none."""
         mask = searching.matching(batch, self.request.search, limits)
         if not mask.true_count:
             return None
         forms = record_kinds.of_batch(batch, mask, listed) if self.request.kinds else masking.of_batch(batch, mask)
-        times = batch.times().filter(mask) if self.request.dated else pa.repeat(0, len(forms))
+        has_times = self.request.dated or self.request.kinds
+        times = batch.times().filter(mask) if has_times else pa.repeat(0, len(forms))
         first_ms = times[0].as_py()
         last_ms = times[-1].as_py()
-        step_ms = trend_step_ms(first_ms, last_ms)
+        step_ms = trend_step_ms(first_ms, last_ms) if self.request.dated else ALL_MS
         totals = _totals(forms.indices, batch.levels().filter(mask).dictionary_encode(), times, step_ms)
 
         last_ids = _last_ids(batch, mask, forms) if self.request.dated else {}
-        return _BatchForms(forms.dictionary, totals, last_ids, first_ms, last_ms)
+        return BatchForms(forms.dictionary, totals, last_ids, first_ms, last_ms)
 
-    def merge(self, prepared: Sequence[_BatchForms | None]) -> None:
+    def merge(self, prepared: Sequence[BatchForms | None]) -> None:
         # The window is added to a copy, so that the reply has none of it if it does not fit.
         table = replace(self._table, last_ids=self._table.last_ids.copy())
         for counted in filter(None, prepared):
@@ -96,10 +102,10 @@ class _FormTable:
     last_ms: int = 0
     step_ms: int = 1_000
 
-    def add(self, counted: _BatchForms) -> None:
+    def add(self, counted: BatchForms) -> None:
         self.first_ms = min(self.first_ms, counted.first_ms)
         self.last_ms = max(self.last_ms, counted.last_ms)
-        self.step_ms = trend_step_ms(self.first_ms, self.last_ms)
+        self.step_ms = max(self.step_ms, trend_step_ms(self.first_ms, self.last_ms))
         # Encoding both lists together keeps the numbers of the known forms, and appends the new ones.
         numbered = pa.concat_arrays([self.forms, counted.forms]).dictionary_encode()
         numbers = numbered.indices[len(self.forms) :]

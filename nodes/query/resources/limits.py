@@ -78,6 +78,11 @@ class ScanLimits:
         """False for a costly scan, which must leave the other processors to posts."""
         return not self._is_queued
 
+    @property
+    def is_narrowed(self) -> bool:
+        """True if a batch of an earlier attempt took too long, so that this one needs small windows."""
+        return self._narrowing > 1
+
     def start_clock(self) -> None:
         """Count the time from the first call on. A scan that is late from its start would read one tiny window."""
         if not self._has_thread:

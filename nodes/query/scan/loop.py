@@ -149,6 +149,11 @@ class Scan:
         return not stages_of(self.reducer.request.search) and self.reducer.is_summarised(part)
 
     @hook
+    def is_quick(self, _part: PartIndex, /) -> bool:
+        """True if a batch of this part takes little work, however many rows it has."""
+        return False
+
+    @hook
     def units_of_work(self, batches: list[Batch]) -> list[Batch]:
         """The batches of a window as `prepare` gets them."""
         return batches
@@ -228,7 +233,7 @@ class Scan:
             after = self.cursor
         shortcuts = PartTests(self.may_match, cost=searching.index_cost(request.search))
         if not self._has_overflowed:  # Summarised parts make a window long at any cost.
-            shortcuts = shortcuts._replace(is_summarised=self.is_summarised)
+            shortcuts = shortcuts._replace(is_summarised=self.is_summarised, is_quick=self.is_quick)
         filter_cost = search_cost(request.search) + reducer.condition_cost
         begins_small = reducer.limits.is_contended() and reducer.is_heavy()
         return snapshot.windows(
@@ -288,6 +293,8 @@ class Scan:
         reads_texts = self.reducer.reads_texts or searching.reads_texts(self.reducer.request.search)
         least_rows = THREAD_ROWS if reads_texts else FIELD_ROWS_FACTOR * THREAD_ROWS
         if not batch.allows_threads or len(batch) < least_rows:
+            return False
+        if batch.index and batch.file_rows and self.is_quick(batch.index):
             return False
         return not (batch.index and batch.is_whole_part and self.is_summarised(batch.index))
 

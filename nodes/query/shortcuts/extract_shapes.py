@@ -29,8 +29,12 @@ def _skip_other_shapes(rows: BatchRows, function: object) -> pa.Array | None:
         return None
     possible = pruning.shapes_with(_required_by(function.stage.pattern), stored.index)
     wanted = pc.and_(mask, by_row(possible, shapes.indices))
-    if wanted.true_count == len(rows):
-        return None
+    return None if wanted.true_count == len(rows) else matches_among(rows, function, wanted)
+
+
+def matches_among(rows: BatchRows, function: FirstMatch, wanted: pa.Array) -> pa.Array:
+    """The match in the text of each row, if only the `wanted` messages can have one."""
+    stored, mask = rows.batch.stored, rows.batch.mask
     if not wanted.true_count:
         return pa.nulls(len(rows), pa.struct([(name, pa.string()) for name in function.stage.names]))
     matches = rows.compute(function, stored.texts_where(wanted))

@@ -6,7 +6,7 @@ import sqlite3
 from collections.abc import Callable, Collection
 
 from nodes.storage.db.tables import Version, add_incarnation, advance, meta, meta_number, new_incarnation, set_meta
-from nodes.storage.values import RECORD_COLUMNS, RecordColumn, hour_of
+from nodes.storage.values import KIND_RULES, RECORD_COLUMNS, RecordColumn, hour_of
 
 FORMAT_1 = "1"  # messages numbered by arrival, without origins and sequences
 # A journal names the lowest format whose programs can read it. A new table does not raise it, nor does a new column,
@@ -23,7 +23,7 @@ FORMATS = (FORMAT, ERASURE_FORMAT, SEGMENT_FORMAT, BLOCK_FORMAT, DEFERRED_FORMAT
 ALL_TIERS = "all"  # the row of `totals` that counts all messages, also those in rows
 ROWS = "row"  # the tier of rows in `topic_totals`
 HAS_TOPICS = "has_topics"  # in `meta` from the first record with a topic on, which format 6 would take for `default`
-INDEX_VERSION = 2  # of search indexes, in the column `has_index`. Those of 0.3.0 have 1.
+INDEX_VERSION = 2 + KIND_RULES  # of search indexes, in the column `has_index`. It is 1 in 0.3.0, and 2 up to 0.7.0.
 LACKS_INDEX = f"has_index < {INDEX_VERSION}"
 LACKS_STATES = "lacks_states"  # in `meta` if an earlier version has listed a segment without a row in `segment_states`
 ERASURE_PAGES = "erasure_pages"  # in `meta`: the number of pages of erasures

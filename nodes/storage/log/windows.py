@@ -46,6 +46,7 @@ MOST_GROUPS = 16  # At most this many row groups end in a window, for each of th
 MOST_OVERLAP = 128  # At most this many end there in all of those segments together.
 MOST_INDEXES = 512  # A window has at most this many parts on the disk of which only the index is read.
 MOST_FETCHED = 64  # It has at most this many such parts in the bucket.
+MOST_QUICK = 32  # It has about this many quick parts at most; see `PartTests`.
 GROWTH = 4  # Each window is this many times as large as the one before, up to the limits.
 
 _EXTENT = """SELECT count(*), total(size), min(id), max(id) FROM (
@@ -290,12 +291,14 @@ def _end_of_groups(
     def ends(segment: Segment) -> Iterator[tuple[str, _End]]:
         """Yield the possible ends in one segment, and keep its entry in `open_parts` up to date."""
         reader = log.reader(segment)
-        most_indexes = MOST_FETCHED if log.segments.is_remote(segment) else MOST_INDEXES
+        is_remote = log.segments.is_remote(segment)
+        most_indexes = MOST_FETCHED if is_remote else MOST_INDEXES
         # A part of which only the index is read counts as a small fraction of a row group. It is chosen so that a
         # window is full after `most_indexes / shortcuts.cost` such parts, because a costly test of an index takes
         # longer. The `min` raises that number for a large window: one of MOST_GROUPS always takes `most_indexes`.
         index_work = min(size.groups * shortcuts.cost, MOST_GROUPS) / most_indexes
         index_only = _End(segment.name, index_work, ends_part=True, reads_rows=False)
+        quick = index_only._replace(work=max(size.groups, size.uncut_groups) / MOST_QUICK)
         if not reader.indexes:  # A segment without an index counts as one part, all of which must be read.
             open_parts[segment.name] = IdRange(segment.first_id, segment.last_id)
             yield from ends_within(reader, after, before)
@@ -306,8 +309,10 @@ def _end_of_groups(
             if may_match:
                 open_parts[segment.name] = IdRange(first_id, last_id)
             part_end = first_id if newest_first else last_id
-            if not may_match or _is_summarised(shortcuts, bounds, reader, part):
-                yield part_end, index_only  # Its index rules the part out or answers for it, which is little work.
+            is_quick = may_match and not is_remote and shortcuts.is_quick(part) and reader.shows_all(part.rows)
+            if is_quick or not may_match or _is_summarised(shortcuts, bounds, reader, part):
+                # Its index rules the part out or answers for it, which is little work.
+                yield part_end, quick if is_quick else index_only
             elif size.takes_whole_parts and not goal and part.is_between(after, before):
                 yield part_end, _End(segment.name, _groups_in(part, segment), ends_part=True)
             else:

@@ -109,6 +109,10 @@ class FileReader(Reader):
                     pairs = list(itertools.compress(zip(message_ids, itertools.count(start)), visible))
                     yield from pairs[::direction]
 
+    def times_in(self, group: int) -> pa.Array:
+        """The times of one row group, in milliseconds. They are cached."""
+        return self._cached(("time", group), lambda: self.column("time", [group]).view(pa.int64()))
+
     def id_of(self, row: int) -> str:
         """Reads the ids of one row group."""
         group = self.group_of(row)
@@ -548,8 +552,7 @@ class FileReader(Reader):
         """True if the times of a run rule out an id. Most runs lack it, and their times decode faster than ids."""
         if not self.segment.run_set or self._is_cached(("id", group)) or self._segments.is_remote(self.segment):
             return False
-        times = self._cached(("time", group), lambda: self.column("time", [group]).view(pa.int64()))
-        return bool(times.index(ids.time_ms(message_id)).as_py() < 0)
+        return bool(self.times_in(group).index(ids.time_ms(message_id)).as_py() < 0)
 
     def _find_keys(self, keys: Sequence[str]) -> Iterator[tuple[str, int]]:
         self.require(["key"], [group for part in self.parts if not self._is_cached(("key", part)) for group in part])
@@ -574,6 +577,9 @@ class FileReader(Reader):
         group = bisect.bisect_left(self.footer.last_ids, bound)
         if group == len(self.footer.last_ids) or bound <= self.footer.first_ids[group]:
             return self.footer.starts[group]
+        time_ms = _time_beginning_at(bound)
+        if time_ms is not None and self.is_local and not self._is_cached(("id", group)):  # Times decode faster.
+            return self.footer.starts[group] + int(pc.search_sorted(self.times_in(group), time_ms).as_py())
         return self.footer.starts[group] + int(pc.search_sorted(self._ids(group), bound).as_py())
 
     def _decode(self, group: int, within: Sequence[int]) -> Iterator[pa.RecordBatch]:
@@ -883,3 +889,12 @@ def _parse(footer: bytes) -> tuple[pq.ParquetReader, int]:
     parquet = pq.ParquetReader()
     parquet.open(pa.BufferReader(b"PAR1" + footer))
     return parquet, CHUNK_METADATA_BYTES * parquet.metadata.num_columns * (parquet.metadata.num_row_groups + 1)
+
+
+def _time_beginning_at(bound: str) -> int | None:
+    """The first time of the ids from a bound on, if that bound lies between two milliseconds."""
+    try:
+        time_ms = ids.time_ms(bound)
+    except ValueError:
+        return None
+    return {ids.first_id(time_ms): time_ms, f"{ids.last_id(time_ms)}\0": time_ms + 1}.get(bound)

@@ -145,6 +145,7 @@ class FileWriter:
         self._group_bytes = limits.run_group_bytes if run_set else GROUP_BYTES
         self._key_hashes = outline.key_hashes()
         self._is_indexed = outline.length >= limits.indexed_rows
+        self._kinds = limits.kind_indexer(outline.length)
         self._sink = _Sink()
         self._parquet: pq.ParquetWriter = None
         self._footer = Footer(
@@ -184,7 +185,7 @@ class FileWriter:
             index_inputs.append(building.input_of(group, self._footer.dictionaries))
             numbered.append(group.select(["origin", "sequence", "arrival"]))
         if self._is_indexed:
-            self._indexes.append(building.build(index_inputs, self._footer.fields, self._rest))
+            self._indexes.append(building.build(index_inputs, self._footer.fields, self._rest, self._kinds))
 
         # The footer gets the part's bounds, by which reads in the order of records skip it.
         numbers = pa.concat_batches(numbered)

@@ -47,7 +47,7 @@ def gravity(finding: Deviation, max_size_points: float = math.inf) -> float:
         return size + (SILENCE_POINTS if is_silence else FALL_POINTS)
     points = size + SEVERITY_POINTS[series.severity]
     if slowdown := finding.slowdown:  # A delay is the larger part of a duration, the nearer that is to its source.
-        return points + min(math.log10(slowdown.worst / (slowdown.usual or slowdown.limit)) / 3, 1)
+        return points + min(math.log10(slowdown.worst / (max(slowdown.usual, 0) or slowdown.limit)) / 3, 1)
     if finding.usual >= 1:
         points += FAMILIAR_POINTS
     if _BREAKDOWN.search(series.key or ""):

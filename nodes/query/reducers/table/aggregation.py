@@ -134,7 +134,7 @@ class Aggregation:
             has_values = values.null_count < len(values)
             if output.side and has_values and output.side not in partials:  # Several aggregates may share a side.
                 partials[output.side] = self._side_partial(keys, values, output.side)
-            if output.side or not isinstance(output.function, StateAggregate):
+            if output.side or not has_values or not isinstance(output.function, StateAggregate):
                 continue
             if _is_worth_grouping_apart(output, keys, values):
                 source = output.aggregate.value, condition  # Aggregates of the same numbers are grouped together.
@@ -170,6 +170,19 @@ class Aggregation:
                 parts = output.function.add(columns.constant(1, value=True))
                 table |= output.named(dict.fromkeys(parts, counts(output.aggregate.condition)))
         return {MAIN: pa.table(table)}
+
+    def partials_of_states(self, keys: Sequence[pa.Array], states: Sequence[State], *, is_grouped: bool) -> Partials:
+        """The partials of rows that have a state for each aggregate already. None may need a side grouping.
+
+        `is_grouped` says that few rows have equal keys, so that grouping them would not pay.
+        """
+        named = State()
+        for output, state in zip(self._outputs, states, strict=True):
+            named |= output.named(state)
+        named_keys = dict(zip(self.keys, keys, strict=True))
+        if is_grouped:
+            return {MAIN: pa.table({name: columns.plain(key) for name, key in named_keys.items()} | named)}
+        return {MAIN: partial_of(named_keys, named, self._groupings[MAIN].merges)}
 
     def add(self, partials: Partials) -> None:
         """Add the partials of a batch, and merge or spill the state if it has grown; raises TableLimitError."""

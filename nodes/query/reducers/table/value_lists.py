@@ -71,7 +71,7 @@ class ValueLists(Grouping):
     def _merge_piece(self, rows: pa.RecordBatch) -> pa.Table:
         finished = rows[:0]
         if not self.is_sketched:
-            groups, _ = _numbered(rows.select(self.keys).columns)
+            groups, _ = numbered_groups(rows.select(self.keys).columns)
             is_alone = pc.equal(groups.value_counts().field("counts"), 1).take(groups)
             is_finished = pc.and_not(is_alone, rows["is_huge"])
             if not is_finished.false_count:
@@ -80,7 +80,7 @@ class ValueLists(Grouping):
                 finished = rows.filter(is_finished)
                 rows = rows.filter(pc.invert(is_finished))
 
-        groups, examples = _numbered(rows.select(self.keys).columns)
+        groups, examples = numbered_groups(rows.select(self.keys).columns)
         values = rows["values"].flatten()
         weights = rows["weights"].flatten()
         group_of_value = groups.take(pc.list_parent_indices(rows["values"]))
@@ -98,18 +98,20 @@ class ValueLists(Grouping):
 
 def partial_of(keys: Mapping[str, pa.Array], values: pa.Array) -> pa.Table:
     """The partial of some rows. There must be at least one row, and no value may be null."""
-    groups, examples = _numbered(keys.values())
+    groups, examples = numbered_groups(keys.values())
     group_keys = {name: columns.plain(key.take(examples)) for name, key in keys.items()}
     is_huge = columns.constant(len(examples), value=False)
     return pa.table(group_keys | _as_lists(len(examples), groups, values) | {"is_huge": is_huge})
 
 
-def _numbered(keys: Iterable[pa.Array]) -> tuple[pa.Array, pa.Array]:
+def numbered_groups(keys: Iterable[pa.Array]) -> tuple[pa.Array, pa.Array]:
     """The number of each row's group, in the order of their first rows, and the index of one row of each group."""
     groups = None
     for key in keys:
         encoded = key.dictionary_encode()
         size = len(encoded.dictionary)
+        if groups is not None and size + bool(encoded.null_count) == 1:
+            continue
         codes = encoded.indices
         if codes.null_count:
             codes = codes.cast(pa.int32()).fill_null(size)

@@ -74,6 +74,8 @@ class UnindexedSegments:
             indexes = log.file_reader(segment).indexes
             if segment.is_archived:
                 return not indexes
+            if limits.kind_indexer(segment.messages):
+                return not any(part.has_tried_kinds for part in indexes)
             return not any(part.is_current for part in indexes)
 
         return await self._journal.in_background(lacks_index)

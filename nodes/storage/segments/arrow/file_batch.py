@@ -92,6 +92,8 @@ class FileBatch(Batch):
 
     def times(self) -> pa.Array:
         """The stored times, so that no id is read."""
+        if len(self.groups) == 1 and not self._has_whole_groups():  # Finding the edge of the range has read them.
+            return self._in_group(self.reader.times_in(self.groups[0]), self.groups[0])
         return self._column("time").view(pa.int64())
 
     def texts(self) -> pa.Array:

@@ -8,6 +8,7 @@ A file is indexed in *parts* of up to 65,536 messages. The index of a part consi
   absent (`id_filter`, `number_filter`, `address_filter`).
 - A *cube* counts the messages by time, level and the values of some fields (`cubes`).
 - The most frequent values of each field are listed with their counts.
+- The *stored kinds* come from the query engine, which alone reads them (`new_part`).
 
 `building` computes the sections, `layout` stores them, and `parts` opens them again. Queries use an index only through
 `nodes.storage.index`.

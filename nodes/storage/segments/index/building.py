@@ -21,8 +21,10 @@ from common.query.protocol.summaries import SENT_VALUES
 from nodes.storage.segments.index import cubes, id_filter, layout, shapes
 from nodes.storage.segments.index.layout import OVERFLOW_COLUMN, TEXT_COLUMN, BuiltPart, PartEntry, Values
 from nodes.storage.segments.index.masks import ByteMasks
+from nodes.storage.segments.index.new_part import NewPart
 from nodes.storage.segments.index.shared_filters import SharedFilters
 from nodes.storage.segments.parquet.columns import FIELD
+from nodes.storage.values import KindIndexer
 
 # The shapes of random text would be as large as the text, so the index has none for such a column.
 FEW_SHAPE_BYTES = 16_000  # Shapes of up to this size are kept, however small their column is.
@@ -47,13 +49,16 @@ def input_of(group: pa.RecordBatch, repetitive: Container[str]) -> pa.RecordBatc
     return pa.record_batch(columns)
 
 
-def build(groups: Sequence[pa.RecordBatch], names: Sequence[str], rest: Callable[[], None]) -> BuiltPart:
+def build(
+    groups: Sequence[pa.RecordBatch], names: Sequence[str], rest: Callable[[], None], kinds: KindIndexer | None = None
+) -> BuiltPart:
     """The index of some row groups with the columns of `input_of`, in the order of their ids.
 
     Args:
         groups: their fields and levels are strings, or dictionary arrays, which may have unused entries.
         names: the fields that have a column. All other fields are together in OVERFLOW_COLUMN.
         rest: is called between steps, so that the caller can pause this background work.
+        kinds: adds the stored kinds.
     """
     table = pa.Table.from_batches(groups)
     fields = {}
@@ -93,6 +98,8 @@ def build(groups: Sequence[pa.RecordBatch], names: Sequence[str], rest: Callable
     for number, (field_names, cube) in enumerate(cubes.build(table["id"], times, levels, fields, rest)):
         sections[f"{layout.CUBE}{number}"] = msgspec.msgpack.encode(cube)
         cube_fields.append(field_names)
+    if kinds:
+        sections |= NewPart(table, fields, levels, words[TEXT_COLUMN].all_shapes).kind_sections(kinds, rest)
 
     string_fields = sorted(text_columns.intersection(columns) - {TEXT_COLUMN})
     entry = PartEntry(
@@ -145,12 +152,14 @@ class _Words(NamedTuple):
 
     Attributes:
         shapes: the shape of each value, as a dictionary array; None if they are too diverse.
+        all_shapes: the same, also if they are too large to store; None for random text.
         keys: the keys of its `id_filter`; None if they are too many.
         bits_per_key: the space that each key gets in that filter.
         longest: the bytes of its longest folded value if it is hashed, else 0.
     """
 
     shapes: pa.Array | None
+    all_shapes: pa.Array | None
     keys: pa.Array | None
     bits_per_key: int
     longest: int
@@ -218,16 +227,17 @@ def _index_words(
             has_filter = sum(map(len, grams + hashes)) <= id_filter.MOST_KEYS
         rest()
 
-    column_shapes = _shapes_if_small(blanked, chunks) if has_shapes else None
+    all_shapes = shapes.of_blanked(pa.concat_arrays(blanked)) if has_shapes else None
+    column_shapes = all_shapes if all_shapes is not None and _are_small(all_shapes.dictionary, chunks) else None
     if not has_filter:
-        return _Words(column_shapes, keys=None, bits_per_key=0, longest=longest, has_colours=has_colours)
+        return _Words(column_shapes, all_shapes, keys=None, bits_per_key=0, longest=longest, has_colours=has_colours)
     keys = pa.concat_arrays(grams + hashes)
     value_count = sum(map(len, chunks))
     gram_count = sum(map(len, grams))
     if id_filter.has_whole_ids(value_count, longest, gram_count):
         # Distinct ids share few grams, so removing the duplicates is not worth its time.
-        return _Words(column_shapes, keys, id_filter.WHOLE_ID_BITS_PER_KEY, longest, has_colours)
-    return _Words(column_shapes, keys.unique(), id_filter.BITS_PER_KEY, longest, has_colours)
+        return _Words(column_shapes, all_shapes, keys, id_filter.WHOLE_ID_BITS_PER_KEY, longest, has_colours)
+    return _Words(column_shapes, all_shapes, keys.unique(), id_filter.BITS_PER_KEY, longest, has_colours)
 
 
 def _filter_sections(words: Mapping[str, _Words], shared: SharedFilters) -> dict[str, bytes]:
@@ -257,12 +267,6 @@ def _shape_sections(words: Mapping[str, _Words]) -> dict[str, bytes]:
     known = {name: column.shapes for name, column in words.items() if column.shapes is not None}
     joined = {name: shapes.joined(encoded.dictionary) for name, encoded in known.items()}
     return sections | {layout.SHAPES: msgspec.msgpack.encode(joined)}
-
-
-def _shapes_if_small(blanked: Sequence[pa.Array], chunks: Sequence[pa.Array]) -> pa.Array | None:
-    """The shape of each value of a column, given its blanked slices; None if they would take too much space."""
-    encoded = shapes.of_blanked(pa.concat_arrays(blanked))
-    return encoded if _are_small(encoded.dictionary, chunks) else None
 
 
 def _are_small(distinct_shapes: pa.Array, chunks: Sequence[pa.Array]) -> bool:

@@ -205,6 +205,14 @@ class PartIndex:
                 return names, self._decoded_section(f"{layout.CUBE}{number}", _CUBE, OBJECT_GROWTH)
         return None
 
+    def has_kind_section(self, name: str) -> bool:
+        """True if the `KindIndexer` has stored a section under the rules of this release."""
+        return layout.KINDS + name in self.entry.sections and self.entry.level_rules == RULES
+
+    def kind_section(self, name: str, decode: Callable[[bytes], T], growth: int) -> T:
+        """Decode such a section, which grows by the factor `growth`. The result is cached."""
+        return self._decoded_section(layout.KINDS + name, decode, growth)
+
     # Shapes
 
     def shapes(self, column: str) -> bytes | None:
@@ -299,6 +307,11 @@ class PartIndex:
     def is_current(self) -> bool:
         """False for an index of 0.3.0, which lacks the filters of numbers and addresses."""
         return layout.NUMBERS in self.entry.sections
+
+    @property
+    def has_tried_kinds(self) -> bool:
+        """True if it has stored kinds under the rules of this release, or had too many."""
+        return self.has_kind_section("")
 
     def confirm_levels(self) -> None:
         """Note that the levels of all rows were derived again, and that none has changed."""
@@ -480,11 +493,13 @@ class PartTests(NamedTuple):
         may_match: False if it can skip the part.
         is_summarised: True if it needs no rows for a batch that is the whole part.
         cost: of these tests, in look-ups of one word. A regular expression takes no longer than its words.
+        is_quick: True if any of its rows take little work, as long as none is hidden. A window then does not cut it.
     """
 
     may_match: Callable[[PartIndex], bool] = lambda _part: True
     is_summarised: Callable[[PartIndex], bool] = lambda _part: False
     cost: int = 1
+    is_quick: Callable[[PartIndex], bool] = lambda _part: False
 
 
 class IndexSource(NamedTuple):

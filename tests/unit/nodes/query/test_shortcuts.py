@@ -13,6 +13,7 @@ from common import ids
 from common.alerts.protocol import Match, Watch
 from nodes.query import hooks, shortcuts
 from nodes.query.scanner import Scanner
+from nodes.query.shortcuts import kinds
 from nodes.storage.values import Range, SegmentLimits
 from tests.support.facade import NODES, MemorySystem
 from tests.support.selection.cases import quick_only
@@ -70,6 +71,9 @@ QUESTIONS = [
     ("/v1/fields", {"q": "disk"}),
     ("/v1/fields", {"q": "47113"}),
     ("/v1/patterns", {"q": "-full"}),
+    ("/v1/table", {"q": "n=* | stats count() as c, max(n) as m by service, n | stats values(m), sum(c) by service"}),
+    ("/v1/table", {"q": "| stats count() as c by service, n | stats values(c) by service"}),  # Some repeat.
+    ("/v1/table", {"q": "level=error | stats max(@time) by @record(kind)"}),
     ("/v1/table", {"q": "| stats count(), count() if (level=error) by service", "step": "1h"}),
     ("/v1/table", {"q": "| stats p50(took), first(n), distinct(n) by service"}),
     ("/v1/table", {"q": "| stats count(), p50(took), sum(n) by service"}),
@@ -106,7 +110,7 @@ class RandomLog:
         self.merge()
         for hour in (1, 1, 2):
             self.add(25, hour)
-            self.seal()
+            self.seal(has_kinds=hour == 2)
         for app in ("web", "api"):
             self.push(app)
             self.seal()
@@ -136,8 +140,11 @@ class RandomLog:
         )
         assert response.status_code == 204
 
-    def seal(self):
-        asyncio.run(self.journal.engine.sealer.seal_all())
+    def seal(self, *, has_kinds=False):
+        engine = self.journal.engine
+        sizes = engine.sizes._replace(kinds=kinds.INDEXER._replace(least_rows=1)) if has_kinds else engine.sizes
+        with patch.object(engine, "sizes", sizes):
+            asyncio.run(engine.sealer.seal_all())
 
     def merge(self):
         asyncio.run(self.journal.engine.compactor.compact())

@@ -1,0 +1,433 @@
+"""Answers for a part from the cells of its stored kinds (`kinds`), so that the work does not grow with its rows.
+
+It serves lists of kinds, and a `stats` of counts, first and last times, and durations. The search must be decided by
+the groups. If the range or a step cuts an interval, cells are made from the rows' codes and times. Those have no
+durations, so for durations the plain engine reads the rows of the intervals at the edges.
+"""
+
+import bisect
+import contextlib
+import itertools
+import operator
+from collections.abc import Sequence
+from typing import NamedTuple, cast
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from common import ids
+from common.query import tree
+from common.query.arrow import columns
+from common.query.caveats import Caveats
+from common.query.cost import term_cost
+from common.query.dimensions import LEVEL, RECORD_KEY, RECORD_KIND
+from common.query.expressions import Aggregate, Value
+from common.query.functions.base import State
+from common.query.kinds import keys
+from common.query.levels import LEVELS
+from common.query.protocol.search import condition_of, staged_of, stages_of
+from common.query.schema import TIME
+from common.query.stages.stats import Stats
+from common.query.stages.where import Where
+from common.query.steps import trend_step_ms
+from nodes.query.evaluation import searching
+from nodes.query.evaluation.steps import PhasedSteps, Steps
+from nodes.query.hooks import once_per_object, shortcut_for
+from nodes.query.reducers.patterns import BatchForms, PatternReducer
+from nodes.query.reducers.table.aggregation import Aggregation
+from nodes.query.reducers.table.reducer import ReducedBatch, TableReducer
+from nodes.query.resources.limits import ScanLimits
+from nodes.query.scan.loop import Scan, ScannedBatch
+from nodes.query.shortcuts.kinds import layout
+from nodes.query.shortcuts.kinds.layout import KindGroups
+from nodes.query.shortcuts.kinds.selection import GroupReader, GroupTests, NotStoredError
+from nodes.storage.batch import Batch
+from nodes.storage.index import PartIndex
+
+FEW_CELLS = 1_500  # Grouping a part's cells must save more rows than this to pay for its fixed cost.
+QUICK_ROWS = 20_000  # Reading so many rows at once is quicker than reading them in several windows.
+
+_TIME = Value(TIME)
+_TREND_STEP = "trend step"
+_TIME_STATES = {"min": ("lowest", "first_ms"), "max": ("highest", "last_ms")}  # each with its column of the cells
+_RANKS: dict[object, int] = {level: rank for rank, level in enumerate(LEVELS)}
+
+
+class _AggregateInput(NamedTuple):
+    """What the groups give one aggregate.
+
+    Attributes:
+        counted: whether each group has values for it.
+        skipped: the value of each group that it cannot read; None if there is no such group.
+        duration: the field whose stored states it needs, or "".
+    """
+
+    counted: pa.Array
+    skipped: pa.Array | None = None
+    duration: str = ""
+
+
+class _GroupAnswer(NamedTuple):
+    """A question, evaluated on the groups of a part. Each array has an element for each group.
+
+    Attributes:
+        selected, unmatched: the search finds it; it does not fit a stage of the search.
+        keys: for each dimension of a table; None for the time.
+        inputs: for each aggregate of a table.
+    """
+
+    groups: KindGroups
+    selected: pa.Array
+    unmatched: pa.Array
+    keys: Sequence[pa.Array | None] = ()
+    inputs: Sequence[_AggregateInput] = ()
+
+    @property
+    def is_empty(self) -> bool:
+        return not (self.selected.true_count or self.unmatched.true_count)
+
+    @property
+    def needs_durations(self) -> bool:
+        return any(given.duration for given in self.inputs)
+
+
+@shortcut_for(Scan.is_quick)
+def _is_quick(scan: Scan, part: PartIndex) -> bool | None:
+    """True if cells answer, or if the range has only a few rows of the part, as for the durations of an hour."""
+    if scan.reducer.limits.is_narrowed:
+        return None
+    if _answer_for(scan, part):
+        return True
+    request = scan.reducer.request
+    if not (_extracts_durations(scan) and (groups := layout.read_groups(part))):
+        return None
+    intervals = groups.intervals
+    from_ms = ids.time_ms(request.after) if request.after else 0
+    to_ms = ids.time_ms(request.before) if request.before else ids.HIGHEST_MS
+    start = max((interval.row_stop for interval in intervals if interval.last_ms < from_ms), default=0)
+    stop = max((interval.row_stop for interval in intervals if interval.first_ms <= to_ms), default=0)
+    return True if stop - start <= QUICK_ROWS else None
+
+
+@shortcut_for(Scan.units_of_work)
+def _note_trend_step(scan: Scan, batches: list[Batch]) -> None:
+    """The matches of a window tell how long the steps of a trend will be at least. Longer steps fit more cells."""
+    if not (isinstance(scan.reducer, PatternReducer) and _tests_for(scan)):
+        return
+    matches: list[str] = []
+    for batch in batches:
+        if batch.index and batch.is_whole_part and (answer := _answer_for(scan, batch.index)):
+            matches += itertools.compress(answer.groups.last_ids, answer.selected.to_pylist())
+    step_ms = trend_step_ms(ids.time_ms(min(matches)), ids.time_ms(max(matches))) if matches else 0
+    for batch in batches:
+        if batch.index and batch.is_whole_part:
+            batch.index.verdicts[scan, _TREND_STEP] = step_ms
+
+
+@shortcut_for(Scan.is_summarised)
+def _needs_no_rows(scan: Scan, part: PartIndex) -> bool | None:
+    answer = _answer_for(scan, part)
+    if not answer:
+        return None
+    reducer = scan.reducer
+    if isinstance(reducer, PatternReducer):
+        steps = _trend_steps(reducer, _least_step_ms(scan, part))
+    else:
+        steps = _table_steps(cast("TableReducer", reducer))
+    return True if answer.is_empty or _fits_steps(answer.groups, steps) else None
+
+
+@shortcut_for(Scan.prepare)
+def _prepare(scan: Scan, batch: Batch, limits: ScanLimits) -> list[ScannedBatch] | None:
+    part, rows, reducer = batch.index, batch.file_rows, scan.reducer
+    if not (part and rows and (answer := _answer_for(scan, part))):
+        return None
+    reducer.omissions.add(batch, limits.budget)
+    reducer.readability.add(batch, limits.budget)
+    if answer.is_empty:
+        return []
+    if isinstance(reducer, PatternReducer):
+        if reducer.request.dated and rows.stop < part.rows.stop:  # The stored last ids may lie beyond the batch.
+            return None
+        step_ms = _least_step_ms(scan, part) if batch.is_whole_part else reducer.step_ms
+        return [ScannedBatch(_forms_of(reducer, batch, part, answer, step_ms), [])]
+
+    reducer = cast("TableReducer", reducer)
+    if not answer.needs_durations:
+        return [_reduced(reducer, part, answer, _cells_in(batch, part, answer.groups, _table_steps(reducer)))]
+    return _with_edges(scan, batch, part, answer, limits)
+
+
+def _with_edges(
+    scan: Scan, batch: Batch, part: PartIndex, answer: _GroupAnswer, limits: ScanLimits
+) -> list[ScannedBatch] | None:
+    """Take the whole intervals of a batch from their cells, and read the rows before and after them."""
+    reducer = cast("TableReducer", scan.reducer)
+    rows = cast("range", batch.file_rows)
+    inner_rows, inner_cells = _whole_intervals(rows, part, answer.groups)
+    if not inner_rows:
+        return None
+
+    def edge(start: int, stop: int) -> list[ScannedBatch]:
+        return scan.prepare(batch.of_rows(range(start, stop)), limits) if start < stop else []
+
+    cells = layout.read_cells(part)
+    cells = cells.append_column("number", pa.arange(0, len(cells)))[inner_cells]
+    return [
+        *edge(rows.start, inner_rows.start),
+        _reduced(reducer, part, answer, cells),
+        *edge(inner_rows.stop, rows.stop),
+    ]
+
+
+# Questions
+
+
+@once_per_object
+def _tests_for(scan: Scan) -> GroupTests | None:
+    """The state for a scan whose question cells may answer; None for any other scan."""
+    reducer = scan.reducer
+    stages = stages_of(reducer.request.search)
+    if not searching.uses_indexes(reducer.request.search):
+        return None
+    if isinstance(reducer, PatternReducer):
+        return GroupTests() if reducer.request.kinds and not stages else None
+    if not (isinstance(reducer, TableReducer) and (stats := reducer.stats)):
+        return None
+    if len(reducer.scanned) > 1 or reducer.plan.includes_ends or reducer.tests_time:
+        return None
+    if stages and reducer.readability.holds is not None:  # That check needs the extracted values.
+        return None
+    # Cubes and joined parts are better for the other tables.
+    has_kinds = any(dimension.value.source in (RECORD_KIND, RECORD_KEY) for dimension in stats.by)
+    return GroupTests() if has_kinds or any(aggregate.value == _TIME for aggregate in stats.aggregates) else None
+
+
+@once_per_object
+def _extracts_durations(scan: Scan) -> bool:
+    """True for a table whose only costly steps are the known patterns for durations."""
+    reducer = scan.reducer
+    search = staged_of(reducer.request.search)
+    others = [stage for stage in search.stages if not isinstance(stage, Where)]
+    if not (isinstance(reducer, TableReducer) and others and all(map(layout.place_of, others))):
+        return False
+    return not any(stage.cost() for stage in reducer.scanned) and all(
+        term_cost(term) == 1 for term, _ in tree.terms(search.conditions)
+    )
+
+
+def _answer_for(scan: Scan, part: PartIndex) -> _GroupAnswer | None:
+    tests = _tests_for(scan)
+    if not tests:
+        return None
+    if tests not in part.verdicts:
+        answer = None
+        if groups := layout.read_groups(part):
+            with contextlib.suppress(NotStoredError):
+                answer = _evaluate(scan, GroupReader(part, groups, tests))
+        part.verdicts[tests] = answer
+    return cast("_GroupAnswer | None", part.verdicts[tests])
+
+
+def _evaluate(scan: Scan, reader: GroupReader) -> _GroupAnswer:
+    """Raises NotStoredError."""
+    reducer = scan.reducer
+    selected = reader.meeting(condition_of(reducer.request.search))
+    unmatched = [False] * len(selected)
+    for stage in stages_of(reducer.request.search) if any(selected) else ():
+        if isinstance(stage, Where):
+            selected = list(map(operator.and_, selected, reader.meeting(stage.condition)))
+        elif place := layout.place_of(stage):
+            reader.extracted.add(place.field)
+            for group, value in enumerate(reader.values(place.field)):
+                unmatched[group] |= selected[group] and value is None
+        else:
+            raise NotStoredError
+    if isinstance(reducer, PatternReducer) and reducer.request.dated and any(selected) and not reader.groups.last_ids:
+        raise NotStoredError
+    answer = _GroupAnswer(reader.groups, _mask(selected), _mask(unmatched))
+    if not (isinstance(reducer, TableReducer) and reducer.stats and any(selected)):
+        return answer
+
+    answer = answer._replace(
+        keys=[_key_of(dimension.value, reader) for dimension in reducer.stats.by],
+        inputs=[_input_of(aggregate, reader, selected) for aggregate in reducer.stats.aggregates],
+    )
+    if answer.needs_durations and not _fits_steps(reader.groups, _table_steps(reducer)):
+        raise NotStoredError
+    return answer
+
+
+def _key_of(value: Value, reader: GroupReader) -> pa.Array | None:
+    if value == _TIME:
+        return None
+    if value.function or not isinstance(value.source, str):
+        raise NotStoredError
+    return pa.array(reader.texts(value.source), pa.string()).dictionary_encode()
+
+
+def _input_of(aggregate: Aggregate, reader: GroupReader, selected: list[bool]) -> _AggregateInput:
+    function, value = aggregate.function, aggregate.value
+    wanted = list(map(operator.and_, selected, reader.meeting(aggregate.condition)))
+    if (function == "count" and value is None) or (function in _TIME_STATES and value == _TIME):
+        return _AggregateInput(_mask(wanted))
+    if not (function in ("count", "mean", "max") and value and isinstance(value.source, str)):
+        raise NotStoredError
+
+    field = value.source
+    values = [stored if is_wanted else None for stored, is_wanted in zip(reader.values(field), wanted, strict=True)]
+    present = _mask([stored is not None for stored in values])
+    if not present.true_count or (function == "count" and not value.function):
+        return _AggregateInput(present)
+    if reader.groups.durations.get(field) != value.function:
+        raise NotStoredError
+    readable = _mask([stored is True for stored in values])
+    skipped = None
+    if readable != present:
+        skipped = pa.array([None if stored is True else stored for stored in values], pa.string())
+    return _AggregateInput(readable, skipped, field if function != "count" and readable.true_count else "")
+
+
+def _mask(flags: list[bool]) -> pa.Array:
+    return pa.array(flags, pa.bool_())
+
+
+# Steps of time
+
+
+def _table_steps(reducer: TableReducer) -> Steps | PhasedSteps | None:
+    is_by_time = any(dimension.value == _TIME for dimension in cast("Stats", reducer.stats).by)
+    return reducer.context.steps if is_by_time else None
+
+
+def _least_step_ms(scan: Scan, part: PartIndex) -> int:
+    return max(cast("PatternReducer", scan.reducer).step_ms, int(part.verdicts.get((scan, _TREND_STEP), 0)))
+
+
+def _trend_steps(reducer: PatternReducer, step_ms: int) -> Steps | PhasedSteps | None:
+    return Steps(step_ms, "") if reducer.request.dated else None
+
+
+def _fits_steps(groups: KindGroups, steps: Steps | PhasedSteps | None) -> bool:
+    """True if each interval lies within one step."""
+    return steps is None or all(last_ms < steps.at(first_ms)[1] for first_ms, last_ms, _, _ in groups.intervals)
+
+
+def _cells_in(batch: Batch, part: PartIndex, groups: KindGroups, steps: Steps | PhasedSteps | None) -> pa.RecordBatch:
+    """Cells for exactly the rows of a batch, each within one step."""
+
+    def from_rows(start: int, stop: int) -> list[pa.RecordBatch]:
+        if start == stop:
+            return []
+        codes = layout.read_codes(part, groups, range(start, stop)).cast(pa.int64())
+        times = batch.of_rows(range(start, stop)).times()
+        cells, _ = layout.cells_of(codes, times, steps.starts(times) if steps else pa.scalar(0))
+        return [cells]
+
+    rows = cast("range", batch.file_rows)
+    inner_rows, inner_cells = _whole_intervals(rows, part, groups)
+    if not (inner_rows and _fits_steps(groups, steps)):
+        return from_rows(rows.start, rows.stop)[0]
+    stored = layout.read_cells(part)[inner_cells]
+    return pa.concat_batches([*from_rows(rows.start, inner_rows.start), stored, *from_rows(inner_rows.stop, rows.stop)])
+
+
+def _whole_intervals(rows: range, part: PartIndex, groups: KindGroups) -> tuple[range, slice]:
+    """The rows and the cells of the intervals that lie within some rows of a file."""
+    row_bounds = [part.rows.start, *(part.rows.start + interval.row_stop for interval in groups.intervals)]
+    cell_bounds = [0, *(interval.cell_stop for interval in groups.intervals)]
+    first = bisect.bisect_left(row_bounds, rows.start)
+    last = bisect.bisect_right(row_bounds, rows.stop) - 1
+    return range(row_bounds[first], row_bounds[last]), slice(cell_bounds[first], cell_bounds[last])
+
+
+# Results
+
+
+def _in_groups(cells: pa.RecordBatch, mask: pa.Array) -> pa.RecordBatch:
+    return cells.filter(mask.take(cells["group"])) if mask.false_count else cells
+
+
+def _lines_in(cells: pa.RecordBatch) -> int:
+    return int(pc.sum(cells["lines"]).as_py() or 0)
+
+
+def _forms_of(
+    reducer: PatternReducer, batch: Batch, part: PartIndex, answer: _GroupAnswer, least_step_ms: int
+) -> BatchForms | None:
+    """The result of `PatternReducer.prepare`. The steps of the reply are known to be at least `least_step_ms` long."""
+    groups = answer.groups
+    cells = _in_groups(_cells_in(batch, part, groups, None), answer.selected)
+    if not len(cells):
+        return None
+    first_ms = last_ms = 0
+    if reducer.request.dated:
+        first_ms = cells["first_ms"][0].as_py()
+        last_ms = pc.max(cells["last_ms"]).as_py()
+        steps = _trend_steps(reducer, max(least_step_ms, trend_step_ms(first_ms, last_ms)))
+        if not (batch.is_whole_part and _fits_steps(groups, steps)):
+            cells = _in_groups(_cells_in(batch, part, groups, steps), answer.selected)
+
+    used = cells["group"].dictionary_encode()
+    codes = used.dictionary.to_pylist()
+    kinds = [keys.listed(cast("str", groups.values[RECORD_KEY][code])) for code in codes]
+    forms = pa.array(kinds, pa.string()).dictionary_encode()
+    ranks = pa.array([_RANKS.get(groups.values[LEVEL][code]) for code in codes], pa.int32())
+    totals = {
+        "form": forms.indices.take(used.indices),
+        "messages": cells["lines"],
+        "level": ranks.take(used.indices),
+        "first_ms": cells["first_ms"],
+    }
+    last_ids: dict[str, str] = {}
+    if reducer.request.dated:
+        for kind, code in zip(kinds, codes, strict=True):
+            last_ids[kind] = max(groups.last_ids[code], last_ids.get(kind, ""))
+    return BatchForms(forms.dictionary, pa.table(totals), last_ids, first_ms, last_ms)
+
+
+def _reduced(reducer: TableReducer, part: PartIndex, answer: _GroupAnswer, cells: pa.RecordBatch) -> ScannedBatch:
+    """The result of `Scan.prepare` for the rows of some cells. For durations, these have their `number` in the part."""
+    unmatched = [pa.nulls(_lines_in(_in_groups(cells, answer.unmatched)))] if answer.unmatched.true_count else []
+    cells = _in_groups(cells, answer.selected)
+    reduced = ReducedBatch(_lines_in(cells), Caveats())
+    if not len(cells):
+        return ScannedBatch(reduced, unmatched)
+
+    states = []
+    for aggregate, given in zip(cast("Stats", reducer.stats).aggregates, answer.inputs, strict=True):
+        state = _state_of(aggregate, given.duration, part, cells) if given.counted.true_count else {}
+        if state and given.counted != answer.selected:
+            is_counted = given.counted.take(cells["group"])
+            state = {name: columns.only(column, is_counted) for name, column in state.items()}
+        states.append(state)
+        if given.skipped is not None and len(skipped := _in_groups(cells, given.skipped.is_valid())):
+            example = given.skipped[skipped["group"][0].as_py()].as_py()
+            reduced.caveats.skip(aggregate.name, _lines_in(skipped), example)
+
+    key_columns = []
+    most_rows = 1  # an estimate for the partial after grouping
+    for key in answer.keys:
+        if key is None:
+            starts = reducer.context.steps.starts(cells["first_ms"]).cast(pa.float64())
+            key_columns.append(starts.dictionary_encode())
+        else:
+            key_columns.append(key.take(cells["group"]))
+        most_rows *= max(1, len(key_columns[-1].dictionary))
+    no_key = pa.nulls(len(cells), pa.dictionary(pa.int8(), pa.int8()))
+    partials = cast("Aggregation", reducer.collected).partials_of_states(
+        key_columns or [no_key], states, is_grouped=len(cells) <= most_rows + FEW_CELLS
+    )
+    return ScannedBatch(reduced._replace(partials=partials), unmatched)
+
+
+def _state_of(aggregate: Aggregate, duration: str, part: PartIndex, cells: pa.RecordBatch) -> State:
+    """The state of an aggregate for each cell."""
+    if aggregate.function == "count":
+        return {"count": cells["lines"]}
+    if not duration:
+        name, column = _TIME_STATES[aggregate.function]
+        return {name: cells[column].cast(pa.float64())}
+    state = {name: column.take(cells["number"]) for name, column in layout.read_durations(part, duration).items()}
+    highest = state.pop("highest")
+    return {"highest": highest} if aggregate.function == "max" else state | {"count": cells["lines"]}

@@ -1,0 +1,29 @@
+"""The *stored kinds* of a part: what Errors, Patterns and Changes ask, computed once when its file is written.
+
+- A *group* has the rows that agree in their kind, service and level, and in a few fields. Each row has its *code*.
+- An *interval* has the rows of one multiple of the part's *grain*, such as half an hour.
+- A *cell* has the rows of one group in one interval: their number, their first and last time, and the sum and the
+  maximum of each duration.
+
+`building` computes them with the plain engine, `layout` stores them, and `selection` applies conditions to groups.
+The shortcuts `stored_kinds` and `kind_cells` use them.
+"""
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+from nodes.storage.values import KindIndexer
+
+if TYPE_CHECKING:
+    from nodes.storage.batch import Batch
+
+LEAST_ROWS = 2_000  # Smaller files are merged soon, and are quick to read until then.
+
+
+def _build(part: "Batch", rest: Callable[[], None]) -> dict[str, bytes]:
+    from nodes.query.shortcuts.kinds import building  # noqa: PLC0415 (imports pyarrow)
+
+    return building.build(part, rest)
+
+
+INDEXER = KindIndexer(_build, LEAST_ROWS)

@@ -1,0 +1,189 @@
+"""Computes the stored kinds of a part. All values come from the functions that a scan would call."""
+
+import math
+from collections.abc import Callable, Iterator
+from typing import NamedTuple
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from common.formats.colours import ESCAPE
+from common.query import functions
+from common.query.arrow import columns
+from common.query.dimensions import LEVEL, RECORD_KEY
+from common.query.functions.base import State
+from common.query.functions.max import Maximum
+from common.query.functions.sum import Sum
+from common.query.kinds.durations import AFTER_AGENT, is_duration_name
+from common.query.text import FAILED_UNIT
+from nodes.query.evaluation import dimensions
+from nodes.query.evaluation.record_kinds import TooDiverseError, keys_of
+from nodes.query.evaluation.rows import BatchRows
+from nodes.query.evaluation.staged import spread
+from nodes.query.reducers.grouping import grouped
+from nodes.query.resources.limits import ScanLimits
+from nodes.query.shortcuts import error_shapes, stored_shapes  # noqa: F401 (they speed up the kinds here, too)
+from nodes.query.shortcuts.kinds import layout
+from nodes.query.shortcuts.kinds.layout import MOST_GROUPS, CellInterval, GroupValue, KindGroups
+from nodes.storage.batch import Batch
+from nodes.storage.index import MINUTE_MS
+
+FEW = 100  # A part of any length may have so many groups or cells.
+# With fewer rows, the groups, or the ids of their last rows, would take too much space.
+ROWS_PER_GROUP = 12
+ROWS_PER_ID = 60
+# The values of one dimension in all groups may take these bytes, before compression.
+FEW_VALUE_BYTES = 16_000
+VALUE_BYTES_PER_ROW = 6
+# Errors, Changes and the rules of `setup` ask for these. Each is kept if it hardly adds groups.
+OPTIONAL_DIMENSIONS = ("status", FAILED_UNIT, "JOB_TYPE", "@host")
+OPTIONAL_GROWTH = 1.25
+OPTIONAL_GROUPS = 32
+MOST_DURATION_FIELDS = 6
+MOST_UNREADABLE = 32  # different values of a duration, such as "-"
+# The grains in minutes, each with the rows that it needs for a cell. The steps of a day's views are half an hour long.
+GRAINS = ((1, 100), (5, 100), (30, 6), (180, 32), (1_440, 32), (2**40, 0))
+
+_ESCAPES = rf"\\|#0|{ESCAPE}"  # They may hide a duration from the shape of a text.
+
+
+class _DurationColumn(NamedTuple):
+    """The function that reads a field, and for each row its number, or else its unreadable text."""
+
+    function: str
+    numbers: pa.Array
+    unreadable: pa.Array
+
+
+def build(part: Batch, rest: Callable[[], None]) -> dict[str, bytes]:
+    """The sections for a whole part; none if it has too many kinds. `rest` is called between steps."""
+    shapes = part.shapes()
+    try:
+        return {} if shapes is None else _sections(part, shapes, rest)  # Random text has no shapes.
+    except TooDiverseError:
+        return {}
+
+
+def _sections(part: Batch, shapes: pa.Array, rest: Callable[[], None]) -> dict[str, bytes]:
+    most_groups = min(MOST_GROUPS, max(FEW, len(part) // ROWS_PER_GROUP))
+    everything = columns.constant(len(part), value=True)
+
+    kept = {RECORD_KEY: keys_of(part, everything, most_groups)}
+    kept |= {name: dimensions.column(part, name, everything) for name in ("@service", LEVEL)}
+    groups = _divided(everything.dictionary_encode(), *kept.values())
+    if len(groups.dictionary) > most_groups:
+        raise TooDiverseError
+    rest()
+
+    present = {AFTER_AGENT.needs: dimensions.column(part, AFTER_AGENT.needs, everything).is_valid()}
+    durations = {}
+    for field, texts in _duration_texts(part, shapes):
+        if duration := _read_duration(texts):
+            durations[field] = duration
+            kept[field] = duration.unreadable
+            present[field] = duration.numbers.is_valid()
+        rest()
+    groups = _divided(groups, *present.values(), *(duration.unreadable for duration in durations.values()))
+    if len(groups.dictionary) > most_groups:
+        raise TooDiverseError
+    for name in OPTIONAL_DIMENSIONS:
+        column = dimensions.column(part, name, everything)
+        finer = _divided(groups, column)
+        if len(finer.dictionary) <= min(most_groups, OPTIONAL_GROWTH * len(groups.dictionary) + OPTIONAL_GROUPS):
+            groups = finer
+            kept[name] = column
+    rest()
+
+    last_rows = pc.inverse_permutation(groups.indices, max_index=len(groups.dictionary) - 1)
+    of_groups = {name: columns.plain(column.take(last_rows)) for name, column in kept.items()}
+    if any(texts.nbytes > FEW_VALUE_BYTES + VALUE_BYTES_PER_ROW * len(part) for texts in of_groups.values()):
+        raise TooDiverseError
+    values: dict[str, list[GroupValue]] = {name: texts.to_pylist() for name, texts in of_groups.items()}
+    for name, mask in present.items():
+        others = values.get(name, [None] * len(last_rows))
+        values[name] = [flag or other for flag, other in zip(mask.take(last_rows).to_pylist(), others, strict=True)]
+
+    cells, cell_of_row, intervals = _cells(groups.indices, part.times())
+    states = {
+        field: _states(duration.numbers, cell_of_row, len(cells))
+        for field, duration in durations.items()
+        if present[field].true_count
+    }
+    read_by = {field: duration.function for field, duration in durations.items()}
+    last_ids = part.ids().take(last_rows).to_pylist() if len(last_rows) * ROWS_PER_ID <= len(part) else []
+    stored = KindGroups(values, last_ids, read_by, intervals)
+    return layout.sections_of(stored, groups.indices, cells, states)
+
+
+def _divided(groups: pa.Array, *others: pa.Array) -> pa.Array:
+    """Divide groups further by some columns. The indices of a dictionary array number the groups."""
+    for column in others:
+        if column.null_count == len(column):
+            continue
+        encoded = column.dictionary_encode()
+        size = len(encoded.dictionary)
+        if size > 1 or encoded.null_count:
+            shifted = pc.multiply(groups.indices, pa.scalar(size + 1, pa.int64()))
+            groups = pc.add(shifted, encoded.indices.cast(pa.int32()).fill_null(size)).dictionary_encode()
+    return groups
+
+
+def _duration_texts(part: Batch, shapes: pa.Array) -> Iterator[tuple[str, pa.Array]]:
+    """Yield each field that may have durations, stored or extracted, with its column."""
+    names = part.names()
+    fields = [name for name in names if is_duration_name(name) and dimensions.is_stored_name(name)]
+    for field in fields[:MOST_DURATION_FIELDS]:
+        yield field, part.field(field)
+    for stage, place in layout.EXTRACTIONS.items():
+        if place.field in names:  # The stage would mix its values with the stored ones.
+            continue
+        may_fit = pc.match_substring_regex(shapes.dictionary, f"(?i){place.shape}|{_ESCAPES}").take(shapes.indices)
+        if may_fit.true_count:
+            rows = BatchRows(part, may_fit, ScanLimits(math.inf).budget)
+            stage.apply(rows)
+            yield place.field, spread(rows.read(place.field), may_fit)
+        else:
+            yield place.field, pa.nulls(len(part), pa.string())
+
+
+def _read_duration(column: pa.Array) -> _DurationColumn | None:
+    """Read a column as numbers or with units, whichever fits more values; None if too many remain."""
+    if column.null_count == len(column):
+        return _DurationColumn("", pa.nulls(len(column), pa.float64()), column)
+    encoded = column.dictionary_encode()
+    function = ""
+    numbers = columns.finite(functions.scalars()["number"].of_columns(encoded.dictionary))
+    if numbers.null_count:
+        seconds = columns.finite(functions.scalars()["seconds"].of_columns(encoded.dictionary))
+        if seconds.null_count < numbers.null_count:
+            function = "seconds"
+            numbers = seconds
+    if numbers.null_count > MOST_UNREADABLE or columns.has_huge(numbers):
+        return None
+    unreadable = columns.only(encoded.dictionary, numbers.is_null())
+    return _DurationColumn(function, numbers.take(encoded.indices), unreadable.take(encoded.indices))
+
+
+def _cells(codes: pa.Array, times: pa.Array) -> tuple[pa.RecordBatch, pa.Array, list[CellInterval]]:
+    """The cells at the finest grain that leaves few enough, the number of each row's cell, and the intervals."""
+    for minutes, rows_per_cell in GRAINS:
+        grain_ms = minutes * MINUTE_MS
+        interval_of_row = pc.divide(times, grain_ms)
+        cells, cell_of_row = layout.cells_of(codes, times, interval_of_row)
+        if len(cells) <= FEW or len(cells) * rows_per_cell <= len(codes):
+            break
+    row_stops = pc.run_end_encode(interval_of_row).run_ends.to_pylist()
+    cell_stops = pc.run_end_encode(pc.divide(cells["first_ms"], grain_ms)).run_ends.to_pylist()
+    firsts_ms = times.take([0, *row_stops[:-1]]).to_pylist()
+    lasts_ms = times.take([stop - 1 for stop in row_stops]).to_pylist()
+    return cells, cell_of_row, list(map(CellInterval, firsts_ms, lasts_ms, row_stops, cell_stops))
+
+
+def _states(numbers: pa.Array, cell_of_row: pa.Array, cell_count: int) -> State:
+    """The states of `sum` and `max` for each cell."""
+    cell_of_number = cell_of_row.filter(numbers.is_valid())
+    numbers = numbers.drop_null()
+    state = Sum().add(numbers) | Maximum().add(numbers)
+    totals = grouped(pa.table({"cell": cell_of_number, **state}), ["cell"], {**Sum.merges, **Maximum.merges})
+    places = pc.inverse_permutation(totals["cell"].combine_chunks(), max_index=cell_count - 1)
+    return {name: totals[name].combine_chunks().take(places) for name in state}

@@ -1,0 +1,153 @@
+"""The sections with the stored kinds of a part. A change here needs a new `nodes.storage.values.KIND_RULES`."""
+
+from collections.abc import Mapping
+from typing import NamedTuple
+
+import msgspec
+import pyarrow as pa
+import pyarrow.compute as pc
+from msgspec import Struct
+
+from common.query import parser
+from common.query.dimensions import RECORD_KEY
+from common.query.functions.base import State
+from common.query.kinds.durations import TEXT_DURATIONS, TextDuration
+from common.query.protocol.search import encoded_search, stages_of
+from common.query.stages.extract import Extract
+from nodes.storage.index import PartIndex
+
+GROUPS, CODES, CELLS = "groups", "codes", "cells"
+DURATIONS = "durations "  # The name of a field follows.
+MOST_GROUPS = 4_096
+GROWTH = 5  # A decoded section is larger than its stored form by about this factor.
+
+EXTRACTIONS = {stages_of(encoded_search(parser.parse(place.stage)))[0]: place for place in TEXT_DURATIONS}
+
+GroupValue = str | bool | None  # True stands for values that are present, but not kept.
+
+
+class CellInterval(NamedTuple):
+    """The times of an interval's first and last row, and the rows and cells of the part before its end."""
+
+    first_ms: int
+    last_ms: int
+    row_stop: int
+    cell_stop: int
+
+
+class KindGroups(Struct, frozen=True):
+    """The groups of a part.
+
+    Attributes:
+        values: by the name of a dimension, the value of each group. A duration is True, unless it is unreadable.
+        last_ids: of the newest message of each group; none if the groups are small.
+        durations: by field, the function that has read it: "seconds", or "" for plain numbers.
+    """
+
+    values: dict[str, list[GroupValue]]
+    last_ids: list[str]
+    durations: dict[str, str]
+    intervals: list[CellInterval]
+
+    @property
+    def size(self) -> int:
+        return len(self.values[RECORD_KEY])
+
+
+_GROUPS = msgspec.msgpack.Decoder(KindGroups).decode
+_COLUMNS = msgspec.msgpack.Decoder(dict[str, str]).decode
+
+
+def place_of(stage: object) -> TextDuration | None:
+    """The stored duration that a stage extracts, if any."""
+    return EXTRACTIONS.get(stage) if isinstance(stage, Extract) else None
+
+
+def cells_of(codes: pa.Array, times: pa.Array, starts: pa.Array) -> tuple[pa.RecordBatch, pa.Array]:
+    """Make cells of some rows, given their groups, their ascending times, and the starts of their intervals.
+
+    Returns: the cells in the order of their first rows, and the number of each row's cell.
+    """
+    numbers = pc.add(pc.multiply(starts, MOST_GROUPS), codes).dictionary_encode().indices
+    lines = numbers.value_counts().field("counts")
+    first_rows = pc.search_sorted(pc.cumulative_max(numbers), pa.arange(0, len(lines)).cast(pa.int32()))
+    last_rows = pc.inverse_permutation(numbers, max_index=len(lines) - 1)
+    columns = {
+        "group": codes.take(first_rows),
+        "lines": lines,
+        "first_ms": times.take(first_rows),
+        "last_ms": times.take(last_rows),
+    }
+    return pa.record_batch(columns), numbers
+
+
+def sections_of(
+    groups: KindGroups, codes: pa.Array, cells: pa.RecordBatch, durations: Mapping[str, State]
+) -> dict[str, bytes]:
+    first_ms = cells["first_ms"]
+    short_cells = {
+        "group": cells["group"],
+        "lines": cells["lines"],
+        "gap_ms": pc.coalesce(pc.pairwise_diff(first_ms), first_ms),
+        "span_ms": pc.subtract(cells["last_ms"], first_ms),
+    }
+    code_type = _code_type(groups)
+    return {
+        GROUPS: msgspec.msgpack.encode(groups),
+        CODES: codes.cast(code_type).buffers()[1].to_pybytes()[: len(codes) * code_type.byte_width],
+        CELLS: _encoded(short_cells),
+        **{DURATIONS + field: _encoded(state) for field, state in durations.items()},
+    }
+
+
+def read_groups(part: PartIndex) -> KindGroups | None:
+    """None if the part has no stored kinds that this release can use. The other readers require them."""
+    return part.kind_section(GROUPS, _GROUPS, GROWTH) if part.has_kind_section(GROUPS) else None
+
+
+def read_codes(part: PartIndex, groups: KindGroups, rows: range) -> pa.Array:
+    """The group of each of some rows of the file."""
+    buffers = [None, part.kind_section(CODES, pa.py_buffer, 1)]
+    codes = pa.Array.from_buffers(_code_type(groups), len(part.rows), buffers)
+    return codes.slice(rows.start - part.rows.start, len(rows))
+
+
+def read_cells(part: PartIndex) -> pa.RecordBatch:
+    """The cells as `cells_of` has made them."""
+
+    def decode(data: bytes) -> pa.RecordBatch:
+        columns = {name: texts.cast(pa.int64()) for name, texts in _decoded(data).items()}
+        first_ms = pc.cumulative_sum(columns.pop("gap_ms"))
+        last_ms = pc.add(first_ms, columns.pop("span_ms"))
+        return pa.record_batch(columns | {"first_ms": first_ms, "last_ms": last_ms})
+
+    return part.kind_section(CELLS, decode, GROWTH)
+
+
+def read_durations(part: PartIndex, field: str) -> State:
+    """The states of `sum` and `max` for each cell. They are 0 where a cell has no readable duration."""
+
+    def decode(data: bytes) -> State:
+        return {
+            name: texts.cast(pa.decimal128(38, 0) if name == "fraction" else pa.float64())
+            for name, texts in _decoded(data).items()
+        }
+
+    return part.kind_section(DURATIONS + field, decode, GROWTH)
+
+
+def _code_type(groups: KindGroups) -> pa.DataType:
+    return pa.uint8() if groups.size <= 2**8 else pa.uint16()
+
+
+def _encoded(columns: Mapping[str, pa.Array]) -> bytes:
+    """Spell columns of numbers as decimals. That is exact for each type, and compresses better than their bytes."""
+    joined = {}
+    for name, numbers in columns.items():
+        texts = numbers.cast(pa.string()).fill_null("0")
+        joined[name] = pc.binary_join(pa.ListArray.from_arrays([0, len(texts)], texts), " ")[0].as_py()
+    return msgspec.msgpack.encode(joined)
+
+
+def _decoded(data: bytes) -> dict[str, pa.Array]:
+    return {name: pc.split_pattern(pa.array([text], pa.string()), " ").values for name, text in _COLUMNS(data).items()}

@@ -1,0 +1,103 @@
+"""Evaluates dimensions and conditions on the groups of a part, instead of on its rows."""
+
+import functools
+import operator
+from collections.abc import Callable, Collection
+
+from common.query import tree
+from common.query.dimensions import LEVEL, RECORD_KEY, RECORD_KIND, TOPIC
+from common.query.kinds import keys
+from common.query.sources import DERIVED, SUBJECTS
+from common.topics import shown_name
+from nodes.query.evaluation.dimensions import is_stored_name
+from nodes.query.evaluation.filters import is_cheap
+from nodes.query.shortcuts.kinds.layout import EXTRACTIONS, MOST_GROUPS, GroupValue, KindGroups
+from nodes.storage.index import PartIndex
+
+_DIMENSION_OF = {DERIVED[name]: name for name in (LEVEL, TOPIC, RECORD_KIND, *SUBJECTS)}
+_EXTRACTED = {place.field for place in EXTRACTIONS.values()}
+
+
+class NotStoredError(Exception):
+    """The stored kinds of a part lack something that a question needs."""
+
+
+class GroupTests:
+    """Remembers the results of terms during one scan, because most parts have the same groups."""
+
+    def __init__(self) -> None:
+        self.spelled = functools.lru_cache(MOST_GROUPS)(keys.spelled)
+        self.of_term = functools.cache(_test_of)
+
+
+class GroupReader:
+    """The groups of one part. Each method returns a list with an element for each, or raises NotStoredError.
+
+    Attributes:
+        extracted: the fields that the stages so far have made from the texts.
+    """
+
+    def __init__(self, part: PartIndex, groups: KindGroups, tests: GroupTests) -> None:
+        self.groups = groups
+        self.extracted: set[str] = set()
+        self._part = part
+        self._tests = tests
+        self._size = groups.size
+
+    def values(self, name: str) -> list[GroupValue]:
+        stored = self.groups.values
+        if name in _EXTRACTED and not (name in self.extracted and name in stored):
+            raise NotStoredError
+        if name in stored:
+            return stored[name]
+        if name == RECORD_KIND:
+            return list(map(self._tests.spelled, stored[RECORD_KEY]))
+        if name == TOPIC:
+            return [shown_name(self._part.topic)] * self._size
+        if is_stored_name(name) and self._part.lacks(name):
+            return [None] * self._size
+        raise NotStoredError
+
+    def texts(self, name: str) -> list[GroupValue]:
+        """Like `values`, but each one must have been kept."""
+        values = self.values(name)
+        if True in values:
+            raise NotStoredError
+        return values
+
+    def meeting(self, condition: tree.Condition) -> list[bool]:
+        match condition:
+            case tree.Not(operand):
+                return list(map(operator.not_, self.meeting(operand)))
+            case tree.And(operands):
+                return self._combined(operands, operator.and_, neutral=True)
+            case tree.Or(operands):
+                return self._combined(operands, operator.or_, neutral=False)
+        name = _name_of(condition.subject)
+        if isinstance(condition, tree.Contains) and not condition.text:
+            return [value is not None for value in self.values(name)]
+        return list(map(self._tests.of_term(condition), self.texts(name)))
+
+    def _combined(
+        self, operands: Collection[tree.Condition], combine: Callable[[bool, bool], bool], *, neutral: bool
+    ) -> list[bool]:
+        results = [neutral] * self._size
+        for operand in operands:
+            results = list(map(combine, results, self.meeting(operand)))
+            if neutral not in results:  # All groups are decided.
+                break
+        return results
+
+
+def _name_of(subject: tree.Subject) -> str:
+    if subject in _DIMENSION_OF:
+        return _DIMENSION_OF[subject]
+    if isinstance(subject, str) and is_stored_name(subject):
+        return subject
+    raise NotStoredError
+
+
+def _test_of(term: tree.Term) -> Callable[[GroupValue], bool]:
+    if isinstance(term, tree.IsNumber) or not is_cheap(term):  # A group does not know the JSON types of its values.
+        raise NotStoredError
+    return functools.lru_cache(MOST_GROUPS)(lambda value: value is not None and bool(term.passes(value)))

@@ -1,0 +1,75 @@
+"""Shows a part that is being written to the `KindIndexer`, and names the sections that it returns."""
+
+from collections.abc import Callable, Mapping, Sequence
+from functools import cached_property
+
+import pyarrow as pa
+import structlog
+
+from common.protocol.content import Message
+from nodes.storage.segments.arrow.fields import FieldArrays
+from nodes.storage.segments.arrow.file_batch import overflow_of
+from nodes.storage.segments.batch import Batch
+from nodes.storage.segments.index.layout import KINDS, OVERFLOW_COLUMN, TEXT_COLUMN
+from nodes.storage.values import KindIndexer
+
+logger = structlog.get_logger()
+
+
+class NewPart(Batch):
+    """The columns from which an index is built, as a batch. It has no topic and no whole messages."""
+
+    def __init__(
+        self, table: pa.Table, fields: Mapping[str, pa.Array], levels: pa.Array, shapes: pa.Array | None
+    ) -> None:
+        self.columns = list(fields)
+        self._table = table
+        self._fields = fields
+        self._levels = levels
+        self._shapes = shapes
+
+    def __len__(self) -> int:
+        return len(self._table)
+
+    def kind_sections(self, indexer: KindIndexer, rest: Callable[[], None]) -> dict[str, bytes]:
+        """The sections with the stored kinds. An empty one notes the attempt, so that nobody repeats it."""
+        try:
+            sections = indexer.build(self, rest)
+        except Exception as error:
+            logger.warning("a segment gets no stored kinds, so views read its lines", reason=type(error).__name__)
+            sections = {}
+        return {KINDS: b""} | {KINDS + name: content for name, content in sections.items()}
+
+    def ids(self) -> pa.Array:
+        return self._table["id"].combine_chunks()
+
+    def times(self) -> pa.Array:
+        return self._table["time"].combine_chunks().view(pa.int64())
+
+    def texts(self) -> pa.Array:
+        return self._table[TEXT_COLUMN].combine_chunks()
+
+    def texts_where(self, mask: pa.Array) -> pa.Array:
+        return self._table[TEXT_COLUMN].filter(mask).combine_chunks()
+
+    def levels(self) -> pa.Array:
+        return self._levels
+
+    def shapes(self) -> pa.Array | None:
+        return self._shapes
+
+    def field(self, name: str) -> pa.Array | None:
+        return self._fields[name] if name in self._fields else super().field(name)
+
+    def overflow(self) -> FieldArrays:
+        return self._overflow
+
+    def topics(self) -> pa.Array:
+        raise NotImplementedError
+
+    def messages(self, rows: Sequence[int]) -> list[Message]:
+        raise NotImplementedError
+
+    @cached_property
+    def _overflow(self) -> FieldArrays:
+        return overflow_of(self._table[OVERFLOW_COLUMN].combine_chunks())

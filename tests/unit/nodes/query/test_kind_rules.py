@@ -1,0 +1,46 @@
+"""Segments store kinds, so the code that derives them must not change unnoticed."""
+
+import ast
+import hashlib
+
+from common.query.level_versions import RULES
+from nodes.storage.values import KIND_RULES
+from scripts.launcher.processes import ROOT
+
+SOURCES = {
+    "common/formats": "causes colours prefixes wrappers exceptions/* languages/* languages/builtin/*",
+    "common/query": "error_kinds masking quantities skeletons sources functions/sum stages/extract",
+    "common/query/kinds": "durations keys postgresql requests",
+    "nodes/query/shortcuts/kinds": "layout",
+    "nodes/storage/segments/index": "shapes",
+}
+# KIND_RULES, the version of the rules for levels, and the digest of SOURCES
+RECORDED = (1, 5, "3cff0184585be532")
+ADVICE = (
+    "The code behind stored kinds has changed. If any line can now get another kind, service, host, level or duration, "
+    "or if the layout differs, raise KIND_RULES, so that nodes rebuild them. Then set RECORDED to {}."
+)
+
+
+def words_of(node):
+    """The code of a node without comments, docstrings and imports, and the same in each version of Python."""
+    is_docstring = isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant)
+    if is_docstring or isinstance(node, ast.Import | ast.ImportFrom):
+        return
+    yield type(node).__name__
+    yield from (ascii(value) for _, value in ast.iter_fields(node) if isinstance(value, str | bytes | int | float))
+    for child in ast.iter_child_nodes(node):
+        yield from words_of(child)
+
+
+def test_the_rules_do_not_change_without_a_decision_about_their_version():
+    digest = hashlib.sha256()
+    for folder, names in SOURCES.items():
+        for name in names.split():
+            paths = sorted((ROOT / folder).glob(f"{name}.py"))
+            assert paths, f"{folder}/{name}.py has moved"
+            for path in paths:
+                digest.update(" ".join(words_of(ast.parse(path.read_text()))).encode())
+    present = KIND_RULES, RULES, digest.hexdigest()[:16]
+
+    assert present == RECORDED, ADVICE.format(present)

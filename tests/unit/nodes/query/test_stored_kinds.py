@@ -1,0 +1,219 @@
+"""Views give the same answers from stored kinds as from the lines, and then read no lines."""
+
+import asyncio
+import contextlib
+import os
+from unittest.mock import patch
+
+import pytest
+from msgspec.structs import replace
+
+from common import ids
+from common.analysis.changes.measures import MAX_SOURCES
+from common.analysis.changes.reading import LogReader
+from common.query.kinds.durations import AFTER_AGENT, IN_TEXT
+from nodes.query import hooks
+from nodes.query.reducers.patterns import PatternReducer
+from nodes.query.reducers.table.reducer import TableReducer
+from nodes.query.shortcuts import kinds
+from nodes.query.shortcuts.kinds import building, layout
+from nodes.storage.maintenance.compaction.indexing import UnindexedSegments
+from nodes.storage.segments.catalog import Tier
+from nodes.storage.values import ABOVE_ALL, KindIndexer, SegmentLimits
+from tests.support.selection.cases import quick_only
+from tests.unit.nodes.query.small_logs import message
+from tests.unit.nodes.query.test_shortcuts import HOUR_S, START_S, compare, random_log
+
+SEEDS = range(int(os.environ.get("SHORTCUT_SEEDS", "4")))
+ERRORS = "level>=error OR status>=500 status<600 -level=*"
+TEXTS = [
+    "saved order {n} in {n}.25 ms",
+    "saved order {n} in 0.{n}234567891234567S.",
+    "waited (1.2.{n}s) for a lock",
+    "polled for \x1b[1m{n}\x1b[0m µs",
+    '{{"log":"slept {n}\\u00b5s\\n","stream":"stdout","time":"2023-11-14T23:00:00Z"}}',
+    '"GET /a HTTP/1.1" 200 5 "-" "curl" 1{n}.250',
+    "Jan  2 03:04:05 box sshd[{n}]: accepted",
+    "WARN disk {n} is slow",
+    "ERROR pay\nTypeError: bad order {n}\n    at charge{n} (/app/bank.js:9:11)",
+    "",
+]
+BY_KIND = "by @service, @record(kind)"
+STAGES = IN_TEXT.stage + AFTER_AGENT.stage
+COUNTS = f"| stats count(), min(@time), max(@time) {BY_KIND}, level, @time"
+DURATIONS = (
+    f"{STAGES}| where rt=* OR {IN_TEXT.field}=* OR {AFTER_AGENT.field}=* | stats count(rt), mean(rt), max(rt),"
+    f" count(seconds({IN_TEXT.field})), max(seconds({IN_TEXT.field})), min(@time) if (rt=*),"
+    f" mean({AFTER_AGENT.field}) if (agent=*) {BY_KIND}, @time"
+)
+NEW_ERRORS = f"level>=error -systemd.failed_unit=* -JOB_TYPE=stop | stats count(), min(@time), max(@time) {BY_KIND}"
+HOSTS = "| stats count(), min(@time), max(@time) by @service, @host, @time"
+QUESTIONS = [
+    ("/v1/patterns", {"by": "kind", "q": ERRORS, "sort": "new", "marks": "open"}),
+    ("/v1/table", {"q": COUNTS, "step": "30m"}),
+    ("/v1/table", {"q": COUNTS, "step": "50s"}),
+    ("/v1/table", {"q": DURATIONS, "step": "1h"}),
+    ("/v1/table", {"q": f"order OR agent=curl {COUNTS}", "step": "1h"}),
+]
+FURTHER_QUESTIONS = [
+    ("/v1/patterns", {"by": "kind", "with": "services"}),
+    ("/v1/patterns", {"by": "kind", "new_since": str(START_S + 2 * HOUR_S)}),
+    ("/v1/changes", {"ranked": "true"}),
+    ("/v1/table", {"q": NEW_ERRORS}),
+    ("/v1/messages", {"q": '@service=web @record(kind) = "GET /a/* 502" rt>1 OR -@record(kind) = "" @service=cart'}),
+    ("/v1/table", {"q": HOSTS, "step": "1h", "tz": "Asia/Kathmandu"}),
+    ("/v1/table", {"q": DURATIONS, "step": "50s"}),
+    ("/v1/table", {"q": f"{STAGES}| stats mean(seconds({IN_TEXT.field})) as m {BY_KIND} | math round(m, 9) as m"}),
+    ("/v1/table", {"q": f"| stats mean(seconds(rt)), max(took), max(seconds(took)), max(status) {BY_KIND}"}),
+    ("/v1/table", {"q": f"| stats count({IN_TEXT.field}), count(agent) {BY_KIND}, status"}),
+    ("/v1/table", {"q": f"rt>1 OR agent=curl | stats count() {BY_KIND}"}),
+    ("/v1/table", {"q": f"| stats count() {BY_KIND}, rt"}),
+    ("/v1/table", {"q": '@record(kind) = "GET /<*> 502" OR @service=SSH* | stats max(@time), count() if (level=*)'}),
+    ("/v1/table", {"q": "status=502 OR status>300 | stats min(@time) by @topic"}),
+]
+
+
+@contextlib.contextmanager
+def empty_log(seed=0, indexer=kinds.INDEXER):
+    with random_log(seed) as log, patch.object(building, "ROWS_PER_ID", 3 if seed % 4 == 3 else 0):
+        limits = SegmentLimits(segment_rows=100, group_rows=32, indexed_rows=1, unmerged=0)
+        log.journal.engine.sizes = limits._replace(kinds=indexer and indexer._replace(least_rows=1))
+        yield log
+
+
+def add(log, count, texts=TEXTS):
+    """Seal random messages of three hours."""
+    chance = log.chance
+    messages = []
+    for _ in range(count):
+        request = {"method": "GET", "path": "/a/7", "status": chance.choice([200, 502, "ok"]), "agent": "curl"}
+        fields = chance.choice(
+            [
+                {},
+                {"service": "cart", "took": chance.choice([3, "2ms", "1s"]), "host": chance.choice("ab")},
+                {"service": "web", "rt": chance.choice([0.125, 2, -1, 1e-7, "-", ""]), **request},
+                {"service": "\x1b[1minit\x1b[0m", "level": "error", "JOB_TYPE": chance.choice(["stop", "start"])},
+            ]
+        )
+        time_ms = 1_000 * START_S + chance.choice([1_800_000 * chance.randrange(6), chance.randrange(3_000 * HOUR_S)])
+        messages.append(message(chance.choice(texts).format(n=chance.randrange(4)), ms=time_ms, **fields))
+    log.system.store(messages)
+    log.seal()
+    return messages
+
+
+def stored_groups(log):
+    """The stored groups of each part, or None."""
+
+    def read(snapshot):
+        readers = map(snapshot.reader, snapshot.overlapping("", ABOVE_ALL, newest_first=False))
+        return [layout.read_groups(part) for reader in readers for part in reader.indexes]
+
+    return asyncio.run(log.journal.engine.in_background(read))
+
+
+@pytest.mark.parametrize("seed", quick_only([0], SEEDS))
+def test_stored_kinds_change_no_answer(seed, monkeypatch):
+    monkeypatch.setattr(building, "GRAINS", [([30, 5, 180, 1][seed % 4], 0)])
+    with empty_log(seed) as log:
+        messages = add(log, 90)
+        if seed:
+            add(log, 200)
+            log.merge()
+            add(log, 40)
+        hooks.taken.clear()
+        for question in QUESTIONS + (FURTHER_QUESTIONS if seed else []):
+            compare(log.ask, *question, (log.chance.randint(1, 60), log.chance.choice([150, 163, 240])))
+            if seed:
+                compare(log.ask, *question)
+        assert {"kind_cells", "stored_kinds"} <= set(hooks.taken)
+
+        log.erase(messages[0])
+        compare(log.ask, *QUESTIONS[1])
+
+
+def test_the_tables_of_views_read_no_row_of_a_whole_part():
+    with empty_log() as log:
+        add(log, 60)
+        with patch.object(TableReducer, "prepare", None), patch.object(layout, "read_codes", None):
+            for query in (COUNTS, DURATIONS, NEW_ERRORS, HOSTS):
+                assert log.ask("/v1/table", {"q": query, "step": "30m"})["rows"]
+
+
+def test_an_erased_line_leaves_the_answers_at_once_and_the_stored_kinds_with_its_file():
+    with empty_log() as log:
+        secret = message("swordfish opens it", ms=1_000 * START_S, service="swordfish", rt="swordfish")
+        log.system.store([secret])
+        add(log, 10, ["fine"])
+        assert "swordfish" in str(stored_groups(log))
+        assert "swordfish" in str(log.ask(*QUESTIONS[1]))
+
+        log.erase(secret)
+        assert "swordfish" not in str(log.ask(*QUESTIONS[1]))
+        log.merge()
+        assert "fine" in str(stored_groups(log))
+        assert "swordfish" not in str(stored_groups(log))
+        assert secret.id not in str(stored_groups(log))
+
+
+def upgrade(log):
+    """Let the background job look at all segments as after a start; returns how many it rewrites."""
+    engine = log.journal.engine
+    engine.sizes = engine.sizes._replace(kinds=kinds.INDEXER._replace(least_rows=1))
+    engine.compactor._unindexed = UnindexedSegments(engine, Tier.FILE)
+    return sum(asyncio.run(engine.compactor.add_index()) for _ in range(3))
+
+
+@pytest.mark.parametrize("indexer", [None, kinds.INDEXER], ids=["without kinds", "with other rules"])
+def test_the_segment_of_an_earlier_release_is_rewritten_once(indexer):
+    with empty_log(indexer=indexer) as log:
+        with (
+            patch("nodes.storage.segments.writer.INDEX_VERSION", 2),
+            patch("nodes.storage.segments.index.new_part.KINDS", "kinds 0 "),
+        ):
+            add(log, 10, ["fine"])
+        assert stored_groups(log) == [None]
+        answer = log.ask(*QUESTIONS[1])
+
+        assert upgrade(log) == 1
+        assert "fine" in str(stored_groups(log))
+        assert log.ask(*QUESTIONS[1]) == answer
+
+
+@pytest.mark.parametrize("indexer", [kinds.INDEXER, KindIndexer(lambda *_: 1 / 0, 1)], ids=["too many", "a fault"])
+def test_a_part_that_declines_is_sealed_and_answered_and_not_tried_again(indexer, monkeypatch):
+    monkeypatch.setattr(building, "MOST_GROUPS", 2)
+    monkeypatch.setattr("nodes.storage.segments.writer.INDEX_VERSION", 2)
+    with empty_log(indexer=indexer) as log:
+        add(log, 20, ["one", "two", "three"])
+
+        assert stored_groups(log) == [None]
+        assert log.ask("/v1/patterns", {"by": "kind"})["messages"] == 20
+        assert upgrade(log) == 0
+
+
+def test_changes_asks_for_all_durations_of_a_period_at_once():
+    names = [f"{letter * 55}_took" for letter in "abcdefghijkl"]
+    with empty_log() as log, patch.object(LogReader, "rows", autospec=True, side_effect=LogReader.rows) as asked:
+        times_ms = range(1_000 * START_S, 1_000 * (START_S + 2 * HOUR_S), 600_000)
+        log.system.store([message("done", ms=time_ms, **dict.fromkeys(names, "1ms")) for time_ms in times_ms])
+        log.ask("/v1/changes", {}, (60, 120))
+
+    means = [call.args[-1].count("mean(") for call in asked.call_args_list]
+    assert [count for count in means if count] == [MAX_SOURCES, MAX_SOURCES]
+
+
+def test_the_first_time_of_a_kind_is_also_found_with_a_node_of_0_7_0():
+    finish = PatternReducer.finish
+
+    def as_earlier(reducer, cursor):
+        reply = finish(reducer, cursor)
+        undated = tuple(form._replace(first_ms=0) for form in reply.forms)
+        return reply if reducer.request.dated else replace(reply, forms=undated)
+
+    with empty_log() as log:
+        first_id = min(stored.id for stored in add(log, 20, ["fine"]))
+        for version in (finish, as_earlier):
+            with patch.object(PatternReducer, "finish", version):
+                [kind] = log.ask("/v1/patterns", {"by": "kind", "sort": "new"}, (90, 240))["patterns"]
+            assert kind["first_ever"] == ids.time_text(first_id)
