@@ -44,6 +44,8 @@ WITHOUT_COLON = lazy_regex(
     rf"(?P<bare_program>[A-Za-z][\w./@+-]{{0,47}}) [ \t]{{0,4}}{_CEE}",
     re.ASCII,
 )
+# A line that starts otherwise has no prefix with fields, so all of it is the program's. This spares both expressions.
+MAY_HAVE_PREFIX = lazy_regex(r"[<@ \t]|[A-Z][a-z]{2} [ \d]|\d{4}-\d\d-\d\dT|[\w.-]++ ++\| ", re.ASCII)
 # These RE2 patterns find at least the lines to which `names_in` gives a host, or any name. They also match the shapes
 # that the search index has for those lines.
 MAY_NAME_HOST = r"(?i)^(?:<\d+>|(?:[a-z]{3} +\d+ |\d+-\d+-\d+t)[\d:.z+-]+ (?:[^ ]+ )?[^ ]+(?:[\w. ]*\[\d+\]|:))"
@@ -155,12 +157,15 @@ def program_lines(line: str, hosts: Hosts = NO_HOSTS) -> list[str]:
 
     A time at the end of the prefix is rather the program's, and a doubtful prefix may be the start of its line.
     """
+    if not MAY_HAVE_PREFIX.match(line):
+        return [line]
     rest, fields = split_prefix(line, hosts)
     if len(rest) == len(line):
         return [line]
     if fields.keys() <= {"time"}:
         return [line, rest] if fields else [line]
-    time = _TIME_AT_END.search(line, 0, len(line) - len(rest))
+    end = len(line) - len(rest)
+    time = None if line.endswith(": ", 0, end) else _TIME_AT_END.search(line, 0, end)  # The search is slow.
     inner = [line[time.start() :], rest] if time else [rest]
     if "container" in fields and "syslog.severity" in fields and (match := PREFIX.match(line)):
         inner.insert(0, line[match.start("container") :])  # behind syslog's prefix, `word | ` is rather a column
@@ -169,7 +174,10 @@ def program_lines(line: str, hosts: Hosts = NO_HOSTS) -> list[str]:
 
 def sender_fields(prefix: dict[str, str]) -> dict[str, str]:
     """The fields of a prefix, without a first column of the line that has passed for the name of a container."""
-    return {name: value for name, value in prefix.items() if name != "container" or "syslog.severity" not in prefix}
+    fields = prefix.copy()
+    if "syslog.severity" in fields:
+        fields.pop("container", None)
+    return fields
 
 
 def names_in(line: str) -> tuple[str | None, str | None]:
@@ -213,6 +221,11 @@ def is_unmistakable(line: str, hosts: Hosts = NO_HOSTS) -> bool:
     if _without_colon(line, hosts):
         return True
     return bool((match := PREFIX.match(line, 0, LINE_CHARACTERS)) and _is_unmistakable(match))
+
+
+def may_lack_colon(line: str) -> bool:
+    """False if the prefix of a line does not depend on which hosts are known."""
+    return bool(WITHOUT_COLON.match(line))
 
 
 def names_host(match: re.Match[str], hosts: Hosts) -> bool:

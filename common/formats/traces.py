@@ -233,6 +233,23 @@ class EntryJoiner:
 
     def flush(self) -> list[LogEntry]:
         """Return the entries of all waiting lines."""
+        is_one_line = len(self._lines) == 1 and not self._blocks and not self._notices
+        if is_one_line and self._head is _FirstLine.DATED and not self._written_ns:
+            entries = [LogEntry(self._lines[0], self.time_ns)]  # the usual case
+        else:
+            entries = self._waiting_entries()
+        self._lines = []
+        self._bytes = 0
+        self._blocks = []
+        self._flat = 0
+        self._cut = None
+        return entries
+
+    def forget_time(self) -> None:
+        """Give undated lines no time until the next dated line."""
+        self.time_ns, self._record = None, ""
+
+    def _waiting_entries(self) -> list[LogEntry]:
         entries = self._notices
         self._notices = []
         self._notice_lines = 0
@@ -254,17 +271,7 @@ class EntryJoiner:
             entries.append(LogEntry(texts.pop(0), self.time_ns))
             self.time_ns = self._written_ns
             self._written_ns = None
-        entries += [LogEntry(text, self.time_ns) for text in texts]
-        self._lines = []
-        self._bytes = 0
-        self._blocks = []
-        self._flat = 0
-        self._cut = None
-        return entries
-
-    def forget_time(self) -> None:
-        """Give undated lines no time until the next dated line."""
-        self.time_ns, self._record = None, ""
+        return entries + [LogEntry(text, self.time_ns) for text in texts]
 
     def _flush_before(self, next_ns: int | None) -> list[LogEntry]:
         """Flush before a line with this time. Notices take it, because the line above them may be much older."""
@@ -359,7 +366,9 @@ class EntryJoiner:
 
     def _add_header(self, line: str, size: int, head: _FirstLine, fit: LineFit | None) -> list[LogEntry]:
         """Begin an entry with a line that a format knows."""
-        time_ns = written_ns = self._timestamps.leading(line) if self._timestamps else None
+        time_ns = written_ns = None
+        if self._timestamps and (not fit or not fit.time_ns or fit.has_prefix):
+            time_ns = written_ns = self._timestamps.leading(line)
         if self._timestamps and fit and fit.time_ns and not (fit.has_prefix and time_ns):
             time_ns, written_ns = fit.time_ns, fit.written_ns
         entries = self._flush_before(written_ns)
@@ -514,6 +523,16 @@ class EntryJoiner:
 def are_headers(lines: Iterable[str]) -> bool:
     """True if each line certainly begins an entry. False proves nothing."""
     return all(map(_USUAL_HEADER.match, lines, repeat(0), repeat(_START_CHARACTERS)))
+
+
+def is_header_by_format(line: str, line_format: CompiledFormat, timestamps: Timestamps) -> bool:
+    """True if a line begins an entry whatever precedes it, given the first format that is tried for it."""
+    if not line.strip() or _RECORD.match(_start(line)):
+        return False
+    if line_format.description.start:
+        return not line_format.start_spans_lines and line_format.starts_record(line)
+    fit = line_format.fit(line, timestamps)
+    return bool(fit and fit.time_ns)
 
 
 def are_undated_texts(lines: list[str], *, detects: bool = False) -> bool:

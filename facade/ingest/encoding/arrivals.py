@@ -23,6 +23,7 @@ from itertools import chain
 
 from common.formats.timestamps import EARLIEST_NS, lacks_year
 from common.formats.traces import FLAT_LINES, shows_time
+from facade.ingest.encoding.fields import FEWEST_ROWS
 from facade.ingest.encoding.maker import DAY_MS, StorableTimes, with_time
 from facade.ingest.parsing.record_times import ns_of
 from facade.ingest.records import Dated, LogRecord, ParsedBatch, gathered
@@ -56,18 +57,38 @@ class ChunkDater:
         if self._since_ns and self._backlog > 0:
             batches = gathered(self._wanted(batches, self._backlog), ParsedBatch)
         for batch in batches:
-            # Usually all times are recent, and the batch passes as it is.
-            if not self.is_history and min(batch.ns()) >= max(self._recent_ns, self._storable.start + MARGIN_NS):
+            if self._keeps_times(batch):  # the usual case
+                if self.is_history:
+                    self.is_history = not any(map(self._ends_history, batch.records(), batch.ns()))
                 self._backlog -= len(batch.texts)
                 yield batch
             else:
                 yield from gathered(chain.from_iterable(map(self._add, batch.records(), batch.ns())), ParsedBatch)
         yield from gathered(self._released(), ParsedBatch)
 
-    def _wanted(self, batches: Iterable[ParsedBatch], backlog: float) -> Iterator[LogRecord]:
+    def _keeps_times(self, batch: ParsedBatch) -> bool:
+        """True if `_add` would return each record as it is."""
+        earliest_ns = min(batch.ns())
+        if self._held or earliest_ns < self._storable.start + MARGIN_NS:
+            return False
+        return earliest_ns >= self._recent_ns or self._backlog >= len(batch.texts)
+
+    def _ends_history(self, record: LogRecord, time_ns: int) -> bool:
+        """True for a record that is certainly recent. A line of last year looks recent if its year is guessed."""
+        is_recent = self._recent_ns <= time_ns < self._storable.stop
+        return is_recent and not lacks_year(record.text) and _has_own_time(record)
+
+    def _wanted(self, batches: Iterable[ParsedBatch], backlog: float) -> Iterator[LogRecord | ParsedBatch]:
         """Leave out each of the first `backlog` records that was written before `since_ns`."""
         undated: list[LogRecord] = []
         for batch in batches:
+            count = len(batch.texts)
+            if count >= FEWEST_ROWS and min(batch.ns()) >= self._since_ns and _has_own_time(batch.record(count - 1)):
+                yield from undated
+                yield batch  # It keeps its encoded fields.
+                undated = []
+                backlog -= count
+                continue
             for record, time_ns in zip(batch.records(), batch.ns(), strict=True):
                 backlog -= 1
                 if backlog < 0 or (time_ns >= self._since_ns and _has_own_time(record)):
@@ -100,10 +121,8 @@ class ChunkDater:
                 self._held.append(record)
                 return []
 
-        is_recent = not is_expired and self._recent_ns <= time_ns < storable.stop
-        if self.is_history and is_recent:
-            # The history ends only at a certain time. A line of last year looks recent if its year is guessed.
-            self.is_history = lacks_year(record.text) or not _has_own_time(record)
+        if self.is_history and not is_expired:
+            self.is_history = not self._ends_history(record, time_ns)
         arrived_with_old_time = not is_backlog and 0 < time_ns < self._recent_ns
         if is_expired or arrived_with_old_time:
             record = _dated_now(record)

@@ -14,7 +14,7 @@ from typing import Any
 from common.formats.colours import without_colours
 from common.formats.lines.catalog import FormatCatalog
 from common.formats.lines.matching import CompiledFormat
-from common.formats.prefixes import Hosts, sender_fields, split_prefix
+from common.formats.prefixes import MAY_HAVE_PREFIX, Hosts, sender_fields, split_prefix
 from common.formats.timestamps import Timestamps
 from common.formats.wrappers import layers
 from common.query import sources
@@ -65,7 +65,10 @@ class FormatChoice:
 
     def detected_for(self, line: str) -> tuple[CompiledFormat, ...]:
         """The same for a line whose prefix may name its service."""
-        _, prefix = split_prefix(without_colours(line))
+        line = without_colours(line)
+        if not MAY_HAVE_PREFIX.match(line):
+            return self.detected
+        _, prefix = split_prefix(line)
         return self.detected_in([sender_fields(prefix)]) if prefix else self.detected
 
     def of_fields(self, fields: Mapping[str, Any]) -> CompiledFormat | None:

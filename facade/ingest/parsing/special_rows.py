@@ -5,6 +5,7 @@ A *batch* holds records as lists, and a *row* is the index of one. A text needs 
 *Plain logfmt* has no member with a text, a status or a time, so it only adds fields, just as pairs do.
 """
 
+from collections.abc import Set
 from itertools import compress, filterfalse
 
 from common.formats.colours import ESCAPE
@@ -32,6 +33,7 @@ class SpecialRows:
 
     Args:
         texts: the innermost text of each record, or "" if that is not to be parsed.
+        detected: the rows that fit a detected format. They count as layered.
 
     Attributes:
         maybe_layered: the rows whose texts may have a prefix or another layer, apart from plain logfmt.
@@ -43,7 +45,7 @@ class SpecialRows:
         encoded_apart: the rows whose fields are encoded apart from the others.
     """
 
-    def __init__(self, texts: list[str], catalog: FormatCatalog) -> None:
+    def __init__(self, texts: list[str], catalog: FormatCatalog, detected: Set[int] = frozenset()) -> None:
         self.maybe_layered: set[int] = set()
         self.logfmt: set[int] = set()
         self.encoded_apart: set[int] = set()
@@ -54,10 +56,10 @@ class SpecialRows:
             if mark[0] in joined and mark[-1] in joined and mark in joined:  # one character is found much faster
                 self.maybe_layered.update(rows_with(texts, mark))
 
-        for row in rows_where(map(_MAY_START_LAYER.match, texts)):
+        for row in filterfalse(detected.__contains__, rows_where(map(_MAY_START_LAYER.match, texts))):
             self._add_start(row, texts[row])
         self.layered = {row for row in self.maybe_layered if may_have_layers(texts[row])}
-        self.maybe_layered -= {row for row in self.maybe_layered - self.layered if _is_only_text(texts[row])}
+        self.layered.update(detected)
         if marks := catalog.marked(joined):
             others = set(rows_where(texts)) - self.layered - self.logfmt
             has_header = "iis" in marks  # the rows below it have no mark
@@ -101,7 +103,7 @@ def may_be_layered(text: str) -> bool:
     return bool(_MAY_START_LAYER.match(text)) or any(map(text.__contains__, _MARKS_OF_LAYERS))
 
 
-def _is_only_text(text: str) -> bool:
+def is_only_text(text: str) -> bool:
     """True if a suspected text has no layers. That also holds inside JSON, whose message is always searched."""
     checkpoint()
     if access.MARK in text or WITHOUT_COLON.match(text):  # a prefix without a colon depends on the known hosts

@@ -30,7 +30,7 @@ from common.formats.lines.builtin import iis
 from common.formats.lines.matching import CompiledFormat, has_start
 from common.formats.prefixes import Hosts, certain_host
 from common.formats.timestamps import Timestamps
-from common.formats.traces import DOTNET_INDENT, ENTRY_BYTES, FLAT_LINES, LogEntry
+from common.formats.traces import DOTNET_INDENT, ENTRY_BYTES, FLAT_LINES, LogEntry, is_header_by_format
 from common.security.tokens import mask_printed
 from facade.ingest.encoding.arrivals import ChunkDater
 from facade.ingest.encoding.maker import StorableTimes
@@ -561,8 +561,10 @@ class _GrowingFile:
     def _context_start(self, offsets: list[int]) -> int:
         """The index of the line from which parsing is enough to find the last entry. 0 is always right, but slow."""
         formats = self._inference.formats
-        if self._table_head or self._utf_16 or formats.chosen or has_start(formats.detected):
+        if self._table_head or self._utf_16:
             return 0
+        if formats.chosen or has_start(formats.detected):
+            return self._late_header(offsets)
         data = self._chunk.data
         near_end = max(0, len(offsets) - 2 * FLAT_LINES)  # a longer entry has indented lines
         if any(mark in data for mark in _CONTAINER):
@@ -578,6 +580,21 @@ class _GrowingFile:
         around = data[max(0, offsets[near_end] - ENTRY_BYTES) : offsets[near_end] + ENTRY_BYTES]
         may_be_in_trace = any(indent in around for indent in (b"\n ", b"\n\t", b"\n#", DOTNET_INDENT.encode()))
         return 0 if may_be_in_trace else near_end
+
+    def _late_header(self, offsets: list[int]) -> int:
+        """The index of a line just before the last ones that begins an entry by the file's format; 0 if none does."""
+        formats = self._inference.formats
+        data = self._chunk.data
+        may_be_overruled = not formats.chosen and formats.catalog.configured  # A user's format beats a detected one.
+        if may_be_overruled or any(mark in data for mark in (*_CONTAINER, b'"log":"')):
+            return 0
+        line_format = formats.chosen or formats.detected[0]
+        for index in range(len(offsets) - 1)[-LAST_LINES:-FLAT_LINES:-1]:
+            checkpoint()
+            line = "".join(self._lines(data[offsets[index] : offsets[index + 1]]))
+            if is_header_by_format(line, line_format, self._inference.timestamps):
+                return index
+        return 0
 
     def _is_dated(self, line: str) -> bool:
         return bool(line[:1].strip() and LineReader(self._inference.timestamps).read(LogRecord(line, {})).time)

@@ -19,6 +19,7 @@ from common import times
 from common.formats.blocks import is_unfinished
 from common.formats.lines.builtin import access
 from common.formats.lines.matching import first_fit
+from common.formats.prefixes import MAY_HAVE_PREFIX
 from common.formats.traces import ENTRY_BYTES, EntryJoiner, LogEntry, shows_time
 from common.query.levels import level_of
 from facade.ingest.columns import rows_where
@@ -214,11 +215,17 @@ class LogFile:
         for part in self._reader.in_batches(lines) if lines else ():
             if not isinstance(part, DecodedBatch):
                 yield from self._of_log(part)
-            elif self._inference.formats.detects and any(map(self._fits_detected, part.texts)):
+            elif self._inference.formats.detects and self._has_detected(part.texts):
                 yield from self._of_log(part.texts)
             else:
                 yield from self._inference.of_entries(self._joiner.flush())
                 yield part
+
+    def _has_detected(self, lines: list[str]) -> bool:
+        """True if a detected format fits one of some lines that have no colours."""
+        if not any(line_format.may_fit_any(lines) for line_format in self._inference.formats.detected):
+            lines = list(filter(MAY_HAVE_PREFIX.match, lines))
+        return any(map(self._fits_detected, lines))
 
     def _fits_detected(self, line: str) -> bool:
         checkpoint()
