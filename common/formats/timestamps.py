@@ -12,7 +12,7 @@ from functools import lru_cache
 from typing import Any
 
 from common import times
-from common.formats.colours import without_colours
+from common.formats.colours import ESCAPE, without_colours
 from common.formats.wrappers import BUSINESS_TIME_NAMES, TIME_NAMES
 from common.formats.zones import HALF_OF_DAY, ZONE, zone_in
 from common.regex import lazy_regex
@@ -99,6 +99,7 @@ class Timestamps:
         # Consecutive lines often share their timestamp, or at least its minute, so the latest of each is cached.
         self._last_written = ""
         self._last_ns = 0
+        self._last_minute = ("", "", 0)  # the texts before and after its seconds, and its time
         self._minutes_ns: dict[tuple[str, times.Zone], int] = {}
 
     def leading(self, line: str) -> int | None:
@@ -138,25 +139,30 @@ class Timestamps:
 
     def _ns_of(self, match: re.Match[str]) -> int:
         """Convert a match of _LEADING to nanoseconds since 1970; raises ValueError or OverflowError."""
+        start, end = match.span("clock")
+        written = match[0]
+        seconds_start = start + len("HH:MM:")
+        has_seconds = seconds_start < end and written[seconds_start - 1] == ":"
+        before_seconds, after_seconds, minute_ns = self._last_minute
+        if has_seconds and written[:seconds_start] == before_seconds and written[end:] == after_seconds:
+            return minute_ns + _within_minute_ns(written[start:end])
+
         seconds_since_1970 = match["epoch"] or match["seconds"]
         if seconds_since_1970:
             return times.ns_of_text(seconds_since_1970)
         zone = zone_in(match["zone"], self.zone) if match["zone"] else self.zone
         clock = _iso_clock(match)  # HH:MM:SS.fffffffff, which may end after the minute or any later digit
-        seconds = clock[6:8]
-        nanoseconds = clock[9:18].ljust(9, "0")
-        within_minute_ns = int(seconds + nanoseconds)
-        if within_minute_ns >= LONGEST_MINUTE_NS:
-            raise ValueError("no minute has this second")
         minute = f"{_date_in(match)} {clock[:5]}"
-        minute_ns = self._minutes_ns.get((minute, zone))
-        if minute_ns is None:
+        minute_ns = self._minutes_ns.get((minute, zone), 0)
+        if not minute_ns:
             has_year = "{}" not in minute
             minute_ns = times.ns_of_text(minute, zone) if has_year else self._in_latest_year(minute, zone)
             if len(self._minutes_ns) >= CACHED_MINUTES:
                 self._minutes_ns.clear()
             self._minutes_ns[minute, zone] = minute_ns
-        return minute_ns + within_minute_ns
+        if has_seconds:
+            self._last_minute = (written[:seconds_start], written[end:], minute_ns)
+        return minute_ns + _within_minute_ns(clock)
 
     def _in_latest_year(self, template: str, zone: times.Zone) -> int:
         """The latest time that is not in the future; `{}` in the template stands for the year."""
@@ -203,8 +209,19 @@ def says_more(value: object) -> bool:
 
 
 def _timestamp_in(line: str) -> re.Match[str] | None:
-    start = _with_plain_signs(without_colours(line)[: times.LONGEST].lstrip())
+    if ESCAPE in line or not line.isascii():
+        start = _with_plain_signs(without_colours(line)[: times.LONGEST].lstrip())
+    else:
+        start = line[: times.LONGEST].lstrip()
     return _LEADING.match(start) if start[:1].isdigit() or _HAS_TIME.search(start) else None
+
+
+def _within_minute_ns(clock: str) -> int:
+    """The seconds of HH:MM:SS.fffffffff in nanoseconds; raises ValueError."""
+    time_ns = int(clock[6:8] + clock[9:18].ljust(9, "0"))
+    if time_ns >= LONGEST_MINUTE_NS:
+        raise ValueError("no minute has this second")
+    return time_ns
 
 
 def _with_plain_signs(text: str) -> str:

@@ -16,7 +16,7 @@ it is only detected: then its `start` makes a header, and its `continuation` mak
 """
 
 import enum
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import repeat
 from typing import NamedTuple, Protocol
@@ -37,7 +37,7 @@ from common.formats.blocks import (
 from common.formats.colours import ESCAPE, without_colours
 from common.formats.languages.joining import BODY, TEXT
 from common.formats.lines.catalog import FormatCatalog
-from common.formats.lines.matching import CompiledFormat, LineFit, first_fit
+from common.formats.lines.matching import CompiledFormat, LineFit, first_fit, has_start
 from common.formats.plain import SQL
 from common.formats.prefixes import is_unmistakable, split_prefix
 from common.formats.timestamps import Timestamps, starts_with_timestamp
@@ -58,6 +58,13 @@ class LogEntry(NamedTuple):
 
     text: str
     time_ns: int | None = None
+
+
+class DatedHeader(NamedTuple):
+    """How a line begins an entry: by the `start` of a format or not, and with the time of its fit or of its start."""
+
+    started_by: CompiledFormat | None
+    has_time_of_fit: bool
 
 
 class FormatsOfLines(Protocol):
@@ -223,6 +230,20 @@ class EntryJoiner:
         if self._lines and start.startswith(("  ", "\t")) and self._takes_indented():
             return self._add_undated(line, start, size)  # a time in it is only a value
         return self._add_text(line, start, size)
+
+    def add_dated(self, line: str, header: DatedHeader, fit_ns: int | None) -> list[LogEntry]:
+        """As `add` for a line of ASCII, given its `dated_header` and the time of its fit, if it has one."""
+        time_ns = fit_ns if header.has_time_of_fit else (self._timestamps or _ANY_ZONE).leading(line)
+        may_continue = self._started_by and not header.started_by
+        is_full = self._bytes + len(line) >= self._entry_bytes
+        if not time_ns or may_continue or is_full or self._head is not _FirstLine.DATED:
+            return self.add(line)
+        entries = self.flush()
+        self.time_ns = time_ns
+        self._record = ""
+        self._begin(line, len(line) + 1, _FirstLine.DATED)
+        self._started_by = header.started_by
+        return entries
 
     def add_record(self, line: str) -> list[LogEntry]:
         """As `add` for a line of JSON that the caller decodes itself, and that is therefore not returned."""
@@ -523,6 +544,28 @@ class EntryJoiner:
 def are_headers(lines: Iterable[str]) -> bool:
     """True if each line certainly begins an entry. False proves nothing."""
     return all(map(_USUAL_HEADER.match, lines, repeat(0), repeat(_START_CHARACTERS)))
+
+
+def dated_header(
+    line: str, detected: Sequence[CompiledFormat], fit: LineFit | None, timestamps: Timestamps
+) -> DatedHeader | None:
+    """How a line begins an entry if its time is readable; None if that is not certain.
+
+    The line has no chosen or confirmed format, and its record is read by `fit`. The result depends on the line's digits
+    only through the expressions of the formats.
+    """
+    start = _start(line)
+    if DOTNET_INDENT in line or not _UNREAD_TIME.match(start) or _RECORD.match(start):
+        return None
+    if fit and detected and fit.format is detected[0] and is_header_by_format(line, fit.format, timestamps):
+        if fit.format.time_is_start:
+            return None
+        started_by = fit.format if fit.format.description.start else None
+        return DatedHeader(started_by, has_time_of_fit=bool(fit.time_ns) and not fit.has_prefix)
+    fits = filter(None, (line_format.fit(line, timestamps) for line_format in detected))
+    if has_start(detected) or any(other.time_ns for other in fits):
+        return None
+    return DatedHeader(None, has_time_of_fit=False)
 
 
 def is_header_by_format(line: str, line_format: CompiledFormat, timestamps: Timestamps) -> bool:

@@ -123,10 +123,11 @@ class IngestPipeline:
         """
         storable_ns = self._maker.storable_ns(self._topic)
         masker = self._filter.masker
-        for section in request.sections(storable_ns, masker):
+        for section in request.sections(storable_ns, masker, self._maker.limits.fields):
             reader = self._reader(storable_ns)
             reader.hosts = section.hosts
             reader.header_format = section.header_format
+            reader.sliced = section.sliced
             shared = masker.masked_shared(section.fields) if masker else section.fields
             divider = Divider(self._maker.limits, shared, self._filter.defaults, self._filter.drops_whole)
 

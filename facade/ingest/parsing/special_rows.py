@@ -33,7 +33,7 @@ class SpecialRows:
 
     Args:
         texts: the innermost text of each record, or "" if that is not to be parsed.
-        detected: the rows that fit a detected format. They count as layered.
+        singles: the rows that are read singly in any case. They count as layered.
 
     Attributes:
         maybe_layered: the rows whose texts may have a prefix or another layer, apart from plain logfmt.
@@ -45,7 +45,7 @@ class SpecialRows:
         encoded_apart: the rows whose fields are encoded apart from the others.
     """
 
-    def __init__(self, texts: list[str], catalog: FormatCatalog, detected: Set[int] = frozenset()) -> None:
+    def __init__(self, texts: list[str], catalog: FormatCatalog, singles: Set[int] = frozenset()) -> None:
         self.maybe_layered: set[int] = set()
         self.logfmt: set[int] = set()
         self.encoded_apart: set[int] = set()
@@ -56,10 +56,10 @@ class SpecialRows:
             if mark[0] in joined and mark[-1] in joined and mark in joined:  # one character is found much faster
                 self.maybe_layered.update(rows_with(texts, mark))
 
-        for row in filterfalse(detected.__contains__, rows_where(map(_MAY_START_LAYER.match, texts))):
+        for row in filterfalse(singles.__contains__, rows_where(map(_MAY_START_LAYER.match, texts))):
             self._add_start(row, texts[row])
         self.layered = {row for row in self.maybe_layered if may_have_layers(texts[row])}
-        self.layered.update(detected)
+        self.layered.update(singles)
         if marks := catalog.marked(joined):
             others = set(rows_where(texts)) - self.layered - self.logfmt
             has_header = "iis" in marks  # the rows below it have no mark

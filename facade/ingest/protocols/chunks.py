@@ -38,9 +38,10 @@ from facade.ingest.encoding.parts import CutRecord, Divider, word_end
 from facade.ingest.filters.masking import Masker
 from facade.ingest.jsontext import json_in
 from facade.ingest.parsing.choice import AUTOMATIC, FormatChoice
-from facade.ingest.parsing.lines import LineReader
+from facade.ingest.parsing.lines import LineReader, SlicedLine
 from facade.ingest.parsing.naming import names_in
 from facade.ingest.parsing.sample import SAMPLED_RECORDS, SampleReading, reading_of
+from facade.ingest.parsing.shapes import ShapeReader
 from facade.ingest.parsing.zone_shifts import depends_on_zone, with_zone_notes
 from facade.ingest.protocols.containers import DOCKER_PIECE, INTERLEAVED_LINES
 from facade.ingest.protocols.inference import Inference
@@ -161,7 +162,7 @@ class ChunkSection(NamedTuple):
         records: they have their keys, so a key does not depend on masks or drop queries.
         fields: their shared fields.
         hosts: the machines that their prefixes may name.
-        header_format: see LineReader.
+        header_format, sliced: see LineReader.
         sampled: passes on the parsed records, and describes a sample of them if the collector has asked for that.
             It also notes a wrong zone in them.
         dater: decides about their old times.
@@ -172,6 +173,7 @@ class ChunkSection(NamedTuple):
     fields: Mapping[str, str]
     hosts: Hosts
     header_format: CompiledFormat | None
+    sliced: Mapping[str, SlicedLine]
     sampled: Callable[[Iterator[ParsedBatch]], Iterator[ParsedBatch]]
     dater: ChunkDater
     divided: Callable[[Iterator[ParsedBatch], Divider], Iterator[ParsedBatch]]
@@ -217,17 +219,17 @@ class ChunkReader:
         self._sampled_records = 0
         self._ends: list[int] = []  # the number of records up to the end of each chunk
 
-    def sections(self, storable: StorableTimes, masker: Masker | None) -> Iterator[ChunkSection]:
+    def sections(self, storable: StorableTimes, masker: Masker | None, most_fields: int) -> Iterator[ChunkSection]:
         """The records of all chunks. The caller must finish each section before it takes the next one.
 
-        `masker` only says where a line may be cut.
+        `masker` only says where a line may be cut. `most_fields` is the limit on the fields of a message.
         """
         for chunk in map(_without_admin_token, self._chunks):
             checkpoint()
             result = ChunkResult()
             self.results.append(result)
             self._ends.append(self._ends[-1] if self._ends else 0)
-            yield from self._of_chunk(chunk, result, storable, masker)
+            yield from self._of_chunk(chunk, result, storable, masker, most_fields)
 
     def reject(self, index: int, reason: str) -> None:
         """Count a record that is not stored in the result of its chunk."""
@@ -236,7 +238,7 @@ class ChunkReader:
         result.message = result.message or reason
 
     def _of_chunk(
-        self, chunk: FileChunk, result: ChunkResult, storable: StorableTimes, masker: Masker | None
+        self, chunk: FileChunk, result: ChunkResult, storable: StorableTimes, masker: Masker | None, most_fields: int
     ) -> Iterator[ChunkSection]:
         """A section for the entries of a chunk, and one for its data. Fills in `result`."""
         hosts = Hosts()
@@ -252,9 +254,10 @@ class ChunkReader:
             )
             records = self._with_keys(items, chunk.fields)
             header_format = file.header_format() if file else None
+            sliced = file.shapes.sliced if file else {}
             sampled = partial(self._sampled, chunk, result, storable.stop)
             divided = partial(self._divided, file, result)
-            yield ChunkSection(records, chunk.fields, hosts, header_format, sampled, dater, divided)
+            yield ChunkSection(records, chunk.fields, hosts, header_format, sliced, sampled, dater, divided)
             began_in_history = chunk.backlog and backlog_records and chunk.is_history
             if began_in_history and not dater.is_history:
                 result.ends_history = True
@@ -263,8 +266,10 @@ class ChunkReader:
             entries, backlog_records = self._of_entries(chunk, result)
             yield from section(entries, backlog_records, None)
         if chunk.data:
+            inference = self._inference
+            shapes = ShapeReader(inference.timestamps, most_fields, self._defaults, inference.formats, chunk.fields)
             try:
-                file = _GrowingFile(chunk, self._inference)
+                file = _GrowingFile(chunk, inference, shapes)
             except RequestError as error:  # only this file is refused, not the other chunks of the request
                 result.refused = str(error)
                 return
@@ -363,7 +368,8 @@ class ChunkReader:
 class _GrowingFile:
     """Parses a chunk as a part of its file. Raises RequestError if the file is not text."""
 
-    def __init__(self, chunk: FileChunk, inference: Inference) -> None:
+    def __init__(self, chunk: FileChunk, inference: Inference, shapes: ShapeReader) -> None:
+        self.shapes = shapes
         self._chunk = chunk
         self._inference = inference = inference.within(chunk.fields)
 
@@ -616,6 +622,7 @@ class _GrowingFile:
             gathers=not self._earlier,
             may_be_table=self._is_table,
             entry_bytes=BODY_BYTES,
+            shapes=self.shapes,
         )
         if self._table_head:
             _consume(chain(file.add(self._table_head), file.end(), file.forget_time()))

@@ -25,6 +25,7 @@ from common.query.levels import level_of
 from facade.ingest.columns import rows_where
 from facade.ingest.jsontext import DecodedLines, json_in
 from facade.ingest.parsing.lines import LineReader
+from facade.ingest.parsing.shapes import ShapeReader
 from facade.ingest.protocols.containers import ContainerLines, cri_line, cri_lines
 from facade.ingest.protocols.delimited import Table
 from facade.ingest.protocols.inference import Inference, Inferred
@@ -63,6 +64,7 @@ class LogFile:
         gathers: records may come as batches that are not read yet, which the caller reads with `BatchReader`.
         may_be_table: one of the first lines may be a header.
         entry_bytes: a longer entry is split between lines.
+        shapes: slices the lines of frequent shapes, which saves time here and in the caller's reader.
 
     Attributes:
         latest_time: the time of the last dated record.
@@ -77,7 +79,9 @@ class LogFile:
         gathers: bool = True,
         may_be_table: bool = True,
         entry_bytes: int = ENTRY_BYTES,
+        shapes: ShapeReader | None = None,
     ) -> None:
+        self._shapes = shapes
         self._inference = inference = inference.within({})
         self._counts = counts
         self._joins_containers = joins_containers
@@ -234,6 +238,8 @@ class LogFile:
     def _of_log(self, lines: list[str]) -> Iterator[Item]:
         """The records of any lines, which are taken one by one."""
         self._joiner.may_have_marks = bool(self._inference.formats.catalog.marked("\n".join(lines)))
+        if self._shapes and len(lines) >= SHORTEST_BATCH:
+            self._shapes.slice(lines, may_have_marks=self._joiner.may_have_marks)
         remaining = deque(lines)
         while True:
             wrapped: list[object] = []
@@ -259,6 +265,7 @@ class LogFile:
     def _entries(self, lines: deque[str], wrapped: list[object]) -> Iterator[LogEntry]:
         """Yield entries, until lines of a container are complete; these are put into `wrapped`."""
         joiner = self._joiner
+        sliced_lines = self._shapes.sliced if self._shapes else {}
         while lines:
             line = lines.popleft()
             checkpoint()
@@ -275,6 +282,8 @@ class LogFile:
                 self._is_in_container = False
                 wrapped += self._containers.pause()
                 lines.appendleft(line)  # It must not overtake the container's last entry.
+            elif sliced_lines and (sliced := sliced_lines.get(line)) and sliced.header:
+                yield from joiner.add_dated(line, sliced.header, sliced.time_ns)
             else:
                 yield from joiner.add(line)
             if wrapped:

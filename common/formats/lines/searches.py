@@ -53,6 +53,11 @@ class ShapeSearch:
                 groups.append((name, slice(start, end)))
         return tuple(groups)
 
+    @property
+    def tells_digits_apart(self) -> bool:
+        """False if it finds the same groups in all lines that differ only in their digits."""
+        return len(set(_DIGITS.translate(self._digit_table))) > 1
+
     @cached_property
     def _digit_table(self) -> bytes | None:
         """The table that translates a line to its shape. None leaves the line as it is."""

@@ -1,0 +1,263 @@
+"""Derives from one line, the *model*, how to read the other lines of its shape, with the same result as `LineReader`.
+
+These lines differ only in their digits and ids. The grammars of prefixes and pairs treat all of those alike, so each
+value has the same offsets in all lines. A plan covers every other way in which they matter:
+
+- A format's expression may tell them apart. It is then a *check*: it runs on each line, and must find the same groups.
+- Some values decide more than their own field: a level, a host, a program, a name, or a value whose name occurs twice.
+  They are *pinned*: the plan applies only to lines that have the model's text there.
+- Any other value is a *slot*, and is copied. It must be a number if and only if the model's is, unlike `007` and `123`.
+- The time is parsed in each line.
+
+A line gets no plan if it has further layers, or if its reading may depend on earlier lines or on the level in its text.
+"""
+
+import re
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from typing import Any, NamedTuple
+
+from common.formats.colours import ESCAPE
+from common.formats.lines.builtin import access, iis
+from common.formats.lines.catalog import has_member_mark
+from common.formats.lines.description import FORMAT_FIELD
+from common.formats.lines.matching import CompiledFormat, FitOffsets, LineFit, LineSearch, first_fit
+from common.formats.plain import typed
+from common.formats.prefixes import PREFIX, is_unmistakable, may_lack_colon
+from common.formats.timestamps import Timestamps, starts_with_timestamp
+from common.formats.traces import DatedHeader, dated_header
+from common.formats.wrappers import PLAIN, layers
+from common.query.level_fields import is_read
+from common.query.text import EXTRACTED
+from facade.ingest.jsontext import json_in
+from facade.ingest.members import leaves_of
+from facade.ingest.parsing import described
+from facade.ingest.parsing.choice import FormatChoice
+from facade.ingest.parsing.lines import LineReader, SlicedLine
+from facade.ingest.parsing.pairs import has_special_meaning, pairs_in
+from facade.ingest.records import Dated, LogRecord
+
+ID_FILLER = b"\xff"  # stands for a character of an id in a shape; lines with a plan are ASCII
+LONGEST_NAME = 64  # A longer name of a pair may be only the end of a word.
+
+Span = tuple[int, int]
+
+_VARIABLE = re.compile(b"[0%b]|[aA](?=%b)" % (ID_FILLER, ID_FILLER))  # in a shape
+_NAME_OF_PAIR = re.compile(r"(?<![\w./#@-])[\w./#@-]++=")
+_NUMERAL = re.compile(r"-?\d+(?:\.\d+)?")
+_PLAIN_VALUE = re.compile(r"""(?!["'\[{]|[\d.:]++, )[^ ]*+""")  # Any other value of a pair may have blanks.
+_RENAMED = re.compile(rf"(?:{EXTRACTED}|_\d+)$")  # Another field may get such a name after a conflict.
+_NAMES_IN_PREFIX = ("host", "program", "title", "process", "container")
+
+
+class _Slot(NamedTuple):
+    """A field that is copied. `typed_as` is the type that `typed` must give its text; None if that is no numeral."""
+
+    name: str
+    offsets: slice
+    stored_as: type
+    typed_as: type | None
+
+
+@dataclass(frozen=True, slots=True)
+class LinePlan:
+    """How to read the lines that have the shape and the pinned texts of a model.
+
+    Attributes:
+        fields, fit: the results for the model.
+        time: where the parts of the fit's time are.
+        host: the host in an unmistakable prefix, or "".
+        header: how these lines begin an entry, if that is certain.
+    """
+
+    pins: tuple[Span, ...]
+    checks: list[LineSearch]
+    slots: list[_Slot]
+    fields: dict[str, Any]
+    fit: LineFit | None
+    time: list[slice]
+    host: str
+    header: DatedHeader | None
+
+    def apply(self, line: str, timestamps: Timestamps) -> SlicedLine | None:
+        """None if the line must be read in full."""
+        for search, start, groups in self.checks:
+            if search.plain_groups_in(line[start:].encode()) != groups:
+                return None
+        fields = self.fields.copy()
+        for name, offsets, stored_as, typed_as in self.slots:
+            text = line[offsets]
+            if typed_as is None:
+                fields[name] = text
+                continue
+            value = typed(name, text)
+            if type(value) is not typed_as:
+                return None
+            fields[name] = text if stored_as is str else value
+
+        fit = self.fit
+        time_ns = None
+        if fit and self.time:
+            time_ns = fit.format.timestamps(timestamps).of_value(" ".join(map(line.__getitem__, self.time)))
+            if not time_ns:
+                return None
+            if fit.has_prefix and starts_with_timestamp(line):  # The time of the prefix stands.
+                time_ns = None
+        return SlicedLine(fields, time_ns, self.host, fit.format if fit else None, self.header)
+
+
+class _ModelReader(LineReader):
+    def _read_failure(self, record: LogRecord, fit: LineFit) -> None:
+        """Do nothing. This step depends on earlier lines, so `LineReader` does it for each sliced line."""
+
+
+class Planner:
+    """Makes the plans for one file. `shared` are its fields, and the other arguments are as for `LineReader`."""
+
+    def __init__(
+        self,
+        timestamps: Timestamps,
+        most_fields: int,
+        defaults: Mapping[str, Any],
+        formats: FormatChoice,
+        shared: Mapping[str, Any],
+    ) -> None:
+        self._reader = _ModelReader(timestamps, most_fields=most_fields, defaults=defaults, formats=formats)
+        self._timestamps = timestamps
+        self._formats = formats
+        self._shared = shared
+        self._outer_names = {name for name, _ in (*leaves_of(defaults), *leaves_of(shared))}
+
+    def plan(self, line: str, shape: bytes) -> LinePlan | None:
+        """The plan for the lines like a model; None if they must be read in full."""
+        layer, *_ = layers(line, json_in)
+        if layer.syntax is not PLAIN or layer.source.lstrip().startswith("{") or not _is_plain(line):
+            return None
+
+        # Find where the groups are in all formats that the joiner or the reader may try.
+        catalog = self._formats.catalog
+        detected = self._formats.detected_for(line)
+        offsets_by_format: dict[CompiledFormat, FitOffsets] = {}
+        for line_format in dict.fromkeys((*map(catalog.automatic, catalog.marked(line)), *detected)):
+            offsets = line_format.offsets_in(line, self._timestamps)
+            if not offsets:
+                return None
+            offsets_by_format[line_format] = offsets
+        fit = first_fit(offsets_by_format, line, self._timestamps)
+        offsets = offsets_by_format[fit.format] if fit else FitOffsets([], {}, [])
+
+        record = LogRecord(line, {}, time=1, shared=self._shared, dated=Dated.GUESSED)
+        fields = dict(self._reader.read(record).fields)
+        is_as_expected = fields.get(FORMAT_FIELD) == (fit.format.name if fit else None)
+        if not is_as_expected or has_member_mark(fields.keys()) or "json" in offsets.values:
+            return None
+
+        pair_names = {*pairs_in(line), *pairs_in(layer.source), *(described.inner_fields(fit) if fit else ())}
+        places = _Places(line, shape, fields, self._outer_names | layer.prefix.keys())
+        if not places.add_pairs(pair_names, offsets) or (fit and not places.add_groups(fit, offsets, pair_names)):
+            return None
+
+        searches = [search for of_format in offsets_by_format.values() for search in of_format.searches]
+        is_confirmed = fit and catalog.is_confirmed(fit.format.name)
+        return LinePlan(
+            pins=tuple(sorted(places.pins)),
+            checks=[check for check in searches if ID_FILLER in shape or check.search.tells_digits_apart],
+            slots=places.slots,
+            fields=fields,
+            fit=fit,
+            time=offsets.time,
+            host=layer.prefix.get("host", "") if is_unmistakable(line) else "",
+            header=None if is_confirmed else dated_header(line, detected, fit, self._timestamps),
+        )
+
+
+class _Places:
+    """Sorts the variable parts of a model into pins and slots. A method returns False if the model can have no plan."""
+
+    def __init__(self, line: str, shape: bytes, fields: Mapping[str, Any], outer_names: set[str]) -> None:
+        self._line = line
+        self._shape = shape
+        self._fields = fields
+        self._outer_names = outer_names
+        self.pins = set[Span]()
+        self.slots = list[_Slot]()
+        if prefix := PREFIX.match(line):
+            for name in filter(prefix.group, _NAMES_IN_PREFIX):
+                self._pin(*prefix.span(name))
+        for match in _NAME_OF_PAIR.finditer(line):
+            self._pin(*match.span())
+
+    def add_groups(self, fit: LineFit, offsets: FitOffsets, pair_names: set[str]) -> bool:
+        """Add the values that a format names."""
+        line_format = fit.format
+        level_names = (line_format.description.level_field, "status" if line_format.reads_status else "")
+        named = described.typed_fields(fit.values)
+        for name, group in offsets.values.items():
+            if name != "level" and is_read(name):
+                return False
+            is_decisive = name in level_names or name in pair_names
+            if is_decisive or (name in named and not self._add_slot(name, group.start, group.stop)):
+                self._pin(group.start, group.stop)
+        return True
+
+    def add_pairs(self, names: Iterable[str], offsets: FitOffsets) -> bool:
+        """Add the values of pairs. Their parsers give no offsets, so each place where a name stands may be its pair."""
+        line = self._line
+        group_starts = {group.start for group in offsets.values.values()}
+        for name in names:
+            starts = [
+                match.end()
+                for match in _NAME_OF_PAIR.finditer(line)
+                if match[0].endswith(f"{name}=") and _may_begin_name(line, match.end() - len(name) - 1, group_starts)
+            ]
+            if not starts or is_read(name) or len(name) > LONGEST_NAME:
+                return False
+            if len(starts) == 1 and name not in offsets.values and self._add_pair_slot(name, starts[0]):
+                continue
+            for start in starts:
+                value = _PLAIN_VALUE.match(line, start)
+                self._pin(start, value.end() if value else len(line))
+        return True
+
+    def _add_pair_slot(self, name: str, start: int) -> bool:
+        value = self._fields.get(name)
+        if type(value) is str:
+            if self._line.startswith(('"', "'"), start):
+                start += 1
+            has_escapes = "\\" in self._line
+            return not has_escapes and self._add_slot(name, start, start + len(value))
+        numeral = _NUMERAL.match(self._line, start)
+        return bool(numeral and self._add_slot(name, *numeral.span()))
+
+    def _add_slot(self, name: str, start: int, end: int) -> bool:
+        """False if a value is more than a field, or if the model's field does not have this text."""
+        if name in self._outer_names or has_special_meaning(name) or _RENAMED.search(name):
+            return False
+        text = self._line[start:end]
+        value = self._fields.get(name)
+        if repr(value) not in (repr(text), repr(typed(name, text))):
+            return False
+        if self._is_variable(start, end):
+            may_be_number = _NUMERAL.fullmatch(text) or ID_FILLER in self._shape[start : end + 1]
+            typed_as = type(typed(name, text)) if may_be_number else None
+            self.slots.append(_Slot(name, slice(start, end), type(value), typed_as))
+        return True
+
+    def _pin(self, start: int, end: int) -> None:
+        if self._is_variable(start, end):
+            self.pins.add((start, end))
+
+    def _is_variable(self, start: int, end: int) -> bool:
+        variable = _VARIABLE.search(self._shape, start)
+        return bool(variable and variable.start() < end)
+
+
+def _is_plain(line: str) -> bool:
+    """False if a line may have colours, a priority of syslog, a prefix that depends on known hosts, or a request."""
+    if not line[:1].strip() or line.startswith(("<", iis.HEADER)) or may_lack_colon(line):
+        return False
+    return not any(mark in line for mark in (ESCAPE, access.MARK, "\r", "\n"))
+
+
+def _may_begin_name(line: str, index: int, group_starts: set[int]) -> bool:
+    return index in group_starts or not line[index - 1 : index].isalpha()

@@ -1,0 +1,131 @@
+"""Reads a few lines of each shape in a file in full, and takes the fields of all others from the same offsets.
+
+The *shape* of a line has 0 for each digit, and a filler for each long hexadecimal id. `plans` derives a *plan* from one
+line, and explains why it is exact. A line without a plan is joined and read as usual.
+"""
+
+import re
+from collections import Counter
+from collections.abc import Hashable, Mapping
+from typing import Any
+
+from common.formats.prefixes import MAY_HAVE_PREFIX
+from common.formats.timestamps import Timestamps
+from facade.ingest.caches import BoundedCache
+from facade.ingest.parsing.choice import FormatChoice
+from facade.ingest.parsing.lines import SlicedLine
+from facade.ingest.parsing.plans import ID_FILLER, LinePlan, Planner, Span
+from facade.ingest.turns import checkpoint
+
+LONGEST_LINE = 512  # in characters; longer lines seldom repeat their shape
+SIGHTINGS = 4  # Making a plan costs about two readings, so a shape gets one only when it has occurred so often.
+COUNTED_SHAPES = 16_384  # limit on the shapes whose sightings are counted
+PART_CHARACTERS = 20  # Each field and each check of a plan counts as so many characters in the cache.
+
+_ZEROS = bytes.maketrans(b"123456789", b"000000000")
+_HEX_ZEROS = bytes.maketrans(b"abcdefABCDEF", b"0" * 12)
+_HEX_CASES = bytes.maketrans(b"bcdefBCDEF", b"aaaaaAAAAA")
+_SHORTEST_ID = b"0" * 10
+# An id is a whole word that is neither a number nor a part of a pair's name.
+_ID = re.compile(
+    rb"[ \[(<=/](?:[0a-f]{8}(?:-[0a-f]{4}){3}-[0a-f]{12}|(?=0*+[a-fA-F])[0a-fA-F]{10,}+)(?![^ \])>:,])",
+)
+
+
+class PlanCache:
+    """The plans of all files, which outlive a request.
+
+    Attributes:
+        pins: by file and shape, the parts of a line whose text chooses among the plans of that shape.
+        plans: by these and that text.
+        sightings: by the hash of such a key, how many lines have had no plan.
+    """
+
+    def __init__(self) -> None:
+        self.pins = BoundedCache[Hashable, tuple[Span, ...]]()
+        self.plans = BoundedCache[Hashable, LinePlan | bool]()  # False if the line cannot have a plan
+        self.sightings = Counter[int]()
+
+
+_CACHE = PlanCache()
+
+
+class ShapeReader:
+    """Slices the lines of one file. `shared` are its fields, and the other arguments are as for `LineReader`.
+
+    Attributes:
+        sliced: the results for the lines of the current step, by line.
+    """
+
+    def __init__(
+        self,
+        timestamps: Timestamps,
+        most_fields: int,
+        defaults: Mapping[str, Any],
+        formats: FormatChoice,
+        shared: Mapping[str, Any],
+    ) -> None:
+        self._formats = formats = formats.within(shared)
+        self._timestamps = timestamps
+        self._planner = Planner(timestamps, most_fields, defaults, formats, shared)
+        self._settings = repr((most_fields, defaults, shared))
+        self.sliced: dict[str, SlicedLine] = {}
+
+    def slice(self, lines: list[str], *, may_have_marks: bool) -> None:
+        """Replace `sliced` by the results for those of some lines that have a plan."""
+        self.sliced.clear()
+        formats = self._formats
+        if not formats.detected and not may_have_marks:  # Without a format or a prefix, reading by column is faster.
+            lines = list(filter(MAY_HAVE_PREFIX.match, lines))
+        if formats.may_apply({}, (), lines):  # A format that the user has chosen has rules of its own.
+            return
+        file = (formats.catalog, formats.detected, self._settings)
+        for line in lines:
+            if len(line) > LONGEST_LINE or not line.isascii():
+                continue
+            checkpoint()
+            shape = _shape_of(line)
+            marks = formats.catalog.marked(line) if may_have_marks else ()
+            key = (file, shape, *marks)
+            pins = _CACHE.pins.get(key)
+            pinned_key = _with_pinned(key, pins, line) if pins else key
+            plan = _CACHE.plans.get(pinned_key)
+            if plan is None and _is_frequent(pinned_key):
+                plan = self._learn(line, shape, key)
+            if isinstance(plan, LinePlan) and (sliced := plan.apply(line, self._timestamps)):
+                self.sliced[line] = sliced
+
+    def _learn(self, line: str, shape: bytes, key: Hashable) -> LinePlan | None:
+        plan = self._planner.plan(line, shape)
+        pins = plan.pins if plan else ()
+        characters = len(line) + len(self._settings)
+        _CACHE.pins.put(key, pins, characters)
+        if plan:
+            characters += PART_CHARACTERS * (len(plan.fields) + len(plan.checks))
+        _CACHE.plans.put(_with_pinned(key, pins, line) if pins else key, plan or False, characters)
+        return plan
+
+
+def _shape_of(line: str) -> bytes:
+    shape = line.encode().translate(_ZEROS)
+    return _ID.sub(_filled, shape) if _SHORTEST_ID in shape.translate(_HEX_ZEROS) else shape
+
+
+def _filled(match: re.Match[bytes]) -> bytes:
+    """An id keeps its hyphens, and the class of its first character, which decides whether it may be a name."""
+    text = match[0]  # with the separator before it
+    return text[:2].translate(_HEX_CASES) + text[2:].translate(_HEX_ZEROS).replace(b"0", ID_FILLER)
+
+
+def _with_pinned(key: Hashable, pins: tuple[Span, ...], line: str) -> Hashable:
+    return (key, pins, *[line[start:end] for start, end in pins])
+
+
+def _is_frequent(key: Hashable) -> bool:
+    """Count a line that has no plan. True for every few of a key, so plans that the cache drops cost little."""
+    sightings = _CACHE.sightings
+    if len(sightings) >= COUNTED_SHAPES:
+        sightings.clear()
+    code = hash(key)
+    sightings[code] += 1
+    return sightings[code] % SIGHTINGS == 0
