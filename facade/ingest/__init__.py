@@ -8,6 +8,8 @@ which has the routes and their handlers, knows HTTP.
 
 Most steps exist twice, because Python code for each record is slow. The code for one record defines the result. The
 code for a *batch* gets the same result with operations on whole lists, and hands every special case back to the former.
+In a collected file, `parsing.shapes` also spares most lines of a format their parsing: it reads a few of each shape by
+the code for one record, and takes the fields of the others from the same offsets.
 
 Words used in these files:
 

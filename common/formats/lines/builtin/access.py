@@ -136,6 +136,14 @@ def _is_level_name(name: str) -> bool:
 @lru_cache(maxsize=64)
 def _minute_ns(minute: str, offset: str) -> int:
     """0 for a date that does not exist, or that comes from a clock that was never set."""
+    day, hours, minutes = minute.split(":")
+    if hours < "24" and minutes < "60" and (midnight_ns := _parsed_ns(f"{day}:00:00", offset)):
+        return midnight_ns + (int(hours) * 60 + int(minutes)) * 60 * 10**9  # In a quiet log, most minutes are new.
+    return _parsed_ns(minute, offset)
+
+
+@lru_cache(maxsize=64)
+def _parsed_ns(minute: str, offset: str) -> int:
     with suppress(ValueError, OverflowError):
         if (time_ns := times.ns_of_text(f"{minute}:00{offset}")) >= 10**17:
             return time_ns

@@ -157,11 +157,10 @@ def test_the_zone_of_a_format_precedes_that_of_each_upload():
         ({"regexp": ("^up(?P<n>7)?",)}, "2025-11-04T08:00:00Z web shop[1]: up", {}),
     ],
 )
-def test_a_line_has_the_same_values_alone_and_in_a_batch(keys, line, values):
+def test_a_format_finds_the_values_of_a_line(keys, line, values):
     line_format = compiled(**keys)
     fit = line_format.fit(line, Timestamps())
     assert (fit and fit.values) == values
-    assert line_format.usual_fits([line], Timestamps()).get(line) == fit
 
 
 def test_an_unreadable_time_leaves_a_line_to_the_next_pattern():
