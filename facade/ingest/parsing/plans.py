@@ -204,12 +204,11 @@ class _Places:
         """Add the values of pairs. Their parsers give no offsets, so each place where a name stands may be its pair."""
         line = self._line
         group_starts = {group.start for group in offsets.values.values()}
+        value_starts = [match.end() for match in _NAME_OF_PAIR.finditer(line)]
         for name in names:
-            starts = [
-                match.end()
-                for match in _NAME_OF_PAIR.finditer(line)
-                if match[0].endswith(f"{name}=") and _may_begin_name(line, match.end() - len(name) - 1, group_starts)
-            ]
+            label = f"{name}="
+            starts = [start for start in value_starts if line.endswith(label, 0, start)]
+            starts = [start for start in starts if _may_begin_name(line, start - len(label), group_starts)]
             if not starts or is_read(name) or len(name) > LONGEST_NAME:
                 return False
             if len(starts) == 1 and name not in offsets.values and self._add_pair_slot(name, starts[0]):

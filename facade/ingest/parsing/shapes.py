@@ -7,6 +7,7 @@ line, and explains why it is exact. A line without a plan is joined and read as 
 import re
 from collections import Counter
 from collections.abc import Hashable, Mapping
+from functools import cached_property
 from typing import Any
 
 from common.formats.prefixes import MAY_HAVE_PREFIX
@@ -65,10 +66,11 @@ class ShapeReader:
         formats: FormatChoice,
         shared: Mapping[str, Any],
     ) -> None:
-        self._formats = formats = formats.within(shared)
         self._timestamps = timestamps
-        self._planner = Planner(timestamps, most_fields, defaults, formats, shared)
-        self._settings = repr((most_fields, defaults, shared))
+        self._most_fields = most_fields
+        self._defaults = defaults
+        self._formats_of_upload = formats
+        self._shared = shared
         self.sliced: dict[str, SlicedLine] = {}
 
     def slice(self, lines: list[str], *, may_have_marks: bool) -> None:
@@ -94,6 +96,21 @@ class ShapeReader:
                 plan = self._learn(line, shape, key)
             if isinstance(plan, LinePlan) and (sliced := plan.apply(line, self._timestamps)):
                 self.sliced[line] = sliced
+
+    # These are made on demand, because most chunks of a quiet file are too short to be sliced.
+
+    @cached_property
+    def _formats(self) -> FormatChoice:
+        return self._formats_of_upload.within(self._shared)
+
+    @cached_property
+    def _settings(self) -> str:
+        """Everything besides the formats on which the fields of a line depend."""
+        return repr((self._most_fields, self._defaults, self._shared))
+
+    @cached_property
+    def _planner(self) -> Planner:
+        return Planner(self._timestamps, self._most_fields, self._defaults, self._formats, self._shared)
 
     def _learn(self, line: str, shape: bytes, key: Hashable) -> LinePlan | None:
         plan = self._planner.plan(line, shape)

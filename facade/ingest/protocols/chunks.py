@@ -578,7 +578,7 @@ class _GrowingFile:
 
         # A line of JSON or a dated line starts an entry whatever precedes it. Look for one just before the last lines.
         line_indexes = range(len(offsets) - 1)
-        for index in line_indexes[-LAST_LINES : -2 * LAST_LINES : -1]:
+        for index in line_indexes[-LAST_LINES : -4 * LAST_LINES : -1]:
             line = "".join(self._lines(data[offsets[index] : offsets[index + 1]]))
             if line.startswith('{"') or (DOTNET_INDENT not in line and self._is_dated(line)):
                 return index
