@@ -19,7 +19,7 @@ from facade.ingest.parsing.plans import ID_FILLER, LinePlan, Planner, Span
 from facade.ingest.turns import checkpoint
 
 LONGEST_LINE = 512  # in characters; longer lines seldom repeat their shape
-SIGHTINGS = 4  # Making a plan costs about two readings, so a shape gets one only when it has occurred so often.
+SIGHTINGS = 5  # Making a plan costs about two readings, so a shape gets one only when it has occurred so often.
 COUNTED_SHAPES = 16_384  # limit on the shapes whose sightings are counted
 PART_CHARACTERS = 20  # Each field and each check of a plan counts as so many characters in the cache.
 

@@ -137,7 +137,8 @@ class MergePlanner:
             ranges.due.pop()
             if rest:
                 ranges.due.append(rest)
-            recent = [IdRange(file.first_id, file.last_id) for file in window if file.newest_arrival > recent_after]
+            last_id = max((file.last_id for file in window), default="")  # A recent segment also delays later ones.
+            recent = [IdRange(file.first_id, last_id) for file in window if file.newest_arrival > recent_after]
             ranges.awaited = _joined(ranges.awaited + recent)
         return None
 

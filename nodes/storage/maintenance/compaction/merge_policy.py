@@ -145,6 +145,7 @@ def _overlapping(ordered: Sequence[Segment], recent_after: int, *, eager: bool) 
     starts = [_position(segment.first_id) for segment in ordered]
     ends = [_position(segment.last_id) for segment in ordered]
     widths = [end - start for start, end in zip(starts, ends, strict=True)]
+    recent = {index for index, segment in enumerate(ordered) if segment.newest_arrival > recent_after}
 
     def widest_first(indices: Iterable[int]) -> list[int]:
         return sorted(indices, key=lambda index: widths[index], reverse=True)
@@ -163,8 +164,11 @@ def _overlapping(ordered: Sequence[Segment], recent_after: int, *, eager: bool) 
             for index in inside
             if SIMILAR * widths[index] >= widths[seed] and size / SIMILAR <= ordered[index].messages <= SIMILAR * size
         ]
-        substantial = [ordered[index] for index in (seed, *inside) if SIMILAR * ordered[index].messages >= size]
-        are_more_arriving = any(segment.newest_arrival > recent_after for segment in substantial)
+        # A backlog is read forwards, so one that has just brought earlier messages is likely to reach the seed, too.
+        behind = [index for index in recent if 2 * starts[index] <= start + end]
+        are_more_arriving = any(
+            SIMILAR * ordered[index].messages >= size for index in recent.intersection((seed, *inside, *behind))
+        )
 
         if len(similar) + 1 >= BUSY_OVERLAP:
             chosen = widest_first(similar)

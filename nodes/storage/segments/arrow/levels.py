@@ -71,7 +71,7 @@ def _may_name_level(lines: pa.Array) -> pa.Array:
 
 def _shortened(lines: pa.Array) -> pa.Array:
     """Replace each plain line that starts with a time and a level by that word, which is then judged only once."""
-    if not pc.match_substring_regex(lines, _TIME).true_count:
+    if not pc.match_substring_regex(lines, rf"{_TIME}\[?(?:{'|'.join(_USUAL_WORDS)})").true_count:
         return lines
     may_be_overruled = pc.match_substring_regex(lines, rf'\] "|{MAY_WRAP}')  # access lines and wrappers
     for word in _USUAL_WORDS:

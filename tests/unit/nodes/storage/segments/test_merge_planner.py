@@ -143,6 +143,17 @@ async def test_overlapping_segments_are_merged_once_they_are_no_longer_recent():
         assert expected == await planned(planner)
 
 
+async def test_segments_far_ahead_of_a_backlog_are_merged_once_it_has_ended(monkeypatch):
+    monkeypatch.setattr(merge_planner, "MARGIN", 1)
+    overlapping = [entry(100, 200), entry(101, 200)]
+    journal = await listing(entry(0, 9, newest_arrival=5), *neighbours(100, 100, 100, begin_s=10), *overlapping)
+    planner = MergePlanner(journal.engine, Tier.FILE)
+    assert set() == await planned(planner)
+
+    raise_meta_number(journal.tables.connection, RECENT_AFTER, 5)
+    assert names(overlapping) == await planned(planner)
+
+
 async def test_a_run_that_cannot_be_replaced_holds_back_its_whole_set_until_it_can():
     segments = [entry(0, 100, run_set="a"), entry(1, 100, run_set="a"), entry(50, 110)]
     blocked = {segments[1].name}

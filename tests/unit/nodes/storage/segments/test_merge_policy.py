@@ -90,6 +90,14 @@ def test_overlapping_segments_wait_while_more_arrive_unless_they_are_many():
     assert arriving == inputs(arriving)
 
 
+def test_overlapping_segments_wait_for_a_backlog_that_has_not_passed_them():
+    overlapping = [entry(100, 200), entry(101, 200)]
+    assert [] == inputs([*overlapping, entry(0, 10, newest_arrival=1)])
+    assert overlapping == inputs([*overlapping, entry(0, 10, newest_arrival=1)], eager=True)
+    assert overlapping == inputs([*overlapping, entry(0, 10, 1, newest_arrival=1)])
+    assert overlapping == inputs([*overlapping, entry(190, 300, newest_arrival=1)])
+
+
 def test_a_merge_of_overlapping_segments_takes_only_as_many_files_as_fit_into_memory():
     segments = [entry(index, 100) for index in range(5)]
     assert segments[:3] == inputs(segments, limits=LIMITS._replace(fan_in=3))
