@@ -62,6 +62,7 @@ _LEADING = lazy_regex(
     re.ASCII,
 )
 _HAS_TIME = lazy_regex(r"\d(?::\d|\d{5})")  # rules out most other lines at a fraction of the cost
+_USUAL_VALUE = lazy_regex(r"(\d{4}[-/]\d\d[-/]\d\d[T ]\d\d:\d\d:)([0-5]\d)(?:[.,](\d{1,9}))?(|Z| UTC)", re.ASCII)
 _NOTHING_MORE = lazy_regex(r'[\])"\s]*+')
 _NAME_OF_OFFSET = lazy_regex(rf"(?<=\d)(?= [A-Z]{{3,5}}$)(?:{ZONE})", re.ASCII)  # as in +0100 CET
 _SIGNS = str.maketrans("\N{NO-BREAK SPACE}\N{NARROW NO-BREAK SPACE}\N{THIN SPACE}\N{MINUS SIGN}", "   -")
@@ -116,6 +117,11 @@ class Timestamps:
         Other text may follow a timestamp only after its zone, because that text might be an unknown zone. A time in any
         other notation, such as a number, counts only if it is not before `since_ns`.
         """
+        if usual := _USUAL_VALUE.fullmatch(text):  # In the minute of the previous time, only its seconds are read.
+            before, seconds, fraction, after = usual.groups("")
+            before_seconds, after_seconds, minute_ns = self._last_minute
+            if before == before_seconds and after == after_seconds and minute_ns >= EARLIEST_NS:
+                return minute_ns + int(seconds + fraction.ljust(9, "0"))
         match = _timestamp_in(text)
         if match:
             is_whole = match["zone"] or _NOTHING_MORE.fullmatch(match.string, match.end())

@@ -562,7 +562,7 @@ class _GrowingFile:
         if self._utf_16:
             return [0, *(end.end() for end in re.finditer("\n".encode(self._utf_16), data) if end.end() % 2 == 0)]
         lines = (data.replace(b"\r", b"\n") if self._ends_with_cr else data).split(b"\n")
-        return [0, *accumulate(len(line) + 1 for line in lines[:-1])]
+        return [0, *accumulate([len(line) + 1 for line in lines[:-1]])]
 
     def _context_start(self, offsets: list[int]) -> int:
         """The index of the line from which parsing is enough to find the last entry. 0 is always right, but slow."""

@@ -1,6 +1,5 @@
 """Cuts the streams of files into chunks. A server answers how many bytes of each were complete entries."""
 
-import base64
 from collections.abc import Callable, Container, Mapping
 from typing import Any
 from weakref import WeakKeyDictionary
@@ -110,7 +109,7 @@ class Files(Source):
         for stream_id, chunk, result in zip(batch.position, batch.chunks, results, strict=True):
             if not (stream := self._tracker.streams.get(stream_id)):
                 continue  # its file is long gone
-            self._offered[stream] = [stream.offset + len(base64.b64decode(chunk["data"])), chunk["end"]]
+            self._offered[stream] = [stream.offset + _decoded_bytes(chunk["data"]), chunk["end"]]
             stream.offset += result["taken"]
             if result["taken"]:
                 stream.is_passed_over = False
@@ -199,6 +198,11 @@ class Files(Source):
         if quiet_s >= MID_LINE_S or (quiet_s >= PAUSE_S and b"\n" in file.read(max(0, stream.length - 2), 2)):
             return "pause"
         return "open"
+
+
+def _decoded_bytes(data: str) -> int:
+    """The length of what some Base64 stands for, in which four characters are three bytes."""
+    return len(data.rstrip("=")) * 3 // 4
 
 
 def _cost(data: bytes) -> int:

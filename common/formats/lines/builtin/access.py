@@ -11,6 +11,7 @@ from common.formats.plain import LINE_CHARACTERS, QUOTED, pairs_among_words
 from common.regex import lazy_regex
 
 MARK = '] "'  # stands between the time and the request
+CACHED_CHARACTERS = 256  # limit on the further columns of a line whose pairs are cached
 _EMPTY_USER = '"" ['  # as Apache writes it before the time
 # A closer test, from the start of a line: its first quote belongs to one of these marks.
 FIRST_QUOTE_MARKS = (MARK, _EMPTY_USER)
@@ -106,12 +107,19 @@ def access_line(line: str) -> tuple[dict[str, Any], int | str] | None:
 
 def _add_further_columns(fields: dict[str, Any], rest: str) -> None:
     """Add the pairs after an access line. It may have a header without quotes, so none replaces a field or a level."""
-    for name, value in pairs_among_words(rest).items():
-        if value != "-" and not _is_level_name(name):
-            if name not in fields:
-                fields[name] = value
-            elif value != fields[name]:
-                fields.setdefault(f"{name}_2", value)
+    for name, value in _cached_pairs(rest) if len(rest) <= CACHED_CHARACTERS else _further_pairs(rest):
+        if name not in fields:
+            fields[name] = value
+        elif value != fields[name]:
+            fields.setdefault(f"{name}_2", value)
+
+
+def _further_pairs(rest: str) -> list[tuple[str, Any]]:
+    pairs = pairs_among_words(rest).items()
+    return [(name, value) for name, value in pairs if value != "-" and not _is_level_name(name)]
+
+
+_cached_pairs = lru_cache(maxsize=512)(_further_pairs)  # These columns are mostly short durations, which repeat.
 
 
 def _envoy_line(line: str) -> tuple[dict[str, Any], str] | None:

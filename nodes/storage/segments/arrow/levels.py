@@ -71,13 +71,16 @@ def _may_name_level(lines: pa.Array) -> pa.Array:
 
 def _shortened(lines: pa.Array) -> pa.Array:
     """Replace each plain line that starts with a time and a level by that word, which is then judged only once."""
-    if not pc.match_substring_regex(lines, rf"{_TIME}\[?(?:{'|'.join(_USUAL_WORDS)})").true_count:
+    words = "|".join(_USUAL_WORDS)
+    has_word = pc.match_substring_regex(lines, rf"{_TIME}(?:{words}|\[(?:{words})\]) ")
+    if not has_word.true_count:
         return lines
-    may_be_overruled = pc.match_substring_regex(lines, rf'\] "|{MAY_WRAP}')  # access lines and wrappers
+    candidates = lines.filter(has_word)
+    may_be_overruled = pc.match_substring_regex(candidates, rf'\] "|{MAY_WRAP}')  # access lines and wrappers
     for word in _USUAL_WORDS:
-        has_word = pc.match_substring_regex(lines, rf"{_TIME}(?:{word}|\[{word}\]) ")
-        lines = pc.if_else(pc.and_not(has_word, may_be_overruled), word, lines)
-    return lines
+        is_word = pc.match_substring_regex(candidates, rf"{_TIME}\[?{word}[] ]")
+        candidates = pc.if_else(pc.and_not(is_word, may_be_overruled), word, candidates)
+    return pc.replace_with_mask(lines, has_word, candidates)
 
 
 def _of_fields(length: int, fields: Mapping[str, pa.Array]) -> tuple[pa.Array, pa.Array]:
