@@ -23,8 +23,15 @@ _NOTICE = lazy_regex(
     r"|\d[:)] [a-z]+warning: |\.rb:\d+: warning: "
 )
 _PHP_WARNING = lazy_regex(r"(?i)php warning: |severity: warning ")
-# PHP also merely warns when it cannot use a database, a file or the network.
-_NO_RESOURCE = lazy_regex(r"(?i)connect|gone away|unable to|could ?n.t|no such file|\b(?:mysqli?|pg|pdo)[_:]")
+# PHP also merely warns when it cannot use a database, a file or the network, so only these warnings are harmless.
+_SLOPPY_PHP = lazy_regex(
+    r"(?i)invalid argument supplied for foreach|undefined (?:constant|variable|array key|property|offset|index)"
+    r"|(?:to|must) be (?:an? |of (?:the )?type )?(?:array|string|int|long|float|double|bool|countable|valid callback)"
+    r"|is not an array|array sizes are inconsistent|(?:illegal|uninitialized) (?:string )?offset|non-numeric value"
+    r"|attempt to (?:read|assign|modify) property|access array offset on|array to string conversion|division by zero"
+    r"|creating default object|missing argument \d|should be compatible with|targeting switch|headers already sent"
+    r"|constant \S+ already defined|module \S+ (?:is )?already loaded|not safe to rely on the system"
+)
 # Advice on settings, which comes with each request or statement that it applies to
 _ADVICE = lazy_regex(
     r"(?i)is buffered to a temporary file|conflicting server name|unsafe statement written to the binary log"
@@ -60,7 +67,7 @@ def is_nuisance(finding: Deviation, text: str, service: ServiceSeries, timeline:
 
     line = text or key
     is_few = finding.lines < MANY_WARNINGS
-    if is_routine(line):
+    if is_routine(key, text):
         return is_few
     if _CLIENT_MISHAP.search(line):  # If it lasts, the clients may be crashing.
         is_over = finding.end_ms < timeline.range.end_ms
@@ -84,6 +91,8 @@ def _is_mere_warning(finding: Deviation, line: str, service: ServiceSeries, time
         is_brief = finding.end_ms - finding.start_ms <= ONE_VISIT_MS
         is_over = finding.end_ms + ONE_VISIT_MS < timeline.range.end_ms
         return finding.type == "rose" or is_few or (is_brief and is_over)
+    if _PHP_WARNING.search(line):  # Any other one may be a failure, whatever its level.
+        return False
     return is_few and (finding.series.severity is Severity.TROUBLE or "deprecat" in (finding.series.key or ""))
 
 
@@ -102,7 +111,7 @@ def _is_flood(finding: Deviation) -> bool:
 
 def _is_php_warning(line: str) -> bool:
     """True if PHP warns about the code itself, such as an argument of the wrong type."""
-    return bool(_PHP_WARNING.search(line)) and not (_DAMAGE.search(line) or _NO_RESOURCE.search(line))
+    return bool(_PHP_WARNING.search(line) and _SLOPPY_PHP.search(line)) and not _DAMAGE.search(line)
 
 
 def _is_remark(kind: LineSeries) -> bool:

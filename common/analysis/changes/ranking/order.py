@@ -8,8 +8,8 @@ from common.analysis.changes import rows
 from common.analysis.changes.kinds import ServiceSeries
 from common.analysis.changes.periods import Timeline
 from common.analysis.changes.ranking import importance, strangers
+from common.analysis.changes.ranking.background import is_background
 from common.analysis.changes.ranking.gravity import gravity, origin_of
-from common.analysis.changes.ranking.missing_files import is_about_missing_files
 from common.analysis.changes.ranking.parts import is_due_to
 from common.analysis.changes.ranking.precursors import attach_rare_lines
 from common.analysis.changes.reading import LogReader, RequestGenerator
@@ -73,11 +73,8 @@ def rank(
         if finding.is_important and (context := contexts.get(finding.series.service)):
             if finding.is_missed_run and not importance.is_job(finding, context[0]):
                 continue
-            if finding in examined:
-                is_in_vain = is_about_missing_files(finding, *context)
-            else:
-                is_in_vain = strangers.is_refusal(finding.series)
-            finding.is_minor = is_in_vain or importance.is_minor(finding, texts.get(finding, ""), *context)
+            is_usual = is_background(finding, *context) if finding in examined else strangers.is_refusal(finding.series)
+            finding.is_minor = is_usual or importance.is_minor(finding, texts.get(finding, ""), *context)
         kept.append(finding)
     kept.sort(key=_order)
 

@@ -2,18 +2,25 @@
 
 from common.regex import lazy_regex
 
-# A database refuses a statement as designed. If its client cannot cope, the client logs an error of its own.
-_REFUSED_STATEMENT = lazy_regex(
-    r"(?i)\berror: +(?:\w{1,5}: )?(?:could not (?:serialize access|obtain lock)|.{0,150}violates [a-z -]+ constraint"
+# PostgreSQL's `log_line_prefix` has a time with its zone or a process id, and then only fields. A client that quotes
+# the server puts words of its own before the severity.
+_POSTGRESQL_LINE = lazy_regex(
+    r"(?i)(?:.{0,80}\bpostgres[\w@-]*\[\d+\]:|[\d :.+-]{0,40}(?:\[[\d-]+\]|\d (?:utc|[a-z]{1,3}t|msk|[+-]\d\d)\b))"
+    r"(?:[^\s\"]{0,200}?|:?(?: (?=\S*[\d@=\[])[^\s\"]++){0,8}? ++)"
+    r"\b(?P<severity>(?:error|fatal|log): ++)(?:\w{1,5}: )?"
+)
+_POSTGRESQL_SEVERITIES = ("ERROR:  ", "FATAL:  ", "LOG:  ")
+# It refuses a statement as designed, or restarts. If its client cannot cope, the client logs an error of its own.
+_POSTGRESQL_ROUTINE = lazy_regex(
+    r"(?i)could not (?:serialize access|obtain lock)|[^:]{0,150}violates [a-z -]+ constraint"
     r"|canceling (?:autovacuum|statement due to (?:user|conflict))|current transaction is aborted"
-    r"|invalid input (?:syntax|value) for|value too long for type|(?:relation|database|role|extension) \S+ already ex)"
+    r"|invalid input (?:syntax|value) for|value too long for type|(?:relation|database|role|extension) \S+ already ex"
+    r"|terminating .{0,60}due to administrator command|the database system is (?:starting|shutting)"
+    r"|.{0,40}replication launcher.{0,30}exited with exit code"
 )
-_ORDERLY_RESTART = lazy_regex(
-    r"(?i)fatal: +(?:terminating .{0,60}due to administrator command|the database system is (?:starting|shutting))"
-    r"|replication launcher.{0,30}exited with exit code"
-    r"|child process \S+ still did not exit|open socket \S+ left in connection|\[alert\] \S+ aborting\s*$"
+_WEB_SERVER_RESTART = lazy_regex(
+    r"(?i)child process \S+ still did not exit|open socket \S+ left in connection|\[alert\] \S+ aborting\s*$"
 )
-_DATABASE_CLIENT = lazy_regex(r"(?i)sqlstate\[|\bpg(?:::|_\w+\(\))|query (?:error|failed)|exception|traceback")
 # A web server or a framework answers one request with a 4xx status.
 _REFUSED_REQUEST = lazy_regex(
     r"(?i)client intended to send too large|limiting (?:requests, excess|connections by zone)"
@@ -30,8 +37,9 @@ _TYPING_MISTAKE = lazy_regex(
 _RETRIED = lazy_regex(r"(?i)while requesting certificate status|status=deferred .{0,300}gr[ae]y.?list")
 
 
-def is_routine(line: str) -> bool:
-    """True if a line, or the key of its kind, is an error that a healthy server logs too."""
-    if _REFUSED_STATEMENT.search(line) or _ORDERLY_RESTART.search(line):
-        return not _DATABASE_CLIENT.search(line)
-    return bool(_REFUSED_REQUEST.search(line) or _TYPING_MISTAKE.search(line) or _RETRIED.search(line))
+def is_routine(key: str, text: str = "") -> bool:
+    """True if a kind is an error that a healthy server logs too. `text` is one of its lines, if one was read."""
+    line = text or key
+    if (prefix := _POSTGRESQL_LINE.match(line)) and _POSTGRESQL_ROUTINE.match(line, prefix.end()):
+        return not text or prefix["severity"] in _POSTGRESQL_SEVERITIES  # A key has no capitals or double spaces.
+    return any(pattern.search(line) for pattern in (_WEB_SERVER_RESTART, _REFUSED_REQUEST, _TYPING_MISTAKE, _RETRIED))

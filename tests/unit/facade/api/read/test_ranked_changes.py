@@ -289,17 +289,74 @@ def test_circumstances_tell_noise_from_a_fault(http, case):
     assert importance(http) == {"noise": False, "fault": True}
 
 
-def test_a_500_is_minor_only_where_it_has_long_meant_not_found(http):
-    sites = {
-        "missing": (500, "GET /old"),
-        "served": (500, "GET /cart"),
-        "form": (500, "POST /order"),
-        "healthy": (404, "GET /old"),
+FEW = BURST[:10]
+CLIENT_FAILURES = (
+    "pg_dump: error: connection to server failed: FATAL:  the database system is starting up",
+    'not saved err="ERROR: null value in column a violates not-null constraint (SQLSTATE 23502)"',
+    "unhandled error: duplicate key value violates unique constraint",
+    "[7] ERROR: duplicate key value violates unique constraint",
+    f"psql:schema.sql:3: {DUPLICATE}",
+    f"2025-06-02 08:00:00 UTC [7] import stopped: {DUPLICATE}",
+)
+POSTGRESQL_PREFIXES = (
+    "2025-06-02 08:00:00.123 CEST [7] ",
+    "2025-06-02 08:00:00 UTC ",
+    "2025-06-02 08:00:00 +03 [7]: [3-1] user=shop,db=shop ",
+    "2025-06-02 08:00:00 UTC:10.0.0.5(4711):shop@shop:[7]:",
+    "Jun  2 08:00:00 oak postgres[7]: [3-1] ",
+)
+
+
+def importance_of_texts(http, texts, level="error"):
+    store(http, WIKI, *(lines(NAMES[number], text, FEW, level=level) for number, text in enumerate(texts)))
+    by_service = importance(http)
+    return {text: by_service[NAMES[number]] for number, text in enumerate(texts)}
+
+
+def test_only_the_databases_own_line_is_routine(http):
+    expected = dict.fromkeys(CLIENT_FAILURES, True) | {prefix + DUPLICATE: False for prefix in POSTGRESQL_PREFIXES}
+    assert importance_of_texts(http, expected) == expected
+
+
+@pytest.mark.parametrize("level", ["warn", "error"])
+def test_an_unfamiliar_php_warning_is_important(http, level):
+    failures = (
+        "mkdir(): Read-only file system",
+        "SQLite3::exec(): database is locked",
+        "oci_execute(): ORA-00942",
+        "mail(): SMTP server response: 550",
+    )
+    expected = {f"PHP Warning:  {text} in /srv/cart.php on line 4": True for text in failures} | {PHP_WARNING: False}
+    assert importance_of_texts(http, expected, level) == expected
+
+
+def test_a_5xx_is_minor_only_where_it_has_long_turned_strangers_away(http):
+    sites = {  # the usual answer to probes, today's failures, and whether these are important
+        "missing": (500, "GET /old 500", FEW, False),
+        "deployed": (500, "GET /new 500", BURST, True),
+        "served": (500, "GET /cart 500", FEW, True),
+        "form": (500, "POST /order 500", FEW, True),
+        "healthy": (404, "GET /old 500", FEW, True),
+        "bot": (503, "POST /cart 503", FEW, False),
+        "limited": (503, "GET /cart 503", [200], False),
+        "outage": (503, "GET /cart 503", FEW, True),
+        "unready": (503, "POST /new 503", BURST, True),
+        "first": (404, "GET /cart 503", [200], True),
     }
-    for site, (usual_status, failed) in sites.items():
+    for site, (usual_status, failed, times, _) in sites.items():
         probes = requests(site, f"GET /.env {usual_status}", daily([60], EVERY_DAY))
-        store(http, probes, requests(site, "GET /cart 200", [BEFORE, 10]), requests(site, f"{failed} 500", BURST))
-    assert importance(http) == {"missing": False, "served": True, "form": True, "healthy": True}
+        store(http, probes, requests(site, "GET /cart 200", [BEFORE, -60, 10]), requests(site, failed, times))
+    store(http, requests("bot", "POST /cart 200", [BEFORE]))
+    assert importance(http) == {site: case[-1] for site, case in sites.items()}
+
+
+def test_an_everyday_error_may_rise_with_the_traffic_as_far_as_it_has_before(http):
+    ordinary = daily([60], EVERY_DAY)
+    busy_day = daily(BURST, [3])
+    for site, earlier, visits in (("busy", busy_day, BURST), ("outage", busy_day, [60]), ("record", [], BURST)):
+        failures = lines(site, "no cache driver", [*ordinary, *earlier, *BURST], level="error")
+        store(http, failures, requests(site, "GET / 200", [*ordinary, *visits]))
+    assert importance(http) == {"busy": False, "outage": True, "record": True}
 
 
 def test_an_error_of_postgresql_is_one_kind_whatever_its_statement(http):

@@ -1,0 +1,127 @@
+"""Recognises the failures that a service has on ordinary days too, from their counts and not their wording."""
+
+from collections import Counter
+from collections.abc import Mapping
+from statistics import median_low
+
+from common.analysis.changes.kinds import ServiceSeries
+from common.analysis.changes.periods import Timeline
+from common.analysis.changes.ranking.parts import is_due_to
+from common.analysis.changes.ranking.strangers import MIN_REQUESTS, is_refusal
+from common.analysis.changes.series import Deviation, LineSeries, Severity
+from common.query.kinds import keys, paths
+from common.query.kinds.requests import Request
+from common.regex import lazy_regex
+
+MIN_DAYS = 3  # One outage may touch two days.
+MANY_REQUESTS = 20  # A route with so many has users, even if it has never worked.
+CLEAR_FACTOR = 2  # A smaller excess over earlier days is no news.
+REFUSING_STATUS = "503"  # Rate limits and bot filters answer with it, on any route.
+
+_STATIC_FILE = lazy_regex(r"(?i)\.(?:css|js|map|ico|png|jpe?g|gif|svg|webp|woff2?|ttf|txt)$")
+
+_Requests = Mapping[LineSeries, Request]
+
+
+def is_background(finding: Deviation, service: ServiceSeries, timeline: Timeline) -> bool:
+    """True if a service fails as it usually does, and only its visitors have changed."""
+    if finding.is_fall or finding.slowdown:
+        return False
+    return _is_usual_answer(finding, service, timeline) or _follows_traffic(finding, service, timeline)
+
+
+def _follows_traffic(finding: Deviation, service: ServiceSeries, timeline: Timeline) -> bool:
+    """True if an everyday error has been about as frequent before, and has its usual share of the traffic.
+
+    Either alone is not enough: an outage may repeat an earlier one, and clients retry during an outage.
+    """
+    series = finding.series
+    daily = {day: series.total(day) for day in timeline.days.values()}
+    if len(daily) < MIN_DAYS or is_refusal(series):
+        return False
+    median = median_low(daily.values())
+    if not median or series.total(timeline.range) > CLEAR_FACTOR * max(daily.values()):
+        return False
+
+    ordinary_days = [day for day, lines in daily.items() if lines <= CLEAR_FACTOR * median]
+    visits = [kind for kind in service.kinds if _is_visit(kind) and kind.total(*ordinary_days)]
+    if not visits:
+        return False
+    usual_share = series.total(*ordinary_days) / sum(kind.total(*ordinary_days) for kind in visits)
+    traffic = sum(kind.lines_between(timeline.range, finding.start_ms, finding.end_ms) for kind in visits)
+    return finding.lines <= CLEAR_FACTOR * usual_share * traffic
+
+
+def _is_visit(kind: LineSeries) -> bool:
+    """True if lines measure traffic. An error log only has the refused visits. Other lines may come with an error."""
+    if keys.request_of(kind.key or ""):
+        return kind.severity is not Severity.ERROR
+    return is_refusal(kind)
+
+
+def _is_usual_answer(finding: Deviation, service: ServiceSeries, timeline: Timeline) -> bool:
+    """True if a 5xx status is how a site has long said "not found" or "go away", and it spares the routes in use."""
+    failed = keys.request_of(finding.series.key or "")
+    if not failed or not failed.status.startswith("5"):
+        return False
+
+    routes = {member: kind for kind in service.kinds for member in kind.members}
+    requests = {member: request for member in routes if (request := keys.request_of(member.key or ""))}
+    failures = {kind: request for kind, request in requests.items() if request.status == failed.status}
+    means_not_found = _is_usual_for_probes(failed.status, requests, timeline)
+    means_refused = failed.status == REFUSING_STATUS and _is_on_most_days(failures, timeline)
+
+    successes = Counter[tuple[bool, str]]()
+    totals = {route: route.total(timeline.range, *timeline.history) for route in service.kinds}
+    for kind, request in requests.items():
+        if _is_success(request):
+            successes[_target(request)] += totals[routes[kind]]
+    # A filter lets a bot through now and then, but one success shows that a page is not missing.
+    served = {target for target, lines in successes.items() if lines >= MIN_REQUESTS or not means_refused}
+    lost = sum(kind.total(timeline.range) for kind, request in failures.items() if _target(request) in served)
+
+    def is_usual(kind: LineSeries) -> bool:
+        request = failures.get(kind)
+        if not request:
+            return False
+        if _target(request) in served:
+            return means_refused and lost <= MIN_REQUESTS
+        if paths.is_probe(request):
+            return means_refused or means_not_found
+        if _is_read(request) and _STATIC_FILE.search(request.path) and kind.total(*timeline.history):
+            return True
+        is_seldom = routes[kind].total(timeline.range) < MANY_REQUESTS
+        return is_seldom and (means_refused or (means_not_found and _is_read(request)))
+
+    return is_due_to(is_usual, finding, service, timeline)
+
+
+def _is_read(request: Request) -> bool:
+    return request.method in ("GET", "HEAD")
+
+
+def _target(request: Request) -> tuple[bool, str]:
+    return _is_read(request), request.path
+
+
+def _is_success(request: Request) -> bool:
+    """A redirect only counts as the answer to a form, since many sites redirect every path to HTTPS."""
+    is_accepted_form = request.status in ("302", "303") and not _is_read(request)
+    return request.status < "3" or request.status == "304" or is_accepted_form
+
+
+def _is_on_most_days(requests: _Requests, timeline: Timeline) -> bool:
+    days = sum(any(day in kind.steps for kind in requests) for day in timeline.days.values())
+    return days >= max(MIN_DAYS, len(timeline.days) / 2)
+
+
+def _is_usual_for_probes(status: str, requests: _Requests, timeline: Timeline) -> bool:
+    """True if scanners have got a status on several earlier days, and more often than 404."""
+    lines = Counter[str]()
+    days = set[int]()
+    for kind, request in requests.items():
+        if request.status in (status, "404") and paths.is_probe(request):
+            lines[request.status] += kind.total(*timeline.history)
+            if request.status == status:
+                days.update(days_ago for days_ago, day in timeline.days.items() if kind.total(day))
+    return len(days) >= MIN_DAYS and lines[status] > lines["404"]
