@@ -35,7 +35,6 @@ ACTIVITIES = {
     "pushes": (Client.push, 2.0),
     "unset-clock": (Client.ship_unset, 3.0),
     "backfills": (Client.backfill, 20.0),
-    "kinds": (Client.ship_kinds, 10.0),
     "keyed-backfill": (Client.backfill_keyed, None),
     "retries": (Client.retry_key, 0.7),
     "imports": (Client.import_lines, 12.0),

@@ -39,12 +39,11 @@ KEPT_MARK = "kept"  # the service of a mark that is made before the load, and ne
 KEPT_SEARCH = "kept"  # saved before the load, and never removed
 ALL_PAGES = 1_000_000
 TRIES = 5  # of a request that is safe to repeat
-KINDS_BY_HOST = "| stats count() as n by @record(kind), @host as h, @time | stats sum(n) by h"
 COUNTS_BY_HOST = (  # table queries with the same rows, each with its step
     ("| stats count() as n by @time, host | stats sum(n) by host", "10ms"),
     ("| rename host as h | stats count() as n by @time, h | stats sum(n) by h", "1m"),
     ("| sort @time desc | limit 1000000 by host | stats count() by host", "all"),
-    (KINDS_BY_HOST, "1m"),
+    ("| stats count() as n by @record(kind), @host as h, @time | stats sum(n) by h", "1m"),
 )
 REFUSAL_S = 3.0  # limit on waiting for a notification to refuse, and on refusing further ones
 RETRY_S = 0.5  # between two tries
@@ -128,15 +127,6 @@ class Client:
             times_ms = sorted(start_ms + self._chance.randrange(span_ms) for _ in range(count))
             options = {"is_keyed": is_keyed, "topic": self._topic()}
             self._ship([self._new(host, ms, RANDOM_BYTES // 6, **options) for ms in times_ms])
-
-    def ship_kinds(self):
-        """Ship a burst of lines without random text, so that their segments get stored kinds, and count by those."""
-        time_ms = ids.now_ms() - MINUTE_MS
-        self._ship([self._new("burst", time_ms, 0) for _ in range(2 * SEGMENT_RECORDS)])
-        query = Query(time_ms - MINUTE_MS, ids.now_ms() + MINUTE_MS)
-        began_s = time.monotonic()
-        if reply := self._call("GET", _path("/v1/table", query, q=KINDS_BY_HOST, step="1h")):
-            self._ledger.count(query._replace(host="burst"), dict(reply.document["rows"]).get("burst", 0), began_s)
 
     def backfill_keyed(self):
         """Ship a month-old file of short lines with keys, which takes the log a little over its limit."""
