@@ -79,7 +79,8 @@ def _slot(files: SnapshotFiles, span: Span) -> tuple[pa.RecordBatch, int]:
         key_bytes = sum(OBJECT_BYTES + len(mask) for _, mask in masks)
         return (records, upto), records.nbytes + OBJECT_BYTES * records.num_columns + key_bytes
 
-    return files.cache.get((slot, *masks), load)
+    names = [name for name, _ in masks]  # The sweep discards the keys that name a deleted file.
+    return files.cache.get((slot, *names, *masks), load)
 
 
 def _first_records(files: SnapshotFiles, span: Span, count: int, size_bytes: int) -> tuple[pa.RecordBatch, int]:

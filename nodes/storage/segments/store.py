@@ -160,11 +160,18 @@ class Segments:
         for name in [name for name, needed_by in self._garbage.items() if not needed_by]:
             self.folder.remove(name)
             del self._garbage[name]
-        if unlisted:  # Their cached columns may have erased values.
-            self.columns.discard_if(lambda key: not unlisted.isdisjoint(key))
-            self.matches.discard_if(lambda key: key[0] in unlisted)
-            self.results.discard_if(lambda key: key.file in unlisted)
+        if unlisted:
+            self._discard_cached(unlisted)
         return not self._garbage
+
+    def _discard_cached(self, names: set[str]) -> None:
+        """Discard what was read or computed from some files, because it may contain erased values."""
+
+        def has_name(key: object) -> bool:
+            return not names.isdisjoint(key) if isinstance(key, tuple) else key in names
+
+        for cache in (self.decoded, self.indexes, self.columns, self.matches, self.results):
+            cache.discard_if(has_name)
 
     def look_for(self, listed: Iterable[Segment]) -> None:
         """Note each of the segments whose local file is missing or truncated."""

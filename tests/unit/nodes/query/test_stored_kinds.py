@@ -154,6 +154,10 @@ def test_an_erased_line_leaves_the_answers_at_once_and_the_stored_kinds_with_its
         assert "fine" in str(stored_groups(log))
         assert "swordfish" not in str(stored_groups(log))
         assert secret.id not in str(stored_groups(log))
+        assert asyncio.run(log.journal.engine.compactor.sweep())
+        segments = log.journal.engine.segments
+        for cache in (segments.indexes, segments.decoded, segments.columns):
+            assert "swordfish" not in str(cache._values)
 
 
 def upgrade(log):
