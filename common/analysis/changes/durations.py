@@ -70,6 +70,10 @@ class _SlowCandidate(NamedTuple):
 def slowdowns(reader: LogReader, totals: Iterable[LineSeries], timeline: Timeline) -> RequestGenerator[list[Deviation]]:
     """Find the kinds of lines whose durations have grown. `totals` has one series of all lines for each service."""
     measures = yield from find_duration_sources(reader, totals, timeline.range)
+    extracted = [measure for measure in measures if measure.stage]
+    for measure in extracted[reader.spare_stages :]:  # Nodes would refuse a search with more stages.
+        del measures[measure]
+        reader.lacks_durations = True
     if not measures:
         return []
     now = yield from _duration_stats(reader, timeline.range, measures)
@@ -145,7 +149,9 @@ def _duration_stats(
             measures_of[total.service].append((number, measure))
     width = len(_StepDurations._fields)
     parts = defaultdict[tuple[DurationSource, str | None, str, int], list[_StepDurations]](list)
-    for service, key, _, _, *cells in rows:
+    for row_number, (service, key, _step_start, _lines, *cells) in enumerate(rows, 1):
+        if row_number == MAX_STEP_ROWS:
+            reader.lacks_durations = True
         for number, measure in measures_of[service]:
             step = cells[number * width : (number + 1) * width]
             if None not in step:

@@ -15,11 +15,12 @@ from common.protocol.search import Search
 from common.query import parser
 from common.query.dimensions import RECORD_KEY, RECORD_KIND
 from common.query.expressions import Dimension, Value
-from common.query.plan import combined
+from common.query.plan import SEARCH_STAGES, combined
 from common.query.protocol.search import encoded_search, staged_of
 from common.query.protocol.tables import Answer, Tabulate, encoded_plan
 from common.query.reducers.templates import Paced
 from common.query.stages.stats import Stats
+from common.query.stages.where import Where
 
 ResultT = TypeVar("ResultT")
 
@@ -39,15 +40,22 @@ class LogReader:
     Attributes:
         truncated: the periods that had over MAX_GROUPS groups.
         skipped: the earlier days for which time or memory ran out.
+        lacks_durations: a limit has left some durations unread.
     """
 
     def __init__(self, search: Search, paced: Paced, is_late: Callable[[], bool]) -> None:
         self.paced = paced
         self.truncated = set[SteppedPeriod]()
         self.skipped = set[SteppedPeriod]()
+        self.lacks_durations = False
         self._search = search
         self._is_late = is_late
         self._active_steps = 0
+
+    @property
+    def spare_stages(self) -> int:
+        """How many stages, besides filters, a query may add to the search."""
+        return SEARCH_STAGES - sum(not isinstance(stage, Where) for stage in staged_of(self._search).stages)
 
     def days_within_budget(self, days: Mapping[int, SteppedPeriod]) -> Iterator[tuple[int, SteppedPeriod]]:
         """Yield earlier days to count, as long as there is time and memory."""

@@ -237,3 +237,5 @@ def _limit_notes(reader: LogReader) -> Iterator[str]:
         yield f"Time or memory ran out for {days}; ask again, or narrow the query."
     if reader.truncated:
         yield f"With over {MAX_GROUPS:,} kinds or hosts, falls may be missing, and old kinds new; narrow the query."
+    if reader.lacks_durations:
+        yield "Some durations were not read, so slowdowns may be missing; narrow the query, or use fewer stages."

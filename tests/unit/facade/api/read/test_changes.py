@@ -7,7 +7,7 @@ from unittest.mock import ANY
 
 import pytest
 
-from common.analysis.changes import reading
+from common.analysis.changes import durations, reading
 from facade.analysis import changes as route
 from tests.support.changes import DAY, HOUR, MINUTE, START, lines, moment, ndjson, requests, scattered
 
@@ -263,6 +263,25 @@ def test_an_answer_says_when_a_limit_has_cut_it(http, monkeypatch, module, limit
     told = answer(http)
     assert told["approximate"]
     assert "narrow the query" in told["notes"][-1]
+
+
+def test_an_answer_says_when_it_lacks_some_durations(http, monkeypatch):
+    store(http, lines("api", "paid", range(BEFORE, END, 100), took_ms=20))
+    monkeypatch.setattr(durations, "MAX_STEP_ROWS", 2)
+    told = answer(http)
+    assert told["approximate"]
+    assert "slowdowns may be missing" in told["notes"][-1]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("stages", "slowdowns"), [(6, 2), (7, 1), (8, 0)])
+def test_durations_in_texts_are_read_as_far_as_a_search_has_room_for_their_stages(http, stages, slowdowns):
+    in_text = slow_after({}, {"text": "paid in 20 ms"}, {"text": "paid in 900 ms"})
+    after_agent = slow_after({"agent": "curl"}, {"text": '"curl" 0.020'}, {"text": '"curl" 5.020'})
+    store(http, in_text, (line | {"service": "web"} for line in after_agent))
+    told = answer(http, q=" ".join(f'| extract "paid <word{number}> "' for number in range(stages)))
+    assert [row["finding"] for row in told["changes"]] == ["slower"] * slowdowns
+    assert told["approximate"] == (slowdowns < 2)
 
 
 @pytest.mark.parametrize("query", ["from=1h&to=2h", "tz=Mars", "top=3", "q=(a", "from=soon"])
