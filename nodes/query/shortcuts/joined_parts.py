@@ -73,6 +73,7 @@ def _join(scan: Scan, batches: list[Batch]) -> list[Batch] | None:
         if not all(map(part.has_dictionary, present)):
             return "", []
         run = part.run
+        # The parts that the search rules out are missing from every scan of this question.
         if run and all(index in whole_parts or not searching.may_match(search, index) for index in run.indexes):
             return run.set_id, present
         return "", present
@@ -120,11 +121,12 @@ def prepare_together(scan: Scan, joined: JoinedBatch, limits: ScanLimits) -> lis
 def _count_by_part(reducer: CountReducer, joined: JoinedBatch, mask: pa.Array) -> Iterator[BatchSteps]:
     """Count the matches of each part by step. Only within a part do the times ascend."""
     groups = groups_of(joined, reducer.request, mask) if mask.true_count else None
-    first_row = first_match = 0
+    first_row = 0
+    first_match = 0
     for part in joined.parts:
         within = mask.slice(first_row, len(part))
         if within.true_count:
-            its_groups = groups and groups.slice(first_match, within.true_count)
+            its_groups = None if groups is None else groups.slice(first_match, within.true_count)
             if isinstance(its_groups, pa.DictionaryArray) and len(its_groups.dictionary) <= len(joined.parts):
                 its_groups = without_unused(its_groups)  # A part may have one value, which is counted fastest.
             yield reducer.count(part, within, its_groups)

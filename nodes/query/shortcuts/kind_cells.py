@@ -71,7 +71,8 @@ class _GroupAnswer(NamedTuple):
     """A question, evaluated on the groups of a part. Each array has an element for each group.
 
     Attributes:
-        selected, unmatched: the search finds it; it does not fit a stage of the search.
+        selected: whether the search finds the group's rows.
+        unmatched: whether they reach a stage of the search whose pattern they do not fit.
         keys: for each dimension of a table; None for the time.
         inputs: for each aggregate of a table.
     """
@@ -111,7 +112,10 @@ def _is_quick(scan: Scan, part: PartIndex) -> bool | None:
 
 @shortcut_for(Scan.units_of_work)
 def _note_trend_step(scan: Scan, batches: list[Batch]) -> None:
-    """The matches of a window tell how long the steps of a trend will be at least. Longer steps fit more cells."""
+    """The matches of a window tell how long the steps of a trend will be at least. Longer steps fit more cells.
+
+    This uses the hook only to see a whole window, and always declines.
+    """
     if not (isinstance(scan.reducer, PatternReducer) and _tests_for(scan)):
         return
     matches: list[str] = []
@@ -230,7 +234,7 @@ def _answer_for(scan: Scan, part: PartIndex) -> _GroupAnswer | None:
 
 
 def _evaluate(scan: Scan, reader: GroupReader) -> _GroupAnswer:
-    """Raises NotStoredError."""
+    """Apply the search, the dimensions and the aggregates of a scan to some groups; raises NotStoredError."""
     reducer = scan.reducer
     selected = reader.meeting(condition_of(reducer.request.search))
     unmatched = [False] * len(selected)

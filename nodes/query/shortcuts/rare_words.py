@@ -17,7 +17,7 @@ from nodes.query.shortcuts.prefilter import keywords_of
 ROWS_PER_HIT = 32  # Testing so many strings takes about as long as handling one hit in Python.
 FREE_HITS = 16  # A word is judged to be frequent only after so many hits, because they often come in bursts.
 UNLOCKED_CALLS = 4  # Later calls keep the interpreter lock: they are short, and getting it back may take milliseconds.
-FEW_VALUES = 8  # So few strings, as an index leaves them, mostly have a keyword.
+FEW_VALUES = 8  # If an index has left so few strings, most have a keyword, so looking for it rules out none.
 FEW_KEYWORDS = 4  # Looking for more takes as long as the regular expression that requires one of them.
 
 

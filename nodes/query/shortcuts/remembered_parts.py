@@ -174,8 +174,7 @@ def _count_fields(reducer: FieldReducer, batch: Batch) -> BatchFields | None:
     if not (question and part and rows) or (batch.is_whole_part and reducer.is_summarised(part)):
         return None
     question += b"fields"  # Unlike other results, these do not make a part summarised: adding them up takes long.
-    pieces = _pieces_of(part, question)
-    for piece in pieces:
+    for piece in _pieces_of(part, question):
         if piece.rows == rows:
             return cast("BatchFields", piece.result.unpacked())
     counted = without_shortcuts(FieldReducer.count)(reducer, batch)

@@ -49,7 +49,9 @@ def _shared(batch: Batch, search: Search, limits: ScanLimits) -> pa.Array | None
             return mask
         wanted = part.bitmap_of(rows)
         if wanted & ~searched:
-            missing = part.bitmap_of(batch.decoded_rows() if _takes_whole_groups(search) else rows) & ~searched
+            rows_to_cover = batch.decoded_rows() if _takes_whole_groups(search) else rows
+            missing = part.bitmap_of(rows_to_cover) & ~searched
+            # A batch has consecutive rows, so the gap reaches from the first missing row to the last.
             lowest_bit = missing & -missing
             gap = part.rows[lowest_bit.bit_length() - 1 : missing.bit_length()]
             mask = without_shortcuts(searching.meeting_condition)(batch.of_rows(gap), search, limits)
@@ -70,7 +72,7 @@ def _may_match(search: Search, part: PartIndex) -> bool | None:
         return None
     if matches or searched.bit_count() < len(part.rows):
         return True
-    # The check for unreadable values needs the rows of a part, unless the facade is to search them again.
+    # Nothing matches. But the check for unreadable values needs the rows, or the facade would make a second search.
     return bool(stages_of(search) or unreadable_tests(condition_of(search)))
 
 

@@ -20,7 +20,7 @@ def _groups_with_number(evaluator: Evaluator, term: tree.Term, column: str, want
     if not part:
         return None
     if isinstance(term, tree.IsNumber) and term.spellings[0] in term.spellings[-1]:
-        word = term.spellings[0]
+        word = term.spellings[0]  # Each of its one or two spellings contains this word.
     elif is_verbatim(term) and not part.may_have_colours(column):  # A colour code may divide a number.
         word = term.text
     else:

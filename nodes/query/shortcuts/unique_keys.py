@@ -83,15 +83,16 @@ def _repeated(hashes: pa.Array) -> pa.Array | None:
         if len(equal) > length / 2:
             return None
         repeated.append(rows.take(equal))
-        rows, hashes = rows.take(undecided), pc.multiply(hashes.take(undecided), _MIXER)
+        rows = rows.take(undecided)
+        hashes = pc.multiply(hashes.take(undecided), _MIXER)  # Mixing them again moves them to other slots.
         if not len(rows):
             break
-    rows = pa.concat_arrays([*repeated, rows])
+    rows = pa.concat_arrays([*repeated, rows])  # The rows that are still undecided may repeat, too.
     return pc.inverse_permutation(rows, max_index=length - 1, output_type=pa.int32()).is_valid()
 
 
 def _round(hashes: pa.Array) -> Iterator[pa.Array]:
-    """The indices of the hashes that repeat, and of those that are undecided. All others are unique.
+    """The indices of the repeated hashes, and the indices of the undecided ones. All others are unique.
 
     Each hash writes its index into a slot of a table, and the last one owns that slot. Equal hashes meet in one slot,
     so either they all equal its owner, or they all remain undecided.

@@ -897,4 +897,8 @@ def _time_beginning_at(bound: str) -> int | None:
         time_ms = ids.time_ms(bound)
     except ValueError:
         return None
-    return {ids.first_id(time_ms): time_ms, f"{ids.last_id(time_ms)}\0": time_ms + 1}.get(bound)
+    if bound == ids.first_id(time_ms):
+        return time_ms
+    if bound == f"{ids.last_id(time_ms)}\0":  # This is how `rows_between` excludes its lower bound.
+        return time_ms + 1
+    return None

@@ -42,6 +42,7 @@ OPTIONAL_GROUPS = 32
 MOST_DURATION_FIELDS = 6
 MOST_UNREADABLE = 32  # different values of a duration, such as "-"
 # The grains in minutes, each with the rows that it needs for a cell. The steps of a day's views are half an hour long.
+# The last grain makes one interval of the whole part.
 GRAINS = ((1, 100), (5, 100), (30, 6), (180, 32), (1_440, 32), (2**40, 0))
 
 _ESCAPES = rf"\\|#0|{ESCAPE}"  # They may hide a duration from the shape of a text.
@@ -68,6 +69,7 @@ def _sections(part: Batch, shapes: pa.Array, rest: Callable[[], None]) -> dict[s
     most_groups = min(MOST_GROUPS, max(FEW, len(part) // ROWS_PER_GROUP))
     everything = columns.constant(len(part), value=True)
 
+    # The groups store the values of the `kept` columns. For the `present` ones, they store only whether there is one.
     kept = {RECORD_KEY: keys_of(part, everything, most_groups)}
     kept |= {name: dimensions.column(part, name, everything) for name in ("@service", LEVEL)}
     groups = _divided(everything.dictionary_encode(), *kept.values())
@@ -94,6 +96,7 @@ def _sections(part: Batch, shapes: pa.Array, rest: Callable[[], None]) -> dict[s
             kept[name] = column
     rest()
 
+    # Where an index repeats, `inverse_permutation` keeps its last position.
     last_rows = pc.inverse_permutation(groups.indices, max_index=len(groups.dictionary) - 1)
     of_groups = {name: columns.plain(column.take(last_rows)) for name, column in kept.items()}
     if any(texts.nbytes > FEW_VALUE_BYTES + VALUE_BYTES_PER_ROW * len(part) for texts in of_groups.values()):

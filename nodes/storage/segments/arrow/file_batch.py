@@ -13,7 +13,7 @@ import pyarrow.compute as pc
 
 from common import ids
 from common.protocol.content import Message
-from common.query.arrow.columns import widened
+from common.query.arrow.columns import constant, widened
 from common.query.level_fields import is_read
 from common.query.level_versions import CHANGES_SINCE, RULES
 from common.topics import shown_name
@@ -155,7 +155,7 @@ class FileBatch(Batch):
             return mask
         masks = {group: mask[rows] for group, rows in self._group_slices.items()}
         for group in self.reader.groups_lacking(column, [group for group in masks if masks[group].true_count], word):
-            masks[group] = pc.and_not(masks[group], masks[group])
+            masks[group] = constant(len(masks[group]), value=False)
         return pa.concat_arrays(list(masks.values()))
 
     def cells_where(self, mask: pa.Array, /) -> dict[str, list[str | None]]:

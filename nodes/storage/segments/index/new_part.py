@@ -35,7 +35,7 @@ class NewPart(Batch):
         """The sections with the stored kinds. An empty one notes the attempt, so that nobody repeats it."""
         try:
             sections = indexer.build(self, rest)
-        except Exception as error:
+        except Exception as error:  # Sealing must not fail for a shortcut. The error's text might quote a message.
             logger.warning("a segment gets no stored kinds, so views read its lines", reason=type(error).__name__)
             sections = {}
         return {KINDS: b""} | {KINDS + name: content for name, content in sections.items()}

@@ -24,6 +24,7 @@ from nodes.storage.segments.parquet import footers, pages
 _BOOLEAN, _INT32, _BYTE_ARRAY = 0, 1, 6
 _RLE, _RLE_DICTIONARY = 3, 8
 _REQUIRED, _OPTIONAL = 0, 1
+_TRUE, _FALSE = b"\x11", b"\x12"  # as the next field of a struct
 _MAGIC = b"PAR1"
 _ZSTD_FRAME = b"\x28\xb5\x2f\xfd\xa0"  # begins a frame of a single segment, whose size follows in 4 bytes
 _MOST_VALUES = 32_768  # The positions of a larger dictionary would not fit into one block of zstd.
@@ -125,12 +126,12 @@ class EncodedField:
 
 
 def _without_levels(data: Sequence[pages.DataPage], encoding: int) -> ColumnChunk:
-    """The values of some pages as those of a required column."""
+    """Rewrite some pages as a required column, which has only their values."""
     encoded = []
     for page in data:
         if page.values:
             numbers = map(_integer, (page.full_bytes, len(page.content), page.values, page.values, encoding))
-            encoded += [_DATA_HEADER_2 % (*numbers, b"\x11" if page.is_compressed else b"\x12"), page.content]
+            encoded += [_DATA_HEADER_2 % (*numbers, _TRUE if page.is_compressed else _FALSE), page.content]
     return ColumnChunk(sum(page.values for page in data), b"".join(encoded))
 
 
