@@ -7,7 +7,7 @@ from common.protocol.messages import Tail, Tailed
 RATE_S = 1.0  # least time over which the rate of arrivals is measured
 FAST_RATE = 2_000  # records a second; at a higher rate the evaluator leaves the processor to the writers
 TRICKLE_RATE = 200  # records a second; below it, a round costs more than its records
-TRICKLE_POLLS = 3  # So many consecutive polls must find new records in a trickle.
+TRICKLE_POLLS = 3  # A trickle begins when this many consecutive polls have found new records.
 LASTING_S = 1.0  # One poll is enough after a short gap in a trickle that has lasted this long.
 TRICKLE_S = 15.0  # A trickle is assumed to go on for this long after a poll.
 
@@ -34,11 +34,11 @@ class Arrivals:
 
     @property
     def is_trickle(self) -> bool:
-        """True if the next poll would probably find a few new records, so that it can be left out."""
+        """True if the next poll would probably find a few new records, so the evaluator can skip it."""
         return self._trickle_polls >= TRICKLE_POLLS and loop_time() - self._polled_s < TRICKLE_S
 
     def doubt_trickle(self) -> None:
-        """Leave out no poll until the rate has been measured again."""
+        """Poll in every round until the rate has been measured again."""
         self._trickle_polls = 0
 
     def note_pause(self) -> None:

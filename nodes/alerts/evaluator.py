@@ -184,9 +184,12 @@ class RuleEvaluator:
         return self.outbox.report(report, has_history=has_details)
 
     async def _match_trickle(self) -> bool:
-        """While records trickle in, rest and match them with one request instead of three; False if none was matched.
+        """While records trickle in, rest and match them with one request instead of three.
 
-        The Match also watches the topic. If that has a new message, a rule may have changed, so the reply is discarded.
+        The Match also watches the topic of the rules. A new message there may change a rule, so the reply is discarded.
+
+        Returns:
+            False if no reply was applied, so the round must still poll, read the topic and match.
         """
         if not (self._arrivals.is_trickle and self._is_topic_read and self._rest_s == TRICKLE_PAUSE_S):
             return False

@@ -14,8 +14,8 @@ from common.query.kinds.requests import Request
 from common.regex import lazy_regex
 
 MIN_DAYS = 3  # One outage may touch two days.
-MANY_REQUESTS = 20  # A route with so many has users, even if it has never worked.
-CLEAR_FACTOR = 2  # A smaller excess over earlier days is no news.
+MANY_REQUESTS = 20  # A route with this many requests has users, even if it has never worked.
+CLEAR_FACTOR = 2  # An error is unusual above this multiple of its earlier count or share.
 REFUSING_STATUS = "503"  # Rate limits and bot filters answer with it, on any route.
 
 _STATIC_FILE = lazy_regex(r"(?i)\.(?:css|js|map|ico|png|jpe?g|gif|svg|webp|woff2?|ttf|txt)$")
@@ -53,14 +53,17 @@ def _follows_traffic(finding: Deviation, service: ServiceSeries, timeline: Timel
 
 
 def _is_visit(kind: LineSeries) -> bool:
-    """True if lines measure traffic. An error log only has the refused visits. Other lines may come with an error."""
+    """True if a kind measures traffic: requests without a server error or, in an error log, refused requests.
+
+    Other kinds do not count, because they may be logged with each error, and would then rise with it.
+    """
     if keys.request_of(kind.key or ""):
         return kind.severity is not Severity.ERROR
     return is_refusal(kind)
 
 
 def _is_usual_answer(finding: Deviation, service: ServiceSeries, timeline: Timeline) -> bool:
-    """True if a 5xx status is how a site has long said "not found" or "go away", and it spares the routes in use."""
+    """True if a site usually answers missing pages or bots with this 5xx status, and its routes in use still work."""
     failed = keys.request_of(finding.series.key or "")
     if not failed or not failed.status.startswith("5"):
         return False

@@ -91,7 +91,7 @@ def _is_mere_warning(finding: Deviation, line: str, service: ServiceSeries, time
         is_brief = finding.end_ms - finding.start_ms <= ONE_VISIT_MS
         is_over = finding.end_ms + ONE_VISIT_MS < timeline.range.end_ms
         return finding.type == "rose" or is_few or (is_brief and is_over)
-    if _PHP_WARNING.search(line):  # Any other one may be a failure, whatever its level.
+    if _PHP_WARNING.search(line):  # Any other PHP warning may be a failure, whatever its level.
         return False
     return is_few and (finding.series.severity is Severity.TROUBLE or "deprecat" in (finding.series.key or ""))
 

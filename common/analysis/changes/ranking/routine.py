@@ -10,7 +10,7 @@ _POSTGRESQL_LINE = lazy_regex(
     r"\b(?P<severity>(?:error|fatal|log): ++)(?:\w{1,5}: )?"
 )
 _POSTGRESQL_SEVERITIES = ("ERROR:  ", "FATAL:  ", "LOG:  ")
-# It refuses a statement as designed, or restarts. If its client cannot cope, the client logs an error of its own.
+# PostgreSQL refuses a statement as designed, or restarts. A client that cannot cope logs an error of its own.
 _POSTGRESQL_ROUTINE = lazy_regex(
     r"(?i)could not (?:serialize access|obtain lock)|[^:]{0,150}violates [a-z -]+ constraint"
     r"|canceling (?:autovacuum|statement due to (?:user|conflict))|current transaction is aborted"
