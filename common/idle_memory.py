@@ -20,9 +20,9 @@ IDLE_CORES = 0.03  # a process that has used less since the last check is idle
 GROWTH_BYTES = 1_000_000  # since the last release; less is not worth another one
 REMAPPED_BYTES = 10_000_000  # limit on the pages that even an idle process maps again after a release
 # With a trickle of records, the rules map the same pages again each minute, so a small growth is released less often.
-TRICKLE_CORES = 0.012
-TRICKLE_BYTES = 25_000_000
-TRICKLE_S = 300.0
+TRICKLE_CORES = 0.012  # An idle process that uses more is taken to receive a trickle.
+TRICKLE_BYTES = 25_000_000  # replaces GROWTH_BYTES in such a process ...
+TRICKLE_S = 300.0  # ... for this long after a release
 
 _READ_ONLY_LIBRARY = re.compile(rb"(\w+)-(\w+) r-[x-]p .*\.so[.\d]*\n")  # the first line of a mapping in smaps
 _CHANGED_PAGES = re.compile(rb"^(?:Anonymous|Swap): +[1-9]", re.MULTILINE)

@@ -29,10 +29,9 @@ log = structlog.get_logger()
 
 EXPIRE_S = 60.0  # longest pause between two rounds of a limit
 GROWTH_S = 0.25  # pause between two looks at the sizes, while the journal changes
-# While each topic is so far below its limit, the sizes are looked at only after so many messages, which cannot fill it.
-AMPLE_BYTES = 250_000_000
-UNMEASURED_MESSAGES = 200
-AMPLE_S = 2.0  # replaces GROWTH_S meanwhile
+AMPLE_BYTES = 250_000_000  # A topic that is this far below its limit has ample room.
+UNMEASURED_MESSAGES = 200  # This many messages cannot fill that room, so they may arrive between two measurements.
+AMPLE_S = 2.0  # replaces GROWTH_S while all topics have ample room
 QUIET_S = 1.0  # the writes to a topic have paused if its size has not changed for so long
 RETRY_S = 5.0  # pause after a round has failed, or has found no size limit in force
 WAIT_S = 4.0  # limit on a batch's wait for a round, which takes seconds if times are unordered

@@ -97,7 +97,7 @@ class HttpServer:
         self._free_reserve = requests // RESERVE_ONE_IN
         self._limits = limits
         self._connecting: set[asyncio.Task[None]] = set()
-        self._is_calm = False  # The next check is a late one.
+        self._is_calm = False  # The next check was scheduled with CALM_FACTOR.
         self._next_check: asyncio.TimerHandle | None = None
         self.listen(listening, tls)
 

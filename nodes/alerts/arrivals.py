@@ -8,7 +8,7 @@ RATE_S = 1.0  # least time over which the rate of arrivals is measured
 FAST_RATE = 2_000  # records a second; at a higher rate the evaluator leaves the processor to the writers
 TRICKLE_RATE = 200  # records a second; below it, a round costs more than its records
 TRICKLE_POLLS = 3  # A trickle begins when this many consecutive polls have found new records.
-LASTING_S = 1.0  # One poll is enough after a short gap in a trickle that has lasted this long.
+LASTING_S = 1.0  # After a pause in a trickle that has lasted this long, one such poll is enough.
 TRICKLE_S = 15.0  # A trickle is assumed to go on for this long after a poll.
 
 
@@ -28,7 +28,7 @@ class Arrivals:
         self._end = "", 0
         self.is_idle = False
         self._meter = RateMeter(RATE_S, loop_time())
-        self._trickle_polls = 0
+        self._trickle_polls = 0  # the consecutive polls that have found a few new records
         self._polled_s = 0.0
         self._has_paused = False
 
@@ -52,6 +52,7 @@ class Arrivals:
         reply = await self._client.ask(request, Tailed)
         has_changed = (reply.journal, reply.next) != self._end or reply.more
         self.is_idle = self._has_paused or not has_changed
+        # A trickle needs no polls, so it has lasted at least since the previous one.
         may_resume = self._has_paused and loop_time() - self._polled_s > LASTING_S
         self._has_paused = False
         self._end = reply.journal, reply.next
@@ -59,7 +60,7 @@ class Arrivals:
         self._polled_s = loop_time()
         rate = self._meter.per_second(self._polled_s, self.count)
         self.is_fast = rate > FAST_RATE
-        if may_resume:
+        if may_resume:  # The next poll that finds new records resumes the trickle.
             self._trickle_polls = TRICKLE_POLLS - 1
         elif self.is_idle or rate > TRICKLE_RATE:
             self._trickle_polls = 0

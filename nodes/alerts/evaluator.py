@@ -193,7 +193,7 @@ class RuleEvaluator:
         """
         if not (self._arrivals.is_trickle and self._is_topic_read and self._rest_s == TRICKLE_PAUSE_S):
             return False
-        self._rest_s = 0.0
+        self._rest_s = 0.0  # If the usual requests follow, they must not rest again.
         await asyncio.sleep(TRICKLE_PAUSE_S)
 
         asked_s = loop_time()

@@ -32,7 +32,8 @@ from common.query.text import SPELLINGS
 from facade.ingest.caches import LabelCache
 from facade.ingest.turns import SLICE_ITEMS, checkpoint
 
-REMEMBERED_FIELDS, REMEMBERED_CHARACTERS = 16, 512  # limits on the shared fields that are cached, and on each one
+CACHED_FIELDS = 16  # Shared fields are cached only if they are at most this many ...
+CACHED_CHARACTERS = 512  # ... and each name with its value is at most this long.
 CUT, DROPPED = "threefold.cut", "threefold.dropped"  # the names of truncated values; the number of dropped fields
 NOTES_BYTES = 160  # of JSON for both
 REST = "threefold.rest"  # the dropped fields as one text of JSON, as far as there is room
@@ -267,9 +268,9 @@ def exceeds(texts: list[str], most_bytes: int) -> bool:
 
 
 def _fitted_shared(shared: Mapping[str, object], most_fields: int, most_bytes: int) -> Flat:
-    """`_fitted`, remembered for a few short texts, because each request of a collector repeats them."""
-    is_short = len(shared) <= REMEMBERED_FIELDS and all(
-        type(value) is str and len(name) + len(value) <= REMEMBERED_CHARACTERS for name, value in shared.items()
+    """`_fitted`, cached for a few short texts, because each request of a collector repeats them."""
+    is_short = len(shared) <= CACHED_FIELDS and all(
+        type(value) is str and len(name) + len(value) <= CACHED_CHARACTERS for name, value in shared.items()
     )
     if is_short:
         return _fitted_texts(tuple(shared.items()), most_fields, most_bytes)

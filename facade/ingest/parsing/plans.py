@@ -146,12 +146,14 @@ class Planner:
         fit = first_fit(offsets_by_format, line, self._timestamps)
         offsets = offsets_by_format[fit.format] if fit else FitOffsets([], {}, [])
 
+        # Read the model in full. Plans apply only to records that the joiner has dated, so any time will do.
         record = LogRecord(line, {}, time=1, shared=self._shared, dated=Dated.GUESSED)
         fields = dict(self._reader.read(record).fields)
         is_as_expected = fields.get(FORMAT_FIELD) == (fit.format.name if fit else None)
         if not is_as_expected or has_member_mark(fields.keys()) or "json" in offsets.values:
             return None
 
+        # Make each value with digits a pin or a slot.
         pair_names = {*pairs_in(line), *pairs_in(layer.source), *(described.inner_fields(fit) if fit else ())}
         places = _Places(line, shape, fields, self._outer_names | layer.prefix.keys())
         if not places.add_pairs(pair_names, offsets) or (fit and not places.add_groups(fit, offsets, pair_names)):
@@ -195,8 +197,10 @@ class _Places:
         for name, group in offsets.values.items():
             if name != "level" and is_read(name):
                 return False
-            is_decisive = name in level_names or name in pair_names
-            if is_decisive or (name in named and not self._add_slot(name, group.start, group.stop)):
+            needs_pin = name in level_names or name in pair_names
+            if not needs_pin and name in named:
+                needs_pin = not self._add_slot(name, group.start, group.stop)
+            if needs_pin:
                 self._pin(group.start, group.stop)
         return True
 
@@ -234,9 +238,10 @@ class _Places:
             return False
         text = self._line[start:end]
         value = self._fields.get(name)
-        if repr(value) not in (repr(text), repr(typed(name, text))):
+        if repr(value) not in (repr(text), repr(typed(name, text))):  # Without `repr`, 1 would equal 1.0 and True.
             return False
         if self._is_variable(start, end):
+            # A part of an id may have only digits. The first character of an id is no filler, but the next one is.
             may_be_number = _NUMERAL.fullmatch(text) or ID_FILLER in self._shape[start : end + 1]
             typed_as = type(typed(name, text)) if may_be_number else None
             self.slots.append(_Slot(name, slice(start, end), type(value), typed_as))

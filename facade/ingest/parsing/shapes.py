@@ -81,14 +81,14 @@ class ShapeReader:
             lines = list(filter(MAY_HAVE_PREFIX.match, lines))
         if formats.may_apply({}, (), lines):  # A format that the user has chosen has rules of its own.
             return
-        file = (formats.catalog, formats.detected, self._settings)
+        file_key = (formats.catalog, formats.detected, self._settings)
         for line in lines:
             if len(line) > LONGEST_LINE or not line.isascii():
                 continue
             checkpoint()
             shape = _shape_of(line)
             marks = formats.catalog.marked(line) if may_have_marks else ()
-            key = (file, shape, *marks)
+            key = (file_key, shape, *marks)
             pins = _CACHE.pins.get(key)
             pinned_key = _with_pinned(key, pins, line) if pins else key
             plan = _CACHE.plans.get(pinned_key)
@@ -139,7 +139,7 @@ def _with_pinned(key: Hashable, pins: tuple[Span, ...], line: str) -> Hashable:
 
 
 def _is_frequent(key: Hashable) -> bool:
-    """Count a line that has no plan. True for every few of a key, so plans that the cache drops cost little."""
+    """Count a line that has no plan. True once in SIGHTINGS, so a plan that the cache drops is seldom remade."""
     sightings = _CACHE.sightings
     if len(sightings) >= COUNTED_SHAPES:
         sightings.clear()

@@ -57,7 +57,7 @@ LOOKAHEAD_BYTES = 16_384  # So much is left after the cut of a line, so that a p
 KEY_TIME = 12  # A request's key begins with so many characters of a time, which make the keys ascend.
 ZONE_BYTES = 65_536  # of a chunk are searched for a time without an offset
 MAX_SAMPLED = 4_000  # limit on the sampled records of a request; trying all formats takes about 0.3 ms for each
-KEPT_HEADS = 64  # Each chunk repeats the head of its file, which is longer than the data of a quiet log.
+CACHED_HEADS = 64  # The checks of so many heads are cached, because each chunk repeats the head of its file.
 COLLECTOR_HOST, PATH = "collector.host", "log.file.path"  # fields that the collector adds
 
 _LAST_DIGITS = [f"{number:02x}" for number in range(256)]  # of the number in a key
@@ -642,7 +642,7 @@ class _GrowingFile:
         return lines_within(data.replace(b"\r", b"\n") if self._ends_with_cr else data)
 
 
-@lru_cache(maxsize=KEPT_HEADS)
+@lru_cache(maxsize=CACHED_HEADS)
 def _check_is_text(head: bytes) -> None:
     """Raise RequestError if the start of a file is no text."""
     next(text_lines([head]), None)
@@ -651,7 +651,7 @@ def _check_is_text(head: bytes) -> None:
         raise RequestError("the input is a binary file")
 
 
-@lru_cache(maxsize=KEPT_HEADS)
+@lru_cache(maxsize=CACHED_HEADS)
 def _hosts_in_head(lines: tuple[str, ...]) -> tuple[str | None, ...]:
     return tuple(map(certain_host, lines))
 

@@ -165,9 +165,10 @@ def _overlapping(ordered: Sequence[Segment], recent_after: int, *, eager: bool) 
             if SIMILAR * widths[index] >= widths[seed] and size / SIMILAR <= ordered[index].messages <= SIMILAR * size
         ]
         # A backlog is read forwards, so one that has just brought earlier messages is likely to reach the seed, too.
-        behind = [index for index in recent if 2 * starts[index] <= start + end]
+        middle = (start + end) // 2
+        earlier = [index for index in recent if starts[index] <= middle]
         are_more_arriving = any(
-            SIMILAR * ordered[index].messages >= size for index in recent.intersection((seed, *inside, *behind))
+            SIMILAR * ordered[index].messages >= size for index in recent.intersection((seed, *inside, *earlier))
         )
 
         if len(similar) + 1 >= BUSY_OVERLAP:
