@@ -211,6 +211,7 @@ class RuleEvaluator:
             return False
 
         self._topic_position = topic.next
+        self._follow_clock()
         self._version = self._store.next_version()
         for active in self._rules.values():
             active.is_current = False

@@ -581,3 +581,17 @@ async def test_a_round_of_a_trickle_is_one_request_and_misses_no_match_and_no_ch
         term.asked.clear()
         await term.rounds(3)
         assert Match not in term.asked
+
+
+@in_virtual_time
+async def test_a_clock_that_is_set_during_a_trickle_does_not_delay_a_new_kind():
+    world = world_with(new="1d")
+    async with evaluating(world) as term:
+        for _ in range(8):
+            world.post("calm")
+            await term.rounds()
+        world.skew_ms["c"] = HOUR_MS
+        world.post("boom")
+        await term.rounds(10)
+
+    assert 1 == len(world.told("r"))
