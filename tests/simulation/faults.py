@@ -50,7 +50,7 @@ class Result:
         reads: number of reads of the whole log.
         judged: the share of the reads that began while nothing excused a stale one.
         keys: the number of keys, and of those that were judged.
-        cutoffs, erasures, merges, restores: how often each happened; a merge is a key that got two ids.
+        cutoffs, erasures, merged_keys, restores: how often each happened; a merged key is one that got two ids.
         segments, erasure_pages: on all disks at the end.
         sets: the large segments with several runs that were on any disk or in the bucket.
         archive: how often each job and each kind of request happened in the bucket.
@@ -66,7 +66,7 @@ class Result:
     keys: tuple = (0, 0)
     cutoffs: int = 0
     erasures: int = 0
-    merges: int = 0
+    merged_keys: int = 0
     restores: int = 0
     segments: int = 0
     erasure_pages: int = 0
@@ -354,7 +354,7 @@ def run(seed, *, light=False, has_topics=False, lasting_cut=False):
     result.cutoffs = len(simulation.history.cutoffs)
     lives = [*run.lifecycle.lives.values(), *run.old_data.lines.values()]
     result.erasures = sum(life.erased_s < NEVER for life in lives)
-    result.merges = sum(len({stored[0] for stored in life.stored}) > 1 for life in run.lifecycle.lives.values())
+    result.merged_keys = sum(len({stored[0] for stored in life.stored}) > 1 for life in run.lifecycle.lives.values())
     result.segments = sum(len(node.disk.tables.folder.files) for node in run.nodes.values())
     names = [name for node in run.nodes.values() for name in node.disk.tables.folder.written]
     result.sets = len(divided_sets({*names, *(simulation.store.ever if simulation.store else ())}))

@@ -15,7 +15,7 @@ import structlog
 from tests.simulation import host_runs, limits
 from tests.simulation.faults import run
 
-STORAGE_COUNTS = ("cutoffs", "erasures", "merges", "restores", "segments", "sets", "erasure_pages")
+STORAGE_COUNTS = ("cutoffs", "erasures", "merged_keys", "restores", "segments", "sets", "erasure_pages")
 AT_ONCE = 8  # seeds that a worker process gets at a time
 
 
