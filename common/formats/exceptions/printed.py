@@ -37,7 +37,8 @@ def mentioned_in(text: str) -> Raised | None:
     """The exception that a text names without frames, as in `cannot pay: KeyError: 'total'`."""
     lines = [line[:LINE_CHARACTERS].rstrip() for line in text.split("\n", 3)[:3]]
     for line in lines:
-        if match := MENTIONED.search(line):
+        may_name_exception = "Error" in line or "Exception" in line  # This spares most lines the slow pattern.
+        if may_name_exception and (match := MENTIONED.search(line)):
             return Raised(match["type"], match["message"] or "", match[0])
     for name, language in _IN_ORDER:
         if language.read_without_frames and (raised := language.read_without_frames(lines)):

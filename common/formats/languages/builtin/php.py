@@ -44,6 +44,8 @@ _SMARTY_TEMPLATE = lazy_regex(r"/[\da-f^]{16,}_\d\.\w+?[._](.+)\.php$")
 
 
 def _read(printed: list[str]) -> Raised:
+    if not any(line.startswith("#") or " in " in line or " at " in line for line in printed):
+        return Raised()  # It has neither a frame nor a place, like the many access lines that name a PHP file.
     lines = [line.replace("\\\\", "\\") for line in printed]  # Monolog writes a part of JSON
     root = Raised()
     unplaced = None  # the exception whose place has not come yet
