@@ -23,6 +23,7 @@ from nodes.storage.db.tables import meta_number, raise_meta_number
 from nodes.storage.values import Claim
 
 PAGE_CLAIMS = 512  # A page is small, because each retry decodes one.
+ZSTD_LEVEL = 1  # On ids and hashes, the default of 3 is both slower and larger.
 SLACK_BYTES = 450  # SQLite leaves this much unused for each page, on average.
 FORGOTTEN_PAGES = 50  # One transaction deletes at most this many pages.
 SHARD_BITS = 16  # These bits of a key's hash choose its shard. 20 million keys make shards of 2 kB, searched in 0.2 us.
@@ -182,7 +183,7 @@ def _encode(claims: Sequence[tuple[str, Claim]]) -> ClaimPage:
 
 
 def _page(columns: Sequence[Sequence[Any]]) -> ClaimPage:
-    data = bytes(cramjam.zstd.compress(msgspec.msgpack.encode(columns), level=3))
+    data = bytes(cramjam.zstd.compress(msgspec.msgpack.encode(columns), level=ZSTD_LEVEL))
     keys, message_ids, *_, times_ms = columns
     topic, has_topic, _ = keys[0].partition(" ")  # Outside `default`, a key begins with its topic and a space.
     if has_topic and min(keys).startswith(key_prefix(topic)) and max(keys).startswith(key_prefix(topic)):
