@@ -73,6 +73,11 @@ def choose(
 
     # The kinds of merge are tried in this order: overlapping segments, small neighbours, and large merges.
     overlapping = _overlapping(ordered, recent_after, eager=eager)
+    if overlapping and eager:
+        # A large merge would follow at once. It sorts its rows too, so it can spare writing them twice.
+        inputs = files(_large_around(overlapping[0], ordered, limits, history))
+        if inputs and len(inputs) <= limits.fan_in:
+            return Merge(inputs, is_large=True)
     if overlapping:
         # A merge holds a row group of each file in memory, so it takes at most `fan_in` files, but always two segments.
         fitting = _fitting(overlapping, limits, 2 * FAN_IN)
@@ -250,6 +255,29 @@ def _large(ordered: Sequence[Segment], limits: SegmentLimits, history: IdRange, 
         if eager or (is_complete and _is_balanced(series)):
             return series
     return ()
+
+
+def _large_around(seed: Segment, ordered: Sequence[Segment], limits: SegmentLimits, history: IdRange) -> list[Segment]:
+    """The inputs of an eager large merge that includes all overlaps of a segment; empty if there is no such merge."""
+    # A chain has segments that overlap directly or through others. It counts as one segment, as if it were merged.
+    chains: list[list[Segment]] = []
+    highest_id = ""
+    for segment in ordered:
+        if segment.first_id > highest_id:
+            chains.append([])
+        chains[-1].append(segment)
+        highest_id = max(highest_id, segment.last_id)
+    chain_of = {_sum_of(chain): chain for chain in chains}
+    with_seed = next(entry for entry, chain in chain_of.items() if seed in chain)
+
+    series = _large(list(chain_of), limits, history, eager=True)
+    if series:
+        return [segment for entry in series for segment in chain_of[entry]] if with_seed in series else []
+    is_history = history.first <= with_seed.first_id and with_seed.last_id <= history.last
+    has_large_size = 2 * SMALL_SHARE <= fullness(with_seed, limits) <= limits.large_parts
+    if is_history and has_large_size and with_seed.size_bytes <= limits.large_bytes:
+        return chain_of[with_seed]
+    return []
 
 
 def _undivided(ordered: Sequence[Segment], limits: SegmentLimits, history: IdRange) -> Sequence[Segment]:

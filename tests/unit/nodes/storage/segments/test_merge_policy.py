@@ -98,6 +98,31 @@ def test_overlapping_segments_wait_for_a_backlog_that_has_not_passed_them():
     assert overlapping == inputs([*overlapping, entry(190, 300, newest_arrival=1)])
 
 
+@pytest.mark.parametrize("others", [[], [entry(99, 200)], [entry(101, 200)]], ids=["alone", "chained", "neighbour"])
+def test_compact_merges_overlapping_segments_directly_into_a_large_one(others):
+    segments = [entry(0, 100), entry(1, 100), *others]
+    merge = next_merge(segments, history=ALL_IDS, eager=True)
+    assert merge.is_large
+    assert segments == merge.inputs
+    assert not next_merge(segments, history=ALL_IDS).is_large
+
+
+@pytest.mark.parametrize(
+    ("changed_limits", "history"),
+    [
+        pytest.param({"fan_in": 2}, ALL_IDS, id="too many files"),
+        pytest.param({"large_parts": 2}, ALL_IDS, id="too many messages"),
+        pytest.param({"large_bytes": 1}, ALL_IDS, id="too many bytes"),
+        pytest.param({"segment_rows": 300, "segment_bytes": 30_000}, ALL_IDS, id="one segment is enough"),
+        pytest.param({}, IdRange(id_of(1), id_of(200)), id="about to expire"),
+        pytest.param({}, NO_IDS, id="no large merge may begin"),
+    ],
+)
+def test_compact_makes_normal_segments_if_the_overlapping_ones_suit_no_large_merge(changed_limits, history):
+    segments = [entry(index, 100) for index in range(3)]
+    assert not next_merge(segments, limits=LIMITS._replace(**changed_limits), history=history, eager=True).is_large
+
+
 def test_a_merge_of_overlapping_segments_takes_only_as_many_files_as_fit_into_memory():
     segments = [entry(index, 100) for index in range(5)]
     assert segments[:3] == inputs(segments, limits=LIMITS._replace(fan_in=3))
