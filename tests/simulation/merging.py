@@ -1,6 +1,7 @@
 """The promises about merges: they end, keep all messages and hourly sums, and copy no erased value."""
 
 from common.errors import StoreError
+from nodes.storage.db.tables import RECENT_AFTER, raise_meta_number
 from nodes.storage.values import ABOVE_ALL
 from tests.simulation.archive import finish
 from tests.simulation.world import Process
@@ -45,6 +46,9 @@ def _merge(tables, simulation):
         journal = MemoryJournal(tables, lambda: 1, sizes=simulation.sizes, clock=lambda: simulation.now_ms() / 1_000)
         journal.maintenance.sealing = True
         await journal.engine.compactor.settle()
+        # Overlapping segments wait while they are recent, which most still are at the end of a run.
+        arrival = journal.engine.last_arrival()
+        await journal.engine.in_transaction(lambda log: raise_meta_number(log.sql, RECENT_AFTER, arrival))
         await merge_to_the_end(journal)
         await journal.engine.sealer.seal_all()
         await merge_to_the_end(journal, eager=True)
