@@ -4,6 +4,7 @@ Two small tables select candidates, each with a threshold that its durations usu
 threshold form a series, which is tested for a rise like any other. So an hour that is slow every night is not reported.
 
 Each table covers all sources of durations, so a period is read once for the candidates, and once for their series.
+If that exceeds a limit on rows or stages, each source gets a table of its own.
 """
 
 import itertools
@@ -70,9 +71,8 @@ class _SlowCandidate(NamedTuple):
 def slowdowns(reader: LogReader, totals: Iterable[LineSeries], timeline: Timeline) -> RequestGenerator[list[Deviation]]:
     """Find the kinds of lines whose durations have grown. `totals` has one series of all lines for each service."""
     measures = yield from find_duration_sources(reader, totals, timeline.range)
-    extracted = [measure for measure in measures if measure.stage]
-    for measure in extracted[reader.spare_stages :]:  # Nodes would refuse a search with more stages.
-        del measures[measure]
+    if not reader.spare_stages and _stages(measures):  # Nodes would refuse a search with a further stage.
+        measures = {measure: services for measure, services in measures.items() if not measure.stage}
         reader.lacks_durations = True
     if not measures:
         return []
@@ -122,12 +122,46 @@ def _duration_stats(
     reader: LogReader, period: SteppedPeriod, measures: Mapping[DurationSource, list[LineSeries]]
 ) -> RequestGenerator[dict[DurationSource, _StatsByKind]]:
     """Query the statistics of each source, service and key, separately for MIN_PARTS equal parts of a period."""
-    service_filter = " OR ".join(sorted({query_of(total) for totals in measures.values() for total in totals}))
-    query = f"({service_filter}) " if len(service_filter) < QUERY_CHARACTERS // 2 else ""
-    query += _where(measures, [measure.presence for measure in measures])
+    period = replace(period, step_ms=STEPS_IN_MEAN * period.step_ms)
+    if len(_stages(measures)) <= reader.spare_stages:
+        stats = yield from _stats_of_all_sources(reader, period, measures)
+        if stats is not None:
+            return stats
+    by_source = {}
+    for measure, totals in measures.items():
+        by_source[measure] = yield from _stats_of_source(reader, period, measure, totals)
+    return by_source
+
+
+def _stats_of_source(
+    reader: LogReader, period: SteppedPeriod, measure: DurationSource, totals: list[LineSeries]
+) -> RequestGenerator[_StatsByKind]:
+    """Let the node reduce the steps of one source to parts, so that the table has room for more kinds."""
+    value = measure.value
+    table = (
+        f"| stats count({value}) as n, min(@time) as oldest, mean({value}) as average, max({value}) as worst"
+        f" by {_DIMENSIONS}, @time | where worst=*"
+        f" | math floor((oldest - {period.start_ms}) * {MIN_PARTS} / {period.length_ms}) as part"
+        " | math (average * n - worst) / (n - 1) as trimmed"
+        f" | stats p50(average), max(trimmed) if (n>={MIN_LINES}), max(worst), sum(n) as lines"
+        f" by {_DIMENSIONS}, part | sort lines desc | limit {MAX_GROUPS}"
+    )
+    rows = yield from reader.rows(period, _presence_query({measure: totals}), table)
+    stats: _StatsByKind = {}
+    for row_number, (service, key, _part, median, high, worst, _lines) in enumerate(rows, 1):
+        stats.setdefault((service, keys.listed(key or "")), []).append(_DurationStats(median, high, worst))
+        if row_number == MAX_GROUPS:
+            reader.lacks_durations = True
+    return stats
+
+
+def _stats_of_all_sources(
+    reader: LogReader, period: SteppedPeriod, measures: Mapping[DurationSource, list[LineSeries]]
+) -> RequestGenerator[dict[DurationSource, _StatsByKind] | None]:
+    """Read the steps of all sources in one table, and reduce them to parts here. Return None if there are too many."""
     aggregates = []
     for number, measure in enumerate(measures):
-        value = f"seconds({measure.field})" if measure.has_unit else measure.field
+        value = measure.value
         # An aggregate skips absent values by itself, and a query has a limit on its length.
         condition = f" if ({measure.presence})" if measure.in_text else ""
         aggregates += [
@@ -141,7 +175,7 @@ def _duration_stats(
         f"| stats count() as lines, {', '.join(aggregates)} by {_DIMENSIONS}, @time"
         f"{times_as_numbers} | sort lines desc | limit {MAX_STEP_ROWS}"
     )
-    rows = yield from reader.rows(replace(period, step_ms=STEPS_IN_MEAN * period.step_ms), query, table)
+    rows = yield from reader.rows(period, _presence_query(measures), table)
 
     measures_of = defaultdict[str | None, list[tuple[int, DurationSource]]](list)
     for number, (measure, totals) in enumerate(measures.items()):
@@ -151,7 +185,7 @@ def _duration_stats(
     parts = defaultdict[tuple[DurationSource, str | None, str, int], list[_StepDurations]](list)
     for row_number, (service, key, _step_start, _lines, *cells) in enumerate(rows, 1):
         if row_number == MAX_STEP_ROWS:
-            reader.lacks_durations = True
+            return None
         for number, measure in measures_of[service]:
             step = cells[number * width : (number + 1) * width]
             if None not in step:
@@ -175,7 +209,7 @@ def _confirm_candidates(
     """Count each candidate's lines above its threshold, and keep the candidate if the history has far fewer."""
     days = (day for _, day in reader.days_within_budget(timeline.days))
     for period in itertools.chain((timeline.range, timeline.before), days):
-        for batch in _batches(candidates):
+        for batch in _batches(candidates, reader.spare_stages):
             counts: CountsByGroup = {}
             yield from reader.count(counts, period, _DIMENSIONS, _slow_query(batch))
             for kind, _, _, slow in batch:
@@ -188,12 +222,17 @@ def _confirm_candidates(
     return candidates
 
 
-def _batches(candidates: Iterable[_SlowCandidate]) -> list[list[_SlowCandidate]]:
+def _batches(candidates: Iterable[_SlowCandidate], max_stages: int) -> list[list[_SlowCandidate]]:
     """Divide candidates among as few queries as their limits allow. A table can count a kind for only one source."""
     batches: list[list[_SlowCandidate]] = []
     for candidate in candidates:
         for batch in batches:
-            has_room = len(batch) < CANDIDATES_AT_ONCE and len(_slow_query([*batch, candidate])) <= QUERY_CHARACTERS
+            joined = [*batch, candidate]
+            has_room = (
+                len(joined) <= CANDIDATES_AT_ONCE
+                and len(_stages(member.measure for member in joined)) <= max_stages
+                and len(_slow_query(joined)) <= QUERY_CHARACTERS
+            )
             if has_room and all(other.kind != candidate.kind for other in batch):
                 batch.append(candidate)
                 break
@@ -211,9 +250,21 @@ def _slow_query(batch: Sequence[_SlowCandidate]) -> str:
     return f"({' OR '.join(kinds)}) {_where([candidate.measure for candidate in batch], slow)}"
 
 
+def _presence_query(measures: Mapping[DurationSource, list[LineSeries]]) -> str:
+    """The query for the lines that have a duration in any of some sources."""
+    service_filter = " OR ".join(sorted({query_of(total) for totals in measures.values() for total in totals}))
+    query = f"({service_filter}) " if len(service_filter) < QUERY_CHARACTERS // 2 else ""
+    return query + _where(measures, [measure.presence for measure in measures])
+
+
+def _stages(measures: Iterable[DurationSource]) -> list[str]:
+    """The distinct stages that some sources need."""
+    return list(dict.fromkeys(measure.stage for measure in measures if measure.stage))
+
+
 def _where(measures: Iterable[DurationSource], alternatives: Iterable[str]) -> str:
     """The end of a query that keeps the lines which match any alternative, with the stages that the sources need."""
-    stages = "".join(dict.fromkeys(measure.stage for measure in measures))
+    stages = "".join(_stages(measures))
     condition = f"({' OR '.join(alternatives)})"
     return f"{stages}| where {condition}" if stages else condition
 

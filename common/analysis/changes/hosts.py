@@ -12,6 +12,8 @@ _DIMENSIONS = "@service, @host"
 
 def falls_of_hosts(reader: LogReader, timeline: Timeline) -> RequestGenerator[list[Deviation]]:
     """Find the falls of each service on single hosts, unless new hosts have taken over their traffic."""
+    if not (yield from reader.may_have_several_hosts(timeline.before.start_ms, timeline.range.end_ms)):
+        return []
     counts: CountsByGroup = {}
     for period in (timeline.range, timeline.before):
         yield from reader.count(counts, period, _DIMENSIONS)

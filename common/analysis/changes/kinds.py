@@ -52,8 +52,7 @@ def by_service(counts: CountsByGroup, period: SteppedPeriod, paced: Paced) -> It
                 requests[request] = LineSeries(service, sum_steps(steps for _, steps in by_level), key)
             else:
                 others[key] = by_level
-        texts = list(_text_series(service, others, paced))
-        kinds = [*_request_series(service, requests, period), *texts]
+        kinds = [*_request_series(service, requests, period), *_text_series(service, others, paced)]
 
         everything = [entry for by_level in by_key.values() for entry in by_level]
         errors = sum_steps(steps for level, steps in everything if level is Severity.ERROR)
@@ -61,7 +60,9 @@ def by_service(counts: CountsByGroup, period: SteppedPeriod, paced: Paced) -> It
         for status in sorted({request.status for request in requests if request.status.startswith("5")}):
             steps = sum_steps(series.steps for request, series in requests.items() if request.status == status)
             failures.append(LineSeries(service, steps, keys.exact(Request(ANY, ANY_PATH, status).kind), Severity.ERROR))
-        total = sum_steps(series.steps for series in (*requests.values(), *texts))
+        members = {member for kind in kinds for member in kind.members}
+        probes = [series for series in requests.values() if series not in members]
+        total = sum_steps(series.steps for series in (*kinds, *probes))
         yield ServiceSeries(LineSeries(service, total), kinds, failures)
 
 

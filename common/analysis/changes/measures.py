@@ -54,6 +54,11 @@ class DurationSource(NamedTuple):
         return self.in_text.stage if self.in_text else ""
 
     @property
+    def value(self) -> str:
+        """The duration as a number, for an aggregate."""
+        return f"seconds({self.field})" if self.has_unit else self.field
+
+    @property
     def presence(self) -> str:
         """The terms that select the lines with such a duration, after `stage`."""
         return f"{self._needed}{self.field}=*"

@@ -1,6 +1,7 @@
 """The requests to the log. They are yielded, so that a facade and a messages node can each send them in their way."""
 
 from collections.abc import Callable, Generator, Iterator, Mapping
+from functools import lru_cache
 from typing import Any, TypeVar, cast
 
 import msgspec
@@ -32,6 +33,7 @@ CountsByGroup = dict[tuple[Any, ...], StepsByPeriod]
 MAX_GROUPS = 20_000  # in one period
 MAX_ACTIVE_STEPS = 1_500_000  # of all groups and periods; each takes 24 bytes
 _PACKING_BASE = 10**12  # A step and its count travel as one number: step * _PACKING_BASE + count.
+_ORIGIN_STEPS = 512  # Steps are numbered from a multiple of this, so that neighbouring days share one plan.
 
 
 class LogReader:
@@ -70,6 +72,15 @@ class LogReader:
         messages = yield from _read(Read(after="", limit=1))
         return ids.time_ms(messages[0].id) if messages else None
 
+    def may_have_several_hosts(self, start_ms: int, end_ms: int) -> RequestGenerator[bool]:
+        """False if the lines of a span name at most one host. Only without a search can indexes tell that quickly."""
+        if self._search:
+            return True
+        after, before = _id_bounds(start_ms, end_ms)
+        plan = _plan_of("| stats count() by @host | limit 3", step_ms=0)  # One row may be for lines without a host.
+        answer: Answer = yield Tabulate(after=after, before=before, plan=plan)
+        return sum(host is not None for host, _lines in answer.rows()) > 1
+
     def messages(self, start_ms: int, end_ms: int, query: str, limit: int) -> RequestGenerator[list[Message]]:
         after, before = _id_bounds(start_ms, end_ms)
         return (yield from _read(Read(after=after, before=before, limit=limit, search=self._narrowed(query))))
@@ -83,20 +94,16 @@ class LogReader:
 
         A column RECORD_KIND holds the key of each kind, instead of its display text.
         """
-        plan = parser.parse_table(table, step_ms=period.step_ms).plan
-        stats = cast("Stats", plan.stages[0])
-        by = tuple(Dimension(by.name, Value(RECORD_KEY)) if by.name == RECORD_KIND else by for by in stats.by)
-        plan = replace(plan, stages=(replace(stats, by=by), *plan.stages[1:]))
         after, before = _id_bounds(period.start_ms, period.end_ms)
-        answer: Answer = yield Tabulate(
-            after=after, before=before, search=self._narrowed(query), plan=encoded_plan(plan)
-        )
+        plan = _plan_of(table, period.step_ms)
+        answer: Answer = yield Tabulate(after=after, before=before, search=self._narrowed(query), plan=plan)
         return iter(self.paced(answer.rows()))
 
     def count(self, counts: CountsByGroup, period: SteppedPeriod, by: str, query: str = "") -> RequestGenerator[None]:
         """Count a period's lines per step, grouped by the dimensions `by`, and store the histograms in `counts`."""
+        origin = period.start_ms // period.step_ms // _ORIGIN_STEPS * _ORIGIN_STEPS
+        step = f"floor(oldest / {period.step_ms}) - {origin}"
         # The second `stats` leaves one row for each group. `values` sorts, so its three lists are in the same order.
-        step = f"floor(oldest / {period.step_ms}) - {period.start_ms // period.step_ms}"
         table = (
             f"| stats count() as n, min(@time) as oldest, max(@time) as newest by {by}, @time"
             f" | math ({step}) * {_PACKING_BASE} + n as packed"
@@ -124,6 +131,15 @@ class LogReader:
         if not query:
             return self._search
         return encoded_search(combined([staged_of(self._search), parser.parse(query)]))
+
+
+@lru_cache(maxsize=32)
+def _plan_of(table: str, step_ms: int) -> str:
+    """The encoded plan for `LogReader.rows`."""
+    plan = parser.parse_table(table, step_ms=step_ms).plan
+    stats = cast("Stats", plan.stages[0])
+    by = tuple(Dimension(by.name, Value(RECORD_KEY)) if by.name == RECORD_KIND else by for by in stats.by)
+    return encoded_plan(replace(plan, stages=(replace(stats, by=by), *plan.stages[1:])))
 
 
 def _read(request: Read) -> RequestGenerator[list[Message]]:

@@ -265,16 +265,26 @@ def test_an_answer_says_when_a_limit_has_cut_it(http, monkeypatch, module, limit
     assert "narrow the query" in told["notes"][-1]
 
 
+def test_durations_with_too_many_steps_for_one_table_give_the_same_answer(http, monkeypatch):
+    in_text = slow_after({}, {"text": "sent in 20 ms"}, {"text": "sent in 900 ms"})
+    store(http, slow_after(PAID, {"took_ms": 20}, {"took_ms": 900}), (line | {"service": "web"} for line in in_text))
+    told = answer(http)
+    assert [row["finding"] for row in told["changes"]] == ["slower", "slower"]
+    monkeypatch.setattr(durations, "MAX_STEP_ROWS", 2)
+    assert answer(http) == told
+
+
 def test_an_answer_says_when_it_lacks_some_durations(http, monkeypatch):
     store(http, lines("api", "paid", range(BEFORE, END, 100), took_ms=20))
     monkeypatch.setattr(durations, "MAX_STEP_ROWS", 2)
+    monkeypatch.setattr(durations, "MAX_GROUPS", 2)
     told = answer(http)
     assert told["approximate"]
     assert "slowdowns may be missing" in told["notes"][-1]
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("stages", "slowdowns"), [(6, 2), (7, 1), (8, 0)])
+@pytest.mark.parametrize(("stages", "slowdowns"), [(6, 2), (7, 2), (8, 0)])
 def test_durations_in_texts_are_read_as_far_as_a_search_has_room_for_their_stages(http, stages, slowdowns):
     in_text = slow_after({}, {"text": "paid in 20 ms"}, {"text": "paid in 900 ms"})
     after_agent = slow_after({"agent": "curl"}, {"text": '"curl" 0.020'}, {"text": '"curl" 5.020'})
