@@ -295,9 +295,10 @@ class UnavailableError(ServiceError):
 
     Attributes:
         service: its name in the registry, or else the words for what is unavailable, such as "the erasure".
+        needs_upgrade: every reachable node runs an earlier release, which does not understand the request.
     """
 
-    def __init__(self, service: str, reason: str) -> None:
+    def __init__(self, service: str, reason: str, *, needs_upgrade: bool = False) -> None:
         if service in _FAILURE_BY_SERVICE:
             text = f"{_FAILURE_BY_SERVICE[service]}: {reason}. Check the nodes with `threefold status`, and try again"
         else:
@@ -305,6 +306,7 @@ class UnavailableError(ServiceError):
         super().__init__(text)
         self.service = service
         self.reason = reason
+        self.needs_upgrade = needs_upgrade
 
 
 class OverloadError(ServiceError):

@@ -42,6 +42,7 @@ LEASE_S = 3.0  # three renewals: one may be late, and a dead process is listed n
 
 MEMBERS = 100  # limit on the replicas in an in-sync set
 PAGE_MESSAGES = 1_000  # limit on the messages of one page; facades serve other requests after each page
+READ_IDS = 30  # limit on the ids of one Read; so many of the largest messages fit REPLY_BYTES
 HOLD_S = 30.0  # time limit of a node for a request without a ticket, whose client may have left long ago
 PENDING_S = 0.6  # a node answers PENDING after this wait for a request with a ticket; well within a facade's attempt
 TAIL_S = 1.0  # duration of the long poll of a Tail when there are no new messages
@@ -306,14 +307,16 @@ class Read(BaseScan, frozen=True, kw_only=True):
         limit: the largest number of messages.
         newest_first: descending order, starting at `before`.
         skips_damage: leave out damaged segments instead of failing; only in ascending order, and without a search.
+        ids: look these ids up instead of reading a range. The page is in ascending order; no search may be given.
     """
 
-    ADDED = ("ticket", "scanners", "brief", "topics", "skips_damage")
+    ADDED = ("ticket", "scanners", "brief", "topics", "skips_damage", "ids")
 
     after: Cursor
     limit: Annotated[int, Meta(ge=1, le=PAGE_MESSAGES)]
     newest_first: bool = False
     skips_damage: bool = False
+    ids: Annotated[tuple[MessageId, ...], Meta(max_length=READ_IDS)] = ()
 
     @property
     def needs_scan(self) -> bool:

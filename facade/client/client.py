@@ -4,7 +4,7 @@ import contextlib
 import copy
 import time
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Self
 
@@ -20,6 +20,7 @@ from common.protocol.codec import Request
 from common.protocol.content import Message
 from common.protocol.messages import (
     PAGE_MESSAGES,
+    READ_IDS,
     TAIL_S,
     Arrived,
     BaseScan,
@@ -203,6 +204,19 @@ class Client:
         after, before = ids.around(message_id)
         page = self.ask(LOGGING, Read(after=after, before=before, limit=1), Page, timing=timing)
         return next((message for message in page.entries if message.id == message_id), None), page.node
+
+    def find_all(self, message_ids: Sequence[str]) -> Iterator[Message]:
+        """Yield the messages that have these ids, fetching a batch at a time as needed; raises UnavailableError."""
+        for start in range(0, len(message_ids), READ_IDS):
+            batch = tuple(message_ids[start : start + READ_IDS])
+            try:
+                yield from self.ask(LOGGING, Read(after="", limit=len(batch), ids=batch), Page).entries
+            except UnavailableError as error:
+                if not error.needs_upgrade:
+                    raise
+                # Nodes of 0.7.0 look up one id at a time.
+                yield from (message for message, _node in map(self.find, message_ids[start:]) if message)
+                return
 
     def tail(self, journal: str, after: int, node: str, prefetch: str = "") -> Tailed:
         """The messages that a journal received after the number `after`, as a long poll.

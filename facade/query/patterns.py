@@ -21,7 +21,7 @@ from common import ids
 from common.errors import QueryError, RequestError
 from common.formats.lines.catalog import FormatCatalog
 from common.formats.wrappers import unwrapped
-from common.protocol.content import fields_of
+from common.protocol.content import Message, fields_of
 from common.query import masking, parser
 from common.query.dimensions import PATTERN, RECORD_KIND
 from common.query.kinds import keys, listing
@@ -59,7 +59,6 @@ NAMES_S = 4.0  # When the groups of a count are named, the scan and the examples
 MOST_FORMS = 30_000
 MOST_CHARACTERS = 3_000_000  # The same happens when the forms have this many characters together.
 EXAMPLE_CHARACTERS = 4_000
-EXAMPLES_AT_ONCE = 4
 
 
 class PatternQuestion(NamedTuple):
@@ -145,24 +144,25 @@ class _FormMerger(Merger[Classified]):
         self._step_ms = 1_000
 
     def add(self, reply: Classified) -> None:
+        if not reply.forms:
+            return
+        self._first_ms = min(self._first_ms, *(counted.first_ms for counted in reply.forms))
+        self._last_ms = max(self._last_ms, ids.time_ms(max(counted.last_id for counted in reply.forms)))
+        step_ms = trend_step_ms(self._first_ms, self._last_ms)
+        if step_ms > self._step_ms:
+            self._step_ms = step_ms
+            for tally in self._paced(self.tallies.values()):
+                tally.trend = _sum_trends([tally.trend], step_ms)
+
         for counted in self._paced(reply.forms):
             if counted.form not in self.tallies:
                 self.tallies[counted.form] = PatternTally()
                 self._characters += len(counted.form)
             tally = self.tallies[counted.form]
             tally.add(counted)
-            self._first_ms = min(self._first_ms, counted.first_ms)
-            self._last_ms = max(self._last_ms, ids.time_ms(counted.last_id))
             for step, messages in zip(counted.steps, counted.counts, strict=True):
                 # The reply numbers its steps. Convert to a time, and round that down to a step of this merger.
                 tally.trend[step * reply.step_ms // self._step_ms * self._step_ms] += messages
-        if not self.tallies:
-            return
-        step_ms = trend_step_ms(self._first_ms, self._last_ms)
-        if step_ms > self._step_ms:
-            self._step_ms = step_ms
-            for tally in self._paced(self.tallies.values()):
-                tally.trend = _coarser(tally.trend, step_ms)
 
     def is_done(self) -> bool:
         return _is_full(len(self.tallies), self._characters)
@@ -219,6 +219,23 @@ class _Example(NamedTuple):
     listed: PatternExample | None = None
     text: str = ""
     error: str = ""
+
+    @classmethod
+    def of(cls, message: Message) -> "_Example":
+        stored = message.msg[:EXAMPLE_CHARACTERS]
+        # The pattern comes from the text inside any wrapper, such as a JSON line. It is listed only if it differs.
+        text = unwrapped(message.msg)[0]
+        inner = text[:EXAMPLE_CHARACTERS]
+        fields = fields_of(message.fields)
+        listed = PatternExample(
+            id=message.id,
+            time=ids.time_text(message.id),
+            msg=stored,
+            text=UNSET if inner == stored else inner,
+            service=service_of(message.msg, fields),
+            error=root_cause_body(message.msg, fields),
+        )
+        return cls(listed, text, masking.error_of(fields))
 
     @property
     def words(self) -> str:
@@ -318,9 +335,7 @@ class PatternSearch:
         listed = []
         for template, example in self._paced(zip(chosen, examples, strict=True)):
             total = totals[template]
-            trend = Counter[int]()
-            for form in self._paced(forms_by_template[template]):
-                trend.update(_coarser(tallies[form].trend, step_ms))
+            trend = _sum_trends((tallies[form].trend for form in self._paced(forms_by_template[template])), step_ms)
             if question.by_kind:
                 term = self._kind_term(
                     template, listing.excluded_from(template, forms_by_template, self._paced(tallies))
@@ -482,35 +497,13 @@ class PatternSearch:
                 yield template, members
 
     def _examples(self, message_ids: list[str], limit_s: float) -> list[_Example]:
-        """Fetch these messages, a few at a time. One that is gone, or not fetched within `limit_s`, is left empty."""
+        """Fetch these messages. One that is gone, or not fetched within `limit_s`, is left empty."""
         ends_s = self._clock() + limit_s
-
-        def example(message_id: str) -> _Example:
-            if self._must_end() or self._clock() >= ends_s:
-                return _Example()
-            message, _node = self._client.find(message_id)
-            if not message:
-                return _Example()
-            stored = message.msg[:EXAMPLE_CHARACTERS]
-            # The pattern is that of the text inside any wrapper, such as a JSON line. It is listed only if it differs.
-            text = unwrapped(message.msg)[0]
-            inner = text[:EXAMPLE_CHARACTERS]
-            fields = fields_of(message.fields)
-            listed = PatternExample(
-                id=message_id,
-                time=ids.time_text(message_id),
-                msg=stored,
-                text=UNSET if inner == stored else inner,
-                service=service_of(message.msg, fields),
-                error=root_cause_body(message.msg, fields),
-            )
-            return _Example(listed, text, masking.error_of(fields))
-
-        calls = [partial(example, message_id) for message_id in message_ids]
-        examples = []
-        for start in range(0, len(calls), EXAMPLES_AT_ONCE):
-            examples += self._client.scheduler.all(calls[start : start + EXAMPLES_AT_ONCE])
-        return examples
+        messages = self._paced(self._client.find_all(message_ids))
+        examples = {}
+        while not self._must_end() and self._clock() < ends_s and (message := next(messages, None)):
+            examples[message.id] = _Example.of(message)
+        return [examples.get(message_id, _Example()) for message_id in message_ids]
 
     def _kind_term(self, template: str, excluded: list[str]) -> str:
         """The condition for the kinds that fit a template, except those in `excluded`."""
@@ -577,12 +570,13 @@ def _quoted(text: str) -> str:
     return '"' + text.replace("\\", "\\\\").replace('"', '\\"') + '"'
 
 
-def _coarser(trend: Counter[int], step_ms: int) -> Counter[int]:
-    """The same trend in steps of `step_ms`."""
-    coarser = Counter[int]()
-    for time_ms, messages in trend.items():
-        coarser[time_ms - time_ms % step_ms] += messages
-    return coarser
+def _sum_trends(trends: Iterable[Counter[int]], step_ms: int) -> Counter[int]:
+    """Add trends up, in steps of `step_ms`."""
+    total = Counter[int]()
+    for trend in trends:
+        for time_ms, messages in trend.items():
+            total[time_ms - time_ms % step_ms] += messages
+    return total
 
 
 def _trend_steps(query: search_params.Query, tallies: list[PatternTally]) -> tuple[int, range]:

@@ -68,10 +68,12 @@ class ReadHandler:
 
     async def _read_page(self, request: Read) -> Matches:
         """Read a page: through the map if the whole log is being read, as by `GET /facade`, else from the journal."""
-        if self.map and request.limit == PAGE_MESSAGES and not (request.before or request.newest_first):
+        from_map = 0
+        if request.ids:
+            page = Matches(await self._journal.get(request.ids, request.topics), None)
+        elif self.map and request.limit == PAGE_MESSAGES and not (request.before or request.newest_first):
             page, from_map = await self.map.read(request.after, request.limit, request.topics)
         else:
-            from_map = 0
             page = await self._journal.read(
                 request.after,
                 request.limit,

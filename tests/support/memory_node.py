@@ -177,6 +177,9 @@ class MemoryNode:
         seen = tuple(VectorEntry(*entry) for entry in dict(self.tables.vector).items())
         if request.search:
             return replace(await self.scan(request), vector=seen)
+        if request.ids:
+            entries = await self.journal.get(request.ids, request.topics)
+            return messages.Page(entries=tuple(entries), next=None, node=self.address, vector=seen)
         entries, following = await self.journal.read(
             request.after,
             request.limit,

@@ -240,6 +240,9 @@ async def test_a_node_matches_and_forgets_by_position():
         await one.node.handle(Append(entries=(Message(gone, "gone"), Message(kept, "kept"))))
         await one.node.handle(Erase(id=gone))
         assert (gone,) == (await one.node.handle(FindErased(ids=(gone, kept)))).ids
+        for topics, wanted in ((None, [kept]), (("other",), [])):
+            page = await one.node.handle(Read(after="", limit=2, ids=(gone, kept), topics=topics))
+            assert wanted == [message.id for message in page.entries]
         assert Code.INVALID is (await one.node.handle(Forget(topic="audit", position=before.next))).code
         for is_known in (True, False):
             assert is_known == (await one.node.handle(Forget(topic="_own", position=before.next))).known

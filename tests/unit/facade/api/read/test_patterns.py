@@ -10,7 +10,9 @@ import pyarrow as pa
 import pytest
 
 from common import ids
+from common.errors import InvalidMessageError
 from common.protocol.content import Message
+from common.protocol.messages import READ_IDS
 from common.query import masking
 from common.query.protocol.scans import Classify
 from common.query.protocol.search import Matcher
@@ -18,6 +20,7 @@ from common.telemetry.metrics import Timing
 from facade.query import patterns, search_params
 from nodes.query.evaluation import masking as column_forms
 from nodes.query.scanner import Scanner
+from nodes.storage.journal import SqliteJournal
 from nodes.storage.values import SegmentLimits
 from tests.unit.facade.api.read.conftest import BEGIN_MS
 
@@ -334,3 +337,20 @@ def test_the_query_of_a_pattern_keeps_the_whole_search(store, get, search):
     [kind] = [kind for kind in get("patterns", **search)["patterns"] if kind["pattern"] != "hello"]
 
     assert [message["msg"] for message in get("messages", q=kind["query"])["messages"]] == ["disk 1 full"]
+
+
+def test_examples_are_fetched_in_batches_or_singly_from_nodes_of_the_previous_release(store, get, monkeypatch):
+    texts = [f"{name} {name}s {name}ed" for name in NAMES[: READ_IDS + 1]]
+    store(lines(texts))
+    answer = get("patterns")
+    assert {row["pattern"]: row["example"]["msg"] for row in answer["patterns"]} == {text: text for text in texts}
+
+    refused = []
+
+    async def refuse(_journal, message_ids, _topics):
+        refused.append(len(message_ids))
+        raise InvalidMessageError("Object contains unknown field `ids`")
+
+    monkeypatch.setattr(SqliteJournal, "get", refuse)
+    assert get("patterns") == answer
+    assert set(refused) == {READ_IDS}
