@@ -26,6 +26,8 @@ from common.query.quantities import (
 
 Reader = Callable[[pa.Array], pa.Array]
 
+# Arrow compiles a pattern for each call, and DURATION takes as long to compile as thousands of values take to match.
+_USUAL_DURATION = r"^[0-9]+(?:\.[0-9]+)? ?m?s$"
 _AMOUNT_CHARACTERS = "+-0123456789. "
 _UNIT_CHARACTERS = string.ascii_letters + "\u00b5\u03bc "
 
@@ -79,7 +81,8 @@ def lengths(values: pa.Array) -> pa.Array:
 @_skipping_colours
 def seconds(values: pa.Array) -> pa.Array:
     """The seconds of durations."""
-    durations = _matching(values, DURATION)
+    are_usual = not pc.match_substring_regex(values, _USUAL_DURATION).false_count
+    durations = values if are_usual else _matching(values, DURATION)
     total = pc.round(_nanoseconds(pc.ascii_lower(pc.ascii_ltrim(durations, "+-"))))
     result = pc.divide(total, pc.if_else(pc.starts_with(durations, "-"), -1e9, 1e9))
     if result.null_count == values.null_count:

@@ -10,6 +10,7 @@ from common.query.steps import StepLength, even_ms, step_at
 from common.times import zone_of
 
 SEARCHED_TIMES = 16  # With more times than this in a step, searching for its end is faster than dividing each time.
+FEW_TIMES = 2_000  # Dividing so few times is faster than the fixed cost of any other way.
 
 
 class Steps:
@@ -27,6 +28,9 @@ class Steps:
 
     def starts(self, times: pa.Array) -> pa.Array:
         """The start of the step of each time. There is at least one, and they ascend."""
+        if len(times) <= FEW_TIMES and self._zone is None and (length_ms := even_ms(self._step, None)):
+            length = pa.scalar(length_ms, pa.int64())
+            return pc.multiply(pc.divide(times, length), length)
         return pc.run_end_decode(self.encoded_starts(times))
 
     def encoded_starts(self, times: pa.Array) -> pa.RunEndEncodedArray:

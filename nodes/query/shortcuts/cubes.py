@@ -57,7 +57,8 @@ def _add_up(reducer: CountReducer | TableReducer, prepared: list[Any]) -> list[A
     if not (parts := [counts for counts in prepared if isinstance(counts, _PartCounts)]):
         return None
     total = _as_steps(reducer, parts) if isinstance(reducer, CountReducer) else _as_partials(reducer, parts)
-    return [*(other for other in prepared if not isinstance(other, _PartCounts)), total]
+    others = [other for other in prepared if not isinstance(other, _PartCounts)]
+    return [*reducer.condensed(others), total]  # Another shortcut may have prepared those.
 
 
 @shortcut_for(CountReducer.count)

@@ -9,20 +9,17 @@ import bisect
 import contextlib
 import itertools
 import operator
-from collections.abc import Sequence
-from typing import NamedTuple, cast
+from typing import cast
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from common import ids
 from common.query import tree
-from common.query.arrow import columns
 from common.query.caveats import Caveats
 from common.query.cost import term_cost
 from common.query.dimensions import LEVEL, RECORD_KEY, RECORD_KIND
 from common.query.expressions import Aggregate, Value
-from common.query.functions.base import State
 from common.query.kinds import keys
 from common.query.levels import LEVELS
 from common.query.protocol.search import condition_of, staged_of, stages_of
@@ -33,63 +30,25 @@ from common.query.steps import trend_step_ms
 from nodes.query.evaluation import searching
 from nodes.query.evaluation.steps import PhasedSteps, Steps
 from nodes.query.hooks import once_per_object, shortcut_for
+from nodes.query.reducers.base import ParallelReducer
 from nodes.query.reducers.patterns import BatchForms, PatternReducer
-from nodes.query.reducers.table.aggregation import Aggregation
 from nodes.query.reducers.table.reducer import ReducedBatch, TableReducer
 from nodes.query.resources.limits import ScanLimits
 from nodes.query.scan.loop import Scan, ScannedBatch
-from nodes.query.shortcuts.kinds import layout
-from nodes.query.shortcuts.kinds.layout import KindGroups
+from nodes.query.shortcuts.kinds import layout, partials
+from nodes.query.shortcuts.kinds.layout import GroupValue, KindGroups
+from nodes.query.shortcuts.kinds.partials import TIME_STATES, AggregateInput, GroupAnswer, PartCells, lines_in
 from nodes.query.shortcuts.kinds.selection import GroupReader, GroupTests, NotStoredError
 from nodes.storage.batch import Batch
 from nodes.storage.index import PartIndex
 
-FEW_CELLS = 1_500  # Grouping a part's cells must save more rows than this to pay for its fixed cost.
+FEW_ROWS = 400  # So few rows become one cell each, because grouping them would not pay.
 QUICK_ROWS = 20_000  # Reading so many rows at once is quicker than reading them in several windows.
 
+_ONE = pa.scalar(1, pa.int64())
 _TIME = Value(TIME)
 _TREND_STEP = "trend step"
-_TIME_STATES = {"min": ("lowest", "first_ms"), "max": ("highest", "last_ms")}  # each with its column of the cells
 _RANKS: dict[object, int] = {level: rank for rank, level in enumerate(LEVELS)}
-
-
-class _AggregateInput(NamedTuple):
-    """What the groups give one aggregate.
-
-    Attributes:
-        counted: whether each group has values for it.
-        skipped: the value of each group that it cannot read; None if there is no such group.
-        duration: the field whose stored states it needs, or "".
-    """
-
-    counted: pa.Array
-    skipped: pa.Array | None = None
-    duration: str = ""
-
-
-class _GroupAnswer(NamedTuple):
-    """A question, evaluated on the groups of a part. Each array has an element for each group.
-
-    Attributes:
-        selected: whether the search finds the group's rows.
-        unmatched: whether they reach a stage of the search whose pattern they do not fit.
-        keys: for each dimension of a table; None for the time.
-        inputs: for each aggregate of a table.
-    """
-
-    groups: KindGroups
-    selected: pa.Array
-    unmatched: pa.Array
-    keys: Sequence[pa.Array | None] = ()
-    inputs: Sequence[_AggregateInput] = ()
-
-    @property
-    def is_empty(self) -> bool:
-        return not (self.selected.true_count or self.unmatched.true_count)
-
-    @property
-    def needs_durations(self) -> bool:
-        return any(given.duration for given in self.inputs)
 
 
 @shortcut_for(Scan.is_quick)
@@ -121,7 +80,7 @@ def _note_trend_step(scan: Scan, batches: list[Batch]) -> None:
     matches: list[str] = []
     for batch in batches:
         if batch.index and batch.is_whole_part and (answer := _answer_for(scan, batch.index)):
-            matches += itertools.compress(answer.groups.last_ids, answer.selected.to_pylist())
+            matches += itertools.compress(answer.groups.last_ids, answer.selected)
     step_ms = trend_step_ms(ids.time_ms(min(matches)), ids.time_ms(max(matches))) if matches else 0
     for batch in batches:
         if batch.index and batch.is_whole_part:
@@ -157,13 +116,23 @@ def _prepare(scan: Scan, batch: Batch, limits: ScanLimits) -> list[ScannedBatch]
         return [ScannedBatch(_forms_of(reducer, batch, part, answer, step_ms), [])]
 
     reducer = cast("TableReducer", reducer)
-    if not answer.needs_durations:
-        return [_reduced(reducer, part, answer, _cells_in(batch, part, answer.groups, _table_steps(reducer)))]
+    if not answer.durations:
+        return _scanned(reducer, answer, _cells_in(batch, part, answer.groups, _table_steps(reducer)))
     return _with_edges(scan, batch, part, answer, limits)
 
 
+@shortcut_for(ParallelReducer.condensed)
+def _reduce_cells(reducer: TableReducer, prepared: list[object]) -> list[object] | None:
+    """Replace the cells that `_prepare` has left for a window with their partials."""
+    parts = [result for result in prepared if isinstance(result, PartCells)]
+    if not parts:
+        return None
+    others = [result for result in prepared if not isinstance(result, PartCells)]
+    return [*others, *partials.reduced(reducer, parts)]
+
+
 def _with_edges(
-    scan: Scan, batch: Batch, part: PartIndex, answer: _GroupAnswer, limits: ScanLimits
+    scan: Scan, batch: Batch, part: PartIndex, answer: GroupAnswer, limits: ScanLimits
 ) -> list[ScannedBatch] | None:
     """Take the whole intervals of a batch from their cells, and read the rows before and after them."""
     reducer = cast("TableReducer", scan.reducer)
@@ -176,10 +145,13 @@ def _with_edges(
         return scan.prepare(batch.of_rows(range(start, stop)), limits) if start < stop else []
 
     cells = layout.read_cells(part)
-    cells = cells.append_column("number", pa.arange(0, len(cells)))[inner_cells]
+    for field in answer.durations:
+        state = layout.read_durations(part, field)
+        column = pa.StructArray.from_arrays(list(state.values()), list(state))
+        cells = cells.append_column(partials.duration_column(field), column)
     return [
         *edge(rows.start, inner_rows.start),
-        _reduced(reducer, part, answer, cells),
+        *_scanned(reducer, answer, cells[inner_cells]),
         *edge(inner_rows.stop, rows.stop),
     ]
 
@@ -220,7 +192,7 @@ def _extracts_durations(scan: Scan) -> bool:
     )
 
 
-def _answer_for(scan: Scan, part: PartIndex) -> _GroupAnswer | None:
+def _answer_for(scan: Scan, part: PartIndex) -> GroupAnswer | None:
     tests = _tests_for(scan)
     if not tests:
         return None
@@ -230,10 +202,10 @@ def _answer_for(scan: Scan, part: PartIndex) -> _GroupAnswer | None:
             with contextlib.suppress(NotStoredError):
                 answer = _evaluate(scan, GroupReader(part, groups, tests))
         part.verdicts[tests] = answer
-    return cast("_GroupAnswer | None", part.verdicts[tests])
+    return cast("GroupAnswer | None", part.verdicts[tests])
 
 
-def _evaluate(scan: Scan, reader: GroupReader) -> _GroupAnswer:
+def _evaluate(scan: Scan, reader: GroupReader) -> GroupAnswer:
     """Apply the search, the dimensions and the aggregates of a scan to some groups; raises NotStoredError."""
     reducer = scan.reducer
     selected = reader.meeting(condition_of(reducer.request.search))
@@ -249,7 +221,7 @@ def _evaluate(scan: Scan, reader: GroupReader) -> _GroupAnswer:
             raise NotStoredError
     if isinstance(reducer, PatternReducer) and reducer.request.dated and any(selected) and not reader.groups.last_ids:
         raise NotStoredError
-    answer = _GroupAnswer(reader.groups, _mask(selected), _mask(unmatched))
+    answer = GroupAnswer(reader.groups, selected, unmatched)
     if not (isinstance(reducer, TableReducer) and reducer.stats and any(selected)):
         return answer
 
@@ -257,43 +229,43 @@ def _evaluate(scan: Scan, reader: GroupReader) -> _GroupAnswer:
         keys=[_key_of(dimension.value, reader) for dimension in reducer.stats.by],
         inputs=[_input_of(aggregate, reader, selected) for aggregate in reducer.stats.aggregates],
     )
-    if answer.needs_durations and not _fits_steps(reader.groups, _table_steps(reducer)):
+    if answer.durations and not _fits_steps(reader.groups, _table_steps(reducer)):
         raise NotStoredError
     return answer
 
 
-def _key_of(value: Value, reader: GroupReader) -> pa.Array | None:
+def _key_of(value: Value, reader: GroupReader) -> list[GroupValue] | None:
     if value == _TIME:
         return None
     if value.function or not isinstance(value.source, str):
         raise NotStoredError
-    return pa.array(reader.texts(value.source), pa.string()).dictionary_encode()
+    return reader.texts(value.source)
 
 
-def _input_of(aggregate: Aggregate, reader: GroupReader, selected: list[bool]) -> _AggregateInput:
+def _input_of(aggregate: Aggregate, reader: GroupReader, selected: list[bool]) -> AggregateInput:
     function, value = aggregate.function, aggregate.value
-    wanted = list(map(operator.and_, selected, reader.meeting(aggregate.condition)))
-    if (function == "count" and value is None) or (function in _TIME_STATES and value == _TIME):
-        return _AggregateInput(_mask(wanted))
+    wanted = selected
+    if aggregate.condition != tree.EVERYTHING:
+        wanted = list(map(operator.and_, selected, reader.meeting(aggregate.condition)))
+    if (function == "count" and value is None) or (function in TIME_STATES and value == _TIME):
+        return AggregateInput(wanted)
     if not (function in ("count", "mean", "max") and value and isinstance(value.source, str)):
         raise NotStoredError
 
     field = value.source
+    if reader.lacks(field):  # Most parts have only one of the durations that Changes asks for.
+        return AggregateInput([False] * len(selected))
     values = [stored if is_wanted else None for stored, is_wanted in zip(reader.values(field), wanted, strict=True)]
-    present = _mask([stored is not None for stored in values])
-    if not present.true_count or (function == "count" and not value.function):
-        return _AggregateInput(present)
+    present = [stored is not None for stored in values]
+    if not any(present) or (function == "count" and not value.function):
+        return AggregateInput(present)
     if reader.groups.durations.get(field) != value.function:
         raise NotStoredError
-    readable = _mask([stored is True for stored in values])
-    skipped = None
+    readable = [stored is True for stored in values]
+    skipped: list[GroupValue] | None = None
     if readable != present:
-        skipped = pa.array([None if stored is True else stored for stored in values], pa.string())
-    return _AggregateInput(readable, skipped, field if function != "count" and readable.true_count else "")
-
-
-def _mask(flags: list[bool]) -> pa.Array:
-    return pa.array(flags, pa.bool_())
+        skipped = [None if stored is True else stored for stored in values]
+    return AggregateInput(readable, skipped, field if function != "count" and any(readable) else "")
 
 
 # Steps of time
@@ -325,6 +297,9 @@ def _cells_in(batch: Batch, part: PartIndex, groups: KindGroups, steps: Steps | 
             return []
         codes = layout.read_codes(part, groups, range(start, stop)).cast(pa.int64())
         times = batch.of_rows(range(start, stop)).times()
+        if len(times) <= FEW_ROWS:
+            lines = pa.repeat(_ONE, len(times))
+            return [pa.record_batch({"group": codes, "lines": lines, "first_ms": times, "last_ms": times})]
         cells, _ = layout.cells_of(codes, times, steps.starts(times) if steps else pa.scalar(0))
         return [cells]
 
@@ -333,6 +308,8 @@ def _cells_in(batch: Batch, part: PartIndex, groups: KindGroups, steps: Steps | 
     if not (inner_rows and _fits_steps(groups, steps)):
         return from_rows(rows.start, rows.stop)[0]
     stored = layout.read_cells(part)[inner_cells]
+    if inner_rows == rows:
+        return stored
     return pa.concat_batches([*from_rows(rows.start, inner_rows.start), stored, *from_rows(inner_rows.stop, rows.stop)])
 
 
@@ -348,16 +325,12 @@ def _whole_intervals(rows: range, part: PartIndex, groups: KindGroups) -> tuple[
 # Results
 
 
-def _in_groups(cells: pa.RecordBatch, mask: pa.Array) -> pa.RecordBatch:
-    return cells.filter(mask.take(cells["group"])) if mask.false_count else cells
-
-
-def _lines_in(cells: pa.RecordBatch) -> int:
-    return int(pc.sum(cells["lines"]).as_py() or 0)
+def _in_groups(cells: pa.RecordBatch, wanted: list[bool]) -> pa.RecordBatch:
+    return cells if all(wanted) else cells.filter(pa.array(wanted, pa.bool_()).take(cells["group"]))
 
 
 def _forms_of(
-    reducer: PatternReducer, batch: Batch, part: PartIndex, answer: _GroupAnswer, least_step_ms: int
+    reducer: PatternReducer, batch: Batch, part: PartIndex, answer: GroupAnswer, least_step_ms: int
 ) -> BatchForms | None:
     """The result of `PatternReducer.prepare`. The steps of the reply are known to be at least `least_step_ms` long."""
     groups = answer.groups
@@ -390,48 +363,19 @@ def _forms_of(
     return BatchForms(forms.dictionary, pa.table(totals), last_ids, first_ms, last_ms)
 
 
-def _reduced(reducer: TableReducer, part: PartIndex, answer: _GroupAnswer, cells: pa.RecordBatch) -> ScannedBatch:
-    """The result of `Scan.prepare` for the rows of some cells. For durations, these have their `number` in the part."""
-    unmatched = [pa.nulls(_lines_in(_in_groups(cells, answer.unmatched)))] if answer.unmatched.true_count else []
+def _scanned(reducer: TableReducer, answer: GroupAnswer, cells: pa.RecordBatch) -> list[ScannedBatch]:
+    """The result of `Scan.prepare` for the rows of some cells: their caveats, and the selected cells."""
+    unmatched = [pa.nulls(lines_in(_in_groups(cells, answer.unmatched)))] if any(answer.unmatched) else []
+    caveats = Caveats()
+    remarks = ScannedBatch(ReducedBatch(0, caveats), unmatched)
     cells = _in_groups(cells, answer.selected)
-    reduced = ReducedBatch(_lines_in(cells), Caveats())
     if not len(cells):
-        return ScannedBatch(reduced, unmatched)
+        return [remarks]
 
-    states = []
     for aggregate, given in zip(cast("Stats", reducer.stats).aggregates, answer.inputs, strict=True):
-        state = _state_of(aggregate, given.duration, part, cells) if given.counted.true_count else {}
-        if state and given.counted != answer.selected:
-            is_counted = given.counted.take(cells["group"])
-            state = {name: columns.only(column, is_counted) for name, column in state.items()}
-        states.append(state)
-        if given.skipped is not None and len(skipped := _in_groups(cells, given.skipped.is_valid())):
-            example = given.skipped[skipped["group"][0].as_py()].as_py()
-            reduced.caveats.skip(aggregate.name, _lines_in(skipped), example)
-
-    key_columns = []
-    most_rows = 1  # an estimate for the partial after grouping
-    for key in answer.keys:
-        if key is None:
-            starts = reducer.context.steps.starts(cells["first_ms"]).cast(pa.float64())
-            key_columns.append(starts.dictionary_encode())
-        else:
-            key_columns.append(key.take(cells["group"]))
-        most_rows *= max(1, len(key_columns[-1].dictionary))
-    no_key = pa.nulls(len(cells), pa.dictionary(pa.int8(), pa.int8()))
-    partials = cast("Aggregation", reducer.collected).partials_of_states(
-        key_columns or [no_key], states, is_grouped=len(cells) <= most_rows + FEW_CELLS
-    )
-    return ScannedBatch(reduced._replace(partials=partials), unmatched)
-
-
-def _state_of(aggregate: Aggregate, duration: str, part: PartIndex, cells: pa.RecordBatch) -> State:
-    """The state of an aggregate for each cell."""
-    if aggregate.function == "count":
-        return {"count": cells["lines"]}
-    if not duration:
-        name, column = _TIME_STATES[aggregate.function]
-        return {name: cells[column].cast(pa.float64())}
-    state = {name: column.take(cells["number"]) for name, column in layout.read_durations(part, duration).items()}
-    highest = state.pop("highest")
-    return {"highest": highest} if aggregate.function == "max" else state | {"count": cells["lines"]}
+        if given.skipped and len(skipped := _in_groups(cells, [value is not None for value in given.skipped])):
+            example = given.skipped[skipped["group"][0].as_py()]
+            caveats.skip(aggregate.name, lines_in(skipped), example)
+    if steps := _table_steps(reducer):
+        cells = cells.append_column("step_ms", steps.starts(cells["first_ms"]))
+    return [remarks, ScannedBatch(PartCells(answer, cells), [])]

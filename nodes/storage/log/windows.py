@@ -46,7 +46,8 @@ MOST_GROUPS = 16  # At most this many row groups end in a window, for each of th
 MOST_OVERLAP = 128  # At most this many end there in all of those segments together.
 MOST_INDEXES = 512  # A window has at most this many parts on the disk of which only the index is read.
 MOST_FETCHED = 64  # It has at most this many such parts in the bucket.
-MOST_QUICK = 32  # It has about this many quick parts at most; see `PartTests`.
+MOST_QUICK = 48  # It has about this many quick parts at most; see `PartTests`.
+LEAST_QUICK = 16  # A quick part ends no window with less work than this many, because they are reduced together.
 GROWTH = 4  # Each window is this many times as large as the one before, up to the limits.
 
 _EXTENT = """SELECT count(*), total(size), min(id), max(id) FROM (
@@ -238,12 +239,14 @@ class _End(NamedTuple):
         work: since the last end in that segment, in row groups.
         ends_part: the rest of the part is in the window, too.
         reads_rows: False if the index of the part says enough.
+        least_work: a window with less work does not end here.
     """
 
     segment: str
     work: float
     ends_part: bool
     reads_rows: bool = True
+    least_work: float = 0
 
 
 def _group_ends(
@@ -298,7 +301,8 @@ def _end_of_groups(
         # longer. The `min` raises that number for a large window: one of MOST_GROUPS always takes `most_indexes`.
         index_work = min(size.groups * shortcuts.cost, MOST_GROUPS) / most_indexes
         index_only = _End(segment.name, index_work, ends_part=True, reads_rows=False)
-        quick = index_only._replace(work=max(size.groups, size.uncut_groups) / MOST_QUICK)
+        quick_work = max(size.groups, size.uncut_groups) / MOST_QUICK
+        quick = index_only._replace(work=quick_work, least_work=LEAST_QUICK * quick_work)
         if not reader.indexes:  # A segment without an index counts as one part, all of which must be read.
             open_parts[segment.name] = IdRange(segment.first_id, segment.last_id)
             yield from ends_within(reader, after, before)
@@ -345,7 +349,7 @@ def _is_good_end(end_id: str, end: _End, open_parts: Mapping[str, IdRange], work
     window must open each cut part again, so an end that cuts some is taken only after the limit for each of them.
     """
     limit = size.groups
-    if not end.reads_rows and work < limit:
+    if not end.reads_rows and work < max(limit, end.least_work):
         return False
     others = (part for name, part in open_parts.items() if name != end.segment)
     cut_parts = sum(1 for part in others if part.first <= end_id <= part.last)

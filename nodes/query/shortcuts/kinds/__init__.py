@@ -6,7 +6,7 @@
   maximum of each duration.
 
 `building` computes them with the plain engine, `layout` stores them, and `selection` applies conditions to groups.
-The shortcuts `stored_kinds` and `kind_cells` use them.
+`partials` turns cells into the rows of a table. The shortcuts `stored_kinds` and `kind_cells` use them.
 """
 
 from collections.abc import Callable

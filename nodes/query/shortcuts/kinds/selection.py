@@ -31,7 +31,7 @@ class GroupTests:
 
 
 class GroupReader:
-    """The groups of one part. Each method returns a list with an element for each, or raises NotStoredError.
+    """The groups of one part. Lists have an element for each group. Methods raise NotStoredError.
 
     Attributes:
         extracted: the fields that the stages so far have made from the texts.
@@ -57,6 +57,10 @@ class GroupReader:
         if is_stored_name(name) and self._part.lacks(name):
             return [None] * self._size
         raise NotStoredError
+
+    def lacks(self, name: str) -> bool:
+        """True if no group has a value."""
+        return self.values(name).count(None) == self._size
 
     def texts(self, name: str) -> list[GroupValue]:
         """Like `values`, but each one must have been kept."""

@@ -1,0 +1,150 @@
+"""Turns cells into the partials of a table. It joins many parts first, because each call of Arrow has a fixed cost."""
+
+import itertools
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from typing import NamedTuple, cast
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from common.batches import batched
+from common.query.arrow import columns
+from common.query.caveats import Caveats
+from common.query.functions.base import State
+from common.query.stages.stats import Stats
+from nodes.query.reducers.table.aggregation import Aggregation
+from nodes.query.reducers.table.reducer import ReducedBatch, TableReducer
+from nodes.query.shortcuts.kinds.layout import GroupValue, KindGroups
+
+FEW_CELLS = 1_000  # Grouping cells must save more rows than this to pay for its fixed cost.
+JOINED_BYTES = 2_000_000  # limit on the cells that are joined
+TIME_STATES = {"min": ("lowest", "first_ms"), "max": ("highest", "last_ms")}  # each with its column of the cells
+
+
+class AggregateInput(NamedTuple):
+    """What the groups give one aggregate.
+
+    Attributes:
+        counted: whether each group has values for it.
+        skipped: the value of each group that it cannot read; None if there is no such group.
+        duration: the field whose stored states it needs, or "".
+    """
+
+    counted: list[bool]
+    skipped: list[GroupValue] | None = None
+    duration: str = ""
+
+
+class GroupAnswer(NamedTuple):
+    """A question, evaluated on the groups of a part. Each list has an element for each group.
+
+    Attributes:
+        selected: whether the search finds the group's rows.
+        unmatched: whether they reach a stage of the search whose pattern they do not fit.
+        keys: for each dimension of a table; None for the time.
+        inputs: for each aggregate of a table.
+    """
+
+    groups: KindGroups
+    selected: list[bool]
+    unmatched: list[bool]
+    keys: Sequence[list[GroupValue] | None] = ()
+    inputs: Sequence[AggregateInput] = ()
+
+    @property
+    def is_empty(self) -> bool:
+        return not (any(self.selected) or any(self.unmatched))
+
+    @property
+    def durations(self) -> list[str]:
+        """The fields whose stored states the aggregates need."""
+        return sorted({given.duration for given in self.inputs if given.duration})
+
+
+class PartCells(NamedTuple):
+    """At least one selected cell of a part.
+
+    In a table by time, the cells have the column `step_ms`, with the start of their step. They have a struct column
+    with the states of each of `answer.durations`, which is named by `duration_column`.
+    """
+
+    answer: GroupAnswer
+    cells: pa.RecordBatch
+
+
+def duration_column(field: str) -> str:
+    return f"states of {field}"
+
+
+def lines_in(cells: pa.RecordBatch) -> int:
+    return int(pc.sum(cells["lines"]).as_py() or 0)
+
+
+def reduced(reducer: TableReducer, parts: Sequence[PartCells]) -> Iterator[ReducedBatch]:
+    """The results of `TableReducer.prepare` for the rows of some cells, without caveats."""
+    by_schema = defaultdict(list)
+    for part in parts:
+        by_schema[part.cells.schema].append(part)
+    for alike in by_schema.values():
+        for joined in batched(alike, _size_of, max_bytes=JOINED_BYTES, max_items=len(alike)):
+            yield _reduced_together(reducer, joined)
+
+
+def _size_of(part: PartCells) -> int:
+    return int(part.cells.get_total_buffer_size())
+
+
+def _reduced_together(reducer: TableReducer, parts: Sequence[PartCells]) -> ReducedBatch:
+    answers = [part.answer for part in parts]
+    cells = pa.concat_batches([part.cells for part in parts])
+
+    # The groups are numbered through all parts, so that they index the chained lists of the answers.
+    offsets = itertools.accumulate((answer.groups.size for answer in answers), initial=0)
+    numbered = [pc.add(part.cells["group"], offset) for part, offset in zip(parts, offsets, strict=False)]
+    groups = pa.concat_arrays(numbered)
+
+    states = []
+    for number, aggregate in enumerate(cast("Stats", reducer.stats).aggregates):
+        inputs = [answer.inputs[number] for answer in answers]
+        duration = next((given.duration for given in inputs if given.duration), "")
+        has_values = any(any(given.counted) for given in inputs)
+        state = _state_of(aggregate.function, duration, cells) if has_values else {}
+        if state and any(answer.inputs[number].counted != answer.selected for answer in answers):
+            is_counted = _chained((given.counted for given in inputs), pa.bool_()).take(groups)
+            state = {name: columns.only(column, is_counted) for name, column in state.items()}
+        states.append(state)
+
+    keys = []
+    step_count = 1
+    value_count = 1  # of the dimension that has most; the others mostly follow from it
+    for of_parts in zip(*(answer.keys for answer in answers), strict=True):
+        if of_parts[0] is None:
+            key = cells["step_ms"].cast(pa.float64()).dictionary_encode()
+            step_count = len(key.dictionary)
+        else:
+            key = _chained(of_parts, pa.string()).dictionary_encode().take(groups)
+            value_count = max(value_count, len(key.dictionary))
+        keys.append(key)
+    no_key = pa.nulls(len(cells), pa.dictionary(pa.int8(), pa.int8()))
+    partials = cast("Aggregation", reducer.collected).partials_of_states(
+        keys or [no_key], states, is_grouped=len(cells) <= step_count * value_count + FEW_CELLS
+    )
+    return ReducedBatch(lines_in(cells), Caveats(), partials)
+
+
+def _chained(lists: Iterable[Sequence[GroupValue]], value_type: pa.DataType) -> pa.Array:
+    return pa.array(list(itertools.chain.from_iterable(lists)), value_type)
+
+
+def _state_of(function: str, duration: str, cells: pa.RecordBatch) -> State:
+    """The state of an aggregate for each cell."""
+    if function == "count":
+        return {"count": cells["lines"]}
+    if not duration:
+        name, column = TIME_STATES[function]
+        return {name: cells[column].cast(pa.float64())}
+    stored = cells[duration_column(duration)]
+    state = dict(zip(stored.type.names, stored.flatten(), strict=True))
+    highest = state.pop("highest")
+    return {"highest": highest} if function == "max" else state | {"count": cells["lines"]}
