@@ -107,7 +107,8 @@ LANGUAGE = TraceLanguage(
     marks=(".php",),
     read=_read,
     shorten=_shortened,
-    clue=r"\.php",
+    # The path in a request is no clue, or each line of a PHP site's access log would be read as a possible trace.
+    clue=r'\.php(?:[^ "?/&]| [^h])',
     extensions=(".php",),
     library_paths="^/usr/share/php/",
     generated_paths=rf"{_COMPILED_TEMPLATE.pattern}|/var/cache/\w+/Container|/__CG__",

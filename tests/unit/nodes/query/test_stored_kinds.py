@@ -15,8 +15,8 @@ from common.query.kinds.durations import AFTER_AGENT, IN_TEXT
 from nodes.query import hooks
 from nodes.query.reducers.patterns import PatternReducer
 from nodes.query.reducers.table.reducer import TableReducer
-from nodes.query.shortcuts import kinds
-from nodes.query.shortcuts.kinds import building, layout
+from nodes.query.shortcuts import kind_cells, kinds
+from nodes.query.shortcuts.kinds import building, layout, partials
 from nodes.storage.maintenance.compaction.indexing import UnindexedSegments
 from nodes.storage.segments.catalog import Tier
 from nodes.storage.values import ABOVE_ALL, KindIndexer, SegmentLimits
@@ -115,6 +115,8 @@ def stored_groups(log):
 @pytest.mark.parametrize("seed", quick_only([0], SEEDS))
 def test_stored_kinds_change_no_answer(seed, monkeypatch):
     monkeypatch.setattr(building, "GRAINS", [([30, 5, 180, 1][seed % 4], 0)])
+    monkeypatch.setattr(kind_cells, "FEW_ROWS", 5)
+    monkeypatch.setattr(partials, "FEW_CELLS", 1_000 if seed % 2 else -1_000)
     with empty_log(seed) as log:
         messages = add(log, 90)
         if seed:
@@ -138,6 +140,27 @@ def test_the_tables_of_views_read_no_row_of_a_whole_part():
         with patch.object(TableReducer, "prepare", None), patch.object(layout, "read_codes", None):
             for query in (COUNTS, DURATIONS, NEW_ERRORS, HOSTS):
                 assert log.ask("/v1/table", {"q": query, "step": "30m"})["rows"]
+
+
+def test_parts_with_different_groups_are_reduced_together():
+    with empty_log() as log:
+        add(log, 30, TEXTS[:3])
+        add(log, 30, TEXTS[1:])
+        with patch.object(partials, "reduced", side_effect=partials.reduced) as reduced:
+            compare(log.ask, "/v1/table", {"q": DURATIONS, "step": "1h"})
+
+    assert len(reduced.call_args_list[0].args[1]) == 2
+
+
+def test_the_access_log_of_a_php_site_gets_stored_kinds(monkeypatch):
+    monkeypatch.setattr(building, "MOST_GROUPS", 3)
+    line = '10.0.0.1 - - [02/Jan/2024:03:04:05 +0000] "GET /index.php HTTP/1.1" 200 5 "https://{}.example/a.php" "curl"'
+    with empty_log() as log:
+        log.system.store([message(line.format(site), ms=1_000 * START_S, path="/index.php") for site in "ghijklmn"])
+        log.seal()
+
+        [groups] = stored_groups(log)
+        assert groups.size == 1
 
 
 def test_an_erased_line_leaves_the_answers_at_once_and_the_stored_kinds_with_its_file():
