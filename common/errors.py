@@ -295,10 +295,9 @@ class UnavailableError(ServiceError):
 
     Attributes:
         service: its name in the registry, or else the words for what is unavailable, such as "the erasure".
-        needs_upgrade: every reachable node runs an earlier release, which does not understand the request.
     """
 
-    def __init__(self, service: str, reason: str, *, needs_upgrade: bool = False) -> None:
+    def __init__(self, service: str, reason: str) -> None:
         if service in _FAILURE_BY_SERVICE:
             text = f"{_FAILURE_BY_SERVICE[service]}: {reason}. Check the nodes with `threefold status`, and try again"
         else:
@@ -306,7 +305,6 @@ class UnavailableError(ServiceError):
         super().__init__(text)
         self.service = service
         self.reason = reason
-        self.needs_upgrade = needs_upgrade
 
 
 class OverloadError(ServiceError):

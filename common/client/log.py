@@ -402,7 +402,7 @@ def _raise_if_all_refuse(exchange: _Exchange[ReplyType], failures: Sequence[Peer
         raise AheadError(exchange.service, [error.address for error in failures])
     if codes == {Code.INVALID} and not isinstance(exchange.request, Append):  # so the nodes are older than we are
         reason = f"finish the upgrade, a process of an earlier version runs ({failures[-1]})"
-        raise UnavailableError(exchange.service, reason, needs_upgrade=True)
+        raise UnavailableError(exchange.service, reason)
 
 
 def _unavailable(exchange: _Exchange[ReplyType]) -> UnavailableError:

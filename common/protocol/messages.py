@@ -307,7 +307,7 @@ class Read(BaseScan, frozen=True, kw_only=True):
         limit: the largest number of messages.
         newest_first: descending order, starting at `before`.
         skips_damage: leave out damaged segments instead of failing; only in ascending order, and without a search.
-        ids: look these ids up instead of reading a range. The page is in ascending order; no search may be given.
+        ids: look these ids up instead of reading a range. The page has all that exist, in ascending order.
     """
 
     ADDED = ("ticket", "scanners", "brief", "topics", "skips_damage", "ids")
@@ -317,6 +317,10 @@ class Read(BaseScan, frozen=True, kw_only=True):
     newest_first: bool = False
     skips_damage: bool = False
     ids: Annotated[tuple[MessageId, ...], Meta(max_length=READ_IDS)] = ()
+
+    def __post_init__(self) -> None:
+        if self.ids and (self.search or self.skips_damage):
+            raise InvalidMessageError("Read: give ids without search and skips_damage")
 
     @property
     def needs_scan(self) -> bool:

@@ -207,14 +207,13 @@ class Client:
 
     def find_all(self, message_ids: Sequence[str]) -> Iterator[Message]:
         """Yield the messages that have these ids, fetching a batch at a time as needed; raises UnavailableError."""
+        policy = structs.replace(self._policy, rounds=1)
         for start in range(0, len(message_ids), READ_IDS):
             batch = tuple(message_ids[start : start + READ_IDS])
             try:
-                yield from self.ask(LOGGING, Read(after="", limit=len(batch), ids=batch), Page).entries
-            except UnavailableError as error:
-                if not error.needs_upgrade:
-                    raise
-                # Nodes of 0.7.0 look up one id at a time.
+                yield from self.ask(LOGGING, Read(after="", limit=len(batch), ids=batch), Page, policy=policy).entries
+            except UnavailableError:
+                # Retry one id at a time, because the only healthy nodes may run 0.7.0, which refuses a batch.
                 yield from (message for message, _node in map(self.find, message_ids[start:]) if message)
                 return
 

@@ -128,7 +128,7 @@ def _reduce_cells(reducer: TableReducer, prepared: list[object]) -> list[object]
     if not parts:
         return None
     others = [result for result in prepared if not isinstance(result, PartCells)]
-    return [*others, *partials.reduced(reducer, parts)]
+    return [*reducer.condensed(others), *partials.reduced(reducer, parts)]  # Another shortcut may have prepared those.
 
 
 def _with_edges(

@@ -18,7 +18,7 @@ from tests.support.history import HistoryCluster, history_cluster, repeating, wa
 from tests.support.http_client import client
 from tests.support.receiver import Receiver
 from tests.support.s3 import s3_mock
-from tests.support.shipper import DAY_S, Consumer, Shipper, between
+from tests.support.shipper import DAY_S, HOUR_S, Consumer, Shipper, between
 from tests.support.versions import PREVIOUS, checkout_of, start_unready
 
 pytestmark = pytest.mark.needs("git")
@@ -187,6 +187,48 @@ def change_release(cluster, name, checkout):
     if not cluster.checkouts.pop(name, None):
         cluster.checkouts[name] = checkout
     cluster.restart(name)
+
+
+def test_the_views_are_the_same_for_each_pair_of_a_facade_and_a_node(tmp_path):
+    """Errors, Patterns and Changes agree, also after a compaction and a rollback, and cause no warning."""
+    checkout, start_s = checkout_of(PREVIOUS, tmp_path), time.time() // DAY_S * DAY_S - DAY_S
+    hour = between(start_s, start_s + HOUR_S)
+
+    def views(facade):
+        warnings = facade.warnings()
+        errors = answer(facade, "/v1/patterns", hour | {"by": "kind", "q": "@level>=error"})["patterns"]
+        patterns = answer(facade, "/v1/patterns", hour | {"by": "kind"})["patterns"]
+        changes = answer(facade, "/v1/changes", hour)["changes"]
+        assert warnings == facade.warnings()
+        assert UPGRADE_ADVICE not in warnings
+        return errors, patterns, changes
+
+    with (
+        history_cluster(tmp_path, nodes=1, checkout=checkout, segment_records=1_000) as old,
+        another_facade(old, tmp_path) as address,
+    ):
+        shipper, new = Shipper(old), through(old, address)
+        ship_incident(shipper, start_s)
+        errors, patterns, changes = expected = views(old)
+        assert 2 == len(errors)
+        assert all(row["example"] for row in (*errors, *patterns))
+        assert {"api", "web"} == {row["service"] for row in changes if row["finding"] == "slower"}
+        assert expected == views(new)
+
+        for _step in ("upgrade", "rollback"):
+            change_release(old, "logging-1", checkout)
+            compact_all(old)
+            assert expected == views(old) == views(new)
+
+
+def ship_incident(shipper, start_s):
+    """Store three hours. Half an hour after `start_s`, two services become slow, and a third one has two errors."""
+    for seconds, took_ms in ((range(-2 * HOUR_S, 1_800, 6), 20), (range(1_800, HOUR_S, 6), 900)):
+        times = [start_s + second for second in seconds]
+        shipper.ship(shipper.records(times, service="api", log="paid", took_ms=took_ms))
+        shipper.ship(shipper.records(times, service="web", log=f"sent in {took_ms} ms"))
+    for text in ("cannot pay: KeyError: 'total'", "PHP Fatal error:  Memory exhausted in /srv/Db.php on line 9"):
+        shipper.ship(shipper.records([start_s + 1_800], service="shop", log=text, level="error"))
 
 
 def test_an_old_server_takes_an_editor_for_a_reader_until_a_new_one_revokes_it(tmp_path):

@@ -47,6 +47,9 @@ def test_an_invalid_message_is_refused():
         lambda: Append(entries=(Message(ID, "", "x" * (content.FIELDS_BYTES + 1)),)),
         lambda: Append(entries=(Message(ID, "", node="n" * 65),)),
         lambda: Read(after="x", limit=1),
+        lambda: Read(after="", limit=1, ids=(ID,) * (messages.READ_IDS + 1)),
+        lambda: Read(after="", limit=1, ids=(ID,), search=Search("disk")),
+        lambda: Read(after="", limit=1, ids=(ID,), skips_damage=True),
         lambda: Append(entries=(Message(ID, ""),) * (messages.PAGE_MESSAGES + 1)),
         lambda: Lookup(name=""),
         lambda: Fence(node="a:1", incarnation=1, targets=(Identity("a:1", "1"),)),  # type: ignore[arg-type]
