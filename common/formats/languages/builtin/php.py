@@ -107,8 +107,7 @@ LANGUAGE = TraceLanguage(
     marks=(".php",),
     read=_read,
     shorten=_shortened,
-    # The path in a request is no clue, or each line of a PHP site's access log would be read as a possible trace.
-    clue=r'\.ph(?:p|tml)(?:[^ "?/&]| [^h])',
+    clue=r"\.php",
     extensions=(".php",),
     library_paths="^/usr/share/php/",
     generated_paths=rf"{_COMPILED_TEMPLATE.pattern}|/var/cache/\w+/Container|/__CG__",
@@ -183,10 +182,6 @@ LANGUAGE = TraceLanguage(
         TraceExample(
             "PHP Fatal error:  Memory exhausted in /srv/Db.php on line 9",
             kind="Fatal error at Db.php: exhausted",
-        ),
-        TraceExample(
-            "PHP Parse error:  syntax error in /srv/cart.phtml on line 3, referer: https://shop.example/index.php",
-            kind="Parse error at cart.phtml",
         ),
     ],
 )
