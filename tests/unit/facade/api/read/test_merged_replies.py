@@ -31,6 +31,7 @@ def scripted(virtual_scheduler):
     def make(*replies):
         node = ScriptedNode(virtual_scheduler, *replies)
         node.find = Mock(return_value=(None, "n"))
+        node.find_all = lambda wanted: (message for message, _ in map(node.find, wanted) if message)
         return node
 
     return make
