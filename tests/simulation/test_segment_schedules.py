@@ -83,6 +83,10 @@ def test_sealing_begins_when_every_node_is_known_to_read_segments():
 def sealed():
     """A cluster whose nodes have sealed the same messages at different times, and their ids by text."""
     simulation, message_ids = started(seal="auto", retention_s=RARE_RETENTION_S), {}
+    # Only A merges all messages into one large segment.
+    simulation.sizes = simulation.sizes._replace(large_parts=1)
+    restart(simulation, B, C)
+    assert simulation.becomes_safe(15.0)
     for number in range(130):
         text = f"m{number}"
         message_ids[text] = post(simulation, text, hours=number % 3, key=text if number % 2 else "")
