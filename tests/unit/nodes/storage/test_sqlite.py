@@ -189,8 +189,11 @@ async def test_a_check_finds_damage_anywhere(path, damage, reason):
         await journal.commit([range_of(numbered_entries(1_000, "x" * 500))], None)
     if not damage:
         with path.open("r+b") as file:
-            file.seek(150 * 4_096)
-            file.write(b"\xff" * 4_096 * 20)
+            for start in range(150 * 4_096, 170 * 4_096, 512):
+                file.seek(start)
+                if b"x" * 20 in file.read(512):  # A page without a text may be an inner one, which the opening reads.
+                    file.seek(start)
+                    file.write(b"\xff" * 512)
     with opened(path) as journal:
         if damage:
             execute(path, damage)
