@@ -172,8 +172,8 @@ def test_divided_scans_equal_the_plain_one(system, http, network, journal_of):
         return [json.loads(line) for line in response.content.split(b"\n") if line]
 
     divided = 0
-    for _ in range(questions):
-        question = random_question(rng, messages)
+    # The questions are drawn first, or they would depend on how many requests have drawn a fault.
+    for question in [random_question(rng, messages) for _ in range(questions)]:
         journal.scan_s, network.fault = math.inf, lambda *_: None
         plain = answer(*question)
         journal.scan_s, network.fault, network.most_running = 0.0, fail_sometimes, 0
