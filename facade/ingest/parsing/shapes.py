@@ -74,7 +74,7 @@ class ShapeReader:
         self.sliced: dict[str, SlicedLine] = {}
 
     def slice(self, lines: list[str], *, may_have_marks: bool) -> None:
-        """Replace `sliced` by the results for those of some lines that have a plan."""
+        """Replace `sliced` by the results for the given lines that have a plan."""
         self.sliced.clear()
         formats = self._formats
         if not formats.detected and not may_have_marks:  # Without a format or a prefix, reading by column is faster.

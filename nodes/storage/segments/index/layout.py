@@ -28,7 +28,7 @@ CUBE = "cube "  # The number of a cube follows.
 NUMBERS, ADDRESSES = "digits", "addresses"  # of all columns; indexes of 0.3.0 lack them
 # In a part that is full of numbers, these replace NUMBERS and the IDS of the texts, which then rule out nothing.
 LONG_NUMBERS, HEX_IDS = "long digits", "hex ids"
-KINDS = f"kinds {KIND_RULES} "  # A name from the `KindIndexer` follows. A release reads only those of its own rules.
+KINDS = f"kinds {KIND_RULES} "  # A name from the `KindIndexer` follows. A release ignores the sections of other rules.
 
 ZSTD_LEVEL = 3
 LEAST_COMPRESSED = 150  # A section with fewer bytes is not compressed.
