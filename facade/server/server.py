@@ -34,7 +34,7 @@ RESERVE_ONE_IN = 4  # while mostly writes are running, a quarter as many reads m
 TOO_MANY_REQUESTS = "too many requests are queued; this one was not processed"
 TOO_MANY_CONNECTIONS = "too many connections are open; the request was not processed"
 CHECK_S = 0.1  # The server checks this often for clients that are too slow.
-CALM_FACTOR = 5  # It checks so much less often while it has room and no new client, as with one collector.
+CALM_FACTOR = 5  # Multiplies the check interval while the server has room and no new client connects.
 QUIET_S = 0.2  # A draining server stops only after this long without a request, so that one in transit is answered.
 
 

@@ -57,7 +57,7 @@ LOOKAHEAD_BYTES = 16_384  # So much is left after the cut of a line, so that a p
 KEY_TIME = 12  # A request's key begins with so many characters of a time, which make the keys ascend.
 ZONE_BYTES = 65_536  # of a chunk are searched for a time without an offset
 MAX_SAMPLED = 4_000  # limit on the sampled records of a request; trying all formats takes about 0.3 ms for each
-CACHED_HEADS = 64  # The checks of so many heads are cached, because each chunk repeats the head of its file.
+CACHED_HEADS = 64  # The size of the cache of checked heads. Each chunk repeats the head of its file.
 COLLECTOR_HOST, PATH = "collector.host", "log.file.path"  # fields that the collector adds
 
 _LAST_DIGITS = [f"{number:02x}" for number in range(256)]  # of the number in a key
