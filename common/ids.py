@@ -19,6 +19,7 @@ HIGHEST_MS = (1 << 48) - 1  # the highest time that an id can carry
 _SECONDS, _MILLISECONDS = [f"{second:02}" for second in range(60)], [f".{ms:03}Z" for ms in range(1_000)]
 LAST_TEXT_MS = 253_402_300_799_999  # the last millisecond of the year 9999
 _LATE_NS, _LATEST = 250_000_000, 4_095  # the unit of lateness in `RecordIds`; over 17 minutes count as 17
+_ARRIVAL_BIT = 1 << 49  # `new_id` sets it, and the counter of `RecordIds` stays below it.
 _PROMPT = 16  # Most records arrive with less than this lateness.
 _FEWEST_BY_DIGIT = 16  # Fewer ids are written faster one by one.
 _TEMPLATE = b"tttttttt-tttt-7ttt-eeee-eeeeeeeeeeee "
@@ -31,10 +32,14 @@ def new_id(clock_ns: Callable[[], int] = time.time_ns) -> str:
     The ids of one process are strictly increasing, unless the clock is set back by more than STEP_BACK_MS.
     """
     made, clock_ms = uuid_utils.uuid7(), clock_ns() // 1_000_000
+    number = made.int
+    # The bit lies within the library's counter. Inserting it, at the cost of the last random bit, keeps the order.
+    low_bits = number % (2 * _ARRIVAL_BIT)
+    text = str(uuid_utils.UUID(int=number - low_bits + _ARRIVAL_BIT + (low_bits >> 1)))
     if made.timestamp <= clock_ms + STEP_BACK_MS:
-        return str(made)
+        return text
     # The library stays at the highest time that it has seen, which nodes may refuse. Its counter still orders the ids.
-    return first_id(clock_ms)[:13] + str(made)[13:]
+    return first_id(clock_ms)[:13] + text[13:]
 
 
 def consecutive(make_id: Callable[[], str] = new_id) -> Iterator[str]:
@@ -83,7 +88,7 @@ class RecordIds:
 def with_record_times(message_ids: Sequence[str]) -> set[str]:
     """Those of some ids of one sender that `RecordIds` has made. The others have the time of their arrival.
 
-    No bit says so. But the end of an id from `new_id` is random, so only about one in 400 passes for a record's.
+    Up to 0.7.0, `new_id` left _ARRIVAL_BIT to chance. The other checks let only about one in 400 of those ids pass.
     """
     ends = {message_id: uuid.UUID(message_id).int & (1 << 62) - 1 for message_id in message_ids}
     counters = {message_id: end >> 24 & (1 << 26) - 1 for message_id, end in ends.items()}  # without their last bits
@@ -92,7 +97,7 @@ def with_record_times(message_ids: Sequence[str]) -> set[str]:
     def is_of_record(message_id: str) -> bool:
         lateness = ends[message_id] >> 50
         is_usual = lateness < _PROMPT or lateness == _LATEST or message_id[15:18] == "000"  # no fraction of a ms
-        return not counters[message_id] >> 25 and (is_usual or moments[counters[message_id]] > 1)
+        return not ends[message_id] & _ARRIVAL_BIT and (is_usual or moments[counters[message_id]] > 1)
 
     return set(filter(is_of_record, message_ids))
 

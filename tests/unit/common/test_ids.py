@@ -4,6 +4,7 @@ import time
 import uuid
 
 import pytest
+import uuid_utils
 
 from common import ids
 
@@ -23,6 +24,18 @@ def test_the_time_of_an_id_is_when_it_was_made():
     made = ids.new_id()
 
     assert before <= ids.time_ms(made) <= time.time_ns() // 1_000_000
+
+
+def test_no_random_bits_let_a_new_id_pass_for_a_records_or_disturb_the_order(monkeypatch):
+    counters = [0, 1, 2**17 - 1, 2**17, 2**18 - 1, 2**18, 2**30 - 1]
+    drawn = [uuid_utils.UUID(ids.id_at(10**18, counter << 32)) for counter in counters]
+    monkeypatch.setattr(uuid_utils, "uuid7", iter(drawn).__next__)
+
+    made = [ids.new_id() for _ in drawn]
+    dated = ids.RecordIds().ids_at([10**18], ids.now_ms())
+
+    assert sorted(set(made)) == made
+    assert set(dated) == ids.with_record_times(made + dated)
 
 
 def test_ids_follow_a_clock_that_is_set_back_far():
