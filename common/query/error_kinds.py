@@ -47,14 +47,12 @@ class ErrorMarks(NamedTuple):
         cause: the line of the root cause, whose form counts; or "".
         counts_text: the form of the message counts too.
         has_trace: the exception has frames, so it is no mere word in a visitor's URL. Only `kinds.keys` sets this.
-        is_cause_alone: `cause` is the start of the message, and the rest does not count. Only `kinds.keys` sets this.
     """
 
     signature: str = ""
     cause: str = ""
     counts_text: bool = True
     has_trace: bool = False
-    is_cause_alone: bool = False
 
 
 def part_of(dimension: str, text: str, fields: Mapping[str, FieldValue]) -> str | None:

@@ -13,9 +13,8 @@ from common.formats.colours import without_colours
 from common.formats.wrappers import unwrapped
 from common.protocol.content import Message, fields_of
 from common.query import masking
-from common.query.kinds import keys
+from common.query.kinds import keys, postgresql
 from common.query.kinds.headlines import headline_of
-from common.query.kinds.postgresql import without_details
 from common.query.kinds.terms import ANY
 from common.regex import lazy_regex
 
@@ -130,12 +129,17 @@ def _title(finding: Deviation, example: Message | None, *, is_ranked: bool) -> s
     fields = fields_of(example.fields)
     if keys.category_of(series.key) == "exception" and (cause := causes.root_cause(example.msg, fields)):
         return keys.with_code(cause.line, series.key)
-    text = without_colours(without_details(unwrapped(example.msg)[0])[:EXAMPLE_CHARACTERS])
+    key = series.key
+    text = unwrapped(example.msg)[0]
+    if is_ranked:
+        key = postgresql.error_in_key(key) or key
+        text = postgresql.without_details(text)
+    text = without_colours(text[:EXAMPLE_CHARACTERS])
     if (error := masking.error_of(fields)[:TITLE_CHARACTERS]) not in text:
         text += f": {error}"
     # The values of a single line matter, such as the version of a deployment.
     is_single = finding.type == "rare" or (finding.type == "new" and finding.lines == 1)
-    pattern = " ".join(text.split()) if is_single else keys.shown(series.key, text)
+    pattern = " ".join(text.split()) if is_single else keys.shown(key, text)
     return _without_prefix(headline_of(pattern, text) if is_ranked else pattern)
 
 

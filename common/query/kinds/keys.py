@@ -18,7 +18,7 @@ from common.formats.exceptions import wording
 from common.protocol.content import FieldValue
 from common.query import error_kinds, masking
 from common.query.error_kinds import AFTER_DOUBTFUL_NAME, BEFORE_NAMES, BEFORE_SIGNATURE, CACHED_FORMS, ErrorMarks
-from common.query.kinds import postgresql, requests
+from common.query.kinds import requests
 from common.query.kinds.requests import ABSENT, Request
 from common.query.text import FAILED_UNIT, as_text
 from common.regex import lazy_regex
@@ -51,8 +51,9 @@ def key_of(text: str, fields: Mapping[str, FieldValue], *, as_earlier: bool = Fa
     marks = marks_of(text, fields, as_earlier=as_earlier)
     error = next((as_text(fields[name]) for name in error_fields(fields)), "")
     error_form = masking.form_of(error) if error else ""
-    cause_form = masking.form_of(marks.cause) if marks.cause else ""
-    return combined(marks, requests.request_in(fields), masking.form_of(text), error_form, cause_form)
+    if not error_form and marks.cause:
+        error_form = masking.form_of(marks.cause)
+    return combined(marks, requests.request_in(fields), masking.form_of(text), error_form)
 
 
 def marks_of(text: str, fields: Mapping[str, FieldValue], *, as_earlier: bool = False) -> ErrorMarks:
@@ -60,9 +61,6 @@ def marks_of(text: str, fields: Mapping[str, FieldValue], *, as_earlier: bool = 
     if unit := as_text(fields.get(FAILED_UNIT, "")):
         return ErrorMarks(" ".join([*unit.split(), "failed"])[:SIGNATURE_CHARACTERS], counts_text=False)
     cause = causes.root_cause(text, fields, as_earlier=as_earlier)
-    if not (cause or as_earlier) and (error := postgresql.without_details(text)) != text:
-        marks = error_kinds.untyped_marks(error, fields, None, per_frame=False)
-        return marks._replace(cause=error, is_cause_alone=True)
     if not (cause and cause.type):
         return error_kinds.untyped_marks(text, fields, cause, per_frame=False)
     if _MADE_UP_ERROR.fullmatch(cause.message) or (not cause.frame and _WRAPPER_TYPE.search(cause.type)):
@@ -86,11 +84,8 @@ def error_fields(names: Iterable[str]) -> list[str]:
     return usual + sorted(present.difference(usual))
 
 
-def combined(marks: ErrorMarks, request: Request | None, form: str, error_form: str, cause_form: str) -> str:
-    """The key of a record, given the forms of its text, of its error field and of `marks.cause`."""
-    if marks.is_cause_alone:
-        form = cause_form
-    error_form = error_form or cause_form
+def combined(marks: ErrorMarks, request: Request | None, form: str, error_form: str) -> str:
+    """The key of a record, given the forms of its text and of its error."""
     is_visitors_text = request is not None and not marks.has_trace and requests.is_access_line(form)
     if not marks.counts_text and not is_visitors_text:
         return exact(marks.signature)

@@ -69,7 +69,7 @@ def keys_of(batch: Batch, mask: pa.Array, limit: float = math.inf) -> pa.Array:
 
     rows, indices = _distinct_rows(columns)
     distinct = (
-        keys.combined(marks[number], requests.from_parts(*request), form, error_form or "", cause_forms[number])
+        keys.combined(marks[number], requests.from_parts(*request), form, error_form or cause_forms[number])
         for form, number, error_form, *request in rows
     )
     return _taken(pa.array(distinct, pa.string()).dictionary_encode(), indices)

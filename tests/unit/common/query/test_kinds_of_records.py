@@ -406,16 +406,6 @@ def test_a_flood_keeps_a_path_that_only_begins_like_another_row():
     assert rows(counts) == {"GET /<*> 500": 13, "GET /users/<*> 500": 2}
 
 
-@pytest.mark.parametrize("prefix", ["2025-06-02 08:00:00.000 CEST [7] ann@shop ", "< 2025-06-02 08:00:00 UTC >"])
-def test_the_details_of_an_error_of_postgresql_do_not_count(prefix):
-    error = f'{prefix}ERROR:  duplicate key value violates unique constraint "users_pkey"'
-    details = f"\n{prefix}DETAIL:  Key (name)=(ann) already exists.\n{prefix}STATEMENT:  INSERT\n\tINTO users"
-    assert keys.key_of(error + details, {}) == keys.key_of(error, {})
-
-
-@pytest.mark.parametrize(
-    "text",
-    ["import failed: ERROR:  no\nDETAIL:  a row is short", "[7] LOG:  temporary file\n[7] STATEMENT:  SELECT a"],
-)
-def test_other_texts_with_details_keep_their_kind(text):
-    assert keys.key_of(text, {}) == keys.key_of(text, {}, as_earlier=True)
+def test_the_kind_of_an_error_of_postgresql_includes_its_statement_as_stored_filters_expect():
+    text = "08:00:00 [7] ERROR:  division by zero\n08:00:00 [7] STATEMENT:  SELECT a"
+    assert keys.spelled(keys.key_of(text, {})) == "<#> [<#>] error: division by zero <#> [<#>] statement: select a"

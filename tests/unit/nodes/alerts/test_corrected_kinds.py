@@ -102,35 +102,3 @@ async def test_a_known_bug_with_an_escaped_trace_stays_quiet(monkeypatch, option
         world.post(php("stock"))
         await sleep(6)
         assert 1 == len(told(world))
-
-
-def postgresql(error, statement):
-    prefix = "2025-06-02 08:00:00.000 UTC [7] boom@shop"
-    return f"{prefix} ERROR:  {error}\n{prefix} STATEMENT:  {statement}"
-
-
-@pytest.mark.parametrize("is_expired", [True, pytest.param(False, marks=pytest.mark.slow)])
-@pytest.mark.usefixtures("one_host")
-@in_virtual_time
-async def test_a_known_error_of_postgresql_stays_quiet_whatever_its_statement(monkeypatch, is_expired):
-    known = postgresql("division by zero", "SELECT a / b FROM carts")
-    async with AlertWorld() as world:
-        time_ms = now_ms() - HOUR_MS
-        world.post(known, time_ms=time_ms)
-        earlier = StoredKinds({"7436e1d506a6": time_ms}, is_complete=True, reader=1)  # of release 0.7.0
-        with monkeypatch.context() as patch:
-            patch.setattr(NewKinds, "stored", lambda condition: replace(condition.whole_state(), kinds=earlier))
-            world.define("r", "boom", new="1d", per_kind=True)
-            await sleep(4)
-            if is_expired:
-                await world.expire(time_ms + 1)
-        await restart(world)
-
-        for text in (known, postgresql("division by zero", "UPDATE stock SET share = 1 / total WHERE sold")):
-            world.post(text)
-            await sleep(6)
-        assert [] == told(world)
-
-        world.post(postgresql("deadlock detected", "SELECT a / b FROM carts"))
-        await sleep(6)
-        assert 1 == len(told(world))

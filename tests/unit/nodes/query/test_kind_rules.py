@@ -10,12 +10,12 @@ from scripts.launcher.processes import ROOT
 SOURCES = {
     "common/formats": "causes colours prefixes wrappers exceptions/* languages/* languages/builtin/*",
     "common/query": "error_kinds masking quantities skeletons sources functions/sum stages/extract",
-    "common/query/kinds": "durations keys postgresql requests",
+    "common/query/kinds": "durations keys requests",
     "nodes/query/shortcuts/kinds": "layout",
     "nodes/storage/segments/index": "shapes",
 }
 # KIND_RULES, the version of the rules for levels, and the digest of SOURCES
-RECORDED = (1, 5, "d3155eea04bca63f")
+RECORDED = (1, 5, "a2329a1c55cd76fd")
 ADVICE = (
     "The code behind stored kinds has changed. If any line can now get another kind, service, host, level or duration, "
     "or if the layout differs, raise KIND_RULES, so that nodes rebuild them. Then set RECORDED to {}."

@@ -359,15 +359,19 @@ def test_an_everyday_error_may_rise_with_the_traffic_as_far_as_it_has_before(htt
     assert importance(http) == {"busy": False, "outage": True, "record": True}
 
 
-def test_an_error_of_postgresql_is_one_kind_whatever_its_statement(http):
-    def failure(error, statement, second):
-        prefix = f"2025-06-02 08:00:00.000 CEST [{abs(second)}] shop@shop"
-        return lines("db", f"{prefix} ERROR:  {error}\n{prefix} STATEMENT:  {statement}", [second], level="error")
+@pytest.mark.parametrize("prefix", ["2025-06-02 08:00:00.000 CEST [7] shop@shop ", "< 2025-06-02 08:00:00 UTC >"])
+def test_a_known_error_of_postgresql_is_not_important_for_a_new_statement_alone(http, prefix):
+    def failures(service, error, statement, seconds):
+        return lines(service, f"{prefix}ERROR:  {error}\n{prefix}STATEMENT:  {statement}", seconds, level="error")
 
-    store(http, WIKI, failure("division by zero", "SELECT a / b FROM carts", BEFORE))
-    store(http, failure("division by zero", "UPDATE stock\n\tSET share = 1 / total", 100))
-    store(http, failure('column "vat" does not exist', "SELECT vat FROM carts", 200))
-    assert [row["title"] for row in ranked(http)] == ['column "vat" does not exist']
+    known = "division by zero"
+    cases = {"usual": (known, [100]), "flood": (known, range(100, 300)), "other": ("deadlock detected", [100])}
+    for service, (error, seconds) in cases.items():
+        store(http, steady(service), failures(service, known, "SELECT a / b FROM carts", [BEFORE]))
+        store(http, failures(service, error, "UPDATE stock\n\tSET share = 1 / total", seconds))
+
+    assert importance(http) == {"usual": False, "flood": True, "other": True}
+    assert not [row["title"] for row in ranked(http) if "stock" in row["title"]]
 
 
 def test_visits_and_failures_are_no_jobs(http):
