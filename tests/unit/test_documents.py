@@ -28,14 +28,13 @@ from tests.tools import reference
 
 README = ROOT / "README.md"
 COLUMNS = 120
+PACKAGES = ("common", "facade", "nodes", "registry", "scripts")
 DOCUMENTS = sorted(
     {
         README,
         ROOT / "CHANGELOG.md",
         *(ROOT / "docs").rglob("*.md"),
-        *ROOT.glob("*/DESIGN.md"),
-        *ROOT.glob("*/*/DESIGN.md"),
-        *ROOT.glob("nodes/*/*/DESIGN.md"),
+        *(page for folder in (*PACKAGES, "tests") for page in (ROOT / folder).rglob("DESIGN.md")),
     }
 )
 
@@ -43,7 +42,6 @@ HTTP = (ROOT / "docs/reference/http.md").read_text()
 STATUS = (ROOT / "docs/reference/status.md").read_text()
 OF_SERVER = {405, 408, 414, 431, 500}  # statuses of Falcon, of the parser and of defects, which no error of ours has
 
-PACKAGES = ("common", "facade", "nodes", "registry", "scripts")
 SOURCE = "\n".join(path.read_text() for package in PACKAGES for path in (ROOT / package).rglob("*.py"))
 
 
