@@ -19,7 +19,8 @@ _SHARED_NAMES = (
     rf"|\b(?:column|function) {NAME}(?:\([^()]*+\))? does not exist"
 )
 _NAMED = {name: lazy_regex(any_of([_SHARED_NAMES, language.names])) for name, language in LANGUAGES.items()}
-_NAMED_IN_ANY = lazy_regex(any_of([_SHARED_NAMES, *(language.names for language in LANGUAGES.values())]))
+ALL_NAMES = any_of([_SHARED_NAMES, *(language.names for language in LANGUAGES.values())])
+_NAMED_IN_ANY = lazy_regex(ALL_NAMES)
 _KEY = lazy_regex(
     rf"(?:{any_of(language.before_key for language in LANGUAGES.values())})(?!key not)"
     r"['\":]?(?P<key>[A-Za-z_][\w-]*+)(?:['\"]|$)"

@@ -75,6 +75,8 @@ class TraceLanguage(NamedTuple):
         quotes_others: its messages often contain traces of other languages, so it is tried first.
         default_rules: the rules that also apply without `detect_formats`. A new language must have none, because they
             would change where records begin in existing installations.
+        evidence: for RE2; is found in each single line in which `read` finds frames. The default is the `marks`. Set
+            it if many ordinary lines have both a mark and a clue, so that scans skip those.
     """
 
     marks: tuple[str, ...]
@@ -94,6 +96,7 @@ class TraceLanguage(NamedTuple):
     before_key: str = ""
     quotes_others: bool = False
     default_rules: DefaultRules | None = None
+    evidence: str = ""
 
 
 def any_of(patterns: Iterable[str]) -> str:

@@ -11,6 +11,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.formats import causes
+from common.formats.exceptions import evidence
 from common.query import error_kinds
 from common.query.arrow.columns import compact, constant, without_unused
 from common.query.dimensions import ERROR_PARTS
@@ -92,6 +93,8 @@ def read_suspects(
 class SuspectMessages:
     """The selected messages of a batch that have a clue in their text or in a field.
 
+    If they are many, those without evidence (`exceptions.evidence`) are left out, because reading them finds nothing.
+
     Attributes:
         mask: selects them in the batch.
         texts: theirs, or empty ones if none has a clue.
@@ -121,6 +124,8 @@ class SuspectMessages:
                 column = batch.field_where(name, self.mask)
                 if column is not None and column.null_count < len(column):
                     self.fields[name] = without_unused(column)
+        if len(self.texts) > FEW_TEXTS:
+            self._keep_those_with_evidence()
 
     def contents(self, wanted: pa.Array) -> list[tuple[str, dict[str, str]]]:
         """Return the text and the relevant fields of each message that `wanted` selects."""
@@ -131,6 +136,21 @@ class SuspectMessages:
                 if value is not None:
                     fields[name] = value
         return list(zip(texts, rows, strict=True))
+
+    def _keep_those_with_evidence(self) -> None:
+        kept = _has_evidence(self.texts)
+        for name, column in self.fields.items():
+            if not kept.false_count:
+                break
+            # The error in a field is read as the end of the text, so a phrase may span both.
+            counts = _always_counts(name) or name in causes.ERROR_FIELDS
+            kept = pc.or_(kept, column.is_valid() if counts else _has_evidence(column))
+        if kept.false_count:
+            self.mask = spread(kept, self.mask).fill_null(fill_value=False)
+            self.texts = self.texts.filter(kept)
+            self.text_codes = self.text_codes.filter(kept)
+            columns = {name: column.filter(kept) for name, column in self.fields.items()}
+            self.fields = {name: without_unused(rest) for name, rest in columns.items() if rest.null_count < len(rest)}
 
 
 @hook
@@ -160,3 +180,10 @@ def _has_clue(column: pa.Array) -> pa.Array:
     if len(column) <= FEW_TEXTS and column.nbytes <= FEW_BYTES:
         return pa.array([causes.has_clue(text or "") for text in column.to_pylist()], pa.bool_())
     return pc.match_substring_regex(column, f"(?i){causes.CLUE}").fill_null(fill_value=False)
+
+
+def _has_evidence(column: pa.Array) -> pa.Array:
+    if isinstance(column, pa.DictionaryArray):
+        return _has_evidence(column.dictionary).take(column.indices).fill_null(fill_value=False)
+    is_long = pc.greater(pc.binary_length(column), evidence.MAX_CHARACTERS)
+    return pc.or_(is_long, pc.match_substring_regex(column, evidence.EVIDENCE))

@@ -108,6 +108,7 @@ LANGUAGE = TraceLanguage(
     read=_read,
     shorten=_shortened,
     clue=r"\.php",
+    evidence="^#| in | at ",  # the first test in `_read`
     extensions=(".php",),
     library_paths="^/usr/share/php/",
     generated_paths=rf"{_COMPILED_TEMPLATE.pattern}|/var/cache/\w+/Container|/__CG__",

@@ -152,6 +152,18 @@ def test_parts_with_different_groups_are_reduced_together():
     assert len(reduced.call_args_list[0].args[1]) == 2
 
 
+def test_the_access_log_of_a_php_site_gets_stored_kinds(monkeypatch):
+    monkeypatch.setattr(building, "MOST_GROUPS", 3)
+    monkeypatch.setattr("nodes.query.evaluation.errors.FEW_TEXTS", 3)
+    line = '10.0.0.1 - - [02/Jan/2024:03:04:05 +0000] "GET /a.php?{}=column HTTP/1.1" 200 5 "http://a.example/" "curl"'
+    with empty_log() as log:
+        log.system.store([message(line.format(name), ms=1_000 * START_S, path="/a.php") for name in "ghijklmn"])
+        log.seal()
+
+        [groups] = stored_groups(log)
+        assert groups.size == 1
+
+
 def test_an_erased_line_leaves_the_answers_at_once_and_the_stored_kinds_with_its_file():
     with empty_log() as log:
         secret = message("swordfish opens it", ms=1_000 * START_S, service="swordfish", rt="swordfish")

@@ -1,0 +1,51 @@
+"""Rules out texts that have a clue of an error by chance, such as a request for `/index.php` or `/property/7`.
+
+A clue decides which texts count, so a narrower one would change kinds. *Evidence* decides nothing: it is what the
+readers need in order to find anything. Texts without it have no root cause, no names and no missing key.
+"""
+
+import re
+
+from common.formats.exceptions import printed, wording
+from common.formats.languages.catalog import LANGUAGES
+from common.formats.languages.description import any_of
+from common.formats.wrappers import TEXT_NAMES
+
+# A longer line counts as evidence, because a reader may cut out its middle, which can form new words.
+MAX_CHARACTERS = printed.LINE_CHARACTERS + printed.PLACE_CHARACTERS
+
+# An assertion becomes an optional group, and possessive parts may backtrack. Both only add matches.
+_FOR_RE2 = {
+    **dict.fromkeys(["(?=", "(?!", "(?<=", "(?<!"], "(?:|"),
+    **{f"{quantifier}+": quantifier for quantifier in "*+?"},
+    "(?>": "(?:",
+    r"\Z": "$",
+}
+_COUNTS = r"(?P<counts>\{[\d,]+\})\+?"
+_ESCAPE_OR_CLASS = r"\\.|\[\^?\]?(?:\\.|[^\]\\])*\]"
+
+
+def _widened(pattern: str) -> str:
+    """An RE2 expression that is found in all printable ASCII texts in which a pattern of Python is found."""
+
+    def translated(token: re.Match[str]) -> str:
+        if token["counts"]:
+            return token["counts"].replace("{,", "{0,")
+        return _FOR_RE2.get(token[0], token[0])
+
+    return re.sub("|".join([_ESCAPE_OR_CLASS, _COUNTS, *map(re.escape, _FOR_RE2)]), translated, pattern)
+
+
+# For RE2. Unlike a clue, it applies to the text itself, and not to its lower case or its shape.
+EVIDENCE = any_of(
+    [
+        "[^ -~]",  # line breaks, colours, and the letters on which Python and RE2 disagree
+        rf'"(?:{"|".join(TEXT_NAMES)})" *:|\\u|msg=|message=|std(?:out|err) ',  # a wrapper with a message
+        r'\\n|#012|^\[["{]',  # an escaped trace, or an array
+        "Error|Exception",  # a class that is mentioned, or that has its own field
+        *(language.evidence or any_of(map(re.escape, language.marks)) for language in LANGUAGES.values()),
+        *(f"(?i:{language.clue})" for language in LANGUAGES.values() if language.read_without_frames),
+        *(_widened(language.before_key) for language in LANGUAGES.values()),
+        _widened(wording.ALL_NAMES),
+    ]
+)
