@@ -1,4 +1,4 @@
-"""All errors that this system raises on purpose.
+"""The errors that several parts of this system share.
 
 ThreefoldError
 ├── FatalError                  this process cannot start or continue; the text is one sentence for an operator

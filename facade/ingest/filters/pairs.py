@@ -159,11 +159,12 @@ class Names:
 def _name_in_text(name: str) -> re.Pattern[str]:
     """Matches a name at the start of a word, and what follows it up to its value."""
     index = r"\[\d*+\]|\]|\)(?==\()"  # `password[0]`, `user[password]`, and `Key (password)=(x)` of Postgres
+    member = r"(?:\.[\w-]{1,64}+){1,8}+(?==)"  # `password.new=x`; before a colon, it may be a file or a logger
     attributes = r'(?: [\w:-]++="[^"<>]*+")*+'
     headers = r"(?:\r?\nContent-[^\r\n]*+){0,4}"
     syntaxes = (
         rf"{name}(?P<dump>{_DUMP_SIGN})",
-        rf"""{name}(?:{index})?(?P<quote>["'`]\]?)?(?P<sign>{_SIGN})""",  # password=x, env['password'] = x
+        rf"""{name}(?:{index}|{member})?(?P<quote>["'`]\]?)?(?P<sign>{_SIGN})""",  # password=x, env['password'] = x
         rf"--{name}[ \t]++(?!-)",  # --password x
         rf"{name} ++(?=(?-i:[EN])?{_QUOTE}[^\s,)\]}}])",  # PASSWORD 'x'
         rf"(?<=[<:]){name}(?P<element>{attributes}>)",  # <password>x

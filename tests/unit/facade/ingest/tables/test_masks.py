@@ -33,6 +33,10 @@ def masked(text, expected, fields=None, **masks):
 
 VALUES = [
     ("a Password=x,y n=1 passwords=2", "a Password=# n=1 passwords=2"),
+    (
+        "saw password.new=x db.password.old.v1=y at password.py:7",
+        "saw password.new=# db.password.old.v1=# at password.py:7",
+    ),
     ("GET /?user[password]=a%20b&n=1 (x-api-token=c)", "GET /?user[password]=#&n=1 (x-api-token=#)"),
     ("next=%2Fin%3Fpassword%3Dab%26n%3D1 4111+1111+1111+1111", "next=%2Fin%3Fpassword%3D#%26n%3D1 #"),
     ("Authorization: Bearer a b\nHost: c", "Authorization: #\nHost: c"),
