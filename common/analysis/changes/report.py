@@ -131,9 +131,10 @@ def _title(finding: Deviation, example: Message | None, *, is_ranked: bool) -> s
         return keys.with_code(cause.line, series.key)
     key = series.key
     text = unwrapped(example.msg)[0]
-    if is_ranked:
-        key = postgresql.error_in_key(key) or key
-        text = postgresql.without_details(text)
+    if is_ranked and (error_alone := postgresql.without_details(text)) != text:
+        text = error_alone
+        # A template may stand for other errors than its example.
+        key = (postgresql.error_in_key(key) or key) if series.members else keys.key_of(text, {})
     text = without_colours(text[:EXAMPLE_CHARACTERS])
     if (error := masking.error_of(fields)[:TITLE_CHARACTERS]) not in text:
         text += f": {error}"

@@ -1,6 +1,7 @@
 """The headline of a kind: what its lines say, without what their logger puts first. It identifies nothing. Pure."""
 
 from common.formats.colours import without_colours
+from common.query.kinds.postgresql import without_repeated_prefixes
 from common.regex import lazy_regex
 
 READ_CHARACTERS = 1_000
@@ -38,7 +39,7 @@ def headline_of(pattern: str, example: str = "") -> str:
 
     If the pattern masks most words of its example, as in `Got error <*>`, the example is shown instead.
     """
-    headline = _statement(pattern)
+    headline = _statement(without_repeated_prefixes(pattern, example))
     line = _statement(without_colours(example[:READ_CHARACTERS]).strip().partition("\n")[0])
     rest = headline.removeprefix("<*> ")
     if line.partition(" ")[0] == rest.partition(" ")[0]:  # The example shows that this value belongs to the preamble.

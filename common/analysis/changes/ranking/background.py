@@ -2,16 +2,14 @@
 
 from collections import Counter
 from collections.abc import Mapping
-from dataclasses import replace
 from statistics import median_low
 
 from common.analysis.changes.kinds import ServiceSeries
 from common.analysis.changes.periods import Timeline
 from common.analysis.changes.ranking.parts import is_due_to
 from common.analysis.changes.ranking.strangers import MIN_REQUESTS, is_refusal
-from common.analysis.changes.rises import rise_of
-from common.analysis.changes.series import Deviation, LineSeries, Severity, sum_steps
-from common.query.kinds import keys, paths, postgresql
+from common.analysis.changes.series import Deviation, LineSeries, Severity
+from common.query.kinds import keys, paths
 from common.query.kinds.requests import Request
 from common.regex import lazy_regex
 
@@ -29,23 +27,7 @@ def is_background(finding: Deviation, service: ServiceSeries, timeline: Timeline
     """True if a service fails as it usually does, and only its visitors have changed."""
     if finding.is_fall or finding.slowdown:
         return False
-    return (
-        _is_usual_answer(finding, service, timeline)
-        or _follows_traffic(finding, service, timeline)
-        or _has_only_new_details(finding, service, timeline)
-    )
-
-
-def _has_only_new_details(finding: Deviation, service: ServiceSeries, timeline: Timeline) -> bool:
-    """True for a known error of PostgreSQL at its usual rate, whose kind is new only by its DETAIL or STATEMENT."""
-    series = finding.series
-    error, *other_errors = {postgresql.error_in_key(kind.key or "") for kind in series.members or [series]}
-    if finding.type != "new" or not error or other_errors:
-        return False
-    kinds = (member for kind in service.kinds for member in kind.members or [kind])
-    steps = sum_steps(kind.steps for kind in kinds if postgresql.error_in_key(kind.key or "") == error)
-    with_any_details = replace(series, steps=steps)
-    return with_any_details.total(*timeline.history) > 0 and rise_of(with_any_details, timeline) is None
+    return _is_usual_answer(finding, service, timeline) or _follows_traffic(finding, service, timeline)
 
 
 def _follows_traffic(finding: Deviation, service: ServiceSeries, timeline: Timeline) -> bool:

@@ -30,7 +30,7 @@ INCIDENT_MS = 2 * MINUTE_MS  # Findings that begin so close together count as on
 SKEW_MS = 2 * SECOND_MS
 STRAY_LINES = 2
 
-_BREAKDOWN = lazy_regex(
+BREAKDOWN = lazy_regex(
     r"(?i)fatal|panic|out ?of ?memory|\boom|killed|segfault|core dump|corrupt|no space left|disk (?:is )?full"
     r"|read-only file|too many open files|failed with result|main process exited|\.service failed"
     r"|\bcritical\b|(?:can ?not|can't|could not|unable to|failed to) (?:start|boot)\b|startup failed"
@@ -50,7 +50,7 @@ def gravity(finding: Deviation, max_size_points: float = math.inf) -> float:
         return points + min(math.log10(slowdown.worst / (max(slowdown.usual, 0) or slowdown.limit)) / 3, 1)
     if finding.usual >= 1:
         points += FAMILIAR_POINTS
-    if _BREAKDOWN.search(series.key or ""):
+    if BREAKDOWN.search(series.key or ""):
         points += BREAKDOWN_POINTS
     return points
 
@@ -118,4 +118,4 @@ def _is_request(finding: Deviation) -> bool:
 
 def _is_stray(finding: Deviation) -> bool:
     """True for a line or two, which may lie within an incident by chance."""
-    return max(finding.lines, finding.usual) <= STRAY_LINES and not _BREAKDOWN.search(finding.series.key or "")
+    return max(finding.lines, finding.usual) <= STRAY_LINES and not BREAKDOWN.search(finding.series.key or "")

@@ -1,13 +1,14 @@
 """Makes the ranked rows from the findings of the detectors. It adds no finding."""
 
-from collections import Counter
-from collections.abc import Callable, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 from typing import NamedTuple
 
 from common.analysis.changes import rows
 from common.analysis.changes.kinds import ServiceSeries
 from common.analysis.changes.periods import Timeline
-from common.analysis.changes.ranking import importance, strangers
+from common.analysis.changes.ranking import importance, statements, strangers
 from common.analysis.changes.ranking.background import is_background
 from common.analysis.changes.ranking.gravity import gravity, origin_of
 from common.analysis.changes.ranking.parts import is_due_to
@@ -68,13 +69,18 @@ def rank(
 
     kept = []
     examined = set(_fair_share(visible, MAX_EXAMINED))
+    error_lines = _postgresql_lines(rises, contexts, paced)
     for finding in paced(visible):
         # A service has no context if the table of kinds was truncated.
         if finding.is_important and (context := contexts.get(finding.series.service)):
             if finding.is_missed_run and not importance.is_job(finding, context[0]):
                 continue
             is_usual = is_background(finding, *context) if finding in examined else strangers.is_refusal(finding.series)
-            finding.is_minor = is_usual or importance.is_minor(finding, texts.get(finding, ""), *context)
+            judged = finding
+            if (lines := error_lines.get(finding)) is not None:
+                is_usual = is_usual or lines == 0
+                judged = replace(finding, lines=max(lines, finding.lines))
+            finding.is_minor = is_usual or importance.is_minor(judged, texts.get(finding, ""), *context)
         kept.append(finding)
     kept.sort(key=_order)
 
@@ -104,6 +110,19 @@ def _order(finding: Deviation) -> tuple[float, ...]:
     # A whole service comes before its hosts and kinds, if they have lost as many lines.
     series = finding.series
     return (not finding.is_important, -gravity(finding), series.key is not None, series.host is not None)
+
+
+def _postgresql_lines(
+    findings: Sequence[Deviation], contexts: Mapping[str | None, tuple[ServiceSeries, Timeline]], paced: Paced
+) -> dict[Deviation, int]:
+    """Apply `statements.unusual_lines` to the findings of each service."""
+    by_service = defaultdict[str | None, list[Deviation]](list)
+    for finding in findings:
+        by_service[finding.series.service].append(finding)
+    lines: dict[Deviation, int] = {}
+    for service, context in contexts.items():
+        lines |= statements.unusual_lines(by_service[service], *context, paced)
+    return lines
 
 
 def _threefold_services(

@@ -20,6 +20,7 @@ APACHE = "[Sat Jan 02 04:41:00.000001 2027] [proxy_fcgi:error] [pid 7:tid 8] [cl
         ("12:00:00.000|ERROR|Shop|Not all invoices were saved", "Not all invoices were saved"),
         ("ERROR reading the file", "ERROR reading the file"),
         ("[payments] card declined", "[payments] card declined"),
+        ("08:00:00 [7] ERROR:  no lock\n08:00:00 [7] STATEMENT:  COMMIT", "no lock … STATEMENT: COMMIT"),
         ("[error] 17", "[error] <*>"),
     ],
 )

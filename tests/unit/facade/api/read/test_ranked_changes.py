@@ -4,6 +4,7 @@ import msgspec
 import pytest
 
 from common.alerts import digests
+from common.analysis.changes.ranking import order
 from common.analysis.changes.report import ChangeReport
 from tests.support.changes import DAY, HOUR, lines, requests, scattered
 from tests.unit.facade.api.read.test_changes import BEFORE, END, EVERY_DAY, NAMES, WIKI, answer, daily, store
@@ -372,6 +373,51 @@ def test_a_known_error_of_postgresql_is_not_important_for_a_new_statement_alone(
 
     assert importance(http) == {"usual": False, "flood": True, "other": True}
     assert not [row["title"] for row in ranked(http) if "stock" in row["title"]]
+
+
+def failed_statement(service, error, statement, seconds):
+    prefix = "2025-06-02 08:00:00.000 CEST [7] shop@shop"
+    return lines(service, f"{prefix} ERROR:  {error}\n{prefix} STATEMENT:  {statement}", seconds, level="error")
+
+
+STATEMENTS = ["COMMIT", "DELETE FROM carts WHERE paid", "SELECT name, price FROM stock ORDER BY name FOR UPDATE"]
+
+
+@pytest.mark.parametrize("earlier", [[], [BEFORE]])
+def test_a_flood_of_a_routine_error_is_important_although_each_statement_has_few_lines(http, earlier):
+    error = "could not serialize access due to concurrent update"
+    store(http, steady("db"), failed_statement("db", error, "TRUNCATE visits", earlier))
+    store(http, *(failed_statement("db", error, statement, range(100, 115)) for statement in STATEMENTS))
+    assert ranked(http)[0]["important"]
+
+
+def test_an_earlier_error_of_postgresql_excuses_no_breakdown_and_no_other_syntax_error(http):
+    cases = {"disk": 'could not extend file "{}": No space left on device', "bug": 'syntax error at or near "{}"'}
+    for service, error in cases.items():
+        store(http, steady(service), failed_statement(service, error.format("a b"), STATEMENTS[0], [BEFORE]))
+        store(http, failed_statement(service, error.format(","), STATEMENTS[1], [100]))
+    assert importance(http) == {"disk": True, "bug": True}
+
+
+def test_a_usual_error_of_postgresql_may_have_more_new_statements_than_are_examined(http, monkeypatch):
+    monkeypatch.setattr(order, "MAX_EXAMINED", 1)
+    store(http, steady("db"), failed_statement("db", "division by zero", "CALL bill()", range(BEFORE, END, 60)))
+    store(http, *(failed_statement("db", "division by zero", statement, [100]) for statement in STATEMENTS))
+    assert {row["important"] for row in ranked(http)} == {False}
+
+
+def test_the_title_of_an_error_of_postgresql_keeps_its_last_value(http):
+    store(http, steady("db"), failed_statement("db", "cache lookup failed for type 17", "COMMIT", [100, 200]))
+    assert [row["title"] for row in ranked(http)] == ["cache lookup failed for type <*>"]
+
+
+def test_the_details_in_an_error_of_another_program_count(http):
+    error = "08:00:00 ERROR: payment of order 17 detail:"
+    store(http, steady("shop"), lines("shop", f"{error} card declined", [BEFORE], level="error"))
+    store(http, lines("shop", f"{error} the bank has revoked our key", [100, 200], level="error"))
+    (row,) = ranked(http)
+    assert row["important"]
+    assert "revoked" in row["title"]
 
 
 def test_visits_and_failures_are_no_jobs(http):

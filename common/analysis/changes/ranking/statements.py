@@ -1,0 +1,51 @@
+"""Counts an error of PostgreSQL across its kinds, of which it has one for each DETAIL and STATEMENT."""
+
+import functools
+from collections import defaultdict
+from collections.abc import Iterable
+from dataclasses import replace
+
+from common.analysis.changes.kinds import ServiceSeries
+from common.analysis.changes.periods import Timeline
+from common.analysis.changes.ranking.gravity import BREAKDOWN
+from common.analysis.changes.rises import rise_of
+from common.analysis.changes.series import Deviation, LineSeries, sum_steps
+from common.query.kinds.postgresql import error_in_key
+from common.query.reducers.templates import Paced
+
+
+def unusual_lines(
+    findings: Iterable[Deviation], service: ServiceSeries, timeline: Timeline, paced: Paced
+) -> dict[Deviation, int]:
+    """For each new kind of a PostgreSQL error in one service, the lines of that error with any details.
+
+    The number is 0 for a known error at its usual rate. Other findings are left out.
+    """
+    errors = {finding: error for finding in paced(findings) if (error := _error_of(finding))}
+    if not errors:
+        return {}
+    kinds = defaultdict[str, list[LineSeries]](list)
+    for kind in paced(member for template in service.kinds for member in template.members or [template]):
+        kinds[error_in_key(kind.key or "")].append(kind)
+
+    @functools.cache
+    def lines_of(error: str) -> int:
+        series = replace(kinds[error][0], steps=sum_steps(kind.steps for kind in kinds[error]))
+        if not series.total(*timeline.history):
+            return series.total(timeline.range)
+        rise = rise_of(series, timeline)
+        return rise.lines if rise else 0
+
+    return {finding: lines_of(error) for finding, error in paced(errors.items())}
+
+
+def _error_of(finding: Deviation) -> str:
+    """The error that all kinds of a new finding share; "" if the finding is to be judged by itself."""
+    if finding.type != "new":
+        return ""
+    series = finding.series
+    error, *other_errors = {error_in_key(kind.key or "") for kind in series.members or [series]}
+    # Only the statement tells two syntax errors apart, and an earlier breakdown does not make the next one usual.
+    if other_errors or "syntax error" in error or BREAKDOWN.search(error):
+        return ""
+    return error
