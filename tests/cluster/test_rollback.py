@@ -190,6 +190,11 @@ def test_marks_outlive_a_rollback_and_a_restore_and_each_regression_is_reported_
     def reported():
         return [sent["values"]["record_kind"] for sent in host.notifications("back") if sent["occasion"] == "firing"]
 
+    def is_delivered():
+        """A stop waits only briefly for the receiver's response. Without it, the next start repeats the delivery."""
+        notifications = host.call("GET", "/v1/alerts/back")["history"]
+        return {"delivered"} == {delivery["state"] for sent in notifications for delivery in sent["deliveries"]}
+
     host.start(ROOT, "new")
     fail("no mta", *kinds)
     rule = {"query": "service=shop", "new": "1h", "per_kind": True, "regressions": True, "notify": "ops"}
@@ -198,12 +203,12 @@ def test_marks_outlive_a_rollback_and_a_restore_and_each_regression_is_reported_
         host.call("POST", "/v1/marks?topic=default", {"kind": kind, "service": "shop", "state": state})
     marks = host.call("GET", "/v1/marks")
     fail(kinds[0])
-    wait_until(reported)
+    wait_until(lambda: reported() and is_delivered())
 
     assert 0 == host.running.stop()
     host.start(checkout_of(PREVIOUS, tmp_path), "rolled-back")
     fail(kinds[1], "unheard of")
-    wait_until(lambda: "unheard of" in reported())
+    wait_until(lambda: "unheard of" in reported() and is_delivered())
     host.run("cluster", "compact", "--data", host.data)
     assert 0 == host.running.stop()
     host.start(ROOT, "upgraded")

@@ -14,6 +14,7 @@ from nodes.query.reducers.table.reducer import ReducedBatch
 from nodes.query.resources import packing
 from nodes.query.resources.memory import DEFAULT_MEMORY, QueryMemory
 from nodes.query.scan.loop import Scan
+from nodes.query.shortcuts import remembered_parts
 from nodes.storage.segments import results
 from nodes.storage.segments.cache import CacheBudget
 from nodes.storage.segments.results import ENTRY_BYTES, PROTECTED_S, RESULT_SHARE, ResultCache, ResultKey
@@ -70,7 +71,8 @@ async def test_a_range_that_has_moved_on_costs_only_its_edge_and_the_new_file(as
 
 async def test_bulky_results_are_remembered_once_their_question_is_asked_again(searched, monkeypatch):
     for name, value in {"BULKY_BYTES": 0, "BULKY_SHARE": 0, "FIRST_BULKY_BYTES": 1}.items():
-        monkeypatch.setattr(f"nodes.query.shortcuts.remembered_parts.{name}", value)
+        monkeypatch.setattr(remembered_parts, name, value)
+    remembered_parts._scan_counter.cache_clear()  # An earlier test may have asked the same question.
     node = await node_with(FILES)
     for searched_parts in (3, 2, 0):
         searched.clear()
