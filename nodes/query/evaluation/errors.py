@@ -124,7 +124,8 @@ class SuspectMessages:
                 column = batch.field_where(name, self.mask)
                 if column is not None and column.null_count < len(column):
                     self.fields[name] = without_unused(column)
-        if len(self.texts) > FEW_TEXTS:
+        # Only single lines can lack evidence, and its expression takes 3 ms to compile.
+        if len(self.texts) > FEW_TEXTS and pc.match_substring(self.texts, "\n").false_count > FEW_TEXTS:
             self._keep_those_with_evidence()
 
     def contents(self, wanted: pa.Array) -> list[tuple[str, dict[str, str]]]:
