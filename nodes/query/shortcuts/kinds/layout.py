@@ -14,12 +14,13 @@ from common.query.functions.base import State
 from common.query.kinds.durations import TEXT_DURATIONS, TextDuration
 from common.query.protocol.search import encoded_search, stages_of
 from common.query.stages.extract import Extract
+from nodes.query.shortcuts.kinds import numbers
 from nodes.storage.index import PartIndex
 
 GROUPS, CODES, CELLS = "groups", "codes", "cells"
 DURATIONS = "durations "  # The name of a field follows.
 MOST_GROUPS = 4_096
-GROWTH = 5  # A decoded section is larger than its stored form by about this factor.
+GROWTH = 8  # A decoded section is larger than its stored form by about this factor.
 
 EXTRACTIONS = {stages_of(encoded_search(parser.parse(place.stage)))[0]: place for place in TEXT_DURATIONS}
 
@@ -55,7 +56,6 @@ class KindGroups(Struct, frozen=True):
 
 
 _GROUPS = msgspec.msgpack.Decoder(KindGroups).decode
-_COLUMNS = msgspec.msgpack.Decoder(dict[str, str]).decode
 
 
 def place_of(stage: object) -> TextDuration | None:
@@ -68,17 +68,17 @@ def cells_of(codes: pa.Array, times: pa.Array, starts: pa.Array) -> tuple[pa.Rec
 
     Returns: the cells in the order of their first rows, and the number of each row's cell.
     """
-    numbers = pc.add(pc.multiply(starts, MOST_GROUPS), codes).dictionary_encode().indices
-    lines = numbers.value_counts().field("counts")
-    first_rows = pc.search_sorted(pc.cumulative_max(numbers), pa.arange(0, len(lines)).cast(pa.int32()))
-    last_rows = pc.inverse_permutation(numbers, max_index=len(lines) - 1)
+    cell_of_row = pc.add(pc.multiply(starts, MOST_GROUPS), codes).dictionary_encode().indices
+    lines = cell_of_row.value_counts().field("counts")
+    first_rows = pc.search_sorted(pc.cumulative_max(cell_of_row), pa.arange(0, len(lines)).cast(pa.int32()))
+    last_rows = pc.inverse_permutation(cell_of_row, max_index=len(lines) - 1)
     columns = {
         "group": codes.take(first_rows),
         "lines": lines,
         "first_ms": times.take(first_rows),
         "last_ms": times.take(last_rows),
     }
-    return pa.record_batch(columns), numbers
+    return pa.record_batch(columns), cell_of_row
 
 
 def sections_of(
@@ -95,8 +95,8 @@ def sections_of(
     return {
         GROUPS: msgspec.msgpack.encode(groups),
         CODES: codes.cast(code_type).buffers()[1].to_pybytes()[: len(codes) * code_type.byte_width],
-        CELLS: _encoded(short_cells),
-        **{DURATIONS + field: _encoded(state) for field, state in durations.items()},
+        CELLS: numbers.encoded(short_cells),
+        **{DURATIONS + field: numbers.encoded(state) for field, state in durations.items()},
     }
 
 
@@ -116,7 +116,7 @@ def read_cells(part: PartIndex) -> pa.RecordBatch:
     """The cells as `cells_of` has made them."""
 
     def decode(data: bytes) -> pa.RecordBatch:
-        columns = {name: texts.cast(pa.int64()) for name, texts in _decoded(data).items()}
+        columns = numbers.decoded(data)
         first_ms = pc.cumulative_sum(columns.pop("gap_ms"))
         last_ms = pc.add(first_ms, columns.pop("span_ms"))
         return pa.record_batch(columns | {"first_ms": first_ms, "last_ms": last_ms})
@@ -129,8 +129,8 @@ def read_durations(part: PartIndex, field: str) -> State:
 
     def decode(data: bytes) -> State:
         return {
-            name: texts.cast(pa.decimal128(38, 0) if name == "fraction" else pa.float64())
-            for name, texts in _decoded(data).items()
+            name: column.cast(pa.decimal128(38, 0) if name == "fraction" else pa.float64())
+            for name, column in numbers.decoded(data).items()
         }
 
     return part.kind_section(DURATIONS + field, decode, GROWTH)
@@ -138,16 +138,3 @@ def read_durations(part: PartIndex, field: str) -> State:
 
 def _code_type(groups: KindGroups) -> pa.DataType:
     return pa.uint8() if groups.size <= 2**8 else pa.uint16()
-
-
-def _encoded(columns: Mapping[str, pa.Array]) -> bytes:
-    """Spell columns of numbers as decimals. That is exact for each type, and compresses better than their bytes."""
-    joined = {}
-    for name, numbers in columns.items():
-        texts = numbers.cast(pa.string()).fill_null("0")
-        joined[name] = pc.binary_join(pa.ListArray.from_arrays([0, len(texts)], texts), " ")[0].as_py()
-    return msgspec.msgpack.encode(joined)
-
-
-def _decoded(data: bytes) -> dict[str, pa.Array]:
-    return {name: pc.split_pattern(pa.array([text], pa.string()), " ").values for name, text in _COLUMNS(data).items()}

@@ -11,7 +11,7 @@ SOURCES = {
     "common/formats": "causes colours prefixes wrappers exceptions/* languages/* languages/builtin/*",
     "common/query": "error_kinds masking quantities skeletons sources functions/sum stages/extract",
     "common/query/kinds": "durations keys requests",
-    "nodes/query/shortcuts/kinds": "layout",
+    "nodes/query/shortcuts/kinds": "layout numbers",
     "nodes/storage/segments/index": "shapes",
 }
 # KIND_RULES, the version of the rules for levels, and the digest of SOURCES
