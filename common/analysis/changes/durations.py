@@ -34,6 +34,7 @@ NOTICEABLE_S = 0.1
 HUNG_FACTOR = 10  # If a line exceeds the limit this far, two lines above it are a finding.
 MAX_STEP_ROWS = 2 * MAX_GROUPS  # the steps of all kinds in one period
 CANDIDATES_AT_ONCE = TERMS // 8  # Each takes up to six terms of a query.
+MAX_NAMED_SERVICES = TERMS // 16  # in the three aggregates of each of the two sources in texts
 
 _DIMENSIONS = f"@service, {RECORD_KIND}"
 
@@ -159,22 +160,9 @@ def _stats_of_all_sources(
     reader: LogReader, period: SteppedPeriod, measures: Mapping[DurationSource, list[LineSeries]]
 ) -> RequestGenerator[dict[DurationSource, _StatsByKind] | None]:
     """Read the steps of all sources in one table, and reduce them to parts here. Return None if there are too many."""
-    aggregates = []
-    for number, measure in enumerate(measures):
-        value = measure.value
-        # An aggregate skips absent values by itself, and a query has a limit on its length.
-        condition = f" if ({measure.presence})" if measure.in_text else ""
-        aggregates += [
-            f"count({value}){condition} as n{number}",
-            f"min(@time) if ({measure.presence}) as t{number}",
-            f"mean({value}){condition} as a{number}",
-            f"max({value}){condition} as w{number}",
-        ]
-    times_as_numbers = "".join(f" | math t{number} as t{number}" for number in range(len(measures)))
-    table = (
-        f"| stats count() as lines, {', '.join(aggregates)} by {_DIMENSIONS}, @time"
-        f"{times_as_numbers} | sort lines desc | limit {MAX_STEP_ROWS}"
-    )
+    table = _table_of_all_sources(measures, MAX_NAMED_SERVICES)
+    if len(table) > QUERY_CHARACTERS:
+        table = _table_of_all_sources(measures, 0)
     rows = yield from reader.rows(period, _presence_query(measures), table)
 
     measures_of = defaultdict[str | None, list[tuple[int, DurationSource]]](list)
@@ -201,6 +189,29 @@ def _stats_of_all_sources(
         of_part = _DurationStats(median, max(trimmed, default=None), max(step.worst for step in steps))
         stats[measure].setdefault((service, keys.listed(key)), []).append(of_part)
     return stats
+
+
+def _table_of_all_sources(measures: Mapping[DurationSource, list[LineSeries]], max_named_services: int) -> str:
+    """The pipeline that has the columns of a `_StepDurations` for each source."""
+    aggregates = []
+    for number, (measure, totals) in enumerate(measures.items()):
+        value = measure.value
+        condition = ""  # An aggregate skips absent values by itself, and a query has a limit on its length.
+        if measure.in_text:
+            # Other services often have a duration both in a field and in the text, which is slow to read.
+            services = f"({' OR '.join(map(query_of, totals))}) " if len(totals) <= max_named_services else ""
+            condition = f" if ({services}{measure.presence})"
+        aggregates += [
+            f"count({value}){condition} as n{number}",
+            f"min(@time) if ({measure.presence}) as t{number}",
+            f"mean({value}){condition} as a{number}",
+            f"max({value}){condition} as w{number}",
+        ]
+    times_as_numbers = "".join(f" | math t{number} as t{number}" for number in range(len(measures)))
+    return (
+        f"| stats count() as lines, {', '.join(aggregates)} by {_DIMENSIONS}, @time"
+        f"{times_as_numbers} | sort lines desc | limit {MAX_STEP_ROWS}"
+    )
 
 
 def _confirm_candidates(

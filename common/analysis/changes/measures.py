@@ -5,6 +5,7 @@ import itertools
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
+from functools import lru_cache
 from typing import NamedTuple
 
 from common.analysis.changes.periods import SteppedPeriod
@@ -113,15 +114,22 @@ def _duration_sources(message: Message) -> Iterator[DurationSource]:
     fields = fields_of(message.fields)
     names = [name for name in fields if is_duration_name(name)]
     for name in names:
-        field = name if re.fullmatch(r"[\w.]+", name) else quoted(name)
         if quantities.number(as_text(fields[name])) is not None:
-            unit_s = next((unit_s for ending, unit_s in _UNITS_S.items() if re.search(ending, words_of(name))), None)
-            yield DurationSource(field, unit_s, has_unit=False)
+            yield _source_in_field(name, has_unit=False)
         elif quantities.seconds(as_text(fields[name])) is not None:
-            yield DurationSource(field)
+            yield _source_in_field(name, has_unit=True)
     if names:
         return
     if AFTER_AGENT.needs in fields and compiled(AFTER_AGENT.pattern).search(message.msg):
         yield DurationSource(AFTER_AGENT.field, has_unit=False, in_text=AFTER_AGENT)
     elif compiled(IN_TEXT.pattern).search(message.msg):
         yield DurationSource(IN_TEXT.field, in_text=IN_TEXT)
+
+
+@lru_cache(maxsize=64)
+def _source_in_field(name: str, *, has_unit: bool) -> DurationSource:
+    field = name if re.fullmatch(r"[\w.]+", name) else quoted(name)
+    if has_unit:
+        return DurationSource(field)
+    unit_s = next((unit_s for ending, unit_s in _UNITS_S.items() if re.search(ending, words_of(name))), None)
+    return DurationSource(field, unit_s, has_unit=False)

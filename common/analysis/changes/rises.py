@@ -76,15 +76,19 @@ def rise_of(series: LineSeries, timeline: Timeline) -> Deviation | None:
     counts = series.counts(period)
     parts = split_history(series.counts_before(timeline), len(counts))
     best = (0.0, 0.0)  # the log-likelihood ratio of the most significant peak, and its lines per step
+    # Most parts may have no line by chance, and a short history may just have missed a further one.
+    scattered_lines = sum(min(lines, SCATTERED_LINES) for lines in series.within(timeline.before).lines) + 1
+    earlier_steps = sum(map(len, parts))
+    all_lines = sum(counts)
+    most_lines = max(counts)
     for width in {min(2**power, len(counts)) for power in range(len(counts).bit_length() + 1)}:
+        usual = max(MIN_PEAK, width * scattered_lines / earlier_steps)
+        if not _stands_out(min(all_lines, width * most_lines), usual, series.severity):  # No window has more.
+            continue
         peak = int(max(window_sums(counts, width)))
-        usual = MIN_PEAK
         for usual_peak in _usual_peaks(series, timeline, parts, width):
             usual = max(usual, usual_peak)
-            if (
-                peak < MIN_FACTOR[series.severity] * usual
-                or log_likelihood_ratio(peak, 2 * usual) < MIN_LOG_RATIO[series.severity]
-            ):
+            if not _stands_out(peak, usual, series.severity):
                 break
         else:
             best = max(best, (log_likelihood_ratio(peak, 2 * usual), peak / width))
@@ -127,6 +131,10 @@ def as_new_finding(series: LineSeries, period: SteppedPeriod) -> Deviation:
     return Deviation("new", series, first_ms, active.lasts_ms[-1] + 1, lines, 0, began_ms=first_ms, example_ms=first_ms)
 
 
+def _stands_out(peak: int, usual: float, severity: Severity) -> bool:
+    return peak >= MIN_FACTOR[severity] * usual and log_likelihood_ratio(peak, 2 * usual) >= MIN_LOG_RATIO[severity]
+
+
 def _usual_peaks(series: LineSeries, timeline: Timeline, parts: Sequence[Sequence[int]], width: int) -> Iterator[float]:
     """Yield baselines for the peak count in `width` steps, one for each source of history, the cheapest first.
 
@@ -136,12 +144,6 @@ def _usual_peaks(series: LineSeries, timeline: Timeline, parts: Sequence[Sequenc
     is_harmless = series.severity is Severity.HARMLESS
     peaks = [max(window_sums(part, width)) for part in parts]
     yield max(peaks) if is_harmless else median_low(peaks)
-    # Most parts may have no line by chance, and a short history may just have missed a further one.
-    yield (
-        width
-        * (sum(min(lines, SCATTERED_LINES) for lines in series.within(timeline.before).lines) + 1)
-        / sum(map(len, parts))
-    )
 
     width_ms = width * timeline.range.step_ms
     if timeline.older and is_harmless:

@@ -44,11 +44,11 @@ AFTER_AGENT = TextDuration("threefold_after_agent", '" (?P<duration>[0-9]+[.][0-
 TEXT_DURATIONS = (IN_TEXT, AFTER_AGENT)
 
 
+@lru_cache(1_024)
 def is_duration_name(field: str) -> bool:
     return bool(_DURATION_NAME.search(words_of(field)))
 
 
-@lru_cache(1_024)
 def words_of(name: str) -> str:
     """Split a field name into lowercase words: "responseTime_ms" gives "response time ms"."""
     return re.sub(r"[\W_]+|(?<=[a-z])(?=[A-Z])", " ", name).lower()

@@ -1,8 +1,8 @@
 """Answers for a part from the cells of its stored kinds (`kinds`), so that the work does not grow with its rows.
 
 It serves lists of kinds, and a `stats` of counts, first and last times, and durations. The search must be decided by
-the groups. If the range or a step cuts an interval, cells are made from the rows' codes and times. Those have no
-durations, so for durations the plain engine reads the rows of the intervals at the edges.
+the groups, except for thresholds on durations. If the range or a step cuts an interval, cells are made from the rows'
+codes and times.
 """
 
 import bisect
@@ -15,14 +15,14 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common import ids
+from common.protocol.search import Search
 from common.query import tree
 from common.query.caveats import Caveats
-from common.query.cost import term_cost
 from common.query.dimensions import LEVEL, RECORD_KEY, RECORD_KIND
 from common.query.expressions import Aggregate, Value
 from common.query.kinds import keys
 from common.query.levels import LEVELS
-from common.query.protocol.search import condition_of, staged_of, stages_of
+from common.query.protocol.search import condition_of, stages_of
 from common.query.schema import TIME
 from common.query.stages.stats import Stats
 from common.query.stages.where import Where
@@ -35,17 +35,17 @@ from nodes.query.reducers.patterns import BatchForms, PatternReducer
 from nodes.query.reducers.table.reducer import ReducedBatch, TableReducer
 from nodes.query.resources.limits import ScanLimits
 from nodes.query.scan.loop import Scan, ScannedBatch
-from nodes.query.shortcuts.kinds import layout, partials
-from nodes.query.shortcuts.kinds.layout import GroupValue, KindGroups
-from nodes.query.shortcuts.kinds.partials import TIME_STATES, AggregateInput, GroupAnswer, PartCells, lines_in
+from nodes.query.shortcuts.kinds import layout, partials, single_rows
+from nodes.query.shortcuts.kinds.layout import CellInterval, GroupValue, KindGroups
+from nodes.query.shortcuts.kinds.partials import TIME_STATES, AggregateInput, GroupAnswer, PartCells, lines_in, of_each
 from nodes.query.shortcuts.kinds.selection import GroupReader, GroupTests, NotStoredError
 from nodes.storage.batch import Batch
 from nodes.storage.index import PartIndex
 
 FEW_ROWS = 400  # So few rows become one cell each, because grouping them would not pay.
-QUICK_ROWS = 20_000  # Reading so many rows at once is quicker than reading them in several windows.
+# The durations of more rows of a part are left to the plain engine, which has threads, and whose results are cached.
+MOST_ROWS = 30_000
 
-_ONE = pa.scalar(1, pa.int64())
 _TIME = Value(TIME)
 _TREND_STEP = "trend step"
 _RANKS: dict[object, int] = {level: rank for rank, level in enumerate(LEVELS)}
@@ -53,20 +53,7 @@ _RANKS: dict[object, int] = {level: rank for rank, level in enumerate(LEVELS)}
 
 @shortcut_for(Scan.is_quick)
 def _is_quick(scan: Scan, part: PartIndex) -> bool | None:
-    """True if cells answer, or if the range has only a few rows of the part, as for the durations of an hour."""
-    if scan.reducer.limits.is_narrowed:
-        return None
-    if _answer_for(scan, part):
-        return True
-    request = scan.reducer.request
-    if not (_extracts_durations(scan) and (groups := layout.read_groups(part))):
-        return None
-    intervals = groups.intervals
-    from_ms = ids.time_ms(request.after) if request.after else 0
-    to_ms = ids.time_ms(request.before) if request.before else ids.HIGHEST_MS
-    start = max((interval.row_stop for interval in intervals if interval.last_ms < from_ms), default=0)
-    stop = max((interval.row_stop for interval in intervals if interval.first_ms <= to_ms), default=0)
-    return True if stop - start <= QUICK_ROWS else None
+    return True if not scan.reducer.limits.is_narrowed and _answer_for(scan, part) else None
 
 
 @shortcut_for(Scan.units_of_work)
@@ -97,7 +84,7 @@ def _needs_no_rows(scan: Scan, part: PartIndex) -> bool | None:
         steps = _trend_steps(reducer, _least_step_ms(scan, part))
     else:
         steps = _table_steps(cast("TableReducer", reducer))
-    return True if answer.is_empty or _fits_steps(answer.groups, steps) else None
+    return True if answer.is_empty or (not answer.limits and _fits_steps(answer.groups, steps)) else None
 
 
 @shortcut_for(Scan.prepare)
@@ -106,6 +93,8 @@ def _prepare(scan: Scan, batch: Batch, limits: ScanLimits) -> list[ScannedBatch]
     if not (part and rows and (answer := _answer_for(scan, part))):
         return None
     reducer.omissions.add(batch, limits.budget)
+    if reducer.readability.holds and stages_of(reducer.request.search):
+        reducer.readability.holds = False  # That check would need all extracted values.
     reducer.readability.add(batch, limits.budget)
     if answer.is_empty:
         return []
@@ -116,9 +105,9 @@ def _prepare(scan: Scan, batch: Batch, limits: ScanLimits) -> list[ScannedBatch]
         return [ScannedBatch(_forms_of(reducer, batch, part, answer, step_ms), [])]
 
     reducer = cast("TableReducer", reducer)
-    if not answer.durations:
+    if not (answer.durations or answer.limits):
         return _scanned(reducer, answer, _cells_in(batch, part, answer.groups, _table_steps(reducer)))
-    return _with_edges(scan, batch, part, answer, limits)
+    return _with_durations(reducer, batch, part, answer, limits)
 
 
 @shortcut_for(ParallelReducer.condensed)
@@ -131,28 +120,32 @@ def _reduce_cells(reducer: TableReducer, prepared: list[object]) -> list[object]
     return [*reducer.condensed(others), *partials.reduced(reducer, parts)]  # Another shortcut may have prepared those.
 
 
-def _with_edges(
-    scan: Scan, batch: Batch, part: PartIndex, answer: GroupAnswer, limits: ScanLimits
-) -> list[ScannedBatch] | None:
-    """Take the whole intervals of a batch from their cells, and read the rows before and after them."""
-    reducer = cast("TableReducer", scan.reducer)
+def _with_durations(
+    reducer: TableReducer, batch: Batch, part: PartIndex, answer: GroupAnswer, limits: ScanLimits
+) -> list[ScannedBatch]:
+    """Take the whole intervals of a batch from their cells if possible, and read the durations of the other rows."""
+
+    def from_rows(start: int, stop: int) -> list[ScannedBatch]:
+        if start == stop:
+            return []
+        limits.start_batch(stop - start)
+        codes = layout.read_codes(part, answer.groups, range(start, stop))
+        unmatched = pa.nulls(of_each(answer.unmatched, codes).true_count)
+        piece = batch.of_rows(range(start, stop))
+        matches = single_rows.cells_of(piece, start - part.rows.start, codes, answer, limits.budget)
+        return _of_matches(reducer, answer, matches, [unmatched])
+
     rows = cast("range", batch.file_rows)
     inner_rows, inner_cells = _whole_intervals(rows, part, answer.groups)
-    if not inner_rows:
-        return None
-
-    def edge(start: int, stop: int) -> list[ScannedBatch]:
-        return scan.prepare(batch.of_rows(range(start, stop)), limits) if start < stop else []
-
+    if answer.limits or not (inner_rows and _fits_steps(answer.groups, _table_steps(reducer))):
+        return from_rows(rows.start, rows.stop)
     cells = layout.read_cells(part)
     for field in answer.durations:
-        state = layout.read_durations(part, field)
-        column = pa.StructArray.from_arrays(list(state.values()), list(state))
-        cells = cells.append_column(partials.duration_column(field), column)
+        cells = partials.with_durations(cells, field, layout.read_durations(part, field))
     return [
-        *edge(rows.start, inner_rows.start),
+        *from_rows(rows.start, inner_rows.start),
         *_scanned(reducer, answer, cells[inner_cells]),
-        *edge(inner_rows.stop, rows.stop),
+        *from_rows(inner_rows.stop, rows.stop),
     ]
 
 
@@ -172,24 +165,9 @@ def _tests_for(scan: Scan) -> GroupTests | None:
         return None
     if len(reducer.scanned) > 1 or reducer.plan.includes_ends or reducer.tests_time:
         return None
-    if stages and reducer.readability.holds is not None:  # That check needs the extracted values.
-        return None
     # Cubes and joined parts are better for the other tables.
     has_kinds = any(dimension.value.source in (RECORD_KIND, RECORD_KEY) for dimension in stats.by)
     return GroupTests() if has_kinds or any(aggregate.value == _TIME for aggregate in stats.aggregates) else None
-
-
-@once_per_object
-def _extracts_durations(scan: Scan) -> bool:
-    """True for a table whose only costly steps are the known patterns for durations."""
-    reducer = scan.reducer
-    search = staged_of(reducer.request.search)
-    others = [stage for stage in search.stages if not isinstance(stage, Where)]
-    if not (isinstance(reducer, TableReducer) and others and all(map(layout.place_of, others))):
-        return False
-    return not any(stage.cost() for stage in reducer.scanned) and all(
-        term_cost(term) == 1 for term, _ in tree.terms(search.conditions)
-    )
 
 
 def _answer_for(scan: Scan, part: PartIndex) -> GroupAnswer | None:
@@ -200,38 +178,58 @@ def _answer_for(scan: Scan, part: PartIndex) -> GroupAnswer | None:
         answer = None
         if groups := layout.read_groups(part):
             with contextlib.suppress(NotStoredError):
-                answer = _evaluate(scan, GroupReader(part, groups, tests))
+                answer = _evaluate(scan, part, GroupReader(part, groups, tests))
         part.verdicts[tests] = answer
     return cast("GroupAnswer | None", part.verdicts[tests])
 
 
-def _evaluate(scan: Scan, reader: GroupReader) -> GroupAnswer:
+def _evaluate(scan: Scan, part: PartIndex, reader: GroupReader) -> GroupAnswer:
     """Apply the search, the dimensions and the aggregates of a scan to some groups; raises NotStoredError."""
     reducer = scan.reducer
-    selected = reader.meeting(condition_of(reducer.request.search))
-    unmatched = [False] * len(selected)
-    for stage in stages_of(reducer.request.search) if any(selected) else ():
-        if isinstance(stage, Where):
-            selected = list(map(operator.and_, selected, reader.meeting(stage.condition)))
-        elif place := layout.place_of(stage):
-            reader.extracted.add(place.field)
-            for group, value in enumerate(reader.values(place.field)):
-                unmatched[group] |= selected[group] and value is None
-        else:
+    groups = reader.groups
+    answer = _searched(reducer.request.search, reader)
+    if not any(answer.selected):
+        return answer
+    if isinstance(reducer, PatternReducer):
+        if answer.limits or (reducer.request.dated and not groups.last_ids):
             raise NotStoredError
-    if isinstance(reducer, PatternReducer) and reducer.request.dated and any(selected) and not reader.groups.last_ids:
-        raise NotStoredError
-    answer = GroupAnswer(reader.groups, selected, unmatched)
-    if not (isinstance(reducer, TableReducer) and reducer.stats and any(selected)):
         return answer
 
+    reducer = cast("TableReducer", reducer)
+    stats = cast("Stats", reducer.stats)
     answer = answer._replace(
-        keys=[_key_of(dimension.value, reader) for dimension in reducer.stats.by],
-        inputs=[_input_of(aggregate, reader, selected) for aggregate in reducer.stats.aggregates],
+        keys=[_key_of(dimension.value, reader) for dimension in stats.by],
+        inputs=[_input_of(aggregate, reader, answer.selected) for aggregate in stats.aggregates],
     )
-    if answer.durations and not _fits_steps(reader.groups, _table_steps(reducer)):
-        raise NotStoredError
+    if answer.limits or (answer.durations and not _fits_steps(groups, _table_steps(reducer))):
+        row_count, reached_cells = _reached_intervals(reducer, groups)
+        if answer.limits:
+            cells = single_rows.matching_cells(part, answer, reached_cells)
+            answer = answer._replace(cell_keys=cells["key"])
+            row_count = lines_in(cells)
+        if row_count > MOST_ROWS:
+            raise NotStoredError
     return answer
+
+
+def _searched(search: Search, reader: GroupReader) -> GroupAnswer:
+    """Apply a search to some groups; raises NotStoredError."""
+    all_groups = range(reader.groups.size)
+    selection = reader.narrowed(dict.fromkeys(all_groups), condition_of(search))
+    unmatched = [False] * len(all_groups)
+    for stage in stages_of(search) if selection else ():
+        if isinstance(stage, Where):
+            selection = reader.narrowed(selection, stage.condition)
+            continue
+        place = layout.place_of(stage)
+        if not place or any(selection.values()):  # After a threshold, it is unknown how many rows reach the stage.
+            raise NotStoredError
+        reader.extracted.add(place.field)
+        values = reader.values(place.field)
+        for group in selection:
+            unmatched[group] |= values[group] is None
+    selected = [group in selection for group in all_groups]
+    return GroupAnswer(reader.groups, selected, unmatched, single_rows.limits_by_field(selection, reader.groups))
 
 
 def _key_of(value: Value, reader: GroupReader) -> list[GroupValue] | None:
@@ -244,17 +242,18 @@ def _key_of(value: Value, reader: GroupReader) -> list[GroupValue] | None:
 
 def _input_of(aggregate: Aggregate, reader: GroupReader, selected: list[bool]) -> AggregateInput:
     function, value = aggregate.function, aggregate.value
+    reads_field = function in ("count", "mean", "max") and value != _TIME
+    field = value.source if reads_field and value and isinstance(value.source, str) else None
+    if field is not None and reader.lacks(field):  # Most parts have only one of the durations that Changes asks for.
+        return AggregateInput([False] * len(selected))
     wanted = selected
     if aggregate.condition != tree.EVERYTHING:
         wanted = list(map(operator.and_, selected, reader.meeting(aggregate.condition)))
     if (function == "count" and value is None) or (function in TIME_STATES and value == _TIME):
         return AggregateInput(wanted)
-    if not (function in ("count", "mean", "max") and value and isinstance(value.source, str)):
+    if value is None or field is None:
         raise NotStoredError
 
-    field = value.source
-    if reader.lacks(field):  # Most parts have only one of the durations that Changes asks for.
-        return AggregateInput([False] * len(selected))
     values = [stored if is_wanted else None for stored, is_wanted in zip(reader.values(field), wanted, strict=True)]
     present = [stored is not None for stored in values]
     if not any(present) or (function == "count" and not value.function):
@@ -298,8 +297,7 @@ def _cells_in(batch: Batch, part: PartIndex, groups: KindGroups, steps: Steps | 
         codes = layout.read_codes(part, groups, range(start, stop)).cast(pa.int64())
         times = batch.of_rows(range(start, stop)).times()
         if len(times) <= FEW_ROWS:
-            lines = pa.repeat(_ONE, len(times))
-            return [pa.record_batch({"group": codes, "lines": lines, "first_ms": times, "last_ms": times})]
+            return [layout.cell_for_each(codes, times)]
         cells, _ = layout.cells_of(codes, times, steps.starts(times) if steps else pa.scalar(0))
         return [cells]
 
@@ -322,11 +320,22 @@ def _whole_intervals(rows: range, part: PartIndex, groups: KindGroups) -> tuple[
     return range(row_bounds[first], row_bounds[last]), slice(cell_bounds[first], cell_bounds[last])
 
 
+def _reached_intervals(reducer: TableReducer, groups: KindGroups) -> tuple[int, slice]:
+    """The number of rows, and the cells, of the intervals that overlap the range of a table."""
+    request = reducer.request
+    from_ms = ids.time_ms(request.after) if request.after else 0
+    to_ms = ids.time_ms(request.before) if request.before else ids.HIGHEST_MS
+    none = CellInterval(0, 0, 0, 0)
+    before = max((interval for interval in groups.intervals if interval.last_ms < from_ms), default=none)
+    last = max((interval for interval in groups.intervals if interval.first_ms <= to_ms), default=none)
+    return last.row_stop - before.row_stop, slice(before.cell_stop, last.cell_stop)
+
+
 # Results
 
 
 def _in_groups(cells: pa.RecordBatch, wanted: list[bool]) -> pa.RecordBatch:
-    return cells if all(wanted) else cells.filter(pa.array(wanted, pa.bool_()).take(cells["group"]))
+    return cells if all(wanted) else cells.filter(of_each(wanted, cells["group"]))
 
 
 def _forms_of(
@@ -364,12 +373,20 @@ def _forms_of(
 
 
 def _scanned(reducer: TableReducer, answer: GroupAnswer, cells: pa.RecordBatch) -> list[ScannedBatch]:
-    """The result of `Scan.prepare` for the rows of some cells: their caveats, and the selected cells."""
-    unmatched = [pa.nulls(lines_in(_in_groups(cells, answer.unmatched)))] if any(answer.unmatched) else []
+    """The result of `Scan.prepare` for the rows of some cells."""
+    unmatched = []
+    if any(answer.unmatched):
+        unmatched.append(pa.nulls(lines_in(_in_groups(cells.select(["group", "lines"]), answer.unmatched))))
+    return _of_matches(reducer, answer, _in_groups(cells, answer.selected), unmatched)
+
+
+def _of_matches(
+    reducer: TableReducer, answer: GroupAnswer, cells: pa.RecordBatch | None, unmatched: list[pa.Array]
+) -> list[ScannedBatch]:
+    """The caveats of some selected cells, and those cells with their steps."""
     caveats = Caveats()
     remarks = ScannedBatch(ReducedBatch(0, caveats), unmatched)
-    cells = _in_groups(cells, answer.selected)
-    if not len(cells):
+    if not cells:
         return [remarks]
 
     for aggregate, given in zip(cast("Stats", reducer.stats).aggregates, answer.inputs, strict=True):

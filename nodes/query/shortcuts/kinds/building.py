@@ -185,8 +185,7 @@ def _cells(codes: pa.Array, times: pa.Array) -> tuple[pa.RecordBatch, pa.Array, 
 def _states(numbers: pa.Array, cell_of_row: pa.Array, cell_count: int) -> State:
     """The states of `sum` and `max` for each cell."""
     cell_of_number = cell_of_row.filter(numbers.is_valid())
-    numbers = numbers.drop_null()
-    state = Sum().add(numbers) | Maximum().add(numbers)
+    state = layout.states_of(numbers.drop_null())
     totals = grouped(pa.table({"cell": cell_of_number, **state}), ["cell"], {**Sum.merges, **Maximum.merges})
     places = pc.inverse_permutation(totals["cell"].combine_chunks(), max_index=cell_count - 1)
     return {name: totals[name].combine_chunks().take(places) for name in state}

@@ -1,7 +1,7 @@
 """The sections with the stored kinds of a part. A change here needs a new `nodes.storage.values.KIND_RULES`."""
 
 from collections.abc import Mapping
-from typing import NamedTuple
+from typing import NamedTuple, cast
 
 import msgspec
 import pyarrow as pa
@@ -11,6 +11,8 @@ from msgspec import Struct
 from common.query import parser
 from common.query.dimensions import RECORD_KEY
 from common.query.functions.base import State
+from common.query.functions.max import Maximum
+from common.query.functions.sum import Sum
 from common.query.kinds.durations import TEXT_DURATIONS, TextDuration
 from common.query.protocol.search import encoded_search, stages_of
 from common.query.stages.extract import Extract
@@ -22,7 +24,9 @@ DURATIONS = "durations "  # The name of a field follows.
 MOST_GROUPS = 4_096
 GROWTH = 8  # A decoded section is larger than its stored form by about this factor.
 
-EXTRACTIONS = {stages_of(encoded_search(parser.parse(place.stage)))[0]: place for place in TEXT_DURATIONS}
+EXTRACTIONS = {
+    cast("Extract", stages_of(encoded_search(parser.parse(place.stage)))[0]): place for place in TEXT_DURATIONS
+}
 
 GroupValue = str | bool | None  # True stands for values that are present, but not kept.
 
@@ -79,6 +83,17 @@ def cells_of(codes: pa.Array, times: pa.Array, starts: pa.Array) -> tuple[pa.Rec
         "last_ms": times.take(last_rows),
     }
     return pa.record_batch(columns), cell_of_row
+
+
+def cell_for_each(codes: pa.Array, times: pa.Array) -> pa.RecordBatch:
+    """Make a cell of each row."""
+    lines = pa.repeat(pa.scalar(1, pa.int64()), len(times))
+    return pa.record_batch({"group": codes.cast(pa.int64()), "lines": lines, "first_ms": times, "last_ms": times})
+
+
+def states_of(durations: pa.Array) -> State:
+    """The states of `sum` and `max` for single durations."""
+    return Sum().add(durations) | Maximum().add(durations)
 
 
 def sections_of(

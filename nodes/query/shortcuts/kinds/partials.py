@@ -2,7 +2,7 @@
 
 import itertools
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple, cast
 
 import pyarrow as pa
@@ -20,6 +20,8 @@ from nodes.query.shortcuts.kinds.layout import GroupValue, KindGroups
 FEW_CELLS = 1_000  # Grouping cells must save more rows than this to pay for its fixed cost.
 JOINED_BYTES = 2_000_000  # limit on the cells that are joined
 TIME_STATES = {"min": ("lowest", "first_ms"), "max": ("highest", "last_ms")}  # each with its column of the cells
+
+_STATES = "states of "  # The name of a field follows.
 
 
 class AggregateInput(NamedTuple):
@@ -42,6 +44,8 @@ class GroupAnswer(NamedTuple):
     Attributes:
         selected: whether the search finds the group's rows.
         unmatched: whether they reach a stage of the search whose pattern they do not fit.
+        limits: by field, a duration that the rows of each selected group must also exceed, or null.
+        cell_keys: with `limits`, the cells that have such rows; see `single_rows.matching_cells`.
         keys: for each dimension of a table; None for the time.
         inputs: for each aggregate of a table.
     """
@@ -49,6 +53,8 @@ class GroupAnswer(NamedTuple):
     groups: KindGroups
     selected: list[bool]
     unmatched: list[bool]
+    limits: Mapping[str, pa.Array]
+    cell_keys: pa.Array | None = None
     keys: Sequence[list[GroupValue] | None] = ()
     inputs: Sequence[AggregateInput] = ()
 
@@ -66,15 +72,20 @@ class PartCells(NamedTuple):
     """At least one selected cell of a part.
 
     In a table by time, the cells have the column `step_ms`, with the start of their step. They have a struct column
-    with the states of each of `answer.durations`, which is named by `duration_column`.
+    with the states of each of `answer.durations`, which `with_durations` adds.
     """
 
     answer: GroupAnswer
     cells: pa.RecordBatch
 
 
-def duration_column(field: str) -> str:
-    return f"states of {field}"
+def with_durations(cells: pa.RecordBatch, field: str, state: State) -> pa.RecordBatch:
+    return cells.append_column(_STATES + field, pa.StructArray.from_arrays(list(state.values()), list(state)))
+
+
+def of_each(flags: list[bool], codes: pa.Array) -> pa.Array:
+    """The flag of the group of each row or cell."""
+    return pa.array(flags, pa.bool_()).take(codes)
 
 
 def lines_in(cells: pa.RecordBatch) -> int:
@@ -144,7 +155,7 @@ def _state_of(function: str, duration: str, cells: pa.RecordBatch) -> State:
     if not duration:
         name, column = TIME_STATES[function]
         return {name: cells[column].cast(pa.float64())}
-    stored = cells[duration_column(duration)]
+    stored = cells[_STATES + duration]
     state = dict(zip(stored.type.names, stored.flatten(), strict=True))
     highest = state.pop("highest")
     return {"highest": highest} if function == "max" else state | {"count": cells["lines"]}

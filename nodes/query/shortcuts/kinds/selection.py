@@ -3,6 +3,7 @@
 import functools
 import operator
 from collections.abc import Callable, Collection
+from typing import NamedTuple
 
 from common.query import tree
 from common.query.dimensions import LEVEL, RECORD_KEY, RECORD_KIND, TOPIC
@@ -20,6 +21,16 @@ _EXTRACTED = {place.field for place in EXTRACTIONS.values()}
 
 class NotStoredError(Exception):
     """The stored kinds of a part lack something that a question needs."""
+
+
+class Threshold(NamedTuple):
+    """Selects the rows of a group whose duration in `field` is above `limit`."""
+
+    field: str
+    limit: float
+
+
+Selection = dict[int, Threshold | None]  # the groups that have matches; None if all their rows match
 
 
 class GroupTests:
@@ -81,6 +92,51 @@ class GroupReader:
         if isinstance(condition, tree.Contains) and not condition.text:
             return [value is not None for value in self.values(name)]
         return list(map(self._tests.of_term(condition), self.texts(name)))
+
+    def narrowed(self, selection: Selection, condition: tree.Condition) -> Selection:
+        """Apply a condition to a selection. Unlike in `meeting`, it may set one threshold for each group."""
+        if not selection:
+            return selection
+        if isinstance(condition, tree.And):
+            return functools.reduce(self.narrowed, condition.operands, selection)
+        if isinstance(condition, tree.Or):
+            united: Selection = {}
+            for operand in condition.operands:
+                further = self.narrowed(selection, operand)
+                if any(further[group] != united[group] for group in further.keys() & united.keys()):
+                    raise NotStoredError
+                united |= further
+                if united == selection:
+                    break
+            return united
+        if isinstance(condition, tree.Compare | tree.CompareQuantity) and condition.subject in self.groups.durations:
+            return self._compared(selection, condition)
+        results = self.meeting(condition)
+        if all(results):
+            return selection
+        return {group: threshold for group, threshold in selection.items() if results[group]} if any(results) else {}
+
+    def _compared(self, selection: Selection, term: tree.Compare | tree.CompareQuantity) -> Selection:
+        """`narrowed` for a comparison of a duration."""
+        field = _name_of(term.subject)
+        function = self.groups.durations[field]
+        if isinstance(term, tree.Compare):
+            threshold = Threshold(field, float(term.number))
+            reads_alike = not function
+        else:
+            threshold = Threshold(field, term.bound)
+            reads_alike = function == "seconds" and term.kind == "duration"
+
+        values = self.values(field)
+        narrowed: Selection = {}
+        for group, earlier in selection.items():
+            if values[group] is True:
+                if earlier or not reads_alike or term.relation != ">":
+                    raise NotStoredError
+                narrowed[group] = threshold
+            elif values[group] is not None and self._tests.of_term(term)(values[group]):
+                narrowed[group] = earlier
+        return narrowed
 
     def _combined(
         self, operands: Collection[tree.Condition], combine: Callable[[bool, bool], bool], *, neutral: bool

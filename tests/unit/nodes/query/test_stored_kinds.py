@@ -5,18 +5,24 @@ import contextlib
 import os
 from unittest.mock import patch
 
+import pyarrow as pa
 import pytest
 from msgspec.structs import replace
 
 from common import ids
-from common.analysis.changes.measures import MAX_SOURCES
+from common.analysis.changes import durations
+from common.analysis.changes.measures import MAX_SOURCES, DurationSource
+from common.analysis.changes.periods import SteppedPeriod
 from common.analysis.changes.reading import LogReader
+from common.analysis.changes.series import LineSeries
+from common.protocol.search import NO_SEARCH
 from common.query.kinds.durations import AFTER_AGENT, IN_TEXT
+from common.query.protocol.tables import decoded_plan
 from nodes.query import hooks
 from nodes.query.reducers.patterns import PatternReducer
 from nodes.query.reducers.table.reducer import TableReducer
 from nodes.query.shortcuts import kind_cells, kinds
-from nodes.query.shortcuts.kinds import building, layout, partials
+from nodes.query.shortcuts.kinds import building, layout, numbers, partials, single_rows
 from nodes.storage.maintenance.compaction.indexing import UnindexedSegments
 from nodes.storage.segments.catalog import Tier
 from nodes.storage.values import ABOVE_ALL, KindIndexer, SegmentLimits
@@ -46,6 +52,10 @@ DURATIONS = (
     f" count(seconds({IN_TEXT.field})), max(seconds({IN_TEXT.field})), min(@time) if (rt=*),"
     f" mean({AFTER_AGENT.field}) if (agent=*) {BY_KIND}, @time"
 )
+SLOW = (
+    f"{STAGES}| where @service=web rt>0.125 OR -@service=web {IN_TEXT.field}>1.25ms"
+    f" | stats count(), min(@time), max(rt) {BY_KIND}, @time"
+)
 NEW_ERRORS = f"level>=error -systemd.failed_unit=* -JOB_TYPE=stop | stats count(), min(@time), max(@time) {BY_KIND}"
 HOSTS = "| stats count(), min(@time), max(@time) by @service, @host, @time"
 QUESTIONS = [
@@ -53,6 +63,7 @@ QUESTIONS = [
     ("/v1/table", {"q": COUNTS, "step": "30m"}),
     ("/v1/table", {"q": COUNTS, "step": "50s"}),
     ("/v1/table", {"q": DURATIONS, "step": "1h"}),
+    ("/v1/table", {"q": SLOW, "step": "50s"}),
     ("/v1/table", {"q": f"order OR agent=curl {COUNTS}", "step": "1h"}),
 ]
 FURTHER_QUESTIONS = [
@@ -70,6 +81,16 @@ FURTHER_QUESTIONS = [
     ("/v1/table", {"q": f"| stats count() {BY_KIND}, rt"}),
     ("/v1/table", {"q": '@record(kind) = "GET /<*> 502" OR @service=SSH* | stats max(@time), count() if (level=*)'}),
     ("/v1/table", {"q": "status=502 OR status>300 | stats min(@time) by @topic"}),
+    ("/v1/patterns", {"by": "kind", "q": "rt>1"}),
+    *(
+        ("/v1/table", {"q": f"{search} {COUNTS}", "step": "3h"})
+        for search in (
+            *("rt>-2", "rt>2", "rt>=2", "rt<1", "-rt>1", "rt>1s", "took>1", "took>2ms", "took>1kB"),
+            *("rt>1 rt>0", "rt>0 OR rt>1", "status=502 OR rt>1", "rt>1 OR level=error -@service=web"),
+            f"rt>1 {STAGES}",
+            f"{STAGES}| where rt>1 OR {AFTER_AGENT.field}>11.25",
+        )
+    ),
 ]
 
 
@@ -140,6 +161,50 @@ def test_the_tables_of_views_read_no_row_of_a_whole_part():
         with patch.object(TableReducer, "prepare", None), patch.object(layout, "read_codes", None):
             for query in (COUNTS, DURATIONS, NEW_ERRORS, HOSTS):
                 assert log.ask("/v1/table", {"q": query, "step": "30m"})["rows"]
+
+
+def test_edges_short_steps_and_thresholds_need_no_plain_scan():
+    with empty_log() as log:
+        add(log, 60)
+        with patch.object(TableReducer, "prepare", None):
+            for query, step in ((DURATIONS, "30m"), (DURATIONS, "50s"), (SLOW, "30m")):
+                assert log.ask("/v1/table", {"q": query, "step": step}, (7, 163))["rows"]
+            with patch.object(single_rows, "_read", None):
+                assert not log.ask("/v1/table", {"q": f"rt>2 {COUNTS}", "step": "30m"})["rows"]
+
+
+@pytest.mark.parametrize(
+    "column",
+    [
+        pa.array([0, 0]),
+        pa.array([7, 1_700_000_000_000, *[0, 3_000, 256_000] * 50])[1:],
+        pa.array([0.001, None, 65.536]),
+        pa.array([0.000_001, 2.0]),
+        pa.array([0.1 + 0.2, 1e-300]),
+        pa.array([-1.0, 5.0]),
+        pa.array([2.0**53 - 1, 1.0]),
+        pa.array([2.0**70, 1.0]),
+        pa.array([10**15, None], pa.decimal128(38, 0)),
+        pa.array([10**22 + 1, 1], pa.decimal128(38, 0)),
+    ],
+)
+def test_stored_numbers_come_back_exactly(column):
+    stored = numbers.decoded(numbers.encoded({"column": column}))["column"]
+
+    assert stored.cast(column.type).equals(column.fill_null(0))
+
+
+def test_changes_can_name_many_or_long_services_that_have_durations_in_texts():
+    fields = [DurationSource(f"{letter * 65}_took") for letter in "abcdefgh"]
+    in_texts = [DurationSource(place.field, in_text=place) for place in (IN_TEXT, AFTER_AGENT)]
+    for count, length in ((durations.MAX_NAMED_SERVICES, 1), (durations.MAX_NAMED_SERVICES, 200), (30, 1)):
+        totals = [LineSeries(f"{number}{'s' * length}", {}) for number in range(count)]
+        measures = dict.fromkeys(fields + in_texts, totals)
+        request = next(
+            durations._duration_stats(LogReader(NO_SEARCH, iter, bool), SteppedPeriod(0, 9, 1_000), measures)
+        )
+
+        assert len(decoded_plan(request.plan).stages[0].aggregates) == 1 + 4 * MAX_SOURCES
 
 
 def test_parts_with_different_groups_are_reduced_together():

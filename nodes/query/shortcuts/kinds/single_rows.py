@@ -1,0 +1,96 @@
+"""Makes a cell of each row, where the stored cells are too coarse for a question about durations.
+
+That is so at the edges of a range, for short steps, and for a search such as `took>2s`. The groups still decide all
+else, so only times and durations are read. For such a search, only the cells whose maximum passes it are read.
+"""
+
+from collections.abc import Mapping, Sequence
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from common.query import functions
+from common.query.arrow import columns
+from common.query.cost import TimeBudget
+from common.query.stages.extract import FirstMatch
+from nodes.query.evaluation.staged import spread
+from nodes.query.shortcuts.kinds import layout
+from nodes.query.shortcuts.kinds.layout import MOST_GROUPS, KindGroups
+from nodes.query.shortcuts.kinds.partials import GroupAnswer, of_each, with_durations
+from nodes.query.shortcuts.kinds.selection import Threshold
+from nodes.storage.batch import Batch
+from nodes.storage.index import PartIndex
+
+_STAGES = {place.field: stage for stage, place in layout.EXTRACTIONS.items()}
+
+
+def limits_by_field(selection: Mapping[int, Threshold | None], groups: KindGroups) -> dict[str, pa.Array]:
+    """For each compared duration, the limit of each group; null where it has none."""
+    limits: dict[str, list[float | None]] = {}
+    for group, threshold in selection.items():
+        if threshold:
+            if threshold.field not in limits:
+                limits[threshold.field] = [None] * groups.size
+            limits[threshold.field][group] = threshold.limit
+    return {field: pa.array(of_groups, pa.float64()) for field, of_groups in limits.items()}
+
+
+def matching_cells(part: PartIndex, answer: GroupAnswer, among: slice) -> pa.RecordBatch:
+    """The stored cells in a slice that have a match. Each has its `group`, its `lines`, and a `key` for `cells_of`."""
+    cells = layout.read_cells(part)[among]
+    has_match = of_each(answer.selected, cells["group"])
+    for field, limits in answer.limits.items():
+        highest = layout.read_durations(part, field)["highest"][among]
+        has_match = pc.coalesce(pc.greater(highest, limits.take(cells["group"])), has_match)
+    stops = [interval.cell_stop for interval in answer.groups.intervals]
+    keys = _cell_keys(cells["group"], stops, among.start)
+    return cells.select(["group", "lines"]).append_column("key", keys).filter(has_match)
+
+
+def cells_of(
+    batch: Batch, first_row: int, codes: pa.Array, answer: GroupAnswer, budget: TimeBudget
+) -> pa.RecordBatch | None:
+    """A cell for each match in a batch, which starts at `first_row` of its part; None if it has no match."""
+    groups = answer.groups
+    if answer.cell_keys is None:
+        is_match = of_each(answer.selected, codes)
+    else:
+        stops = [interval.row_stop for interval in groups.intervals]
+        is_match = pc.is_in(_cell_keys(codes, stops, first_row), answer.cell_keys)
+
+    for field, limits in answer.limits.items():
+        is_compared = pc.and_(is_match, limits.is_valid().take(codes))
+        if is_compared.true_count:
+            durations = _read(batch, is_compared, field, groups, budget)
+            is_above = pc.greater(durations, limits.take(codes.filter(is_compared)))
+            is_match = pc.replace_with_mask(is_match, is_compared, is_above)
+    if not is_match.true_count:
+        return None
+
+    cells = layout.cell_for_each(codes.filter(is_match), batch.times_where(is_match))
+    for field in answer.durations:
+        counted = [given.counted for given in answer.inputs if given.duration == field]
+        is_counted = pc.and_(is_match, of_each(list(map(any, zip(*counted, strict=True))), codes))
+        durations = spread(_read(batch, is_counted, field, groups, budget), is_counted.filter(is_match))
+        cells = with_durations(cells, field, layout.states_of(durations))
+    return cells
+
+
+def _cell_keys(codes: pa.Array, interval_stops: Sequence[int], start: int) -> pa.Array:
+    """One number for the interval and the group of each of some consecutive rows or cells, from `start` on."""
+    bases = pa.arange(0, MOST_GROUPS * len(interval_stops), MOST_GROUPS)
+    runs = pa.RunEndEncodedArray.from_arrays(pa.array(interval_stops, pa.int32()), bases)
+    return pc.add(pc.run_end_decode(runs.slice(start, len(codes))), codes)
+
+
+def _read(batch: Batch, mask: pa.Array, field: str, groups: KindGroups, budget: TimeBudget) -> pa.Array:
+    """The durations of some rows, whose groups have readable ones."""
+    if not mask.true_count:
+        return pa.array([], pa.float64())
+    if field in _STAGES:
+        texts = FirstMatch(_STAGES[field], budget).of_columns(batch.texts_where(mask)).field(0)
+    else:
+        texts = batch.field_where(field, mask)
+    distinct = columns.plain(texts).dictionary_encode()
+    function = functions.scalars()[groups.durations[field] or "number"]
+    return columns.finite(function.of_columns(distinct.dictionary)).take(distinct.indices)
