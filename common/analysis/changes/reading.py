@@ -16,6 +16,7 @@ from common.protocol.search import Search
 from common.query import parser
 from common.query.dimensions import RECORD_KEY, RECORD_KIND
 from common.query.expressions import Dimension, Value
+from common.query.kinds import series
 from common.query.plan import SEARCH_STAGES, combined
 from common.query.protocol.search import encoded_search, staged_of
 from common.query.protocol.tables import Answer, Tabulate, encoded_plan
@@ -32,8 +33,6 @@ CountsByGroup = dict[tuple[Any, ...], StepsByPeriod]
 
 MAX_GROUPS = 20_000  # in one period
 MAX_ACTIVE_STEPS = 1_500_000  # of all groups and periods; each takes 24 bytes
-_PACKING_BASE = 10**12  # A step and its count travel as one number: step * _PACKING_BASE + count.
-_ORIGIN_STEPS = 512  # Steps are numbered from a multiple of this, so that neighbouring days share one plan.
 
 
 class LogReader:
@@ -101,18 +100,10 @@ class LogReader:
 
     def count(self, counts: CountsByGroup, period: SteppedPeriod, by: str, query: str = "") -> RequestGenerator[None]:
         """Count a period's lines per step, grouped by the dimensions `by`, and store the histograms in `counts`."""
-        origin = period.start_ms // period.step_ms // _ORIGIN_STEPS * _ORIGIN_STEPS
-        step = f"floor(oldest / {period.step_ms}) - {origin}"
-        # The second `stats` leaves one row for each group. `values` sorts, so its three lists are in the same order.
-        table = (
-            f"| stats count() as n, min(@time) as oldest, max(@time) as newest by {by}, @time"
-            f" | math ({step}) * {_PACKING_BASE} + n as packed"
-            f" | stats values(oldest), values(newest), values(packed), sum(n) as lines by {by}"
-            f" | sort lines desc | limit {MAX_GROUPS}"
-        )
-        rows = yield from self.rows(period, query, table)
+        stages = series.stages(by, period.step_ms, series.origin_of(period.start_ms, period.step_ms))
+        rows = yield from self.rows(period, query, f"{stages} | sort lines desc | limit {MAX_GROUPS}")
         for number, (*group, firsts, lasts, packed, _) in enumerate(rows, 1):
-            lines = [cell % _PACKING_BASE for cell in msgspec.json.decode(packed)]
+            lines = [cell % series.PACKING_BASE for cell in msgspec.json.decode(packed)]
             active = ActiveSteps.of(msgspec.json.decode(firsts), msgspec.json.decode(lasts), lines)
             counts.setdefault(tuple(group), {})[period] = active
             self._active_steps += len(active.lines)

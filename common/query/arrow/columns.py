@@ -11,6 +11,7 @@ from common.query.quantities import BLANKS
 from common.query.schema import Kind, SortKey
 from common.query.tree import EXACT_FLOATS
 
+FEW_NUMBERS = 500  # Python converts so many in less time than several calls of Arrow take.
 SLICE_ROWS, SLICE_BYTES = 32_768, 4_000_000  # that a stage takes at once; reading numbers holds the interpreter lock
 
 _ZERO = pa.scalar(0.0, pa.float64())
@@ -81,6 +82,11 @@ def has_huge(cells: pa.Array) -> bool:
 
 def python_numbers(numbers: pa.Array) -> list[float | None]:
     """The numbers as an answer has them: whole ones are integers."""
+    if len(numbers) <= FEW_NUMBERS:
+        return [
+            int(number) if number is not None and number % 1 == 0 and abs(number) < EXACT_FLOATS else number
+            for number in numbers.to_pylist()
+        ]
     is_whole = pc.and_(pc.equal(pc.floor(numbers), numbers), pc.less(pc.abs(numbers), float(EXACT_FLOATS)))
     integers: list[float | None] = only(numbers, is_whole).cast(pa.int64()).to_pylist()
     if not is_whole.false_count:

@@ -92,6 +92,10 @@ class Grouping:
             self._merge_all()
         return self._shards.table() if self._shards else pa.concat_tables(self._partials, promote_options="default")
 
+    def as_one_partial(self) -> pa.Table:
+        """Like `merged`, but a key may repeat."""
+        return self.merged() if self._shards else pa.concat_tables(self._partials, promote_options="default")
+
     @property
     def is_sharded(self) -> bool:
         return self._shards is not None

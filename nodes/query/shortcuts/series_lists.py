@@ -1,70 +1,98 @@
-"""Groups a small table in one pass if a later `stats` only lists and adds up whole numbers that ascend together.
+"""Computes the stages of `common.query.kinds.series` in one pass over the partials of a small table.
 
-Changes packs the steps of each kind into one row this way. The plain engine would group the table once for each list.
+The plain engine would group by the long texts of kinds five times. Here each group gets a number once.
 """
 
-from collections.abc import Sequence
+import functools
+from typing import cast
 
 import pyarrow as pa
 import pyarrow.compute as pc
+from msgspec.structs import replace
 
-from common.query.expressions import Aggregate, Dimension, Value
-from common.query.tree import EVERYTHING, EXACT_FLOATS
+from common.query import parser
+from common.query.expressions import Dimension, Value
+from common.query.kinds import series
+from common.query.plan import Plan, schema_after
+from common.query.stages.math import Math
+from common.query.stages.stats import Stats
+from common.query.tree import EXACT_FLOATS
 from nodes.query.hooks import shortcut_for
+from nodes.query.reducers.grouping import grouped
+from nodes.query.reducers.table.aggregation import Aggregation
+from nodes.query.reducers.table.reducer import TableReducer
 from nodes.query.reducers.table.result import ResultTable
 from nodes.query.reducers.table.value_lists import numbered_groups
+from nodes.query.resources.limits import ScanLimits
 
 MOST_BYTES = 8_000_000  # The plain engine takes a larger table in slices, and can spill it.
-MOST_SUMMAND = 10**9  # No sum of a table of that size is then rounded.
+MOST_STEPS = EXACT_FLOATS // series.PACKING_BASE  # The plain engine would round the counts of later steps.
+
+_MERGES = {"lines": "sum", "first_ms": "min", "last_ms": "max"}
 
 
-@shortcut_for(ResultTable.grouped)
-def _lists(table: ResultTable, aggregates: Sequence[Aggregate], by: Sequence[Dimension], **_: bool) -> pa.Table | None:
-    rows = table.in_any_order()
-    if not (by and aggregates and aggregates[0].function == "values" and len(rows) and rows.nbytes <= MOST_BYTES):
+@shortcut_for(TableReducer.result)
+def _lists(reducer: TableReducer, limits: ScanLimits) -> ResultTable | None:
+    plan = reducer.plan
+    step_ms = plan.step_ms
+    if not (isinstance(step_ms, int) and reducer.messages):
         return None
-    keys = {dimension.name: _column(rows, dimension.value, pa.string()) for dimension in by}
-    inputs = [_integers(rows, aggregate) for aggregate in aggregates]
-    if any(column is None for column in (*keys.values(), *inputs)):
+    origin = series.origin_of(reducer.context.timeframe.from_ms or 0, step_ms)
+    listing = _listing_stage(plan, step_ms, origin)
+    partials = cast("Aggregation", reducer.collected).small_partials(MOST_BYTES) if listing else None
+    if not (listing and partials):
+        return None
+    *keys, starts_ms = partials.columns[: -len(_MERGES)]
+    states = [column.cast(pa.int64()) for column in partials.columns[-len(_MERGES) :]]
+    steps = pc.subtract(pc.divide(starts_ms.cast(pa.int64()), _int(step_ms)), _int(origin))
+    if pc.max(steps).as_py() >= MOST_STEPS:
         return None
 
-    groups, examples = numbered_groups(keys.values())
-    order = pc.array_sort_indices(inputs[0])
-    order = order.take(pc.array_sort_indices(groups.take(order)))  # This sort is stable.
-    groups = groups.take(order)
-    is_same_group = pc.equal(groups[1:], groups[:-1])
-    offsets = pc.search_sorted(groups, pa.arange(0, len(examples) + 1).cast(groups.type)).cast(pa.int32())
+    groups, examples = numbered_groups(keys)
+    codes = pc.add(pc.multiply(groups, _int(MOST_STEPS)), steps)
+    cells = grouped(pa.table([codes, *states], ["code", *_MERGES]), ["code"], _MERGES)
+    (cells,) = cells.combine_chunks().to_batches()
+    cells = cells.take(pc.array_sort_indices(cells["code"]))
+    first_codes = pa.arange(0, (len(examples) + 1) * MOST_STEPS, MOST_STEPS)
+    offsets = pc.search_sorted(cells["code"], first_codes).cast(pa.int32())
 
-    results = {name: pc.take(key, examples) for name, key in keys.items()}
-    for aggregate, column in zip(aggregates, inputs, strict=True):
-        numbers = pc.take(column, order)
-        if aggregate.function == "sum":
-            running = pa.concat_arrays([pa.array([0], pa.int64()), pc.cumulative_sum(numbers)]).take(offsets)
-            results[aggregate.name] = pc.subtract(running[1:], running[:-1]).cast(pa.float64())
-        elif pc.and_(is_same_group, pc.less_equal(numbers[1:], numbers[:-1])).true_count:
-            return None
-        else:
-            joined = pc.binary_join(pa.ListArray.from_arrays(offsets, numbers.cast(pa.string())), ",")
-            results[aggregate.name] = pc.binary_join_element_wise("[", joined, "]", "")
-    return pa.table(results)
+    def listed(numbers: pa.Array) -> pa.Array:
+        joined = pc.binary_join(pa.ListArray.from_arrays(offsets, numbers.cast(pa.string())), ",")
+        return pc.binary_join_element_wise("[", joined, "]", "")
+
+    steps = pc.remainder(cells["code"], _int(MOST_STEPS))
+    lines_before = pa.concat_arrays([pa.array([0], pa.int64()), pc.cumulative_sum(cells["lines"])]).take(offsets)
+    rows = {dimension.name: key.take(examples) for dimension, key in zip(listing.by, keys, strict=True)}
+    rows["firsts"] = listed(cells["first_ms"])
+    rows["lasts"] = listed(cells["last_ms"])
+    rows["counts"] = listed(pc.add(pc.multiply(steps, _int(series.PACKING_BASE)), cells["lines"]))
+    rows["lines"] = pc.subtract(lines_before[1:], lines_before[:-1]).cast(pa.float64())
+
+    reducer.later = plan.stages[3:]
+    table = ResultTable(pa.table(rows), schema_after(plan.stages[:3]), reducer.context, limits)
+    table.order_by(listing.order)
+    return table
 
 
-def _column(rows: pa.Table, value: Value | None, wanted_type: pa.DataType) -> pa.Array | None:
-    if not value or value.function or value.source not in rows.column_names or rows[value.source].type != wanted_type:
-        return None
-    return rows[value.source].combine_chunks()
+def _listing_stage(plan: Plan, step_ms: int, origin: int) -> Stats | None:
+    """The last of the stages of a series, if a plan begins with them, and has texts as dimensions."""
+    match plan.stages:
+        case (Stats(by=(*by, _)), Math(), Stats() as listing, *_) if by:
+            if any(dimension.value.function or dimension.name == "packed" for dimension in by):
+                return None
+            model = _model(step_ms, origin)
+            counts, packing, lists = cast("tuple[Stats, Math, Stats]", model.stages)
+            by_columns = tuple(Dimension(dimension.name, Value(dimension.name)) for dimension in by)
+            expected = replace(counts, by=(*by, counts.by[-1])), packing, replace(lists, by=by_columns)
+            has_plain_steps = not (plan.tz or plan.phases_ms or plan.includes_ends)
+            return listing if has_plain_steps and plan.stages[:3] == expected else None
+    return None
 
 
-def _integers(rows: pa.Table, aggregate: Aggregate) -> pa.Array | None:
-    """The values for `values` or `sum`, if each row has a whole number."""
-    if aggregate.function not in ("values", "sum") or aggregate.condition != EVERYTHING:
-        return None
-    numbers = _column(rows, aggregate.value, pa.float64())
-    if numbers is None or numbers.null_count:
-        return None
-    try:
-        integers = numbers.cast(pa.int64())
-    except pa.ArrowInvalid:  # One has a fraction, or is too large.
-        return None
-    largest = max(map(abs, pc.min_max(integers).as_py().values()))
-    return integers if largest < (MOST_SUMMAND if aggregate.function == "sum" else EXACT_FLOATS) else None
+@functools.lru_cache(maxsize=32)
+def _model(step_ms: int, origin: int) -> Plan:
+    return parser.parse_table(series.stages("group", step_ms, origin), step_ms=step_ms).plan
+
+
+def _int(number: int) -> pa.Scalar:
+    return pa.scalar(number, pa.int64())

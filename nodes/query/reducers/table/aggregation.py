@@ -200,6 +200,15 @@ class Aggregation:
                 self.workspace.is_spilling = True
                 self.spill()
 
+    def small_partials(self, most_bytes: int) -> pa.RecordBatch | None:
+        """The keys and all states of the main grouping, in which a key may repeat; None if they are too large."""
+        main = self._groupings[MAIN]
+        if main.nbytes > most_bytes:
+            self._merge()
+        if main.nbytes > most_bytes:
+            return None
+        return pa.concat_batches(main.as_one_partial().select([*self.keys, *main.merges]).to_batches())
+
     def spill(self) -> None:
         """Move the present state to the disk; raises TableLimitError if that is full."""
         for groups in self._groupings.values():

@@ -130,8 +130,9 @@ class TableReducer(ParallelReducer[Tabulate, ReducedBatch]):
         """Move the state to the disk; raises TableLimitError if that is full."""
         self.collected.spill()
 
+    @hook
     def result(self, limits: ScanLimits) -> ResultTable:
-        """The table after a complete scan; raises TableLimitError."""
+        """The table after a complete scan; raises TableLimitError. A shortcut may run and remove `later` stages."""
         if isinstance(self.collected, MessageList):
             self.caveats.add(self.collected.caveats)
             return self.collected.finish(limits)

@@ -20,7 +20,6 @@ from common.query.stages.stats import Stats
 from common.query.tree import Subject
 from nodes.query.evaluation.rows import TableRows
 from nodes.query.evaluation.steps import PhasedSteps, Steps
-from nodes.query.hooks import hook
 from nodes.query.reducers.grouping import first_rows
 from nodes.query.reducers.table.aggregation import Aggregation, check_size
 from nodes.query.resources.limits import ScanLimits
@@ -102,7 +101,6 @@ class ResultTable(WholeTable):
         others = self._rows.select([other for other in self._rows.column_names if other != name])
         self._rows = others.append_column(name, cells)
 
-    @hook
     def grouped(self, aggregates: Sequence[Aggregate], by: Sequence[Dimension], *, consumes: bool) -> pa.Table:
         if any(aggregate.implementation().picks_row for aggregate in aggregates):
             self.replace(self.in_order())

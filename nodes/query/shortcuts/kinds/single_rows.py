@@ -67,7 +67,7 @@ def cells_of(
     if not is_match.true_count:
         return None
 
-    cells = layout.cell_for_each(codes.filter(is_match), batch.times_where(is_match))
+    cells = layout.cell_for_each(codes.filter(is_match), batch.times().filter(is_match))
     for field in answer.durations:
         counted = [given.counted for given in answer.inputs if given.duration == field]
         is_counted = pc.and_(is_match, of_each(list(map(any, zip(*counted, strict=True))), codes))

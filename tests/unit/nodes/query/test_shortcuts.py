@@ -11,6 +11,7 @@ import pytest
 
 from common import ids
 from common.alerts.protocol import Match, Watch
+from common.query.kinds import series
 from nodes.query import hooks, shortcuts
 from nodes.query.scanner import Scanner
 from nodes.query.shortcuts import kinds
@@ -71,8 +72,7 @@ QUESTIONS = [
     ("/v1/fields", {"q": "disk"}),
     ("/v1/fields", {"q": "47113"}),
     ("/v1/patterns", {"q": "-full"}),
-    ("/v1/table", {"q": "n=* | stats count() as c, max(n) as m by service, n | stats values(m), sum(c) by service"}),
-    ("/v1/table", {"q": "| stats count() as c by service, n | stats values(c) by service"}),  # Some repeat.
+    ("/v1/table", {"q": series.stages("service, n", 60 * 86_400_000, 0), "step": "60d"}),
     ("/v1/table", {"q": "level=error | stats max(@time) by @record(kind)"}),
     ("/v1/table", {"q": "| stats count(), count() if (level=error) by service", "step": "1h"}),
     ("/v1/table", {"q": "| stats p50(took), first(n), distinct(n) by service"}),

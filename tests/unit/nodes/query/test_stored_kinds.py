@@ -16,6 +16,7 @@ from common.analysis.changes.periods import SteppedPeriod
 from common.analysis.changes.reading import LogReader
 from common.analysis.changes.series import LineSeries
 from common.protocol.search import NO_SEARCH
+from common.query.kinds import series
 from common.query.kinds.durations import AFTER_AGENT, IN_TEXT
 from common.query.protocol.tables import decoded_plan
 from nodes.query import hooks
@@ -205,6 +206,28 @@ def test_changes_can_name_many_or_long_services_that_have_durations_in_texts():
         )
 
         assert len(decoded_plan(request.plan).stages[0].aggregates) == 1 + 4 * MAX_SOURCES
+
+
+@pytest.mark.parametrize(
+    ("step_s", "old", "new", "is_taken"),
+    [
+        (1_800, "", "", True),
+        (1, "", "", False),  # The counts of so many steps are rounded.
+        (7 * 86_400, "", "", True),
+        (1_800, "+ n", "- n", False),
+        (1_800, "lines by @service, level", "lines by level", False),
+    ],
+)
+def test_only_the_stages_of_a_series_are_computed_in_one_pass(step_s, old, new, is_taken):
+    step_ms = 1_000 * step_s
+    query = series.stages("@service, level", step_ms, series.origin_of(1_000 * START_S, step_ms)).replace(old, new)
+    with empty_log(indexer=None) as log:
+        add(log, 20)
+        add(log, 20)
+        hooks.taken.clear()
+        compare(log.ask, "/v1/table", {"q": query, "step": f"{step_s}s"}, (0, 240))
+
+    assert ("series_lists" in hooks.taken) == is_taken
 
 
 def test_parts_with_different_groups_are_reduced_together():
