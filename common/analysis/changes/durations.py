@@ -12,7 +12,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from statistics import median_low
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from common.analysis.changes.measures import DurationSource, find_duration_sources
 from common.analysis.changes.periods import SECOND_MS, SteppedPeriod, Timeline
@@ -37,6 +37,7 @@ CANDIDATES_AT_ONCE = TERMS // 8  # Each takes up to six terms of a query.
 MAX_NAMED_SERVICES = TERMS // 16  # in the three aggregates of each of the two sources in texts
 
 _DIMENSIONS = f"@service, {RECORD_KIND}"
+_SOURCE_COLUMNS = 4  # in a `_StepDurations`
 
 
 class _DurationStats(NamedTuple):
@@ -47,15 +48,8 @@ class _DurationStats(NamedTuple):
     worst: float
 
 
-class _StepDurations(NamedTuple):
-    """The durations of a kind in one step."""
-
-    lines: int
-    oldest_ms: int
-    average: float
-    worst: float
-
-
+# The durations of a kind in one step: their number, the time of the first, their mean, and the longest
+_StepDurations = list[Any]
 _ServiceKind = tuple[str | None, str]
 _StatsByKind = dict[_ServiceKind, list[_DurationStats]]
 
@@ -165,30 +159,30 @@ def _stats_of_all_sources(
         table = _table_of_all_sources(measures, 0)
     rows = yield from reader.rows(period, _presence_query(measures), table)
 
-    measures_of = defaultdict[str | None, list[tuple[int, DurationSource]]](list)
-    for number, (measure, totals) in enumerate(measures.items()):
+    sources_of = defaultdict[str | None, list[int]](list)  # by service, the numbers of its sources
+    for number, totals in enumerate(measures.values()):
         for total in totals:
-            measures_of[total.service].append((number, measure))
-    width = len(_StepDurations._fields)
-    parts = defaultdict[tuple[DurationSource, str | None, str, int], list[_StepDurations]](list)
+            sources_of[total.service].append(number)
+    length_ms = period.length_ms
+    parts = defaultdict[tuple[int, str | None, str, int], list[_StepDurations]](list)
     for row_number, (service, key, _step_start, _lines, *cells) in enumerate(rows, 1):
         if row_number == MAX_STEP_ROWS:
             return None
-        for number, measure in measures_of[service]:
-            step = cells[number * width : (number + 1) * width]
+        for number in sources_of[service]:
+            step = cells[number * _SOURCE_COLUMNS : (number + 1) * _SOURCE_COLUMNS]
             if None not in step:
-                durations = _StepDurations(*step)
-                part = (durations.oldest_ms - period.start_ms) * MIN_PARTS // period.length_ms
-                parts[measure, service, key or "", part].append(durations)
+                _, oldest_ms, _, _ = step
+                part = (oldest_ms - period.start_ms) * MIN_PARTS // length_ms
+                parts[number, service, key or "", part].append(step)
 
-    stats: dict[DurationSource, _StatsByKind] = {measure: {} for measure in measures}
-    for (measure, service, key, _), steps in reader.paced(parts.items()):
+    stats: list[_StatsByKind] = [{} for _ in measures]
+    for (number, service, key, _), steps in reader.paced(parts.items()):
         # A step's longest duration is left out, because one outlier makes no slow step.
         trimmed = [(average * lines - worst) / (lines - 1) for lines, _, average, worst in steps if lines >= MIN_LINES]
-        median = median_low([step.average for step in steps])
-        of_part = _DurationStats(median, max(trimmed, default=None), max(step.worst for step in steps))
-        stats[measure].setdefault((service, keys.listed(key)), []).append(of_part)
-    return stats
+        _, _, averages, worsts = zip(*steps, strict=True)
+        of_part = _DurationStats(median_low(averages), max(trimmed, default=None), max(worsts))
+        stats[number].setdefault((service, keys.listed(key)), []).append(of_part)
+    return dict(zip(measures, stats, strict=True))
 
 
 def _table_of_all_sources(measures: Mapping[DurationSource, list[LineSeries]], max_named_services: int) -> str:

@@ -6,7 +6,8 @@
   maximum of each duration.
 
 `building` computes them with the plain engine, `layout` stores them, and `selection` applies conditions to groups.
-`partials` turns cells into the rows of a table. The shortcuts `stored_kinds` and `kind_cells` use them.
+`single_rows` reads durations where cells are too coarse, and `partials` turns cells into the rows of a table. The
+shortcuts `stored_kinds` and `kind_cells` use them.
 """
 
 from collections.abc import Callable

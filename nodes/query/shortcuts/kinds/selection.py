@@ -23,14 +23,14 @@ class NotStoredError(Exception):
     """The stored kinds of a part lack something that a question needs."""
 
 
-class Threshold(NamedTuple):
+class DurationLimit(NamedTuple):
     """Selects the rows of a group whose duration in `field` is above `limit`."""
 
     field: str
     limit: float
 
 
-Selection = dict[int, Threshold | None]  # the groups that have matches; None if all their rows match
+Selection = dict[int, DurationLimit | None]  # the groups that have matches; None if all their rows match
 
 
 class GroupTests:
@@ -121,10 +121,10 @@ class GroupReader:
         field = _name_of(term.subject)
         function = self.groups.durations[field]
         if isinstance(term, tree.Compare):
-            threshold = Threshold(field, float(term.number))
+            threshold = DurationLimit(field, float(term.number))
             reads_alike = not function
         else:
-            threshold = Threshold(field, term.bound)
+            threshold = DurationLimit(field, term.bound)
             reads_alike = function == "seconds" and term.kind == "duration"
 
         values = self.values(field)

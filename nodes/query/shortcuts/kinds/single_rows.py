@@ -17,14 +17,14 @@ from nodes.query.evaluation.staged import spread
 from nodes.query.shortcuts.kinds import layout
 from nodes.query.shortcuts.kinds.layout import MOST_GROUPS, KindGroups
 from nodes.query.shortcuts.kinds.partials import GroupAnswer, of_each, with_durations
-from nodes.query.shortcuts.kinds.selection import Threshold
+from nodes.query.shortcuts.kinds.selection import DurationLimit
 from nodes.storage.batch import Batch
 from nodes.storage.index import PartIndex
 
 _STAGES = {place.field: stage for stage, place in layout.EXTRACTIONS.items()}
 
 
-def limits_by_field(selection: Mapping[int, Threshold | None], groups: KindGroups) -> dict[str, pa.Array]:
+def limits_by_field(selection: Mapping[int, DurationLimit | None], groups: KindGroups) -> dict[str, pa.Array]:
     """For each compared duration, the limit of each group; null where it has none."""
     limits: dict[str, list[float | None]] = {}
     for group, threshold in selection.items():

@@ -72,7 +72,7 @@ QUESTIONS = [
     ("/v1/fields", {"q": "disk"}),
     ("/v1/fields", {"q": "47113"}),
     ("/v1/patterns", {"q": "-full"}),
-    ("/v1/table", {"q": series.stages("service, n", 60 * 86_400_000, 0), "step": "60d"}),
+    ("/v1/table", {"q": series.stages("service, level", 60 * 86_400_000, 0), "step": "60d"}),
     ("/v1/table", {"q": "level=error | stats max(@time) by @record(kind)"}),
     ("/v1/table", {"q": "| stats count(), count() if (level=error) by service", "step": "1h"}),
     ("/v1/table", {"q": "| stats p50(took), first(n), distinct(n) by service"}),
