@@ -243,7 +243,9 @@ class FileReader(Reader):
     @cached_property
     def indexes(self) -> Sequence[PartIndex]:
         """Reads only the directory of the index."""
-        indexes = parts_of(self._segments, self.segment, self._read_end)
+        # With a method of this reader, the indexes would form a cycle, and a later query would have to collect it.
+        separate = FileReader(self._segments, self.segment, self._fetched)
+        indexes = parts_of(self._segments, self.segment, separate._read_end)
         if not indexes and self.footer.has_index:
             raise self._segments.report(self.segment.name, "the end of its index is damaged")
         return indexes
