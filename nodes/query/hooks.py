@@ -44,6 +44,7 @@ ORDER = (
     # The others share no hook.
     "bounds",
     "cutting",
+    "empty_cubes",
     "error_shapes",
     "few_matches",
     "few_records",
@@ -109,7 +110,7 @@ def once_per_object(create: Callable[[OwnerT], R]) -> Callable[[OwnerT], R]:
 
     @functools.wraps(create)
     def get(owner: OwnerT) -> R:
-        states = vars(owner)
-        return cast("R", states[name] if name in states else states.setdefault(name, create(owner)))
+        states: dict[str, R] = owner.__dict__
+        return states[name] if name in states else states.setdefault(name, create(owner))
 
     return get

@@ -15,6 +15,7 @@ FEW_NUMBERS = 500  # Python converts so many in less time than several calls of 
 SLICE_ROWS, SLICE_BYTES = 32_768, 4_000_000  # that a stage takes at once; reading numbers holds the interpreter lock
 
 _ZERO = pa.scalar(0.0, pa.float64())
+_ROWS = pa.arange(0, 65_536).view(pa.uint64())  # A part has at most so many by default.
 
 
 def type_of(kind: Kind) -> pa.DataType:
@@ -54,6 +55,24 @@ def widened(array: pa.Array) -> pa.Array:
     if not isinstance(array, pa.DictionaryArray) or array.type.index_type == pa.int32():
         return array
     return pa.DictionaryArray.from_arrays(array.indices.cast(pa.int32(), safe=False), array.dictionary, safe=False)
+
+
+def looked_up(values: pa.Array, indices: pa.Array) -> pa.Array:
+    """`values.take(indices)` for booleans or numbers. Arrow takes four times as long if some indices are null."""
+    if not indices.null_count or values.null_count:
+        return values.take(indices)
+    unmasked = pa.Array.from_buffers(indices.type, len(indices), [None, indices.buffers()[1]], offset=indices.offset)
+    try:
+        taken = values.take(unmasked)
+    except pa.ArrowIndexError:  # A null usually hides the index 0, but Arrow does not promise that.
+        return values.take(indices)
+    validity = pa.concat_arrays([indices.is_valid()]).buffers()[1]  # The copy has no offset.
+    return pa.Array.from_buffers(values.type, len(indices), [validity, taken.buffers()[1]])
+
+
+def true_rows(mask: pa.Array) -> pa.Array:
+    """`pc.indices_nonzero`, which takes up to five times as long as a filter."""
+    return _ROWS[: len(mask)].filter(mask) if len(mask) <= len(_ROWS) else pc.indices_nonzero(mask)
 
 
 def only(cells: pa.Array, wanted: pa.Array | None) -> pa.Array:

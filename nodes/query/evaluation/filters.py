@@ -20,7 +20,7 @@ import re2
 
 from common.query import tree
 from common.query.arrow import strings
-from common.query.arrow.columns import constant
+from common.query.arrow.columns import constant, looked_up, true_rows
 from common.query.cost import STEP_WORK, TimeBudget, term_cost
 from common.query.labels import Label, is_in_line, label_of
 from common.query.loki.readings import Asked, decode_reading
@@ -316,7 +316,7 @@ class Evaluator:
 def by_row(results: pa.Array, indices: pa.Array) -> pa.Array:
     """The result of each row, given those of the values of a dictionary."""
     if results.true_count > FEW_VALUES:
-        return results.take(indices)
+        return looked_up(results, indices)
     accepted = pc.indices_nonzero(results).to_pylist() if results.true_count else ()
     return _any_of(len(indices), (pc.equal(indices, pa.scalar(index, indices.type)) for index in accepted))
 
@@ -394,7 +394,7 @@ def spread_results(results: pa.Array, selected: pa.Array) -> pa.Array:
     if results.true_count == len(results):
         return selected
     if len(results) > SPARSE * len(selected):  # replacing takes long for each selected row
-        rows = pc.indices_nonzero(selected).filter(results).view(pa.int64())
+        rows = true_rows(selected).filter(results).view(pa.int64())
         return pc.inverse_permutation(rows, max_index=len(selected) - 1, output_type=pa.int32()).is_valid()
     return pc.replace_with_mask(selected, selected, _any_of(len(results), [results]))
 

@@ -45,7 +45,7 @@ def meeting_condition(batch: Batch, search: Search, limits: ScanLimits) -> pa.Ar
     kept_slices = FOLDED_SLICES if search_cost(search) > UNLIMITED_COST else 0
     index = batch.index if uses_indexes(search) else None
     evaluator = Evaluator(batch, index, limits.budget, kept_slices, keeps_texts=_text_readers(search) > 1)
-    return evaluator.evaluate(condition_of(search))
+    return evaluator.evaluate(bare_condition(search))
 
 
 def after_stages(batch: Batch, mask: pa.Array, search: Search, budget: TimeBudget) -> StagedBatch:
@@ -55,6 +55,15 @@ def after_stages(batch: Batch, mask: pa.Array, search: Search, budget: TimeBudge
         if len(rows):
             stage.apply(rows)
     return rows.batch
+
+
+@lru_cache(maxsize=256)
+def bare_condition(search: Search) -> tree.Condition:
+    """The condition before the stages, without each And around it that has only one operand."""
+    condition = condition_of(search)
+    while isinstance(condition, tree.And) and len(condition.operands) == 1:
+        [condition] = condition.operands
+    return condition
 
 
 def reads_texts(search: Search) -> bool:

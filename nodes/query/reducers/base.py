@@ -73,6 +73,10 @@ class Reducer(ABC, Generic[RequestT]):
         """Whether the search finds each message of a batch."""
         return searching.matching(batch, self.request.search, self.limits)
 
+    def may_match(self, _part: PartIndex, /) -> bool:
+        """False if `matches` would find nothing in a part, although `searching.may_match` allows it."""
+        return True
+
     def is_full(self) -> bool:
         """True if the reply has no room for another window."""
         return False

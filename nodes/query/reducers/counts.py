@@ -15,7 +15,7 @@ import pyarrow.compute as pc
 
 from common import ids
 from common.protocol.messages import PAGE_BYTES, PAGE_MESSAGES, REPLY_BYTES
-from common.query.arrow.columns import constant, has_one_value
+from common.query.arrow.columns import constant, has_one_value, true_rows
 from common.query.dimensions import LEVEL, PATTERN
 from common.query.protocol.scans import COUNTED_VALUES, Count, Counted, StepCount
 from common.query.protocol.summaries import SENT_VALUES, FinalSteps, SentCaveats, SentHistogram, SentSummary
@@ -118,7 +118,7 @@ class CountReducer(ParallelReducer[Count, BatchSteps], answers=Count):
         if not number_columns:
             return steps
         numbers = dimensions.first_of(number_columns, mask)
-        having = pc.indices_nonzero(numbers.is_valid())
+        having = true_rows(numbers.is_valid())
         if not len(having):
             return steps
         if numbers.null_count:

@@ -3,13 +3,14 @@
 import heapq
 from collections.abc import Iterable, Iterator
 
-import pyarrow.compute as pc
-
 from common.protocol.content import Message, content_bytes
 from common.protocol.messages import PAGE_BYTES, Page, Read
+from common.query.arrow.columns import true_rows
+from nodes.query.hooks import hook
 from nodes.query.reducers.base import Reducer
 from nodes.query.resources.limits import ScanLimits
 from nodes.storage.batch import Batch
+from nodes.storage.index import PartIndex
 
 DECODED = 250  # messages that are decoded at once; a page of long texts ends after few of them
 
@@ -33,6 +34,10 @@ class PageReducer(Reducer[Read], answers=Read):
                 return message.id
         return None
 
+    @hook
+    def may_match(self, _part: PartIndex, /) -> bool:
+        return True
+
     def finish(self, cursor: str | None) -> Page:
         return Page(entries=tuple(self._messages), next=cursor, node="")
 
@@ -40,7 +45,7 @@ class PageReducer(Reducer[Read], answers=Read):
         return [message.id for message in self._messages]
 
     def _first_matches(self, batch: Batch) -> Iterator[Message]:
-        rows, limit = pc.indices_nonzero(self.matches(batch)), self.request.limit
+        rows, limit = true_rows(self.matches(batch)), self.request.limit
         rows = rows[-limit:].to_pylist()[::-1] if self.request.newest_first else rows[:limit].to_pylist()
         for start in range(0, len(rows), DECODED):
             yield from batch.messages(rows[start : start + DECODED])

@@ -137,7 +137,7 @@ class Scan:
     @hook
     def may_match(self, part: PartIndex) -> bool:
         """False if the scan skips a part of a file. The checks for advice must still learn of it."""
-        if searching.may_match(self.reducer.request.search, part):
+        if searching.may_match(self.reducer.request.search, part) and self.reducer.may_match(part):
             return True
         self.reducer.readability.add_part(part)
         self.reducer.omissions.add_part(part)
@@ -231,7 +231,9 @@ class Scan:
             before = self.cursor
         elif self.cursor:
             after = self.cursor
-        shortcuts = PartTests(self.may_match, cost=searching.index_cost(request.search))
+        shortcuts = PartTests(cost=searching.index_cost(request.search))
+        if request.search:  # Otherwise every part matches.
+            shortcuts = shortcuts._replace(may_match=self.may_match)
         if not self._has_overflowed:  # Summarised parts make a window long at any cost.
             shortcuts = shortcuts._replace(is_summarised=self.is_summarised, is_quick=self.is_quick)
         filter_cost = search_cost(request.search) + reducer.condition_cost

@@ -10,7 +10,7 @@ values with "0" for each number and id, and filters that tell which numbers and 
 import functools
 import re
 from collections.abc import Callable, Iterable
-from typing import TypeVar, cast
+from typing import TypeVar
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -84,9 +84,10 @@ def _once_per_part(function: Callable[[KeyT, PartIndex], T]) -> Callable[[KeyT, 
 
     @functools.wraps(function)
     def cached(key: KeyT, part: PartIndex) -> T:
-        if (result := part.verdicts.get((function, key))) is None:
+        result: T | None = part.verdicts.get((function, key))
+        if result is None:
             result = part.verdicts[function, key] = function(key, part)
-        return cast("T", result)
+        return result
 
     return cached
 

@@ -19,7 +19,8 @@ from common.query.stages.fields import SelectFields
 from common.query.stages.limit import Limit
 from common.query.stages.sort import Sort
 from common.query.steps import ALL_MS
-from common.query.tree import Subject
+from common.query.tree import Contains, Subject
+from nodes.query.evaluation import searching
 from nodes.query.evaluation.dimensions import is_stored_name
 from nodes.query.evaluation.rows import BatchRows
 from nodes.query.evaluation.steps import Steps
@@ -92,7 +93,7 @@ class SortRanking:
         values = cells.dictionary if is_encoded else cells
 
         def by_row(of_values: pa.Array) -> pa.Array:
-            return of_values.take(cells.indices) if is_encoded else of_values
+            return columns.looked_up(of_values, cells.indices) if is_encoded else of_values
 
         numbers = _numbers_of(values)
         if numbers.null_count and by_row(numbers).null_count > cells.null_count:
@@ -149,6 +150,9 @@ def _count_outranked(reducer: TableReducer, batch: Batch, _limits: object) -> Re
     source = _selected_source(reducer, ranking) if reducer.scanned else ranking.key.subject
     if not (source and ranking.rules_out(batch.index, source)):
         return None
+    match searching.bare_condition(reducer.request.search):
+        case Contains(str(field), "") if is_stored_name(field) and field in batch.index.entry.fields:
+            return ReducedBatch(batch.index.values(field).messages, Caveats())  # No cube has a field such as `took`.
     steps = _match_counter(reducer).steps(batch.index)
     return None if steps is None else ReducedBatch(sum(groups[()] for _, groups in steps), Caveats())
 

@@ -48,6 +48,7 @@ LEAST_PRUNING_S = 0.0002  # Skipping a part that quickly is not worth rememberin
 PIECE_BYTES = 500  # memory for a piece, besides its content
 
 _SKIPPED = "skipped"  # stands for a part that has no match, and that has passed the checks for advice
+_plain_may_match = without_shortcuts(Scan.may_match)
 
 
 class _Doubts(NamedTuple):
@@ -87,7 +88,7 @@ def _may_match(scan: Scan, part: PartIndex) -> bool | None:
     if known is _SKIPPED:
         return False
     began_s = time.perf_counter()
-    if known or without_shortcuts(Scan.may_match)(scan, part):
+    if known or _plain_may_match(scan, part):
         return True
     was_slow = time.perf_counter() - began_s >= LEAST_PRUNING_S
     if was_slow and False not in (scan.reducer.readability.holds, scan.reducer.omissions.holds):

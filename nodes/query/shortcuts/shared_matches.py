@@ -67,7 +67,7 @@ def _may_match(search: Search, part: PartIndex) -> bool | None:
     digest = _digest_of(search, frozenset(hooks.switched_off))
     if not digest:
         return None
-    searched, matches = part.matches.recall(digest)
+    searched, matches = part.known_matches(digest)
     if not searched:
         return None
     if matches or searched.bit_count() < len(part.rows):
@@ -79,9 +79,7 @@ def _may_match(search: Search, part: PartIndex) -> bool | None:
 @functools.lru_cache(maxsize=256)
 def _digest_of(search: Search, switched_off: frozenset[str]) -> bytes | None:
     """A digest of the condition before the stages of a search; None if it has none."""
-    condition = condition_of(search)
-    while isinstance(condition, tree.And) and len(condition.operands) == 1:  # A table wraps its condition.
-        [condition] = condition.operands
+    condition = searching.bare_condition(search)  # A table wraps its condition.
     if condition == tree.EVERYTHING:
         return None
     return hashlib.sha256(repr((condition, sorted(switched_off))).encode()).digest()

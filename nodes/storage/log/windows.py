@@ -21,6 +21,7 @@ from typing import NamedTuple
 
 import pyarrow as pa
 import pyarrow.compute as pc
+from msgspec import Struct
 
 from common import ids
 from common.batches import batched
@@ -231,7 +232,7 @@ class _WindowSize(NamedTuple):
         return self.uncut_groups > 0 and self.groups >= MOST_GROUPS / 2
 
 
-class _End(NamedTuple):
+class _End(Struct, frozen=True):
     """An id at which a window may end.
 
     Attributes:
@@ -290,6 +291,7 @@ def _end_of_groups(
     # holds one end of each segment in advance. So while the loop below judges an end, the generator of every other
     # segment is paused at its next end, and the only part of it that the judged end can cut is the one noted here.
     open_parts: dict[str, IdRange] = {}
+    quick_work = max(size.groups, size.uncut_groups) / MOST_QUICK
 
     def ends(segment: Segment) -> Iterator[tuple[str, _End]]:
         """Yield the possible ends in one segment, and keep its entry in `open_parts` up to date."""
@@ -301,8 +303,7 @@ def _end_of_groups(
         # longer. The `min` raises that number for a large window: one of MOST_GROUPS always takes `most_indexes`.
         index_work = min(size.groups * shortcuts.cost, MOST_GROUPS) / most_indexes
         index_only = _End(segment.name, index_work, ends_part=True, reads_rows=False)
-        quick_work = max(size.groups, size.uncut_groups) / MOST_QUICK
-        quick = index_only._replace(work=quick_work, least_work=LEAST_QUICK * quick_work)
+        quick = _End(segment.name, quick_work, ends_part=True, reads_rows=False, least_work=LEAST_QUICK * quick_work)
         if not reader.indexes:  # A segment without an index counts as one part, all of which must be read.
             open_parts[segment.name] = IdRange(segment.first_id, segment.last_id)
             yield from ends_within(reader, after, before)

@@ -4,9 +4,12 @@ import math
 import threading
 from collections import OrderedDict
 from collections.abc import Callable, Hashable
-from typing import Any, TypeVar, cast
+from operator import attrgetter
+from typing import Any, TypeVar
 
 T = TypeVar("T")
+
+_size_of = attrgetter("size_bytes")
 
 
 class CacheBudget:
@@ -19,7 +22,7 @@ class CacheBudget:
 
     def make_room(self) -> None:
         """Evict from the cache that is fullest for its own limit, until all fit. The caller holds the lock."""
-        while sum(cache.size_bytes for cache in self.caches) > self.limit_bytes:
+        while sum(map(_size_of, self.caches)) > self.limit_bytes:
             candidates = (cache for cache in self.caches if cache.size_bytes > cache.reserved_bytes)
             max(candidates, key=lambda cache: cache.size_bytes / (cache.limit_bytes or 1)).evict_oldest()
 
@@ -50,9 +53,10 @@ class Cache:
     def get(self, key: Hashable, load: Callable[[], tuple[T, int]]) -> T:
         """The value of a key; `load` returns a missing one with its size in bytes."""
         with self._lock:
-            if key in self._values:
+            entry: tuple[T, int] | None = self._values.get(key)
+            if entry:
                 self._values.move_to_end(key)
-                return cast("T", self._values[key][0])
+                return entry[0]
         value, size = load()
         self.put(key, value, size)
         return value

@@ -3,6 +3,7 @@
 from typing import NamedTuple
 
 import pyarrow as pa
+from msgspec import Struct
 
 from nodes.storage.segments.cache import Cache
 
@@ -21,7 +22,7 @@ class KnownMatches(NamedTuple):
 _NOTHING_KNOWN = KnownMatches()
 
 
-class PartMatches(NamedTuple):
+class PartMatches(Struct, frozen=True):
     """The cached matches in the `rows` of a part, or of a file without an index, by the digest of a search."""
 
     cache: Cache

@@ -16,7 +16,7 @@ import pyarrow.compute as pc
 
 from common.errors import TableLimitError
 from common.query.arrow import columns
-from common.query.arrow.columns import without_nulls
+from common.query.arrow.columns import true_rows, without_nulls
 from common.query.expressions import Aggregate
 from common.query.functions.base import CUSTOM, AggregateFunction, Finishing, ListAggregate, State, StateAggregate
 from common.query.schema import ColumnType, Kind, Schema, Timeframe
@@ -381,7 +381,7 @@ def _where_present(keys: State, values: pa.Array) -> tuple[State, pa.Array]:
     """The keys and the values of the rows that have a value."""
     if not values.null_count:
         return keys, values
-    rows = pc.indices_nonzero(values.is_valid())
+    rows = true_rows(values.is_valid())
     return {name: key.take(rows) for name, key in keys.items()}, without_nulls(values, rows)
 
 

@@ -20,7 +20,6 @@ from common.protocol.search import Search
 from common.query import tree
 from common.query.dimensions import LEVEL, TEXT, TOPIC, is_field, skeleton_field
 from common.query.labels import Label, label_of, may_read_text
-from common.query.protocol.search import condition_of
 from common.query.skeletons import skeleton_of
 from common.query.sources import SUBJECTS
 from common.query.text import LAYOUT
@@ -59,7 +58,7 @@ class CubeCounter:
         self._includes_ends = includes_ends
         # The subject of each dimension, and whether it groups by the skeletons of its values.
         self._dimensions = [(_subject_of(name), bool(skeleton_field(name))) for name in dimensions]
-        self._condition = condition_of(search)
+        self._condition = searching.bare_condition(search)
         terms = [term for term, _ in tree.terms(self._condition)]
         self._tests = {term: functools.lru_cache(KEPT_VALUES)(term.passes) for term in terms}
 
@@ -94,8 +93,20 @@ class CubeCounter:
 
         Returns None if the index has no such cube.
         """
+        if Builtin.LEVEL in self._subjects and not part.has_current_levels():  # An earlier release derived them.
+            return None
+        fields = [name for name in self._fields if not part.lacks(name)]
+        if self._labels or self._sources or Builtin.TOPIC in self._subjects:
+            return self._derived_cube(part, fields)
+        if not (named_cube := part.cube(fields)):
+            return None
+        field_names, cube = named_cube
+        return [Builtin.LEVEL, *field_names], cube
+
+    def _derived_cube(self, part: PartIndex, fields: list[str]) -> tuple[list[tree.Subject], Cube] | None:
+        """`_cube_of` if some subjects are not stored."""
         # Choose a stored cube that has the fields themselves, and those from which sources and labels are derived.
-        needed: list[tree.Subject] = [name for name in self._fields if not part.lacks(name)]
+        needed: list[tree.Subject] = [*fields]
         label_sources: dict[Label, list[tree.Subject]] = {}
         for label in self._labels:
             subjects = pushed_fields.sources_in(part, label)
@@ -108,8 +119,7 @@ class CubeCounter:
         named_cube = part.cube([name for name in needed if isinstance(name, str)])
         if not named_cube or any(source_fields.needs_texts(part, source) for source in source_subjects):
             return None
-        needs_levels = Builtin.LEVEL in self._subjects or Builtin.LEVEL in needed
-        if needs_levels and not part.has_current_levels():  # An earlier release may have derived other levels.
+        if Builtin.LEVEL in needed and not part.has_current_levels():
             return None
 
         # Compute a further axis, as its values and its codes, for each subject that is not stored.
@@ -207,7 +217,7 @@ class CubeCounter:
     def _groups(self, axes: list[tree.Subject], cube: Cube) -> tuple[Sequence[int], list[Group]]:
         """For each combination an index into a list of groups, and that list, in which a group may repeat.
 
-        Without dimensions, there is one group, and there are no indices.
+        A single group needs no indices.
         """
         columns: list[tuple[bytes, list[str | None]]] = []  # The codes and the values of each dimension.
         for subject, by_skeleton in self._dimensions:
@@ -221,6 +231,8 @@ class CubeCounter:
             return b"", [()]
         if len(columns) == 1:  # The codes of a single dimension can serve as the indices.
             ((only_codes, only_values),) = columns
+            if only_codes.count(only_codes[0]) == len(only_codes):  # A run has one service, for example.
+                return b"", [(only_values[only_codes[0]],)]
             return only_codes, list(zip(only_values))
         numbers = defaultdict[Group, int](itertools.count().__next__)  # A new group gets the next number.
         groups = zip(*(map(values.__getitem__, codes) for codes, values in columns), strict=True)

@@ -13,7 +13,7 @@ import pyarrow.compute as pc
 
 from common import ids
 from common.protocol.content import Message
-from common.query.arrow.columns import constant, widened
+from common.query.arrow.columns import constant, true_rows, widened
 from common.query.level_fields import is_read
 from common.query.level_versions import CHANGES_SINCE, RULES
 from common.topics import shown_name
@@ -119,7 +119,7 @@ class FileBatch(Batch):
         """Reads only the row groups that have such texts."""
         has_decoded_texts = "msg" in self._arrays or self._texts
         if 0 < mask.true_count <= RARE_ROWS and not has_decoded_texts and self._has_whole_groups():
-            return self.reader.rare_texts(self._in_file(pc.indices_nonzero(mask).to_pylist()))
+            return self.reader.rare_texts(self._in_file(true_rows(mask).to_pylist()))
         chunks = self.text_chunks(mask, keep=False)
         return pa.concat_arrays([texts.filter(within) for within, texts in chunks if texts is not None])
 
@@ -162,7 +162,7 @@ class FileBatch(Batch):
         constants = {name: self.constant(name) for name in self.columns}
         cells: dict[str, list[str | None]] = {name: [value] * mask.true_count for name, value in constants.items()}
         if varying := [name for name, value in constants.items() if value is None]:
-            rows = self._in_file(pc.indices_nonzero(mask).to_pylist())
+            rows = self._in_file(true_rows(mask).to_pylist())
             table = self.reader.cells(rows, [FIELD + name for name in varying])
             cells |= {name: table[FIELD + name].cast(pa.string()).to_pylist() for name in varying}
         return cells
@@ -290,7 +290,7 @@ class FileBatch(Batch):
 
     def _in_file(self, rows: Sequence[int]) -> list[int]:
         if self._mask is not None:
-            rows = pc.indices_nonzero(self._mask).take(pa.array(rows, pa.int64())).to_pylist()
+            rows = true_rows(self._mask).take(pa.array(rows, pa.int64())).to_pylist()
         return [self._rows[row] for row in rows]
 
     def _column(self, name: str) -> pa.Array:

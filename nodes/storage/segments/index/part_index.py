@@ -19,7 +19,7 @@ from nodes.storage.segments.cache import Cache
 from nodes.storage.segments.index import address_filter, id_filter, layout, number_filter, shapes
 from nodes.storage.segments.index.id_filter import EVERYTHING
 from nodes.storage.segments.index.layout import TEXT_COLUMN, Cube, PartEntry, Values
-from nodes.storage.segments.matches import PartMatches
+from nodes.storage.segments.matches import KnownMatches, PartMatches
 from nodes.storage.segments.parquet.columns import FIELD
 from nodes.storage.segments.results import ResultKey
 from nodes.storage.segments.store import Segments
@@ -66,7 +66,7 @@ class PartIndex:
         self.rows = rows
         self.topic = topic
         self.verdicts: dict[Hashable, Any] = {}
-        self._sections: dict[str, Any] = {}  # the small ones that were read, which spares the lock of the cache
+        self._sections: dict[str, Any] = {}  # the small ones that were decoded, which spares the lock of the cache
         self._has_digits: dict[str, bool] = {}  # The results of `_may_have_digits`, by word.
         self._coloured: dict[str, bool] = {}  # The results of `may_have_colours`, by column.
 
@@ -159,6 +159,8 @@ class PartIndex:
         if not _word_keys(word) and not self._may_be_in_texts(word):
             return [column for column in columns if not self._has_filters(column)]
         core, known = _forms(word).core, self._all_shapes()
+        if self.entry.coloured_columns == []:
+            return [column for column in columns if core in known.get(column, core)]
         return [column for column in columns if core in known.get(column, core) or self.may_have_colours(column)]
 
     def candidates_for_number(self, columns: Iterable[str], spelling: str) -> list[str]:
@@ -297,9 +299,9 @@ class PartIndex:
         """Keep the result for this part and some `others`, if there is room. An erasure in any of them discards it."""
         self._source.segments.results.remember(self._result_key(question, others), result, size_bytes)
 
-    @property
-    def matches(self) -> PartMatches:
-        return PartMatches(self._source.segments.matches, self._source.name, self.rows)
+    def known_matches(self, digest: bytes) -> KnownMatches:
+        """What earlier scans have found for the search with this digest."""
+        return PartMatches(self._source.segments.matches, self._source.name, self.rows).recall(digest)
 
     # For the rest of storage
 
@@ -450,35 +452,39 @@ class PartIndex:
 
     def _decoded_section(self, name: str, decode: Callable[[bytes], T], growth: int) -> T:
         """Decode a section that grows by the factor `growth`. It is cached with decoded rows, to evict no index."""
+        if name in self._sections:
+            return cast("T", self._sections[name])
+        size = self.entry.sections[name].full_size
+        if size <= SMALL_VALUES_BYTES:  # Decoding it is as fast as a look-up in that cache.
+            decoded = self._sections[name] = decode(self._section(name, bytes))
+            return decoded
 
         def load() -> tuple[T, int]:
-            data = self._section(name, bytes)
+            # The bytes of a bulky section would lie in the same cache, and be evicted first.
+            data = self._read_section(name) if size > BULKY_BYTES else self._section(name, bytes)
             return decode(data), growth * len(data) + ENTRY_BYTES
 
-        if self.entry.sections[name].full_size <= SMALL_VALUES_BYTES:  # Decoding it is as fast as a look-up.
-            return decode(self._section(name, bytes))
         return self._source.segments.decoded.get((self._source.name, ("expanded", name, self.rows.start)), load)
 
     def _section(self, name: str, decode: Callable[[Any], T]) -> T:
         """A section of the index, from a cache or from the file. `decode` must not make it much larger."""
-        if name in self._sections:
-            return cast("T", self._sections[name])
-        segments, file, read_at, directory_start = self._source
-        section = self.entry.sections[name]
 
         def load() -> tuple[T, int]:
-            start = directory_start - section.offset
-            data = read_at(start, start + section.size) if section.size else b""
-            if zlib.crc32(data) != section.crc:
-                raise segments.report(file, "the checksum of its index is wrong")
-            if section.size < section.full_size:
-                data = _ZSTD.decompress(data, section.full_size, asbytes=True)
-            return decode(data), section.full_size + ENTRY_BYTES
+            return decode(self._read_section(name)), self.entry.sections[name].full_size + ENTRY_BYTES
 
-        decoded = self._cache_for(name).get((file, (name, self.rows.start)), load)
-        if section.full_size <= SMALL_VALUES_BYTES:
-            self._sections[name] = decoded
-        return decoded
+        return self._cache_for(name).get((self._source.name, name, self.rows.start), load)
+
+    def _read_section(self, name: str) -> bytes:
+        """Read, verify and decompress a section."""
+        segments, file, read_at, directory_start = self._source
+        section = self.entry.sections[name]
+        start = directory_start - section.offset
+        data = read_at(start, start + section.size) if section.size else b""
+        if zlib.crc32(data) != section.crc:
+            raise segments.report(file, "the checksum of its index is wrong")
+        if section.size < section.full_size:
+            data = _ZSTD.decompress(data, section.full_size, asbytes=True)
+        return data
 
     def _cache_for(self, section: str) -> Cache:
         """Choose the cache for a section. Large ones go with decoded rows, so they evict no frequently used index."""

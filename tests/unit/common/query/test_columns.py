@@ -68,3 +68,20 @@ def test_a_slice_has_only_the_colours_of_its_own_values():
     assert strings.has_colours(values)
     assert not strings.has_colours(values[1:])
     assert not strings.has_colours(values[:0])
+
+
+@pytest.mark.parametrize("values", [[True, False, True], [0.5, 1.5, 2.5], [True, None, False]])
+@pytest.mark.parametrize("hidden_index", [0, 99, -1])
+def test_a_look_up_equals_a_take_whatever_a_null_hides(values, hidden_index):
+    values = pa.array(values)
+    validity = pa.array([True, False, True, True] * 5).buffers()[1]
+    content = pa.array([2, hidden_index, 0, 1] * 5, pa.int16()).buffers()[1]
+    indices = pa.Array.from_buffers(pa.int16(), 20, [validity, content])
+    for start in (0, 3, 9, 18, 20):
+        assert values.take(indices[start:]) == columns.looked_up(values, indices[start:])
+
+
+@pytest.mark.parametrize("length", [0, 5, 65_536, 65_537])
+def test_the_true_rows_of_a_mask_are_found_at_any_length(length):
+    mask = pa.array([None, True, False] * 22_000).slice(1, length)
+    assert pc.indices_nonzero(mask) == columns.true_rows(mask)

@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import os
 import random
+import weakref
 from itertools import cycle
 from unittest.mock import patch
 
@@ -15,7 +16,7 @@ from common.query.kinds import series
 from nodes.query import hooks, shortcuts
 from nodes.query.scanner import Scanner
 from nodes.query.shortcuts import kinds
-from nodes.storage.values import Range, SegmentLimits
+from nodes.storage.values import ABOVE_ALL, Range, SegmentLimits
 from tests.support.facade import NODES, MemorySystem
 from tests.support.selection.cases import quick_only
 from tests.unit.nodes.query.small_logs import ORIGINS, message, search_of
@@ -62,6 +63,7 @@ SEARCHES = [
 QUESTIONS = [
     *(("/v1/messages", {"q": q, "limit": 12, "order": order}) for q, order in zip(SEARCHES, cycle(["asc", "desc"]))),
     ("/v1/messages", {"q": SEARCHES[0], "order": "desc"}),
+    ("/v1/messages", {"q": "level=error -service=cart -service=shop"}),
     ("/v1/counts", {"step": "1h"}),
     ("/v1/counts", {"step": "30m", "by": "@level", "q": "-service=shop"}),
     ("/v1/counts", {"step": "1h", "by": "@service", "q": "n>3 OR n<1"}),
@@ -82,6 +84,7 @@ QUESTIONS = [
     ("/v1/table", {"q": "| stats count() by @error(kind), @error(message), @record(kind)"}),
     ("/v1/table", {"q": '| extract "from <ip> port" | stats count() by ip'}),
     ("/v1/table", {"q": "service=* | sort -n | limit 4 | fields n, msg"}),
+    ("/v1/table", {"q": "took=* | sort n | limit 1 | fields n"}),
     ("/v1/table", {"q": "| fields n, service | sort n | limit 3"}),
     ("/v1/table", {"q": "| sort n, -@time | limit 2 | fields n, @time"}),  # The newest rows win a tie.
     ("/v1/table", {"q": "n>=3 | sort n, -@time | limit 2 | fields n, @time"}),
@@ -224,6 +227,18 @@ def test_each_shortcut_is_taken_and_changes_no_answer(seed):
 
     untaken = set(shortcuts.NAMES) - set(hooks.taken)
     assert not untaken, f"no question takes {untaken}; add one to QUESTIONS, or lower a threshold in SMALL_INPUTS"
+
+
+def test_the_indexes_of_a_snapshot_are_freed_without_the_garbage_collector():
+    def first_index(snapshot):
+        segment = next(snapshot.overlapping("", ABOVE_ALL))
+        return weakref.ref(snapshot.reader(segment).indexes[0])
+
+    with random_log(0) as log:
+        log.add(5, hour=0)
+        log.seal()
+        index = asyncio.run(log.journal.engine.in_background(first_index))
+        assert index() is None
 
 
 @pytest.mark.slow

@@ -1,0 +1,27 @@
+"""Lets a page skip a part whose cube counts no match.
+
+`pruning` tests each term alone. A cube also knows which values occur together, as `status>=500 level=info` needs.
+"""
+
+from common.query import tree
+from common.query.protocol.search import condition_of
+from common.query.steps import ALL_MS
+from nodes.query.evaluation.steps import Steps
+from nodes.query.hooks import once_per_object, shortcut_for
+from nodes.query.reducers.pages import PageReducer
+from nodes.query.shortcuts.index.cube_counts import CubeCounter
+from nodes.storage.index import PartIndex
+
+
+@shortcut_for(PageReducer.may_match)
+def _skip_part(reducer: PageReducer, part: PartIndex) -> bool | None:
+    counter = _counter_of(reducer)
+    return False if counter and counter.steps(part) == [] else None
+
+
+@once_per_object
+def _counter_of(reducer: PageReducer) -> CubeCounter | None:
+    """None unless the search tests several subjects. For one, its list of values tells as much as a cube."""
+    search = reducer.request.search
+    subjects = set(tree.subjects(condition_of(search)))
+    return CubeCounter(search, Steps(ALL_MS, "").at, ()) if len(subjects) > 1 else None
