@@ -45,6 +45,7 @@ from nodes.storage.index import PartIndex
 FEW_ROWS = 400  # So few rows become one cell each, because grouping them would not pay.
 # The durations of more rows of a part are left to the plain engine, which has threads, and whose results are cached.
 MOST_ROWS = 30_000
+QUICK_ROWS = 150_000  # In one turn, the durations of so many rows are read without dividing their parts among windows.
 
 _TIME = Value(TIME)
 _TREND_STEP = "trend step"
@@ -53,7 +54,21 @@ _RANKS: dict[object, int] = {level: rank for rank, level in enumerate(LEVELS)}
 
 @shortcut_for(Scan.is_quick)
 def _is_quick(scan: Scan, part: PartIndex) -> bool | None:
-    return True if not scan.reducer.limits.is_narrowed and _answer_for(scan, part) else None
+    limits = scan.reducer.limits
+    if limits.is_narrowed or not (answer := _answer_for(scan, part)):
+        return None
+    quick_parts = _quick_parts(limits)
+    if answer.read_rows and part.entry.first_id not in quick_parts:
+        if sum(quick_parts.values()) + answer.read_rows > QUICK_ROWS:
+            return None
+        quick_parts[part.entry.first_id] = answer.read_rows
+    return True
+
+
+@once_per_object
+def _quick_parts(_turn: ScanLimits) -> dict[str, int]:
+    """The `read_rows` of the parts that count as quick in one turn of a scan, by their first ids."""
+    return {}
 
 
 @shortcut_for(Scan.units_of_work)
@@ -201,14 +216,31 @@ def _evaluate(scan: Scan, part: PartIndex, reader: GroupReader) -> GroupAnswer:
         keys=[_key_of(dimension.value, reader) for dimension in stats.by],
         inputs=[_input_of(aggregate, reader, answer.selected) for aggregate in stats.aggregates],
     )
-    if answer.limits or (answer.durations and not _fits_steps(groups, _table_steps(reducer))):
-        row_count, reached_cells = _reached_intervals(reducer, groups)
-        if answer.limits:
-            cells = single_rows.matching_cells(part, answer, reached_cells)
-            answer = answer._replace(cell_keys=cells["key"])
-            row_count = lines_in(cells)
-        if row_count > MOST_ROWS:
-            raise NotStoredError
+    return _with_read_rows(reducer, part, answer) if answer.limits or answer.durations else answer
+
+
+def _with_read_rows(reducer: TableReducer, part: PartIndex, answer: GroupAnswer) -> GroupAnswer:
+    """Find the rows whose durations must be read; raises NotStoredError if they are too many."""
+    request = reducer.request
+    from_ms = ids.time_ms(request.after) if request.after else 0
+    to_ms = ids.time_ms(request.before) if request.before else ids.HIGHEST_MS
+    # These intervals overlap the range. Each is paired with the previous one, at whose end it starts.
+    pairs = itertools.pairwise([CellInterval(0, 0, 0, 0), *answer.groups.intervals])
+    reached = [(previous, each) for previous, each in pairs if from_ms <= each.last_ms and each.first_ms <= to_ms]
+    if not answer.limits and _fits_steps(answer.groups, _table_steps(reducer)):
+        cut = ((previous, each) for previous, each in reached if each.first_ms <= from_ms or to_ms <= each.last_ms)
+        return answer._replace(read_rows=sum(each.row_stop - previous.row_stop for previous, each in cut))
+    if not reached:
+        return answer
+
+    before, _ = reached[0]
+    _, last = reached[-1]
+    answer = answer._replace(read_rows=last.row_stop - before.row_stop)
+    if answer.limits:
+        cells = single_rows.matching_cells(part, answer, slice(before.cell_stop, last.cell_stop))
+        answer = answer._replace(cell_keys=cells["key"], read_rows=lines_in(cells))
+    if answer.read_rows > MOST_ROWS:
+        raise NotStoredError
     return answer
 
 
@@ -254,6 +286,8 @@ def _input_of(aggregate: Aggregate, reader: GroupReader, selected: list[bool]) -
     if value is None or field is None:
         raise NotStoredError
 
+    if not any(wanted):
+        return AggregateInput(wanted)
     values = [stored if is_wanted else None for stored, is_wanted in zip(reader.values(field), wanted, strict=True)]
     present = [stored is not None for stored in values]
     if not any(present) or (function == "count" and not value.function):
@@ -320,17 +354,6 @@ def _whole_intervals(rows: range, part: PartIndex, groups: KindGroups) -> tuple[
     return range(row_bounds[first], row_bounds[last]), slice(cell_bounds[first], cell_bounds[last])
 
 
-def _reached_intervals(reducer: TableReducer, groups: KindGroups) -> tuple[int, slice]:
-    """The number of rows, and the cells, of the intervals that overlap the range of a table."""
-    request = reducer.request
-    from_ms = ids.time_ms(request.after) if request.after else 0
-    to_ms = ids.time_ms(request.before) if request.before else ids.HIGHEST_MS
-    none = CellInterval(0, 0, 0, 0)
-    before = max((interval for interval in groups.intervals if interval.last_ms < from_ms), default=none)
-    last = max((interval for interval in groups.intervals if interval.first_ms <= to_ms), default=none)
-    return last.row_stop - before.row_stop, slice(before.cell_stop, last.cell_stop)
-
-
 # Results
 
 
@@ -374,9 +397,7 @@ def _forms_of(
 
 def _scanned(reducer: TableReducer, answer: GroupAnswer, cells: pa.RecordBatch) -> list[ScannedBatch]:
     """The result of `Scan.prepare` for the rows of some cells."""
-    unmatched = []
-    if any(answer.unmatched):
-        unmatched.append(pa.nulls(lines_in(_in_groups(cells.select(["group", "lines"]), answer.unmatched))))
+    unmatched = [pa.nulls(lines_in(_in_groups(cells, answer.unmatched)))] if any(answer.unmatched) else []
     return _of_matches(reducer, answer, _in_groups(cells, answer.selected), unmatched)
 
 

@@ -89,9 +89,17 @@ class GroupReader:
             case tree.Or(operands):
                 return self._combined(operands, operator.or_, neutral=False)
         name = _name_of(condition.subject)
+        values = self.values(name)
+        distinct = set(values)
         if isinstance(condition, tree.Contains) and not condition.text:
-            return [value is not None for value in self.values(name)]
-        return list(map(self._tests.of_term(condition), self.texts(name)))
+            passing = distinct - {None}
+        elif True in distinct:
+            raise NotStoredError
+        else:
+            passing = set(filter(self._tests.of_term(condition), distinct))
+        if len(passing) in (0, len(distinct)):  # This is usual, because most parts have one service.
+            return [bool(passing)] * self._size
+        return [value in passing for value in values]
 
     def narrowed(self, selection: Selection, condition: tree.Condition) -> Selection:
         """Apply a condition to a selection. Unlike in `meeting`, it may set one threshold for each group."""
@@ -143,7 +151,11 @@ class GroupReader:
     ) -> list[bool]:
         results = [neutral] * self._size
         for operand in operands:
-            results = list(map(combine, results, self.meeting(operand)))
+            further = self.meeting(operand)
+            if neutral not in further:
+                return further
+            if (not neutral) in further:
+                results = list(map(combine, results, further))
             if neutral not in results:  # All groups are decided.
                 break
         return results

@@ -138,6 +138,8 @@ def stored_groups(log):
 def test_stored_kinds_change_no_answer(seed, monkeypatch):
     monkeypatch.setattr(building, "GRAINS", [([30, 5, 180, 1][seed % 4], 0)])
     monkeypatch.setattr(kind_cells, "FEW_ROWS", 5)
+    monkeypatch.setattr(kind_cells, "MOST_ROWS", 50 if seed % 4 == 2 else 1_000)
+    monkeypatch.setattr(kind_cells, "QUICK_ROWS", 100)
     monkeypatch.setattr(partials, "FEW_CELLS", 1_000 if seed % 2 else -1_000)
     with empty_log(seed) as log:
         messages = add(log, 90)
@@ -164,7 +166,8 @@ def test_the_tables_of_views_read_no_row_of_a_whole_part():
                 assert log.ask("/v1/table", {"q": query, "step": "30m"})["rows"]
 
 
-def test_edges_short_steps_and_thresholds_need_no_plain_scan():
+def test_edges_short_steps_and_thresholds_need_no_plain_scan(monkeypatch):
+    monkeypatch.setattr(building, "GRAINS", [(30, 0)])
     with empty_log() as log:
         add(log, 60)
         with patch.object(TableReducer, "prepare", None):
@@ -250,6 +253,17 @@ def test_the_access_log_of_a_php_site_gets_stored_kinds(monkeypatch):
 
         [groups] = stored_groups(log)
         assert groups.size == 1
+
+
+def test_a_window_reads_the_durations_of_a_limited_number_of_rows(monkeypatch):
+    monkeypatch.setattr(building, "GRAINS", [(30, 0)])
+    monkeypatch.setattr(kind_cells, "QUICK_ROWS", 45)
+    with empty_log() as log, patch.object(kind_cells, "_quick_parts", return_value={}) as quick_parts:
+        add(log, 30)
+        add(log, 30)
+        compare(log.ask, "/v1/table", {"q": DURATIONS, "step": "1s"})
+
+    assert list(quick_parts.return_value.values()) == [30]
 
 
 def test_an_erased_line_leaves_the_answers_at_once_and_the_stored_kinds_with_its_file():
