@@ -45,7 +45,9 @@ WITHOUT_COLON = lazy_regex(
     re.ASCII,
 )
 # A line that starts otherwise has no prefix with fields, so all of it is the program's. This spares both expressions.
-MAY_HAVE_PREFIX = lazy_regex(r"[<@ \t]|[A-Z][a-z]{2} [ \d]|\d{4}-\d\d-\d\dT|[\w.-]++ ++\| ", re.ASCII)
+MAY_HAVE_PREFIX = lazy_regex(
+    r"[<@]|[ \t]++[@\d]|[A-Z][a-z]{2} [ \d]|\d{4}-\d\d-\d\dT|[\w.-]++ ++\| ", re.ASCII
+)
 # These RE2 patterns find at least the lines to which `names_in` gives a host, or any name. They also match the shapes
 # that the search index has for those lines.
 MAY_NAME_HOST = r"(?i)^(?:<\d+>|(?:[a-z]{3} +\d+ |\d+-\d+-\d+t)[\d:.z+-]+ (?:[^ ]+ )?[^ ]+(?:[\w. ]*\[\d+\]|:))"
@@ -186,8 +188,10 @@ def names_in(line: str) -> tuple[str | None, str | None]:
     Both are None unless the prefix is unmistakable.
     """
     match = PREFIX.match(line, 0, LINE_CHARACTERS)
-    if not match:
-        return None, None
+    return _names_of(match) if match else (None, None)
+
+
+def _names_of(match: re.Match[str]) -> tuple[str | None, str | None]:
     priority, hostname, app, _, _, tag, _, _, host, program, pid, title, container, _, _ = match.groups()
     if _is_false_match(priority, host, program, container, has_pid=bool(pid)) or not _is_unmistakable(match):
         return None, None
@@ -200,7 +204,7 @@ def certain_host(line: str) -> str | None:
     match = PREFIX.match(line, 0, LINE_CHARACTERS)
     if not match:
         return None
-    _, host = names_in(line)
+    _, host = _names_of(match)
     if not host:
         return None
     if match["hostname"]:  # RFC 5424 has a fixed place for it
@@ -218,6 +222,8 @@ def is_unmistakable(line: str, hosts: Hosts = NO_HOSTS) -> bool:
     Syslog needs its priority, or two of three signs: a time as daemons write it, a process id, and names that do not
     read like a sentence. Compose needs the number of a replica, a time, or its padding in a line that is no table.
     """
+    if not MAY_HAVE_PREFIX.match(line):
+        return False
     if _without_colon(line, hosts):
         return True
     return bool((match := PREFIX.match(line, 0, LINE_CHARACTERS)) and _is_unmistakable(match))
@@ -312,7 +318,12 @@ def _is_unmistakable(match: re.Match[str]) -> bool:
         return True
     if not has_daemon_time and not has_pid:
         return False
-    return bool(host) and not _SENTENCE.fullmatch(f"{host} {program}")
+    return bool(host) and not _begins_sentence(f"{host} {program}")
+
+
+@lru_cache(maxsize=256)
+def _begins_sentence(words: str) -> bool:
+    return bool(_SENTENCE.fullmatch(words))
 
 
 def _structured_data(data: str) -> list[tuple[str, str]]:

@@ -7,7 +7,7 @@ import re
 import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from datetime import UTC
+from datetime import UTC, datetime
 from functools import lru_cache
 from typing import Any
 
@@ -23,7 +23,8 @@ MONTHS = 12
 CACHED_MINUTES = 8  # A line may have its time in two notations, such as syslog's and its own.
 LONGEST_MINUTE_NS = 61 * 10**9  # with a leap second
 
-_MONTH = "(?i:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]{0,6}"
+WEEKDAY = "(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun)"
+MONTH = "(?i:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]{0,6}"
 _CLOCK = r"(?>\d\d?:\d\d(?::\d\d(?:[.,]\d{1,30}|:\d{3}\b)?)?)"
 _YEAR = r"(?:19|20)\d\d(?![\w.:-]\w)\b"
 _SOURCE = (  # what a tool puts before the lines of a program
@@ -40,13 +41,13 @@ _BEFORE = (
     r"|# Time: "  # MySQL's slow queries
     r"|\[?(?:TRACE|DEBUG|INFO|WARN|WARNING|ERROR|FATAL|CRITICAL)\]?:?\s+"
     r"|\S++ (?:\S++ )??- \S++ (?=\[))??)"  # the virtual host, client and user of an access log
-    r"[\[(\"]?(?:(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun),? )?"
+    rf"[\[(\"]?(?:{WEEKDAY},? )?"
 )
 _LEADING = lazy_regex(
     f"{_BEFORE}(?:(?:"
     r"(?:(?P<date>\d{4}[-/.]\d\d?[-/.]\d\d?|\d\d?[-/.]\d\d?[-/.]\d{4})(?:[Tt_\t-]| - |,?  ?)"
-    rf"|(?P<named>(?:\d\d?[ /-]{_MONTH}[ /-]|{_MONTH} +\d\d?,? )\d{{4}}),?(?:[ :]| @ )"
-    rf"|(?P<day>{_MONTH} +\d\d?) |[IWEF](?P<klog>\d{{4}}) |(?P<pair>\d\d[-./]\d\d) (?=\d\d:\d\d:\d\d)"
+    rf"|(?P<named>(?:\d\d?[ /-]{MONTH}[ /-]|{MONTH} +\d\d?,? )\d{{4}}),?(?:[ :]| @ )"
+    rf"|(?P<day>{MONTH} +\d\d?) |[IWEF](?P<klog>\d{{4}}) |(?P<pair>\d\d[-./]\d\d) (?=\d\d:\d\d:\d\d)"
     rf")(?P<clock>{_CLOCK})"
     r"|[IWEF]?(?P<compact>(?:19|20)\d{6})(?P<of_compact>T\d{6}|[ _-]\d\d?:\d\d?:\d\d?)"
     r"(?::(?P<ms>\d{1,3})\b|(?P<fraction>[.,]\d+))?"
@@ -62,7 +63,9 @@ _LEADING = lazy_regex(
     re.ASCII,
 )
 _HAS_TIME = lazy_regex(r"\d(?::\d|\d{5})")  # rules out most other lines at a fraction of the cost
-_USUAL_VALUE = lazy_regex(r"(\d{4}[-/]\d\d[-/]\d\d[T ]\d\d:\d\d:)([0-5]\d)(?:[.,](\d{1,9}))?(|Z| UTC)", re.ASCII)
+_USUAL_VALUE = lazy_regex(
+    r"((?:\d{4}[-/]\d\d[-/]\d\d[T ]|\w{3} \w{3} \d\d )\d\d:\d\d:)([0-5]\d)(?:[.,](\d{1,9}))?(|Z| UTC| \d{4})", re.ASCII
+)
 _NOTHING_MORE = lazy_regex(r'[\])"\s]*+')
 _NAME_OF_OFFSET = lazy_regex(rf"(?<=\d)(?= [A-Z]{{3,5}}$)(?:{ZONE})", re.ASCII)  # as in +0100 CET
 _SIGNS = str.maketrans("\N{NO-BREAK SPACE}\N{NARROW NO-BREAK SPACE}\N{THIN SPACE}\N{MINUS SIGN}", "   -")
@@ -238,19 +241,26 @@ def _date_in(match: re.Match[str]) -> str:
     """The date in a match of _LEADING, spelled so that `times` reads it, with `{}` for a missing year."""
     day = match["day"]  # Nov 24
     if day:
-        year = match["year"] or match["last_year"] or " {}"
-        return day + year
+        year = match["year"] or match["last_year"]
+        return _iso_of_named(day + year) if year else day + " {}"
     digits = match["compact"] or match["klog"]  # YYYYMMDD or MMDD
     if digits:
         year = digits[:-4] or "{}"
         return f"{year}-{digits[-4:-2]}-{digits[-2:]}"
     pair = match["pair"]  # a day and a month, in either order
     if not pair:
-        return match["named"] or _iso_date(match["date"])
+        return _iso_of_named(match["named"]) if match["named"] else _iso_date(match["date"])
     if match["logcat"]:  # Android's logcat has the month first
         return "{}-" + pair
     in_any_year = _iso_date(f"{pair[:2]}/{pair[3:]}/2000")
     return "{}" + in_any_year.removeprefix("2000")
+
+
+@lru_cache(maxsize=64)
+def _iso_of_named(date: str) -> str:
+    """A date with the name of its month as YYYY-MM-DD, which `times` reads much faster; raises ValueError."""
+    seconds = times.ns_of_text(f"{date} 00:00", UTC) // 10**9
+    return datetime.fromtimestamp(seconds, UTC).date().isoformat()
 
 
 @lru_cache(maxsize=64)

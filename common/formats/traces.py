@@ -40,7 +40,7 @@ from common.formats.lines.catalog import FormatCatalog
 from common.formats.lines.matching import CompiledFormat, LineFit, first_fit, has_start
 from common.formats.plain import SQL
 from common.formats.prefixes import is_unmistakable, split_prefix
-from common.formats.timestamps import Timestamps, starts_with_timestamp
+from common.formats.timestamps import MONTH, WEEKDAY, Timestamps, starts_with_timestamp
 from common.regex import lazy_regex
 
 FLAT_LINES = 200  # so many undated lines in a row without indentation are a log of their own, not one entry
@@ -120,6 +120,9 @@ _RECORD = lazy_regex(f"(?:{_SERVICE.pattern})?(?:{_LOGFMT.pattern}|{_JSON_OR_ACC
 _UNREAD_TIME = lazy_regex(  # a timestamp that is ambiguous, incomplete, or after an unknown word
     r"[\[(]?(?:[\d/.-]{5,10}[ T,_]++)?\d\d?:\d\d[:\] ]|\d{6} \d{6} |\[ *\d+\.\d{6}\] "
     r"|\S++ ++\[?\d{4}-\d\d-\d\d[T ]\d\d:|[A-Z][a-z]{2} (?:[A-Z][a-z]{2} )? ?\d\d? \d\d:\d\d"
+)
+_ANY_DIGITS_TIME = lazy_regex(  # These show a time whatever their digits are. The last one is Apache's.
+    rf"{_UNREAD_TIME.pattern}|(?a:\[{WEEKDAY} {MONTH} \d\d \d\d:\d\d)"
 )
 _LEVELLED = lazy_regex(
     rf"\[?(?:TRACE|DEBUG|INFO|NOTICE|WARN|WARNING|ERROR|CRITICAL)[\]:\s]|<\d{{1,3}}>|{_DOTNET.pattern}"
@@ -555,7 +558,7 @@ def dated_header(
     only through the expressions of the formats.
     """
     start = _start(line)
-    if DOTNET_INDENT in line or not _UNREAD_TIME.match(start) or _RECORD.match(start):
+    if DOTNET_INDENT in line or not _ANY_DIGITS_TIME.match(start) or _RECORD.match(start):
         return None
     if fit and detected and fit.format is detected[0] and is_header_by_format(line, fit.format, timestamps):
         if fit.format.time_is_start:
@@ -624,7 +627,7 @@ def doubtful_parts(text: str, level_of: LevelOf, *, is_logged: bool = False) -> 
 def shows_time(line: str) -> bool:
     """True if a line starts with something like a timestamp. It must then not inherit a neighbour's time."""
     start = _start(line)
-    return bool(_UNREAD_TIME.match(start)) or (not start[:1].isspace() and starts_with_timestamp(start))
+    return bool(_ANY_DIGITS_TIME.match(start)) or (not start[:1].isspace() and starts_with_timestamp(start))
 
 
 def from_logged_line(text: str) -> str:

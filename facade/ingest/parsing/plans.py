@@ -31,7 +31,7 @@ from common.query.level_fields import is_read
 from common.query.text import EXTRACTED
 from facade.ingest.jsontext import json_in
 from facade.ingest.members import leaves_of
-from facade.ingest.parsing import described
+from facade.ingest.parsing import described, unit_failures
 from facade.ingest.parsing.choice import FormatChoice
 from facade.ingest.parsing.lines import LineReader, SlicedLine
 from facade.ingest.parsing.pairs import has_special_meaning, pairs_in
@@ -65,7 +65,7 @@ class LinePlan:
 
     Attributes:
         fields, fit: the results for the model.
-        time: where the parts of the fit's time are.
+        values, time: where the fit's values and the parts of its time are.
         host: the host in an unmistakable prefix, or "".
         header: how these lines begin an entry, if that is certain.
     """
@@ -75,6 +75,7 @@ class LinePlan:
     slots: list[_Slot]
     fields: dict[str, Any]
     fit: LineFit | None
+    values: Mapping[str, slice]
     time: list[slice]
     host: str
     header: DatedHeader | None
@@ -103,7 +104,10 @@ class LinePlan:
                 return None
             if fit.has_prefix and starts_with_timestamp(line):  # The time of the prefix stands.
                 time_ns = None
-        return SlicedLine(fields, time_ns, self.host, fit.format if fit else None, self.header)
+        failure_fit = None
+        if fit and fit.format.name in unit_failures.FORMATS:
+            failure_fit = fit._replace(values={name: line[offsets] for name, offsets in self.values.items()})
+        return SlicedLine(fields, time_ns, self.host, failure_fit, self.header)
 
 
 class _ModelReader(LineReader):
@@ -167,6 +171,7 @@ class Planner:
             slots=places.slots,
             fields=fields,
             fit=fit,
+            values=offsets.values,
             time=offsets.time,
             host=layer.prefix.get("host", "") if is_unmistakable(line) else "",
             header=None if is_confirmed else dated_header(line, detected, fit, self._timestamps),

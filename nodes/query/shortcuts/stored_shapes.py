@@ -46,9 +46,9 @@ def _shapes(batch: Batch, mask: pa.Array | None) -> pa.Array | None:
 
 
 @shortcut_for(masking.of_stored_texts)
-def _forms(batch: Batch, mask: pa.Array | None) -> pa.Array | None:
-    shapes = _shapes(batch, mask)
-    return None if shapes is None else _CACHE.of_shapes(shapes.dictionary).take(shapes.indices)
+def _forms(batch: Batch, mask: pa.Array | None) -> pa.Array:
+    shapes = masking.shapes_in(batch, mask)
+    return _CACHE.of_shapes(shapes.dictionary).take(shapes.indices)
 
 
 @shortcut_for(sources.names_in_texts)
