@@ -191,14 +191,6 @@ def names_in(line: str) -> tuple[str | None, str | None]:
     return _names_of(match) if match else (None, None)
 
 
-def _names_of(match: re.Match[str]) -> tuple[str | None, str | None]:
-    priority, hostname, app, _, _, tag, _, _, host, program, pid, title, container, _, _ = match.groups()
-    if _is_false_match(priority, host, program, container, has_pid=bool(pid)) or not _is_unmistakable(match):
-        return None, None
-    service = container or app or tag or program or title
-    return service, hostname or host
-
-
 def certain_host(line: str) -> str | None:
     """The host in a prefix that no sentence resembles, such as `TIME host program[7]:`; None for any other line."""
     match = PREFIX.match(line, 0, LINE_CHARACTERS)
@@ -259,6 +251,14 @@ def names_host(match: re.Match[str], hosts: Hosts) -> bool:
     if with_colon and with_colon["title"]:
         return False
     return not _reads_like_sentence(f"- {program}")
+
+
+def _names_of(match: re.Match[str]) -> tuple[str | None, str | None]:
+    priority, hostname, app, _, _, tag, _, _, host, program, pid, title, container, _, _ = match.groups()
+    if _is_false_match(priority, host, program, container, has_pid=bool(pid)) or not _is_unmistakable(match):
+        return None, None
+    service = container or app or tag or program or title
+    return service, hostname or host
 
 
 def _without_colon(line: str, hosts: Hosts) -> re.Match[str] | None:

@@ -297,7 +297,9 @@ def test_only_members_of_the_right_form_are_a_part_of_the_time(members, names, u
     assert ns(f"2025-11-24T{utc}") == ns_of(time)
 
 
-@pytest.mark.parametrize("minute", ["2025-11-04 08:00:", "2025/11/04T8:00:", "Nov  4 08:00:", "1970-01-02 08:00:"])
+@pytest.mark.parametrize(
+    "minute", ["2025-11-04 08:00:", "2025/11/04T8:00:", "Nov  4 08:00:", "Tue Nov 04 08:00:", "1970-01-02 08:00:"]
+)
 def test_a_time_does_not_depend_on_an_earlier_one_of_its_minute(minute):
     ends = ("", "Z", " UTC", " PM", "+01:00", " CST", " 2024", " up", "1")
     texts = [minute + seconds + end for end in ends for seconds in ("07", "59,5", "60", "61", "08:123", "09.012345")]

@@ -136,6 +136,8 @@ def test_the_formats_of_users_are_read_alike(name, models):
         (POSTGRESQL + "done zone=a{}", "1 2"),
         (POSTGRESQL + "done id={}", "a0b1c2d3e4f5 ffffff000000"),
         ("2025-11-04 08:00:{}.000 UTC [101] LOG:  done", "10 11 99"),
+        ("[Tue Nov {} 08:00:10 2025] [error] [client 192.0.2.7] denied", "04 05 31"),
+        ("Nov  4 08:00:10 web1 systemd[1]: shop{}.service: Failed with result 'exit-code'.", "1 2"),
     ],
 )
 def test_a_digit_may_change_more_than_its_own_field(template, values):
@@ -156,6 +158,19 @@ def test_few_lines_of_a_frequent_shape_are_parsed(monkeypatch):
     assert "'port': 298" in records[-1][-1]
     assert len(readings) < 10
     assert len(matches) < 10
+
+
+@pytest.mark.parametrize(
+    ("template", "service"),
+    [
+        ("[Tue Nov 04 08:00:10 2025] [error] [client 192.0.2.{}] denied", "apache2"),
+        ("Nov  4 08:00:10 web1 systemd-logind[7]: Removed session {}.", "auth"),
+    ],
+)
+def test_a_sliced_line_is_not_matched_again(monkeypatch, template, service):
+    matches = count_calls(monkeypatch, matching.CompiledFormat, "_matches")
+    collected(map(template.format, range(100, 200)), service)
+    assert 0 < len(matches) < 20
 
 
 def test_a_shape_that_does_not_repeat_gets_no_plan_and_is_matched_once(monkeypatch):
