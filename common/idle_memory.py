@@ -6,6 +6,7 @@ search. Unmapped pages stay in the kernel's cache until it needs room, so the ne
 
 import contextlib
 import ctypes
+import gc
 import math
 import mmap
 import re
@@ -59,6 +60,7 @@ class IdleMemory:
         self._least_bytes = min(self._least_bytes, resident_bytes)
         if resident_bytes < self._least_bytes + growth_bytes:
             return
+        gc.collect(0)  # Otherwise a later request would pay for visiting the new objects.
         # A library that another thread is loading looks unchanged for a moment, and unmapping would then discard its
         # relocations. So a mapping must look the same at two checks.
         unchanged = _unchanged_libraries()

@@ -105,6 +105,11 @@ class Evaluator:
         return True
 
     @hook
+    def may_pass_other_types(self, _term: tree.Term, /) -> bool:
+        """False if no spelling of a number or a boolean passes a term."""
+        return True
+
+    @hook
     def may_have_colours(self) -> bool:
         """False if no value of the batch has the colours of a terminal, which terms ignore."""
         return True
@@ -150,7 +155,8 @@ class Evaluator:
         """Yield a mask for each column of fields in which a term on ANY_TEXT or ANY_VALUE finds something."""
         batch = self.batch
         is_searched = partial(_searches_field, term)
-        needs_strings = term.subject is Builtin.ANY_TEXT  # Numbers and booleans are stored as texts, too.
+        # Numbers and booleans are stored as texts, too.
+        needs_strings = term.subject is Builtin.ANY_TEXT and self.may_pass_other_types(term)
         for name in filter(is_searched, batch.columns):
             if self.may_pass_in(term, FIELD + name):
                 mask = self._test_field(term, batch, name, self.rows_to_test(term, FIELD + name, wanted))

@@ -67,6 +67,13 @@ def _skip_column(evaluator: Evaluator, term: tree.Term, column: str) -> bool | N
     return False if evaluator.index and column not in columns_for(term, evaluator.index) else None
 
 
+@shortcut_for(Evaluator.may_pass_other_types)
+def _skip_types(_evaluator: Evaluator, term: tree.Term) -> bool | None:
+    """Most words can occur only in strings, so the column with the types need not be read."""
+    is_word = isinstance(term, tree.Contains) and term.text and not _IN_NUMBER_OR_BOOLEAN.fullmatch(term.text)
+    return False if is_word else None
+
+
 @shortcut_for(Evaluator.may_have_colours)
 @once_per_object
 def _skip_colours(evaluator: Evaluator) -> bool | None:

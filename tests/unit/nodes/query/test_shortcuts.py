@@ -229,6 +229,15 @@ def test_each_shortcut_is_taken_and_changes_no_answer(seed):
     assert not untaken, f"no question takes {untaken}; add one to QUESTIONS, or lower a threshold in SMALL_INPUTS"
 
 
+def test_a_word_finds_no_piece_of_a_number_or_a_boolean():
+    values = [True, False, 1e30, -2.5, "true false 1e+30 -2.5 cart"]
+    with random_log(0) as log:
+        log.system.store([message("x", ms=1_000 * START_S, value=value) for value in values])
+        log.seal()
+        for word in ("RUE", "als", "e+3", "-2.", "cart"):
+            assert 1 == len(compare(log.ask, "/v1/messages", {"q": f'"{word}"'})["messages"]), word
+
+
 def test_the_indexes_of_a_snapshot_are_freed_without_the_garbage_collector():
     def first_index(snapshot):
         segment = next(snapshot.overlapping("", ABOVE_ALL))
