@@ -85,20 +85,20 @@ class Sealer:
         need not compare new ids with their segments.
         """
         clock = asyncio.get_running_loop().time
-        writes = _WriteWatch(self._journal.last_arrival)
-        shrunk_s = sampled_s = clock()
+        arrival = self._journal.last_arrival()
+        written_s = shrunk_s = sampled_s = clock()
         # The last arrival number at each tick. Ticks are counted, not timed, because the process may stand still.
         samples = deque[int](maxlen=int(retries_s / TICK_S) + 1)
         retries_ended_at: int | None = None  # an arrival number
-        measured_arrival = writes.arrival
+        measured_arrival = arrival
         measured_s = -math.inf  # the time of the last measurement, if it has found nothing due
         while True:
             seen_changes = self._journal.changes.count
-            has_new = writes.check()
-            arrival = writes.arrival
-            if has_new:
+            if arrival != self._journal.last_arrival():
+                arrival = self._journal.last_arrival()
+                written_s = clock()
                 is_little = arrival - measured_arrival < TRICKLE_SHARE * self._journal.sizes.segment_rows
-                if is_little and writes.written_s - measured_s < TRICKLE_S:
+                if is_little and written_s - measured_s < TRICKLE_S:
                     samples.append(arrival)
                     await asyncio.sleep(TICK_S)
                     continue
@@ -111,10 +111,10 @@ class Sealer:
                         await self._end_retries(retries_ended_at)
                 else:
                     retries_ended_at = None
-                due_in_s = await self._seal_if_due(writes) if self._journal.sealing else math.inf
+                due_in_s = await self._seal_if_due(written_s) if self._journal.sealing else math.inf
                 measured_arrival = arrival
                 measured_s = clock() if due_in_s > TICK_S else -math.inf
-                if self._has_freed and (clock() - writes.written_s >= PAUSE_S or clock() - shrunk_s >= SHRINK_S):
+                if self._has_freed and (clock() - written_s >= PAUSE_S or clock() - shrunk_s >= SHRINK_S):
                     self._has_freed = not await self._journal.scrub()
                     shrunk_s = clock()
                 self.error = ""
@@ -257,7 +257,7 @@ class Sealer:
         if await self._journal.in_background(is_passed):
             await self._journal.in_transaction(note)
 
-    async def _seal_if_due(self, writes: "_WriteWatch") -> float:
+    async def _seal_if_due(self, written_s: float) -> float:
         """Seal the topic that is due, if any; returns the seconds until the next one may be due, or 0 if it sealed."""
         clock, limits = asyncio.get_running_loop().time, self._journal.sizes
         backlogs, has_topics = await self._journal.in_background(
@@ -268,40 +268,13 @@ class Sealer:
         else:
             self._keeps_up.set()
         now_s = clock()
-        due_s, topic = self._schedule.next(backlogs, now_s, writes.written_s, has_topics=has_topics)
+        due_s, topic = self._schedule.next(backlogs, now_s, written_s, has_topics=has_topics)
         if due_s > now_s:
             return due_s - now_s
-        watching = asyncio.create_task(writes.watch())  # A seal takes seconds, in which a pause may begin.
-        try:
-            has_sealed = await self.seal(topic)
-        finally:
-            watching.cancel()
+        has_sealed = await self.seal(topic)
         self._sealed_s = clock() - now_s
         self._schedule.note_sealed(topic, clock(), limits)
         return 0 if has_sealed else TICK_S
-
-
-class _WriteWatch:
-    """The last `arrival` number that a check has found, and the time of that check, `written_s`."""
-
-    def __init__(self, last_arrival: Callable[[], int]) -> None:
-        self._last_arrival = last_arrival
-        self.arrival = last_arrival()
-        self.written_s = asyncio.get_running_loop().time()
-
-    def check(self) -> bool:
-        """True if a message has arrived since the last check."""
-        if self.arrival == self._last_arrival():
-            return False
-        self.arrival = self._last_arrival()
-        self.written_s = asyncio.get_running_loop().time()
-        return True
-
-    async def watch(self) -> None:
-        """Check at each tick, until cancelled."""
-        while True:
-            await asyncio.sleep(TICK_S)
-            self.check()
 
 
 def _has_unsealed(log: Log, topic: str, upto: int) -> bool:

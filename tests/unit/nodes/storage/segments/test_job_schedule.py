@@ -320,25 +320,6 @@ async def test_a_trickle_is_measured_less_often_and_is_still_sealed_after_it_end
         assert journal.maintenance.has_sealed
 
 
-@in_virtual_time
-async def test_a_pause_in_the_writes_also_counts_while_a_segment_is_sealed(monkeypatch):
-    monkeypatch.setattr(backlog, "MANY", 1)
-    journal = in_memory(SIZES._replace(segment_rows=65_536))
-    began_s = []
-
-    async def seal(_topic):
-        began_s.append(now_s())
-        await journal.commit([range_of([ENTRIES[len(began_s)]], after=len(began_s))], None)
-        return await asyncio.sleep(10, result=True)
-
-    monkeypatch.setattr(journal.engine.sealer, "seal", seal)
-    await journal.commit([range_of(ENTRIES[:1])], None)
-    with in_background(journal.engine.sealer.run()):
-        await asyncio.sleep(20)
-
-    assert [backlog.PAUSE_S, backlog.PAUSE_S + 10] == began_s
-
-
 async def waited_s(journal):
     began_s = now_s()
     await journal.engine.sealer.wait_if_behind()
