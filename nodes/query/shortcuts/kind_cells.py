@@ -18,10 +18,8 @@ from common import ids
 from common.protocol.search import Search
 from common.query import tree
 from common.query.caveats import Caveats
-from common.query.dimensions import LEVEL, RECORD_KEY, RECORD_KIND
+from common.query.dimensions import RECORD_KEY, RECORD_KIND
 from common.query.expressions import Aggregate, Value
-from common.query.kinds import keys
-from common.query.levels import LEVELS
 from common.query.protocol.search import condition_of, stages_of
 from common.query.schema import TIME
 from common.query.stages.stats import Stats
@@ -31,7 +29,7 @@ from nodes.query.evaluation import searching
 from nodes.query.evaluation.steps import PhasedSteps, Steps
 from nodes.query.hooks import once_per_object, shortcut_for
 from nodes.query.reducers.base import ParallelReducer
-from nodes.query.reducers.patterns import BatchForms, PatternReducer
+from nodes.query.reducers.patterns import PatternReducer
 from nodes.query.reducers.table.reducer import ReducedBatch, TableReducer
 from nodes.query.resources.limits import ScanLimits
 from nodes.query.scan.loop import Scan, ScannedBatch
@@ -49,7 +47,6 @@ QUICK_ROWS = 150_000  # In one turn, the durations of so many rows are read with
 
 _TIME = Value(TIME)
 _TREND_STEP = "trend step"
-_RANKS: dict[object, int] = {level: rank for rank, level in enumerate(LEVELS)}
 
 
 @shortcut_for(Scan.is_quick)
@@ -117,7 +114,8 @@ def _prepare(scan: Scan, batch: Batch, limits: ScanLimits) -> list[ScannedBatch]
         if reducer.request.dated and rows.stop < part.rows.stop:  # The stored last ids may lie beyond the batch.
             return None
         step_ms = _least_step_ms(scan, part) if batch.is_whole_part else reducer.step_ms
-        return [ScannedBatch(_forms_of(reducer, batch, part, answer, step_ms), [])]
+        cells = _cells_for_trends(reducer, batch, part, answer, step_ms)
+        return [ScannedBatch(PartCells(answer, cells), [])] if len(cells) else []
 
     reducer = cast("TableReducer", reducer)
     if not (answer.durations or answer.limits):
@@ -126,7 +124,7 @@ def _prepare(scan: Scan, batch: Batch, limits: ScanLimits) -> list[ScannedBatch]
 
 
 @shortcut_for(ParallelReducer.condensed)
-def _reduce_cells(reducer: TableReducer, prepared: list[object]) -> list[object] | None:
+def _reduce_cells(reducer: TableReducer | PatternReducer, prepared: list[object]) -> list[object] | None:
     """Replace the cells that `_prepare` has left for a window with their partials."""
     parts = [result for result in prepared if isinstance(result, PartCells)]
     if not parts:
@@ -319,7 +317,15 @@ def _trend_steps(reducer: PatternReducer, step_ms: int) -> Steps | PhasedSteps |
 
 def _fits_steps(groups: KindGroups, steps: Steps | PhasedSteps | None) -> bool:
     """True if each interval lies within one step."""
-    return steps is None or all(last_ms < steps.at(first_ms)[1] for first_ms, last_ms, _, _ in groups.intervals)
+    if steps is None:
+        return True
+    end_ms = 0
+    for first_ms, last_ms, _, _ in groups.intervals:
+        if first_ms >= end_ms:
+            _, end_ms = steps.at(first_ms)
+        if last_ms >= end_ms:
+            return False
+    return True
 
 
 def _cells_in(batch: Batch, part: PartIndex, groups: KindGroups, steps: Steps | PhasedSteps | None) -> pa.RecordBatch:
@@ -361,38 +367,19 @@ def _in_groups(cells: pa.RecordBatch, wanted: list[bool]) -> pa.RecordBatch:
     return cells if all(wanted) else cells.filter(of_each(wanted, cells["group"]))
 
 
-def _forms_of(
+def _cells_for_trends(
     reducer: PatternReducer, batch: Batch, part: PartIndex, answer: GroupAnswer, least_step_ms: int
-) -> BatchForms | None:
-    """The result of `PatternReducer.prepare`. The steps of the reply are known to be at least `least_step_ms` long."""
+) -> pa.RecordBatch:
+    """The selected cells, each within one step of the reply. Its steps are at least `least_step_ms` long."""
     groups = answer.groups
     cells = _in_groups(_cells_in(batch, part, groups, None), answer.selected)
-    if not len(cells):
-        return None
-    first_ms = last_ms = 0
-    if reducer.request.dated:
-        first_ms = cells["first_ms"][0].as_py()
-        last_ms = pc.max(cells["last_ms"]).as_py()
-        steps = _trend_steps(reducer, max(least_step_ms, trend_step_ms(first_ms, last_ms)))
-        if not (batch.is_whole_part and _fits_steps(groups, steps)):
-            cells = _in_groups(_cells_in(batch, part, groups, steps), answer.selected)
-
-    used = cells["group"].dictionary_encode()
-    codes = used.dictionary.to_pylist()
-    kinds = [keys.listed(cast("str", groups.values[RECORD_KEY][code])) for code in codes]
-    forms = pa.array(kinds, pa.string()).dictionary_encode()
-    ranks = pa.array([_RANKS.get(groups.values[LEVEL][code]) for code in codes], pa.int32())
-    totals = {
-        "form": forms.indices.take(used.indices),
-        "messages": cells["lines"],
-        "level": ranks.take(used.indices),
-        "first_ms": cells["first_ms"],
-    }
-    last_ids: dict[str, str] = {}
-    if reducer.request.dated:
-        for kind, code in zip(kinds, codes, strict=True):
-            last_ids[kind] = max(groups.last_ids[code], last_ids.get(kind, ""))
-    return BatchForms(forms.dictionary, pa.table(totals), last_ids, first_ms, last_ms)
+    if not (len(cells) and reducer.request.dated):
+        return cells
+    own_step_ms = trend_step_ms(cells["first_ms"][0].as_py(), pc.max(cells["last_ms"]).as_py())
+    steps = _trend_steps(reducer, max(least_step_ms, own_step_ms))
+    if batch.is_whole_part and _fits_steps(groups, steps):
+        return cells
+    return _in_groups(_cells_in(batch, part, groups, steps), answer.selected)
 
 
 def _scanned(reducer: TableReducer, answer: GroupAnswer, cells: pa.RecordBatch) -> list[ScannedBatch]:

@@ -1,4 +1,4 @@
-"""Turns cells into the partials of a table. It joins many parts first, because each call of Arrow has a fixed cost."""
+"""Turns cells into results of reducers. It joins many parts first, because each call of Arrow has a fixed cost."""
 
 import itertools
 from collections import defaultdict
@@ -11,8 +11,13 @@ import pyarrow.compute as pc
 from common.batches import batched
 from common.query.arrow import columns
 from common.query.caveats import Caveats
+from common.query.dimensions import LEVEL, RECORD_KEY
 from common.query.functions.base import State
+from common.query.kinds.keys import listed
+from common.query.levels import LEVELS
 from common.query.stages.stats import Stats
+from nodes.query.reducers.grouping import grouped
+from nodes.query.reducers.patterns import BatchForms, PatternReducer
 from nodes.query.reducers.table.aggregation import Aggregation
 from nodes.query.reducers.table.reducer import ReducedBatch, TableReducer
 from nodes.query.shortcuts.kinds.layout import GroupValue, KindGroups
@@ -21,6 +26,7 @@ FEW_CELLS = 1_000  # Grouping cells must save more rows than this to pay for its
 JOINED_BYTES = 2_000_000  # limit on the cells that are joined
 TIME_STATES = {"min": ("lowest", "first_ms"), "max": ("highest", "last_ms")}  # each with its column of the cells
 
+_RANKS: dict[object, int] = {level: rank for rank, level in enumerate(LEVELS)}
 _STATES = "states of "  # The name of a field follows.
 
 
@@ -94,28 +100,60 @@ def lines_in(cells: pa.RecordBatch) -> int:
     return int(pc.sum(cells["lines"]).as_py() or 0)
 
 
-def reduced(reducer: TableReducer, parts: Sequence[PartCells]) -> Iterator[ReducedBatch]:
-    """The results of `TableReducer.prepare` for the rows of some cells, without caveats."""
+def reduced(reducer: TableReducer | PatternReducer, parts: Sequence[PartCells]) -> Iterator[ReducedBatch | BatchForms]:
+    """The results of `reducer.prepare` for the rows of some cells, without caveats."""
     by_schema = defaultdict(list)
     for part in parts:
         by_schema[part.cells.schema].append(part)
     for alike in by_schema.values():
         for joined in batched(alike, _size_of, max_bytes=JOINED_BYTES, max_items=len(alike)):
-            yield _reduced_together(reducer, joined)
+            yield _forms_of(reducer, joined) if isinstance(reducer, PatternReducer) else _partials_of(reducer, joined)
 
 
 def _size_of(part: PartCells) -> int:
     return int(part.cells.get_total_buffer_size())
 
 
-def _reduced_together(reducer: TableReducer, parts: Sequence[PartCells]) -> ReducedBatch:
-    answers = [part.answer for part in parts]
+def _joined(parts: Sequence[PartCells]) -> tuple[pa.RecordBatch, pa.Array]:
+    """All cells, and their groups. These are numbered through all parts, to index the chained lists of the answers."""
+    offsets = list(itertools.accumulate((part.answer.groups.size for part in parts[:-1]), initial=0))
+    stops = list(itertools.accumulate(len(part.cells) for part in parts))
     cells = pa.concat_batches([part.cells for part in parts])
+    return cells, pc.add(cells["group"], pc.run_end_decode(pa.RunEndEncodedArray.from_arrays(stops, offsets)))
 
-    # The groups are numbered through all parts, so that they index the chained lists of the answers.
-    offsets = itertools.accumulate((answer.groups.size for answer in answers), initial=0)
-    numbered = [pc.add(part.cells["group"], offset) for part, offset in zip(parts, offsets, strict=False)]
-    groups = pa.concat_arrays(numbered)
+
+def _forms_of(reducer: PatternReducer, parts: Sequence[PartCells]) -> BatchForms:
+    stored = [part.answer.groups for part in parts]
+    cells, groups = _joined(parts)
+    used = groups.dictionary_encode()
+    numbers = used.dictionary.to_pylist()
+
+    def of_used(lists: Iterable[Sequence[GroupValue]]) -> list[GroupValue]:
+        chained = list(itertools.chain.from_iterable(lists))
+        return [chained[number] for number in numbers]
+
+    keys = pa.array(of_used(each.values[RECORD_KEY] for each in stored), pa.string()).dictionary_encode()
+    forms = pa.array(map(listed, keys.dictionary.to_pylist()), pa.string()).dictionary_encode().take(keys.indices)
+    ranks = pa.array(map(_RANKS.get, of_used(each.values[LEVEL] for each in stored)), pa.int32())
+    totals = {
+        "form": forms.indices.take(used.indices),
+        "messages": cells["lines"],
+        "level": ranks.take(used.indices),
+        "first_ms": cells["first_ms"],
+    }
+    if not reducer.request.dated:
+        return BatchForms(forms.dictionary, pa.table(totals), {}, 0, 0)
+
+    ids = pa.table({"form": forms.indices, "id": pa.array(of_used(each.last_ids for each in stored), pa.string())})
+    newest = grouped(ids, ["form"], {"id": "max"})
+    last_ids = dict(zip(forms.dictionary.take(newest["form"]).to_pylist(), newest["id"].to_pylist(), strict=True))
+    first_ms = pc.min(cells["first_ms"]).as_py()
+    return BatchForms(forms.dictionary, pa.table(totals), last_ids, first_ms, pc.max(cells["last_ms"]).as_py())
+
+
+def _partials_of(reducer: TableReducer, parts: Sequence[PartCells]) -> ReducedBatch:
+    answers = [part.answer for part in parts]
+    cells, groups = _joined(parts)
 
     states = []
     for number, aggregate in enumerate(cast("Stats", reducer.stats).aggregates):
