@@ -159,9 +159,18 @@ def _missing_field(
     if looks_right:  # Indexes rule out the lines that the format has read already.
         selection += f" -{FORMAT_FIELD}={quotes.phrase(line_format.name)}"
     for name, test in tests[:MOST_SEARCHES]:
-        if log.finds(f"{PIPELINE_PREFIX}{selection} -({test}) | {format_stage(line_format.name)} | where {test}"):
+        lines = f"{PIPELINE_PREFIX}{selection} -({test})"
+        # Formats are slow, and all of them share this quick search for the name. JSON may escape one of its letters.
+        if _is_named_by_line(name, line_format) and log.finds(rf'{lines} msg~"{name}|\x5cu"') is False:
+            continue
+        if log.finds(f"{lines} | {format_stage(line_format.name)} | where {test}"):
             return name
     return ""
+
+
+def _is_named_by_line(name: str, line_format: CompiledFormat) -> bool:
+    """True if a format gives a field only to lines that spell its name. One with `.` or `_` may have been composed."""
+    return name.isascii() and name.isalnum() and name not in (*line_format.names, LEVEL_NAME, "levelname")
 
 
 def _suggestion(

@@ -144,3 +144,20 @@ def test_a_check_without_a_result_is_repeated_only_after_a_minute_or_for_another
 
     clock.monotonic = lambda: 60.0
     assert "suggestion" in ask(http, "messages", q)
+
+
+@pytest.mark.parametrize(
+    ("name", "is_given"), [("total", True), (r"t\u006ftal", True), ("to\x1b[0mtal", True), ("sum", False)]
+)
+@pytest.mark.usefixtures("http")
+def test_a_format_is_tried_only_if_a_line_may_name_the_field(system, store, monkeypatch, name, is_given):
+    store([{"_msg": f'paid|{{"{name}":7}}', "service": "till"}])
+    till = FormatDescription(services=("till",), pattern=("<action>|<json>",))
+    searches = []
+    finds = lookups.StoredLog.finds
+    monkeypatch.setattr(lookups.StoredLog, "finds", lambda log, search: searches.append(search) or finds(log, search))
+
+    answer = ask(system.http(formats=FormatCatalog({"till": till})), "messages", "@service=till total=7")
+
+    assert is_given == ("format till" in answer.get("suggestion", ""))
+    assert is_given == any("format till" in search for search in searches)
