@@ -226,6 +226,7 @@ class _Search:
             self._edits_of("", text)
         searched = self._found
         if masks.names.only_keys:
+            # A short value may equal another by chance. It is searched only if no key marks it, as in an access line.
             searched = [value for value in self._found if is_long(value) or isinstance(value, UnnamedValue)]
         self.copies = Copies([*known.values, *searched], short=set(self._found).difference(searched))
 

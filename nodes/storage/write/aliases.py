@@ -3,7 +3,8 @@
 Several records may carry one message. One of them, the *holder*, is stored in the message's row, and the others are
 *aliases*. A *twin* is an alias with an id of its own: replicas that were apart stored one idempotency key and content
 twice. Records keep their identity, so which messages a journal shows depends only on the records that it has, not on
-their order.
+their order. The records of a duplicate stay as aliases, because a replica may get them before the holder. Without them,
+it would have neither message for a moment, and a facade could read less than before.
 
 A cut-off between the ids of two twins leaves the message under the later id. An import carries no keys, so a message
 that is imported after retention removed it is not merged with its twin.
