@@ -118,21 +118,7 @@ class Names:
 
     def values_in(self, text: str) -> Iterator[tuple[int, int, int]]:
         """For each value of one of the names: where that name starts, and where the value starts and ends."""
-        # Names before their values, as in `password=x` or `<password>x`.
-        position = 0
-        while name := self._in_text.search(text, position):
-            if self.only_keys and not self._is_key(name):
-                position = name.end()
-                continue
-            start, end = _dumped_value(text, name.end()) if name["dump"] else _value_after(name, text)
-            if start < end:
-                name_start = name.start()
-                if (
-                    name["quote"] or name["element"] or name["dump"]
-                ):  # the opening quote or `<` counts as a part of the name
-                    name_start = max(name_start - 1, 0)
-                yield name_start, start, end
-            position = max(end, name.end())
+        yield from self._values_after_names(text)
 
         # Names that are strings themselves, as in `("password", "x")`.
         for name in self._in_list.finditer(text):
@@ -149,6 +135,28 @@ class Names:
                 for _, start, end in members.values_in(text[opening:position]):
                     yield name.start(), opening + start, opening + end
 
+    def _values_after_names(self, text: str) -> Iterator[tuple[int, int, int]]:
+        """`values_in` for names before their values, as in `password=x` or `<password>x`."""
+        position = 0
+        member_end = 0  # of the last value after a name such as `password.new`
+        while name := self._in_text.search(text, position):
+            # A member's value is searched too, because it may end with another name: `token.id=7,password: x`.
+            position = name.start("member") if name["member"] else name.end()
+            if name["member"] and name.end() < member_end:  # Reading each such value would take quadratic time.
+                continue
+            if self.only_keys and not self._is_key(name):
+                continue
+            start, end = _dumped_value(text, name.end()) if name["dump"] else _value_after(name, text)
+            if start < end:
+                name_start = name.start()
+                if name["quote"] or name["element"] or name["dump"]:  # The opening quote or `<` belongs to the name.
+                    name_start = max(name_start - 1, 0)
+                yield name_start, start, end
+            if name["member"]:
+                member_end = end
+            else:
+                position = max(end, position)
+
     def _is_key(self, name: re.Match[str]) -> bool:
         if _CREDENTIALS.match(name.string, name.end()):
             return True
@@ -159,7 +167,8 @@ class Names:
 def _name_in_text(name: str) -> re.Pattern[str]:
     """Matches a name at the start of a word, and what follows it up to its value."""
     index = r"\[\d*+\]|\]|\)(?==\()"  # `password[0]`, `user[password]`, and `Key (password)=(x)` of Postgres
-    member = r"(?:\.[\w-]{1,64}+){1,8}+(?==)"  # `password.new=x`; before a colon, it may be a file or a logger
+    # `password.new=x`. Before a colon, such a name may be a file or a logger.
+    member = r"(?P<member>(?:\.[\w-]{1,64}+){1,8}+)(?==)"
     attributes = r'(?: [\w:-]++="[^"<>]*+")*+'
     headers = r"(?:\r?\nContent-[^\r\n]*+){0,4}"
     syntaxes = (

@@ -37,6 +37,8 @@ VALUES = [
         "saw password.new=x db.password.old.v1=y at password.py:7",
         "saw password.new=# db.password.old.v1=# at password.py:7",
     ),
+    ("saw password.id=7,password: x", "saw password.id=# #"),
+    ('saw password.id=password="x y" n=1', 'saw password.id=#" n=1'),
     ("GET /?user[password]=a%20b&n=1 (x-api-token=c)", "GET /?user[password]=#&n=1 (x-api-token=#)"),
     ("next=%2Fin%3Fpassword%3Dab%26n%3D1 4111+1111+1111+1111", "next=%2Fin%3Fpassword%3D#%26n%3D1 #"),
     ("Authorization: Bearer a b\nHost: c", "Authorization: #\nHost: c"),
