@@ -156,7 +156,7 @@ def _stats_of_all_sources(
     """Read the steps of all sources in one table, and reduce them to parts here. Return None if there are too many."""
     table = _table_of_all_sources(measures, MAX_NAMED_SERVICES)
     if len(table) > QUERY_CHARACTERS:
-        table = _table_of_all_sources(measures, 0)
+        table = _table_of_all_sources(measures, max_named_services=0)
     rows = yield from reader.rows(period, _presence_query(measures), table)
 
     sources_of = defaultdict[str | None, list[int]](list)  # by service, the numbers of its sources
@@ -186,7 +186,10 @@ def _stats_of_all_sources(
 
 
 def _table_of_all_sources(measures: Mapping[DurationSource, list[LineSeries]], max_named_services: int) -> str:
-    """The pipeline that has the columns of a `_StepDurations` for each source."""
+    """The pipeline that has the columns of a `_StepDurations` for each source.
+
+    A source in texts is read only for its own services, if they are at most `max_named_services`.
+    """
     aggregates = []
     for number, (measure, totals) in enumerate(measures.items()):
         value = measure.value

@@ -143,7 +143,7 @@ def _with_durations(
             return []
         limits.start_batch(stop - start)
         codes = layout.read_codes(part, answer.groups, range(start, stop))
-        unmatched = pa.nulls(of_each(answer.unmatched, codes).true_count)
+        unmatched = pa.nulls(of_each(answer.unmatched, codes).true_count)  # A table needs only their number.
         piece = batch.of_rows(range(start, stop))
         matches = single_rows.cells_of(piece, start - part.rows.start, codes, answer, limits.budget)
         return _of_matches(reducer, answer, matches, [unmatched])
@@ -226,6 +226,7 @@ def _with_read_rows(reducer: TableReducer, part: PartIndex, answer: GroupAnswer)
     pairs = itertools.pairwise([CellInterval(0, 0, 0, 0), *answer.groups.intervals])
     reached = [(previous, each) for previous, each in pairs if from_ms <= each.last_ms and each.first_ms <= to_ms]
     if not answer.limits and _fits_steps(answer.groups, _table_steps(reducer)):
+        # Cells answer for whole intervals, so only the intervals at the edges of the range are read.
         cut = ((previous, each) for previous, each in reached if each.first_ms <= from_ms or to_ms <= each.last_ms)
         return answer._replace(read_rows=sum(each.row_stop - previous.row_stop for previous, each in cut))
     if not reached:
@@ -271,6 +272,7 @@ def _key_of(value: Value, reader: GroupReader) -> list[GroupValue] | None:
 
 
 def _input_of(aggregate: Aggregate, reader: GroupReader, selected: list[bool]) -> AggregateInput:
+    """What the selected groups give an aggregate; raises NotStoredError."""
     function, value = aggregate.function, aggregate.value
     reads_field = function in ("count", "mean", "max") and value != _TIME
     field = value.source if reads_field and value and isinstance(value.source, str) else None
@@ -296,7 +298,8 @@ def _input_of(aggregate: Aggregate, reader: GroupReader, selected: list[bool]) -
     skipped: list[GroupValue] | None = None
     if readable != present:
         skipped = [None if stored is True else stored for stored in values]
-    return AggregateInput(readable, skipped, field if function != "count" and any(readable) else "")
+    needs_states = function != "count" and any(readable)
+    return AggregateInput(readable, skipped, field if needs_states else "")
 
 
 # Steps of time

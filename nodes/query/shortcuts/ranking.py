@@ -151,8 +151,9 @@ def _count_outranked(reducer: TableReducer, batch: Batch, _limits: object) -> Re
     if not (source and ranking.rules_out(batch.index, source)):
         return None
     match searching.bare_condition(reducer.request.search):
+        # For `took=*`, the index has the number of matches, although no cube has a field with so many values.
         case Contains(str(field), "") if is_stored_name(field) and field in batch.index.entry.fields:
-            return ReducedBatch(batch.index.values(field).messages, Caveats())  # No cube has a field such as `took`.
+            return ReducedBatch(batch.index.values(field).messages, Caveats())
     steps = _match_counter(reducer).steps(batch.index)
     return None if steps is None else ReducedBatch(sum(groups[()] for _, groups in steps), Caveats())
 

@@ -28,6 +28,7 @@ from nodes.query.resources.limits import ScanLimits
 MOST_BYTES = 8_000_000  # The plain engine takes a larger table in slices, and can spill it.
 MOST_STEPS = EXACT_FLOATS // series.PACKING_BASE  # The plain engine would round the counts of later steps.
 
+_STAGE_COUNT = 3  # of a series: stats, math and stats
 _MERGES = {"lines": "sum", "first_ms": "min", "last_ms": "max"}
 
 
@@ -39,8 +40,10 @@ def _lists(reducer: TableReducer, limits: ScanLimits) -> ResultTable | None:
         return None
     origin = series.origin_of(reducer.context.timeframe.from_ms or 0, step_ms)
     listing = _listing_stage(plan, step_ms, origin)
-    partials = cast("Aggregation", reducer.collected).small_partials(MOST_BYTES) if listing else None
-    if not (listing and partials):
+    if not listing:
+        return None
+    partials = cast("Aggregation", reducer.collected).small_partials(MOST_BYTES)
+    if not partials:
         return None
     *keys, starts_ms = partials.columns[: -len(_MERGES)]
     states = [column.cast(pa.int64()) for column in partials.columns[-len(_MERGES) :]]
@@ -48,15 +51,17 @@ def _lists(reducer: TableReducer, limits: ScanLimits) -> ResultTable | None:
     if pc.max(steps).as_py() >= MOST_STEPS:
         return None
 
+    # Merge the partials into one cell for each group and step. Sorted by code, a group's cells are one run in time.
     groups, examples = numbered_groups(keys)
     codes = pc.add(pc.multiply(groups, _int(MOST_STEPS)), steps)
     cells = grouped(pa.table([codes, *states], ["code", *_MERGES]), ["code"], _MERGES)
     (cells,) = cells.combine_chunks().to_batches()
     cells = cells.take(pc.array_sort_indices(cells["code"]))
     first_codes = pa.arange(0, (len(examples) + 1) * MOST_STEPS, MOST_STEPS)
-    offsets = pc.search_sorted(cells["code"], first_codes).cast(pa.int32())
+    offsets = pc.search_sorted(cells["code"], first_codes).cast(pa.int32())  # where each group's run starts
 
     def listed(numbers: pa.Array) -> pa.Array:
+        """A JSON array for each group, as the aggregate `values` writes it."""
         joined = pc.binary_join(pa.ListArray.from_arrays(offsets, numbers.cast(pa.string())), ",")
         return pc.binary_join_element_wise("[", joined, "]", "")
 
@@ -68,8 +73,8 @@ def _lists(reducer: TableReducer, limits: ScanLimits) -> ResultTable | None:
     rows["counts"] = listed(pc.add(pc.multiply(steps, _int(series.PACKING_BASE)), cells["lines"]))
     rows["lines"] = pc.subtract(lines_before[1:], lines_before[:-1]).cast(pa.float64())
 
-    reducer.later = plan.stages[3:]
-    table = ResultTable(pa.table(rows), schema_after(plan.stages[:3]), reducer.context, limits)
+    reducer.later = plan.stages[_STAGE_COUNT:]
+    table = ResultTable(pa.table(rows), schema_after(plan.stages[:_STAGE_COUNT]), reducer.context, limits)
     table.order_by(listing.order)
     return table
 
@@ -78,6 +83,7 @@ def _listing_stage(plan: Plan, step_ms: int, origin: int) -> Stats | None:
     """The last of the stages of a series, if a plan begins with them, and has texts as dimensions."""
     match plan.stages:
         case (Stats(by=(*by, _)), Math(), Stats() as listing, *_) if by:
+            # The stage `math` would overwrite a dimension with the name "packed".
             if any(dimension.value.function or dimension.name == "packed" for dimension in by):
                 return None
             model = _model(step_ms, origin)
@@ -85,12 +91,13 @@ def _listing_stage(plan: Plan, step_ms: int, origin: int) -> Stats | None:
             by_columns = tuple(Dimension(dimension.name, Value(dimension.name)) for dimension in by)
             expected = replace(counts, by=(*by, counts.by[-1])), packing, replace(lists, by=by_columns)
             has_plain_steps = not (plan.tz or plan.phases_ms or plan.includes_ends)
-            return listing if has_plain_steps and plan.stages[:3] == expected else None
+            return listing if has_plain_steps and plan.stages[:_STAGE_COUNT] == expected else None
     return None
 
 
 @functools.lru_cache(maxsize=32)
 def _model(step_ms: int, origin: int) -> Plan:
+    """The stages of a series, with a placeholder for its dimensions."""
     return parser.parse_table(series.stages("group", step_ms, origin), step_ms=step_ms).plan
 
 

@@ -77,6 +77,7 @@ def rank(
                 continue
             is_usual = is_background(finding, *context) if finding in examined else strangers.is_refusal(finding.series)
             judged = finding
+            # An error of PostgreSQL is judged by its lines with all statements. With 0, it has its usual rate.
             if (lines := error_lines.get(finding)) is not None:
                 is_usual = is_usual or lines == 0
                 judged = replace(finding, lines=max(lines, finding.lines))

@@ -102,7 +102,7 @@ def lines_in(cells: pa.RecordBatch) -> int:
 
 def reduced(reducer: TableReducer | PatternReducer, parts: Sequence[PartCells]) -> Iterator[ReducedBatch | BatchForms]:
     """The results of `reducer.prepare` for the rows of some cells, without caveats."""
-    by_schema = defaultdict(list)
+    by_schema = defaultdict(list)  # Parts differ in their durations, and in the states that their sums need.
     for part in parts:
         by_schema[part.cells.schema].append(part)
     for alike in by_schema.values():

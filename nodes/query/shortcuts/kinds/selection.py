@@ -112,7 +112,7 @@ class GroupReader:
             for operand in condition.operands:
                 further = self.narrowed(selection, operand)
                 if any(further[group] != united[group] for group in further.keys() & united.keys()):
-                    raise NotStoredError
+                    raise NotStoredError  # A group has only one limit, and the operands disagree on it.
                 united |= further
                 if united == selection:
                     break
@@ -139,7 +139,7 @@ class GroupReader:
         narrowed: Selection = {}
         for group, earlier in selection.items():
             if values[group] is True:
-                if earlier or not reads_alike or term.relation != ">":
+                if earlier or not reads_alike or term.relation != ">":  # A cell stores a maximum, but no minimum.
                     raise NotStoredError
                 narrowed[group] = threshold
             elif values[group] is not None and self._tests.of_term(term)(values[group]):
@@ -149,10 +149,11 @@ class GroupReader:
     def _combined(
         self, operands: Collection[tree.Condition], combine: Callable[[bool, bool], bool], *, neutral: bool
     ) -> list[bool]:
+        """`meeting` for And or Or. `neutral` is the result of an operand that changes nothing: True for And."""
         results = [neutral] * self._size
         for operand in operands:
             further = self.meeting(operand)
-            if neutral not in further:
+            if neutral not in further:  # This operand alone decides all groups.
                 return further
             if (not neutral) in further:
                 results = list(map(combine, results, further))

@@ -41,6 +41,7 @@ def matching_cells(part: PartIndex, answer: GroupAnswer, among: slice) -> pa.Rec
     has_match = of_each(answer.selected, cells["group"])
     for field, limits in answer.limits.items():
         highest = layout.read_durations(part, field)["highest"][among]
+        # The comparison is null for a group without a limit on this field, which keeps its earlier result.
         has_match = pc.coalesce(pc.greater(highest, limits.take(cells["group"])), has_match)
     stops = [interval.cell_stop for interval in answer.groups.intervals]
     keys = _cell_keys(cells["group"], stops, among.start)
@@ -70,7 +71,8 @@ def cells_of(
     cells = layout.cell_for_each(codes.filter(is_match), batch.times().filter(is_match))
     for field in answer.durations:
         counted = [given.counted for given in answer.inputs if given.duration == field]
-        is_counted = pc.and_(is_match, of_each(list(map(any, zip(*counted, strict=True))), codes))
+        counted_by_any = list(map(any, zip(*counted, strict=True)))
+        is_counted = pc.and_(is_match, of_each(counted_by_any, codes))
         durations = spread(_read(batch, is_counted, field, groups, budget), is_counted.filter(is_match))
         cells = with_durations(cells, field, layout.states_of(durations))
     return cells

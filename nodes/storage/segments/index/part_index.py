@@ -159,7 +159,7 @@ class PartIndex:
         if not _word_keys(word) and not self._may_be_in_texts(word):
             return [column for column in columns if not self._has_filters(column)]
         core, known = _forms(word).core, self._all_shapes()
-        if self.entry.coloured_columns == []:
+        if self.entry.coloured_columns == []:  # None would mean that they are unknown.
             return [column for column in columns if core in known.get(column, core)]
         return [column for column in columns if core in known.get(column, core) or self.may_have_colours(column)]
 
