@@ -138,12 +138,14 @@ class Names:
     def _values_after_names(self, text: str) -> Iterator[tuple[int, int, int]]:
         """`values_in` for names before their values, as in `password=x` or `<password>x`."""
         position = 0
-        member_end = 0  # of the last value after a name such as `password.new`
+        value_end = 0  # of the last value after a plain name
+        nested_end = 0  # of the last value after a name such as `password.new`, or after one that begins in a value
         while name := self._in_text.search(text, position):
-            # A member's value is searched too, because it may end with another name: `token.id=7,password: x`.
+            # A value is searched too, because it may end with another name: `token=7,password: x`.
             position = name.start("member") if name["member"] else name.end()
-            if name["member"] and name.end() < member_end:  # Reading each such value would take quadratic time.
-                continue
+            is_nested = bool(name["member"]) or name.start() < value_end
+            if name.end() <= value_end or (is_nested and name.end() < nested_end):
+                continue  # Reading the value of each name within a value would take quadratic time.
             if self.only_keys and not self._is_key(name):
                 continue
             start, end = _dumped_value(text, name.end()) if name["dump"] else _value_after(name, text)
@@ -152,10 +154,10 @@ class Names:
                 if name["quote"] or name["element"] or name["dump"]:  # The opening quote or `<` belongs to the name.
                     name_start = max(name_start - 1, 0)
                 yield name_start, start, end
-            if name["member"]:
-                member_end = end
+            if is_nested:
+                nested_end = end
             else:
-                position = max(end, position)
+                value_end = end
 
     def _is_key(self, name: re.Match[str]) -> bool:
         if _CREDENTIALS.match(name.string, name.end()):
