@@ -44,7 +44,11 @@ class KnownHost(Struct, frozen=True):
         return KnownHost(topics, self.run, self.version + 1, is_confirmed=True)
 
     def merged(self, other: "KnownHost") -> "KnownHost":
-        """Combine what two nodes know about a host. If it is not certain which is newer, both count."""
+        """Combine what two nodes know about a host. If it is not certain which is newer, both count.
+
+        So a node that was down during a confirmation may bring the old limit back. The status then asks to confirm
+        again.
+        """
         if self.run == other.run and self.version != other.version:
             return self if self.version > other.version else other
         topics = {

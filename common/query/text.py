@@ -2,6 +2,8 @@
 
 Case is ignored for all of Unicode, and so is whether a letter such as é is one character or an e with an accent, as in
 file names on macOS.
+
+A regular expression ignores case letter by letter. Unlike a word, it does not match `ß` by `ss`, or `İ` by `i`.
 """
 
 import json

@@ -8,6 +8,8 @@ retries of refused messages, but what it does to all other requests depends on i
     unknown       always                       with each further message that fails
     message       after a streak of failures   with each further message that fails
     recipient     never, because the other recipients have got the message
+
+If a destination refuses most messages of a flood, the good ones among them may therefore wait for many pauses.
 """
 
 from common.backoff import Backoff

@@ -3,6 +3,9 @@
 Checkpoints are properties, because these outlive compactions and expired snapshots. But they outlive a rollback, too.
 So a checkpoint counts only if its snapshot is in the table's history. If an engine has expired that part of the
 history, one of the rows that entered the table last proves it instead.
+
+A checkpoint knows only the days of its erasures, and not their ids. So the warning about returning rows is a false
+alarm if messages of such a day were only imported.
 """
 
 import hashlib

@@ -6,7 +6,10 @@ from common.query.functions.sum import ExactSum, Sum
 
 
 class Mean(Sum):
-    """The sum, divided by the number of values."""
+    """The sum, divided by the number of values.
+
+    It can lose digits if positive and negative numbers of over 15 digits cancel each other.
+    """
 
     name = "mean"
     usage = "mean(x), avg(x)"

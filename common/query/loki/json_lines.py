@@ -6,6 +6,9 @@ the fields of the container runtime and before those of the collector. Any other
 The blanks of a line, and the name and the place of its message, are not stored. So a filter that could tell the usual
 spellings apart is tested on each. Answers and other stages get the most usual one, the *rebuilt* line, if the
 collector is preferred. `nodes.query.evaluation.json_lines` fills the same templates for whole columns.
+
+A rebuilt line lacks nulls and the member that became the record's time, so no filter finds those. A pair at the end of
+its message becomes a member. A row of CSV counts as JSON, and an object with only a message and a time as plain text.
 """
 
 import functools

@@ -1,4 +1,8 @@
-"""The labels in use, and their values: what Grafana's label browser and variables list."""
+"""The labels in use, and their values: what Grafana's label browser and variables list.
+
+The lists are exact for the time range, whereas Loki estimates them from its index. Older versions of Grafana fill a
+variable from the list of series, so its field must be in `[facade] loki_labels`.
+"""
 
 import json
 import sys

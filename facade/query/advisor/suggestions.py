@@ -2,6 +2,9 @@
 
 `guesses` makes the corrections, `late_formats` adds the stage `format`, and `escapes` a second spelling. The nodes are
 asked only if something is suspicious already: the spelling, a finding, or a group without a value.
+
+So an answer does not correct a query whose only mistake is a mistyped service, as in `@service=biling`. The web UI and
+rules do, because they always ask.
 """
 
 import functools

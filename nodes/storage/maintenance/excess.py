@@ -6,6 +6,8 @@ message may take a thousand times the space of another. Whatever cannot be measu
 The size *from an id on* is that of all messages with that id or a higher one. It falls as the id rises, so the search
 is for the highest id from which on the size still exceeds the limit. The catalog gives a lower and an upper bound of
 that size. Messages are encoded only if those two leave the answer open.
+
+Sizes differ a little between nodes, so `nodes.retention` removes only what every in-sync node finds here.
 """
 
 import bisect
