@@ -6,6 +6,9 @@ is an entry, too: a tombstone.
 
 Compaction appends a copy of each entry that counts, and then removes the messages up to the position that it had read.
 An entry that it had not read stays, and a copy keeps its version, so any number of processes may compact at once.
+
+A handler calls `read` and `write` of `facade.client.objects`, with a version from `new_version`. A process that keeps
+objects in memory passes the pages of a CompactedTopic to an ObjectTable.
 """
 
 import secrets

@@ -1,4 +1,8 @@
-"""Cluster ids, and the rules by which a process chooses one. Pure: time and randomness are arguments."""
+"""Cluster ids, and the rules by which a process chooses one. Pure: time and randomness are arguments.
+
+`restore --merge`, and a restore from the configured archive, make a journal's id provisional again, so that its node
+can join any cluster.
+"""
 
 from collections import Counter
 from collections.abc import Collection, Iterable, Sequence

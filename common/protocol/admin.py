@@ -71,7 +71,10 @@ class ConfirmedLimit(NamedTuple):
 
 
 class ConfirmLimits(WireRequest, frozen=True, kw_only=True):
-    """Asks a logging node to let some limits count for the node `host`, which is down. Answered by Report."""
+    """Asks a logging node to let some limits count for the node `host`, which is down. Answered by Report.
+
+    The limits count until that node answers again. The reply is FORBIDDEN if it answers now.
+    """
 
     host: Name
     limits: Annotated[tuple[ConfirmedLimit, ...], Meta(min_length=1, max_length=REPORTED_TOPICS)]
@@ -295,6 +298,8 @@ class Health(NamedTuple):
         return cls(now_ms, *more)
 
 
+# The answers to these two names are one text of JSON. For TOPIC_SETTINGS, it has the TopicSettings by topic. For
+# HOST_SETTINGS, it has the node itself under "" and its peers by address; see `nodes.known_hosts`.
 TOPIC_SETTINGS = "topic-settings"  # a logging node answers a Lookup of this name with its own topic settings
 HOST_SETTINGS = "host-settings"  # a logging node answers a Lookup of this name with each host's topic settings
 

@@ -33,6 +33,8 @@ class ShareHosts(WireRequest, frozen=True, kw_only=True):
 
     `cluster` is the name of the sender's cluster; a registry of another cluster refuses the request.
     It also refuses if `hosts` removes a host, and fewer than `keep` would remain.
+
+    A list that has no host in common with the roster is refused, too. These refusals have the code FORBIDDEN.
     """
 
     ADDED = ("keep",)
@@ -43,7 +45,10 @@ class ShareHosts(WireRequest, frozen=True, kw_only=True):
 
 
 class HostsShared(WireReply, frozen=True, kw_only=True):
-    """The roster of a registry, as it is on its disk after the merge."""
+    """The roster of a registry, as it is on its disk after the merge.
+
+    `invited` has the hosts in its `--peers` that had not joined at its start.
+    """
 
     hosts: HostEntries
     invited: HostAddresses = ()

@@ -136,6 +136,8 @@ class Register(WireRequest, frozen=True, kw_only=True):
     """Registers `address` for the service `name` at a registry, or renews its lease. Answered by LeaseGranted.
 
     Logging nodes use `common.protocol.replication.Renew` instead.
+
+    The sender repeats it every RENEWAL_S.
     """
 
     name: Name
@@ -152,6 +154,9 @@ class Deregister(WireRequest, frozen=True, kw_only=True):
 
 class Append(WireRequest, frozen=True, kw_only=True):
     """Asks a logging node to store messages, each exactly once. Answered by Appended when all are stored.
+
+    An entry whose id the lookup finds stored, merged or erased is confirmed without a new record, and its key is
+    neither checked nor claimed. If the lookup fails, as while the archive is away, the reply is STARTING.
 
     Attributes:
         entries: the messages with their ids. A message with an idempotency key is stored under the id of the first
@@ -249,7 +254,10 @@ class Erase(WireRequest, frozen=True, kw_only=True):
 
 
 class Forget(WireRequest, frozen=True, kw_only=True):
-    """Asks a logging node to remove the messages of an internal topic that a position covers. Answered by Erased."""
+    """Asks a logging node to remove the messages of an internal topic that a position covers. Answered by Erased.
+
+    In the reply, `known` is false if there was nothing to remove.
+    """
 
     SUBJECT = LOG
 

@@ -264,6 +264,9 @@ class Replicate(WireRequest, frozen=True, kw_only=True):
 
     A sequence in that range without a record was removed by retention or erased.
 
+    The receiver accepts the records if it has everything up to `after`, and ignores duplicates. The sender continues
+    from the `upto` of the reply.
+
     Attributes:
         node, incarnation: the sender.
         term: the term of the sender's in-sync set; 0 if it is in none.
@@ -465,6 +468,8 @@ class Verify(WireRequest, frozen=True, kw_only=True):
 
 class Verified(WireReply, frozen=True, kw_only=True):
     """A journal after its repair.
+
+    The copies are replicated, so a record that several nodes lacked counts as repaired only at the first.
 
     Attributes:
         messages: the number of clients' messages.

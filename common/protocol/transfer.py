@@ -25,7 +25,10 @@ class TakeSnapshot(WireRequest, frozen=True, kw_only=True):
 
 
 class SnapshotTaken(WireReply, frozen=True, kw_only=True):
-    """The name of a new snapshot."""
+    """The name of a new snapshot.
+
+    The node discards a snapshot that is no longer read; see `IDLE_S` in `nodes.replication.transfer`.
+    """
 
     snapshot: Name
 

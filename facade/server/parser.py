@@ -1,6 +1,8 @@
 """Parses HTTP requests, and rejects ambiguous ones before they reach the application. No I/O.
 
 llhttp accepts some requests that other servers and proxies interpret differently, which enables request smuggling.
+
+`make fuzz` compares this parser with h11: it must reject what h11 rejects, and end each request at the same byte.
 """
 
 import re

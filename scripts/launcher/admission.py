@@ -1,4 +1,7 @@
-"""Checks that the peers in `--peers` belong to the cluster that a starting host of `threefold serve` is meant for."""
+"""Checks that the peers in `--peers` belong to the cluster that a starting host of `threefold serve` is meant for.
+
+A typo in `--peers` is not detected if it names a cluster of one host, because that is also how such a cluster grows.
+"""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace

@@ -1,4 +1,9 @@
-"""`python -m tests.simulation.run --seeds 300`: runs the simulator with many seeds, and prints those that fail."""
+"""`python -m tests.simulation.run --seeds 300`: runs the simulator with many seeds, and prints those that fail.
+
+The seed chooses the storage: a third of the runs seal tiny segments, and another third also archive them in a bucket in
+memory, with latency, outages and lost replies. `faults` has the load and the faults. `old_data`, `merging`, `archive`,
+`topics` and `lasting` add promises to the ones in `tests.chaos.checker`. `--help` lists the other modes.
+"""
 
 import gc
 import logging

@@ -1,4 +1,8 @@
-"""Each example of the README and of docs/start, use and operate works on the stack's logs, or is listed as not run."""
+"""Each example of the README and of docs/start, use and operate works on the stack's logs, or is listed as not run.
+
+The examples run in a sandbox without a network. One fails if it is refused, finds nothing, gets a suggestion or groups
+by a missing field, or if its rule could not fire.
+"""
 
 import json
 import subprocess

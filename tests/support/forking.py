@@ -1,4 +1,7 @@
-"""Clusters whose processes are forks, as under `threefold serve`. Imports are most of the CPU time of a start."""
+"""Clusters whose processes are forks, as under `threefold serve`. Imports are most of the CPU time of a start.
+
+A fork reports no exit status, and its resident memory grows as it touches its libraries.
+"""
 
 import contextlib
 import json

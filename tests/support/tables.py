@@ -9,6 +9,8 @@
 A row is a request from `tests.support.bodies`, and then *all* the records that it stores, in the order of the body.
 A record is a `Stored`, or only its text. The status must be a success, unless an `Answer` or `Refused` says otherwise.
 A name may also have a list of rows.
+
+The node behind a table has no journal, so a test of a search or of a repeated key needs the fixture `http`.
 """
 
 import json

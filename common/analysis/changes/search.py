@@ -1,4 +1,7 @@
-"""Builds a report of changes: counts the lines, runs each detector, and selects the rows."""
+"""Builds a report of changes: counts the lines, runs each detector, and selects the rows.
+
+Only the same hours of up to ten earlier days are read (`periods`), so the cost does not grow with the age of the log.
+"""
 
 from collections.abc import Callable, Iterator, Sequence
 from datetime import UTC, tzinfo

@@ -1,4 +1,8 @@
-"""The states of reducers (`common.query.reducers`) as they travel from a node to a facade."""
+"""The states of reducers (`common.query.reducers`) as they travel from a node to a facade.
+
+The summaries of consecutive replies can be merged. The numbers of the messages in no listed group have the value
+`common.query.reducers.summaries.REST`, a text of dots that is longer than any value.
+"""
 
 import bisect
 import itertools

@@ -108,6 +108,9 @@ class RowStage(Stage, frozen=True):
 class TableStage(Stage, frozen=True):
     """A stage that needs all rows. It works in tables, and in the rules that compute one.
 
+    With a step of time, its table has the rows of all steps. `common.query.functions.total` shows how to work within
+    each.
+
     Attributes:
         only_orders: it changes nothing but the order of the rows.
         keeps_first_rows: it drops a row only because of the rows before it. So a scan may apply it to the messages

@@ -1,4 +1,10 @@
-"""Reads what a comparison needs from the nodes: totals, a field list, a sample, and exact counts of the findings."""
+"""Reads what a comparison needs from the nodes: totals, a field list, a sample, and exact counts of the findings.
+
+Matches may have a higher sampling rate than other messages. Each rate is the same in both periods, so the sample
+preserves ratios of odds.
+
+With `by=kind`, kinds replace the patterns of requests, or an access log would give a finding for each browser.
+"""
 
 import math
 import re

@@ -17,6 +17,9 @@ A value is looked for in the encoded fields, which is several times as fast as d
 canonical JSON has `,"name":` only at the start of a member; `with_commas` makes that true of the first member, too.
 Lines with the same *signature* differ only in their values, so only one of them is examined. `reader` finds the
 signatures when it reads a batch.
+
+A regular expression for each layout would be faster for a logger with few of them. But each takes a millisecond to
+compile, and many loggers have thousands.
 """
 
 import functools

@@ -1,4 +1,4 @@
 """The advisor: finds what may be wrong with a query, and what was probably meant. It never changes a result.
 
-Handlers ask `answers` or `rules`, and get a list of `findings`, which make the texts and the members of a response.
+Handlers ask `answers`, and get a list of `findings`, which make the texts and the members of a response.
 """

@@ -2,6 +2,9 @@
 
 The checks run in a fixed order, and the first that finds something ends them: the text, names, values, omissions. A
 suggestion then replaces their finding. Each check is entered only if the screening or the answer gives it a reason.
+
+Other warnings lie elsewhere: those about rules in `facade.alerts.advice`, those of Loki's API in
+`facade.loki.logql.hints`, and a stage's warning about its own use in its method `hint`.
 """
 
 from collections.abc import Callable, Iterator

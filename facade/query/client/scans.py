@@ -5,6 +5,10 @@ end, its reply suggests cuts, and the rest becomes a list of *splits*: consecuti
 and its own failover. The rest of a split that ends early is divided likewise, so the splits cover the scan exactly.
 
 The first split runs as an undivided scan does. The others run *ahead*, only on nodes at which this facade has no scan.
+
+Nodes on one machine with up to four processors suggest no cuts for a filtered scan that already uses all of those,
+unless they have an archive. A reply has only the frequent values, so a sum of replies may be approximate where a single
+reply would be exact.
 """
 
 import asyncio

@@ -6,6 +6,8 @@ without a flush. It survives a kill at once, and a power failure once the kernel
 The file is allocated in advance, so that it can be written while the disk is full. Each frame has a length, a CRC-32
 and the next piece of one deflate stream, which shrinks a value to its difference from the previous one. Each CRC
 continues the previous one, starting from a seed, so a new seed empties the file.
+
+The file is `state.recent`. A large commit, a start and a stop move everything into `state.sqlite`.
 """
 
 import os

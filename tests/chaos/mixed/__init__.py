@@ -12,4 +12,7 @@ these violations besides those of `tests.chaos.checker`:
 | mislimited | a node with a typo in `retention_gb` does not report the limit of the others as the one in force |
 | unrepaired | `repair` has failed, or has given up messages that the peers have |
 | unhealed, diverged | the nodes did not rejoin within a minute; have different messages at the end |
+
+`stage` has the cluster and its limits, `clients` the writers and readers, and `faults` the faults. `--help` tells how
+to leave some out, to run another commit, and to keep the files.
 """

@@ -11,6 +11,9 @@
 | unerased, unreached | an erased line is served although the folder knows of the erasure; stays in a file unreported |
 | foreign, duplicate | a line of another log is served; a line is served twice |
 | misled, crash | advice names another folder; a command or a host has printed a traceback |
+
+`story` has the slips, such as a copy or a move of a folder, older files put back, and commands run as root. A failing
+seed prints its story, and `--keep` keeps its files.
 """
 
 import contextlib

@@ -1,6 +1,9 @@
 """One seeded run, which checks that the receivers end up with the true state, and that one incident is one page.
 
 A run has rounds. In each, hosts change their behaviour while faults overlap. Then all is calm, and is judged.
+
+`rules` computes the expected incidents from the input alone, and `checks.Excuses` lists what a fault excuses. `--round
+mute,upgrade` chooses the faults. `mutants` plants faults in the product, to prove that the checks notice.
 """
 
 import asyncio

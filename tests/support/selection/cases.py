@@ -1,4 +1,8 @@
-"""Keeps a few cases of a parametrized test in `make test`."""
+"""Keeps a few cases of a parametrized test in `make test`.
+
+Use the mark `sampled` only if the cases are alike, such as seeds or sizes. If each tests another feature, name the
+quick ones with `quick_only`.
+"""
 
 import math
 import zlib

@@ -1,6 +1,8 @@
 """Groups of tests: each runs in one process of pytest-xdist, one test after the other.
 
 The mark `xdist_group` would do this, but pytest-xdist 3.8 ignores it under pytest 9.2.
+
+The longest group bounds the time of the suite, so split one that takes over 12 minutes.
 """
 
 import fcntl

@@ -1,4 +1,7 @@
-"""Each shortcut gives the answers of the plain engine, on small random logs. Each needs a question that takes it."""
+"""Each shortcut gives the answers of the plain engine, on small random logs. Each needs a question that takes it.
+
+`SHORTCUT_SEEDS=20` compares more logs than CI does.
+"""
 
 import asyncio
 import contextlib
