@@ -31,6 +31,7 @@ services:
     uts: host # so that `@host` is this machine
     user: "0:0" # Docker's logs belong to root
     cap_add: [DAC_OVERRIDE] # the token file belongs to the host's user
+    # If Docker keeps its data elsewhere, change the left side of the first mount.
     volumes: ["/var/lib/docker/containers:/var/lib/docker/containers:ro", "state:/state", "tokens:/tokens:ro"]
     mem_limit: 256m
 

@@ -98,7 +98,10 @@ def get(services: AlertServices, request: falcon.Request, response: falcon.Respo
 
 
 def put(services: AlertServices, request: falcon.Request, response: falcon.Response, name: str) -> None:
-    """Make or change a rule. Both take effect at the end of the log, so for every post after the response."""
+    """Make or change a rule. Both take effect at the end of the log, so for every post after the response.
+
+    A changed rule keeps its history of notifications.
+    """
     query_string.refuse_unknown(request.params, ("dry_run", "topic"))
     dry_run = request.params.get("dry_run", "false")
     if dry_run not in ("true", "false"):

@@ -81,7 +81,7 @@ collector:
   topic: ""
   since: "" # a duration such as 1d; it applies on each new node, where `now` would lose the first lines
   heartbeat: "" # a duration such as 1m
-  drop: [] # queries, such as 'level<=debug'
+  drop: [] # queries, such as 'level<=debug'; @service is the whole name of a workload, so try each as a search first
   exclude: [] # patterns, such as /var/log/pods/kube-system_*
   fields: {} # such as { cluster: prod }
   sources: "" # the text of a file for --sources; the pods that none of its sources names are collected as usual
