@@ -1,4 +1,7 @@
-"""The queries that this facade is answering, so that an operator can see which of them keep the nodes busy."""
+"""The queries that this facade is answering, so that an operator can see which of them keep the nodes busy.
+
+Alert rules run on messages nodes, so their queries are not listed.
+"""
 
 import time
 from collections.abc import Iterator

@@ -2,6 +2,9 @@
 
 They use argparse, because the client depends on urllib3 alone. What they store and print comes from the modules
 `sending`, `printing`, `flags` and `collector`, which the full program uses, too.
+
+Without the server's parsers, `send` has neither `--parse` nor `--dry-run`. `read` has no `--position-file`, and takes
+times such as `1h`, `14:30` and `yesterday`, but not `yesterday 14:30`. A word that begins with a minus needs `--`.
 """
 
 import argparse

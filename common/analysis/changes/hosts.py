@@ -1,4 +1,7 @@
-"""Finds the hosts on which a service `fell` or `stopped`."""
+"""Finds the hosts on which a service `fell` or `stopped`.
+
+A host that was silent throughout the period before the range is not listed.
+"""
 
 from collections import Counter
 

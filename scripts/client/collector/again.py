@@ -4,6 +4,8 @@ The second reading starts with an empty state in memory, so it needs no lock and
 It may get further than that one has, which would then store those lines once more. So a complete second reading leaves
 its streams in a file of the state folder, the *handover*. The regular collector moves its positions up to them, at once
 or at its next start, and then deletes the file.
+
+An interrupted second reading leaves its records in the log, and moves no position. A repeat stores them once more.
 """
 
 import json

@@ -6,6 +6,7 @@ loses entries when a boot starts with new files and an earlier clock. Therefore 
 own position. A boot without a position is read from its start.
 
 A pass reads the boots that may have new entries, and then follows the latest one until another boot gets an entry.
+The folder of `--journal-dir` may hold the journals of several machines.
 """
 
 import glob

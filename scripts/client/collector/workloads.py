@@ -10,6 +10,9 @@
 
 All that precedes RANDOM is truncated to 58 characters. The index of a plain Job stays in the name, because a number
 there may just as well belong to it, as in `nvidia-driver-535`.
+
+Only the name is known, because the collector does not use the Kubernetes API. So a pod without a controller loses the
+end of its name if that looks generated. A line's own `app` is stored as `app_extracted`.
 """
 
 import re

@@ -45,7 +45,10 @@ class Salvage:
                         self.vector[origin] = upto
 
     def messages(self) -> Iterator[Stored]:
-        """The intact messages of rows and blocks, also removed ones. The origin is 0 if the numbering is damaged."""
+        """The intact messages of rows and blocks, also removed ones. The origin is 0 if the numbering is damaged.
+
+        A row's checksum omits its idempotency key. If that is damaged, the message is kept, but a retry is stored too.
+        """
         numbered = set[tuple[int, int]]()
         topics = self._indexed_topics()
         for arrival, values in pages.rows(self.path):
