@@ -5,8 +5,10 @@ import math
 from operator import itemgetter
 from statistics import median_low
 
-from common.analysis.changes.periods import MINUTE_MS, SteppedPeriod, Timeline
+from common.analysis.changes.periods import DAY_MS, MINUTE_MS, SteppedPeriod, Timeline
+from common.analysis.changes.reading import CountsByGroup, LogReader, RequestGenerator
 from common.analysis.changes.series import Deviation, LineSeries
+from common.analysis.changes.terms import query_of
 
 QUIET_MS = 10 * MINUTE_MS  # A line after so long a pause starts a *run*.
 GRACE_MS = 2 * MINUTE_MS  # Even a punctual job may be this late.
@@ -73,6 +75,17 @@ def missed_run_of(series: LineSeries, timeline: Timeline) -> Deviation | None:
                 is_missed_run=True,
             )
     return None
+
+
+def last_run_ms(missed: Deviation, reader: LogReader) -> RequestGenerator[int]:
+    """The time of a job's last line before a missed run.
+
+    Its series lacks the hours between the compared periods, so this searches up to a day before that run.
+    """
+    gap = SteppedPeriod(max(missed.example_ms, missed.start_ms - DAY_MS), missed.start_ms, DAY_MS)
+    counts: CountsByGroup = {}
+    yield from reader.count(counts, gap, "@service", query_of(missed.series))
+    return max((steps[gap].lasts_ms[-1] for steps in counts.values()), default=missed.example_ms)
 
 
 def _within(ascending_ms: list[int], time_ms: int, tolerance_ms: int) -> list[int]:

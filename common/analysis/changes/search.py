@@ -203,6 +203,9 @@ def _report_row(
     row: Deviation, reader: LogReader, query_prefix: str, *, is_ranked: bool = False
 ) -> RequestGenerator[ChangeRow]:
     """Fetch the example messages of a row, and convert it for the report."""
+    for finding in (row, *row.others[: report.LISTED_OTHERS]):
+        if finding.is_missed_run:
+            finding.example_ms = yield from jobs.last_run_ms(finding, reader)
     example = yield from reader.message_at(row.example_ms, query_of(row.series))
     also = []
     for other in row.others[: report.LISTED_OTHERS]:

@@ -190,6 +190,13 @@ def test_a_job_with_a_random_delay_is_missed_only_if_it_has_not_run(http):
     assert story(http, 9 * DAY, 10 * DAY) == ["stopped missed: done"]
 
 
+def test_the_last_run_of_a_job_may_lie_between_the_compared_periods(http):
+    store(http, lines("mirror", "done", range(-4 * DAY, 0, 6 * HOUR)))
+    [row] = answer(http)["changes"]
+    assert row["summary"] == "did not run; last run 6 h earlier"
+    assert row["example"]["time"] == moment(-6 * HOUR)
+
+
 @pytest.mark.slow
 def test_a_range_of_several_days_has_a_missed_run(http):
     store(http, lines("backup", "done", daily([0], range(1, 13))))
