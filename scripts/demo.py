@@ -1,6 +1,7 @@
 """`python -m scripts.demo`: starts a cluster, posts messages, kills two nodes under load, and checks that none is lost.
 
-It ends with an alert, which it receives itself.
+It ends with an alert, which it receives itself. It cannot touch a configured cluster, because it uses free ports and a
+temporary folder, and ignores the settings in the environment.
 """
 
 import json

@@ -1,4 +1,7 @@
-"""A notification on its way to one destination, as it is stored."""
+"""A notification on its way to one destination, as it is stored.
+
+A failed attempt alone causes no commit, so a successor may know fewer attempts and less tried time.
+"""
 
 from typing import Literal, NamedTuple
 

@@ -12,6 +12,9 @@ The event has a key of its own, because Alertmanager drops an alert that ends wi
 stops calling when it is resolved.
 
 A failed request may have arrived. If it has opened an alert and the burst ends before the retry, the event pages again.
+
+Alertmanager identifies an alert by its labels, so a group keeps the labels of its first attempt until it ends. If they
+are edited during a split, Alertmanager may have a second alert until that expires.
 """
 
 import functools

@@ -10,6 +10,8 @@ retries of refused messages, but what it does to all other requests depends on i
     recipient     never, because the other recipients have got the message
 
 If a destination refuses most messages of a flood, the good ones among them may therefore wait for many pauses.
+
+A streak of bad messages looks like a broken destination, so a good message among them waits for a successful probe.
 """
 
 from common.backoff import Backoff

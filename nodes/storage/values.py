@@ -380,7 +380,10 @@ def last_id_of(hour: int) -> str:
 
 
 def checksum(message: Message | Record) -> int:
-    """CRC-32 of a message."""
+    """CRC-32 of a message.
+
+    It omits the topic, because the hourly sums must stay the same as in releases without topics.
+    """
     return checksum_of(message.id, message.msg, message.fields)
 
 

@@ -74,7 +74,10 @@ class Condition(abc.ABC):
         """Some matches were erased, so a group may have no more reason to fire."""
 
     def shift_clock(self, jump_ms: int) -> None:  # noqa: B027
-        """The evaluator's clock was set forward or back."""
+        """The evaluator's clock was set forward or back.
+
+        An absence measures elapsed time, so its times move with the clock. Windows follow the records' own times.
+        """
 
     @property
     def needs_query(self) -> bool:

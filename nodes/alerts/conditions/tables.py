@@ -234,7 +234,10 @@ class Tables:
 
 
 def tallied_dimensions(rule: Rule) -> tuple[str, ...]:
-    """The dimensions by which Match can tell the groups of a rule apart; () if a table computes them."""
+    """The dimensions by which Match can tell the groups of a rule apart; () if a table computes them.
+
+    With (), the rule learns one lateness for all its groups.
+    """
     if rule.kind is not RuleKind.COMPUTED:
         return rule.by
     # Match sees only the messages. So the rule must group once, and by plain fields, without functions or times.

@@ -1,4 +1,7 @@
-"""The object store of an archive: an S3-compatible bucket, or a folder that all nodes share."""
+"""The object store of an archive: an S3-compatible bucket, or a folder that all nodes share.
+
+Object Lock is tested only with a mock.
+"""
 
 import contextlib
 import os

@@ -1,4 +1,7 @@
-"""The tables of a journal, its format, and the statements that bring an earlier journal up to date."""
+"""The tables of a journal, its format, and the statements that bring an earlier journal up to date.
+
+Ids are stored as text. BLOBs would make the journal smaller, but commits slower.
+"""
 
 import hashlib
 import re
@@ -85,6 +88,7 @@ SCHEMA = (
     "CREATE TABLE IF NOT EXISTS erased_topics (id TEXT PRIMARY KEY, topic TEXT NOT NULL) WITHOUT ROWID",
     "CREATE INDEX IF NOT EXISTS erased_by_key ON erased_keys (key)",
     "CREATE INDEX IF NOT EXISTS cutoffs_by_target ON cutoffs (target)",
+    # This index makes the merges and erasures of keyed messages independent of how long a replica was away.
     "CREATE INDEX IF NOT EXISTS messages_by_key ON messages (key, term, arrived_ms) WHERE key IS NOT NULL",
     # See nodes.storage.segments.catalog. `origin` is the incarnation here, as in the files.
     """CREATE TABLE IF NOT EXISTS segments (name TEXT PRIMARY KEY, size_bytes INTEGER, footer_crc INTEGER,

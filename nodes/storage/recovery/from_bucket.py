@@ -1,4 +1,8 @@
-"""Makes a journal from an archive alone. It lists the objects, and reads only small parts of some of them."""
+"""Makes a journal from an archive alone. It lists the objects, and reads only small parts of some of them.
+
+It compares ids only within a topic, as merges of objects do. So an id that two nodes imported into different topics at
+the same moment may appear in both.
+"""
 
 import asyncio
 import contextlib

@@ -417,7 +417,10 @@ class FileReader(Reader):
         return self._mask[1]
 
     def hashes(self, column: str) -> pa.Array:
-        """The sorted hashes of the column "id" or "key". They stay in a cache of their own."""
+        """The sorted hashes of the column "id" or "key". They stay in a cache of their own.
+
+        The hashes of ids are computed on demand, because stored ones would take a tenth of a file.
+        """
 
         def load() -> tuple[pa.Array, int]:
             if column == "id":
@@ -763,7 +766,10 @@ class FileReader(Reader):
             raise self._segments.report(name, error) from error
 
     def _checksums(self, names: Sequence[str], group: int) -> bytes:
-        """The checksums of all chunks. If the footer lacks them, they are computed once from the verified file."""
+        """The checksums of all chunks. If the footer lacks them, they are computed once from the verified file.
+
+        Files of 0.3.0 and earlier lack them, so the first search after a start reads each whole, also from the bucket.
+        """
         if self.footer.checksums:
             return self.footer.checksums
         segments = self._segments

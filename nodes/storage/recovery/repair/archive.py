@@ -1,4 +1,8 @@
-"""Finds what the bucket has lost, and makes it a whole archive again."""
+"""Finds what the bucket has lost, and makes it a whole archive again.
+
+Lost manifests are replaced by a checkpoint with the head that the journal knows. One more manifest empties the slots of
+lost objects. Their recovered messages are in local files, and are uploaded again.
+"""
 
 import gzip
 import secrets
