@@ -21,7 +21,7 @@ from waitress.server import create_server
 from waitress.task import ErrorTask, ThreadedTaskDispatcher, WSGITask
 
 from common.settings import Limits
-from facade.api.route import Routes, unqueued_paths
+from facade.api.route import Routes, route_of, unqueued_paths
 from facade.scheduler import Event, Scheduler
 from facade.server.bridge import Bridge, reject
 from facade.server.parser import Rejection, limits_for
@@ -157,7 +157,7 @@ class WaitressServer:
 class _Request(HTTPRequestParser):  # type: ignore[misc]  # waitress ships no types
     """A request that knows when it began to arrive."""
 
-    command = path = ""  # Waitress sets them only if the first line is valid.
+    command = path = query = ""  # Waitress sets them only if the first line is valid.
 
     def __init__(self, adjustments: Any) -> None:
         super().__init__(adjustments)
@@ -212,7 +212,7 @@ class _Channel(HTTPChannel):  # type: ignore[misc]
         return bool(self.requests or self.writable())
 
     def check(self, limits: Limits) -> None:
-        """Answer 408 if a request arrives too slowly. At the limit on connections, close this one if it is idle."""
+        """Refuse a request that arrives too slowly. At the limit on connections, close this one if it is idle."""
         with self.requests_lock:
             request = self.request
             if request is None:
@@ -224,7 +224,10 @@ class _Channel(HTTPChannel):  # type: ignore[misc]
                 request.began_s = time.monotonic()
             allowed_s = limits.receive_s + request.body_bytes_received / limits.body_bytes_per_s
             if time.monotonic() - request.began_s > allowed_s:
-                request.error = request.error or Rejection(HTTPStatus.REQUEST_TIMEOUT)
+                rejection = Rejection(HTTPStatus.REQUEST_TIMEOUT)
+                if route_of(self.server.routes, request.path).serves_shipper(request.query):
+                    rejection = Rejection(HTTPStatus.SERVICE_UNAVAILABLE, rejection.message(limits))
+                request.error = request.error or rejection
                 self.request = None
                 self.requests.append(request)
                 self.server.add_task(self)

@@ -106,6 +106,15 @@ def test_a_bad_request_gets_a_problem_document(stack, sent, status, words):
     assert [] == served.requests
 
 
+@pytest.mark.parametrize("target", [b"/loki/api/v1/push", b"/v1/messages?msg_field=log"])
+def test_a_slow_shipper_gets_a_status_after_which_it_retries(stack, target):
+    served = Served(stack, receive_s=0.2)
+    response = response_of(served.send(b"POST %s HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\nhalf" % target))
+
+    assert 503 == response.status
+    assert b"bytes per second" in response.body
+
+
 def test_an_upload_earns_time_by_its_bytes(stack):
     served = Served(stack, receive_s=0.2, body_bytes_per_s=1)
     upload = served.send(POST % 101 + b"x" * 100)
