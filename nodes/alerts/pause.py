@@ -9,9 +9,8 @@ retries of refused messages, but what it does to all other requests depends on i
     message       after a streak of failures   with each further message that fails
     recipient     never, because the other recipients have got the message
 
-If a destination refuses most messages of a flood, the good ones among them may therefore wait for many pauses.
-
-A streak of bad messages looks like a broken destination, so a good message among them waits for a successful probe.
+A streak of bad messages looks like a broken destination, so a good message among them waits for a successful probe. In
+a flood, that may take many pauses.
 """
 
 from common.backoff import Backoff

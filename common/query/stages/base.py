@@ -108,8 +108,8 @@ class RowStage(Stage, frozen=True):
 class TableStage(Stage, frozen=True):
     """A stage that needs all rows. It works in tables, and in the rules that compute one.
 
-    With a step of time, its table has the rows of all steps. `common.query.functions.total` shows how to work within
-    each.
+    If the query has time steps, the stage gets the rows of all steps in one table. `common.query.functions.total` shows
+    how to work within each step.
 
     Attributes:
         only_orders: it changes nothing but the order of the rows.

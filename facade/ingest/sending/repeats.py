@@ -7,8 +7,8 @@ request is discarded, and there are at least as many copies as confirmations.
 A delivery is remembered only if it ends unconfirmed, or may have overtaken an abandoned attempt that still waits for
 memory. Other requests are neither hashed nor kept.
 
-A request under BUFFERED_BYTES without times, whose client closes at once, counts as new, because such a client never
-retries. Under HTTPS, a client that gave up while the facade was paused looks the same.
+A client that closes at once never retries. So its request counts as new if it is under BUFFERED_BYTES and its lines
+have no times. Under HTTPS, a client that gave up while the facade was paused looks the same.
 """
 
 import hashlib

@@ -1,7 +1,7 @@
 """`--unit-names`: names the output of a service after its unit, where systemd has named it after an interpreter.
 
 With `ExecStart=/usr/bin/python3 app.py`, the identifier is `python3`, and all such services would count as one.
-Stored records keep their name, and rules or drops with `@service=python3` no longer match the new ones.
+Records that were stored as `python3` keep that name. A rule or drop with `@service=python3` misses the renamed ones.
 """
 
 import json
