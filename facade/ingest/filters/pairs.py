@@ -144,7 +144,9 @@ class Names:
             # A value is searched too, because it may end with another name: `token=7,password: x`.
             position = name.start("member") if name["member"] else name.end()
             is_nested = bool(name["member"]) or name.start() < value_end
-            if name.end() <= value_end or (is_nested and name.end() < nested_end):
+            opens_quote = text.startswith(('"', "'"), name.end(), value_end)  # It may close after the outer value.
+            is_covered = name.end() <= value_end and not opens_quote
+            if is_covered or (is_nested and name.end() < nested_end):
                 continue  # Reading the value of each name within a value would take quadratic time.
             if self.only_keys and not self._is_key(name):
                 continue

@@ -38,6 +38,7 @@ VALUES = [
         "saw password.new=# db.password.old.v1=# at password.py:7",
     ),
     ("saw token=7,password: x", "saw token=# #"),
+    ('saw token=7,password:"x y" n=1', 'saw token=#" n=1'),
     ("saw password.id=7,password: x", "saw password.id=# #"),
     ('saw password.id=password="x y" n=1', 'saw password.id=#" n=1'),
     ("GET /?user[password]=a%20b&n=1 (x-api-token=c)", "GET /?user[password]=#&n=1 (x-api-token=#)"),
