@@ -121,10 +121,10 @@ class Names:
         yield from self._values_after_names(text)
 
         # Names that are strings themselves, as in `("password", "x")`.
-        for name in self._in_list.finditer(text):
-            quoted = _QUOTED.match(text, name.end())
+        for listed in self._in_list.finditer(text):
+            quoted = _QUOTED.match(text, listed.end())
             if quoted and quoted["value"]:
-                yield name.start(), *quoted.span("value")
+                yield listed.start(), *quoted.span("value")
 
         # Dotted names: `user.email` is searched as `email` between the brackets that follow `user`.
         for parent, members in self._nested:
