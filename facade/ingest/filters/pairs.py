@@ -66,6 +66,7 @@ _YAML_BLOCK = lazy_regex(r"[|>][-+]?(?:[\r\n]++[ \t][^\r\n]*+)++")  # `password:
 _ELEMENT = lazy_regex(r"<!\[CDATA\[.*?(?:\]\]>|\Z)|[^<]*+", re.DOTALL)  # `<password>x y</password>`
 _FORM_PART = lazy_regex(r"(?>(?:(?!\r?\n--).)*)", re.DOTALL)  # up to the next boundary of a multipart body
 _DUMPED = lazy_regex(rf'string\((?P<bytes>\d{{1,9}})\) "|(?:int|float)\((?P<number>[^)\n]*+)|{_DUMPED_OBJECT}')
+_OPENING = lazy_regex(r"""(?:[\w.]{1,64}+\(){0,3}[buNE]?["'`]|[\[{]""")  # of a value that may contain blanks
 _FIRST_WORD = lazy_regex(r"[\w-]++ ++")
 _BRACKET_OR_STRING = lazy_regex(
     r"""[\[{] | [\]}]
@@ -144,8 +145,8 @@ class Names:
             # A value is searched too, because it may end with another name: `token=7,password: x`.
             position = name.start("member") if name["member"] else name.end()
             is_nested = bool(name["member"]) or name.start() < value_end
-            opens_quote = text.startswith(('"', "'"), name.end(), value_end)  # It may close after the outer value.
-            is_covered = name.end() <= value_end and not opens_quote
+            may_end_later = name["element"] or _OPENING.match(text, name.end(), value_end)
+            is_covered = name.end() <= value_end and not may_end_later
             if is_covered or (is_nested and name.end() < nested_end):
                 continue  # Reading the value of each name within a value would take quadratic time.
             if self.only_keys and not self._is_key(name):

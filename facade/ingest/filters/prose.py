@@ -27,7 +27,10 @@ _CLASS = lazy_regex(r"[A-Z]\w*(?:Service|Controller|Handler|Manager|Provider|Fil
 # A long word with a letter and a digit, such as a generated password, but not a duration or a pair.
 _SECRET = lazy_regex(r"(?![\d.]++\w?s\b|[a-z_]++=\w|HTTP/)(?=\S{0,99}\d)(?=\S{0,99}[A-Za-z])\S{8}")
 # A single word with a digit, or a word with its source or its owner. But `waiting for` begins a sentence.
-_VALUE = lazy_regex(r"(?m)[^\s\d]*+\d\S*+$|\S++(?<!ing|.ed) (?:from (?:env|the env|vault|file|config)|for user)")
+# A very long word also counts, because reading it to its end for each name would take quadratic time.
+_VALUE = lazy_regex(
+    r"(?m)\S{200}|[^\s\d]*+\d\S*+$|\S++(?<!ing|.ed) (?:from (?:env|the env|vault|file|config)|for user)"
+)
 _SENTENCE = lazy_regex(r"(?:[A-Z]{2,5}|[^\W\d_][^\W\d_A-Z]*+(?:'t)?|\d{1,3})[,:]? (?![\w.-]++(?:=|: \S++$))[\w\"'/]")
 
 

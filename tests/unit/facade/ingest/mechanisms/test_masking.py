@@ -7,12 +7,21 @@ import pytest
 from common.errors import RequestError
 from facade.ingest.filters.copies import Copies
 from facade.ingest.filters.masking import Masker
+from facade.ingest.filters.pairs import Names
 from facade.ingest.filters.secrets import MASK, Masks
 from facade.ingest.records import DecodedBatch, ExactRecord, LogRecord
 
 NAMES = ("password", "authorization", "user.email", "*token*", "client")
 PATTERNS = (r"\b\d{4}( ?\d{4}){3}\b", r"[\w.+-]+@corp\.example", r"pin=\S+", r"^sk_\w+$", r"/reset/(?P<value>\w+)")
 MASKS_OF_TEST = Masks(NAMES, PATTERNS)
+
+
+def test_many_keys_in_one_word_take_linear_time():
+    text = 'token:"a",' * 1_000 + "b" * 200_000
+    start = time.process_time()
+    values = list(Names(["token"], only_keys=True).values_in(text))
+    assert time.process_time() - start < 1
+    assert len(values) == 1_000
 
 
 def test_a_long_value_among_many_takes_linear_time():
