@@ -27,10 +27,7 @@ _CLASS = lazy_regex(r"[A-Z]\w*(?:Service|Controller|Handler|Manager|Provider|Fil
 # A long word with a letter and a digit, such as a generated password, but not a duration or a pair.
 _SECRET = lazy_regex(r"(?![\d.]++\w?s\b|[a-z_]++=\w|HTTP/)(?=\S{0,99}\d)(?=\S{0,99}[A-Za-z])\S{8}")
 # A single word with a digit, or a word with its source or its owner. But `waiting for` begins a sentence.
-# A very long word also counts, because reading it to its end for each name would take quadratic time.
-_VALUE = lazy_regex(
-    r"(?m)\S{200}|[^\s\d]*+\d\S*+$|\S++(?<!ing|.ed) (?:from (?:env|the env|vault|file|config)|for user)"
-)
+_VALUE = lazy_regex(r"(?m)[^\s\d]*+\d\S*+$|\S++(?<!ing|.ed) (?:from (?:env|the env|vault|file|config)|for user)")
 _SENTENCE = lazy_regex(r"(?:[A-Z]{2,5}|[^\W\d_][^\W\d_A-Z]*+(?:'t)?|\d{1,3})[,:]? (?![\w.-]++(?:=|: \S++$))[\w\"'/]")
 
 
@@ -48,14 +45,16 @@ def names_logger(name: re.Match[str], *, ends_with_key: bool) -> bool:
     """
     if name["quote"] or (name["sign"] or "").strip() != ":":
         return False
-    if _VALUE.match(name.string, name.end()):
-        return False
     before = _before(name)
     after_level = _AFTER_LEVEL.search(before)
     is_before_sentence = bool(_SENTENCE.match(name.string, name.end()))
     if ends_with_key:
-        return is_before_sentence and bool(after_level and after_level["package"])
-    return bool(_CLASS.match(name[0])) or (is_before_sentence and bool(after_level or _AT_START.search(before)))
+        is_logger = is_before_sentence and bool(after_level and after_level["package"])
+    else:
+        is_class = bool(_CLASS.match(name[0]))
+        is_logger = is_class or (is_before_sentence and bool(after_level or _AT_START.search(before)))
+    # _VALUE comes last, because it reads up to the next blank, which may be far away.
+    return is_logger and not _VALUE.match(name.string, name.end())
 
 
 def _before(name: re.Match[str]) -> str:
