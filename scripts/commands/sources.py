@@ -44,8 +44,10 @@ def sources(terminal: Terminal, /, search: Parameters, top: int, **given: str | 
     elif answer.sources:
         _print_table(answer.sources)
         note_zone()
-        for line in (*_remedies(answer.sources), *_unsolved(answer.sources)):
+        for line in _remedies(answer.sources):
             click.echo(line)
+        for line in _unsolved(answer.sources):
+            click.echo(line, err=not sys.stdout.isatty())  # A script that reads the table expects only rows.
     else:
         notify("note", "no message matches")
     for line in uncollected_lines(answer.uncollected):

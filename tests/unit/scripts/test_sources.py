@@ -51,14 +51,21 @@ def test_the_client_and_the_tool_give_the_same_remedy(url):
 
 
 def test_the_command_and_the_client_show_levels_and_what_has_no_remedy(url):
-    printed = threefold("--url", url, "sources").stdout
+    printed = threefold("--url", url, "sources")
     with Client(url) as client:
         plain, misread = client.sources().sources
 
-    assert "levels with it: 1 error" in printed
-    assert "cron-job: many lines have no level and no time" in printed
+    assert "levels with it: 1 error" in printed.stdout
+    assert "cron-job: many lines have no level and no time" in printed.stderr
     assert ("level", "time") == plain.lacks
     assert {"error": 1} == misread.remedy.levels
+
+
+def test_a_pipe_gets_only_the_table_if_no_source_has_a_remedy(url):
+    printed = threefold("--url", url, "sources", "hello")
+
+    assert ["service", "cron-job"] == [line.split("\t")[0] for line in printed.stdout.splitlines()]
+    assert "No remedy was found" in printed.stderr
 
 
 def test_a_remedy_for_the_collector_is_printed_as_a_comment():
