@@ -73,9 +73,7 @@ REPLIES = _MessageTypes[Reply](REPLY_BYTES)
 _added_defaults: dict[type[WireMessage], dict[str, Any]] = {}
 _lists_with_topics: dict[type[WireMessage], list[str]] = {}
 _encoder = msgspec.msgpack.Encoder(enc_hook=attrgetter("data"))
-# msgspec 0.22 inspects the types of a struct at their first use, and crashes the process if two threads trigger that at
-# once. Making the decoders under this lock inspects all types.
-_register_lock = threading.Lock()
+_register_lock = threading.Lock()  # Each registration replaces the decoders, so two at once could lose a type.
 
 
 def register(*kinds: type[WireMessage]) -> None:

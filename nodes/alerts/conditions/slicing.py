@@ -1,6 +1,6 @@
 """Runs long synchronous work on the event loop in short slices.
 
-It uses a greenlet, because a thread cannot be cancelled, and msgspec crashes if two threads first use a type at once.
+It uses a greenlet, because a thread cannot be cancelled.
 """
 
 import asyncio

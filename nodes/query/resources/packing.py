@@ -4,7 +4,6 @@ A result may consist of the annotated types that msgspec knows, of Counters, and
 """
 
 import functools
-import threading
 from collections import Counter
 from typing import Any, NamedTuple
 
@@ -14,7 +13,6 @@ import pyarrow as pa
 from nodes.query.resources import spill
 
 _CODEC = pa.Codec("lz4_raw")
-_lock = threading.Lock()  # msgspec crashes if two threads use a type for the first time at once.
 
 
 class PackedResult(NamedTuple):
@@ -25,9 +23,7 @@ class PackedResult(NamedTuple):
     full_bytes: int
 
     def unpacked(self) -> Any:
-        with _lock:
-            decoder = _decoder_of(self.annotation)
-        return decoder.decode(_CODEC.decompress(self.content, self.full_bytes))
+        return _decoder_of(self.annotation).decode(_CODEC.decompress(self.content, self.full_bytes))
 
 
 def packed(result: object, annotation: Any, most_bytes: int) -> PackedResult | None:

@@ -132,7 +132,6 @@ print("alive")
 
 @pytest.mark.slow
 def test_many_threads_may_make_the_first_message_of_a_type_at_once():
-    """By itself msgspec crashes if two threads use a type for the first time at once."""
     ended = subprocess.run(
         [sys.executable, "-c", CONCURRENT_FIRST_USE], capture_output=True, text=True, check=False, timeout=60
     )
