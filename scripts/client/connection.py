@@ -23,7 +23,7 @@ from urllib3 import exceptions
 
 from . import failover, patience
 from .backoff import Backoff
-from .errors import BrokenStreamError, Error, HttpsRequiredError, RefusedError, UnavailableError
+from .errors import BrokenStreamError, Error, HttpsRequiredError, NoServerError, RefusedError, UnavailableError
 from .failover import HEALTH_S, AbandonedError
 from .suggestions import Suggestion
 
@@ -34,6 +34,7 @@ BACKOFF = Backoff(0.2, 5.0, jitter=0.5)  # between two rounds of attempts
 AGAIN = (408, 429, 500, 502, 503, 504)  # These statuses are worth a retry.
 NOT_DONE = (408, 429, 503)  # These mean that nothing was stored, unless the response names messages.
 NO_SERVER = (502, 503, 504)  # A proxy answers a health check with these if it cannot reach the server.
+PROBLEM_MEMBERS = frozenset(("type", "title", "status", "message"))  # Every release has these in each error.
 EVENTS, LINES = "text/event-stream", "application/x-ndjson"
 UNKNOWN_ISSUER = (18, 19, 20)  # OpenSSL's codes for a self-signed certificate or chain, and for a missing CA
 PART_BYTES = 65_536  # limit of one read of a streamed response
@@ -252,7 +253,7 @@ class Connection:
         connection. A silent server is abandoned for one that answers; see `failover`.
 
         Raises:
-            RefusedError: a server refuses the request, so no other is asked.
+            RefusedError: a server refuses the request, so no other is asked; or no URL leads to a server.
             UnavailableError: the last failure. Unless the request `may_repeat`, it is raised as soon as a POST may have
                 been stored.
         """
@@ -266,8 +267,7 @@ class Connection:
         may_be_stored = False  # by any attempt so far
         # When each server may be asked next, by its index. The server that answered last is asked first.
         first = self._current
-        count = len(self._endpoints)
-        not_before_s = {(first + step) % count: now_s for step in range(count)}
+        not_before_s = {(first + step) % self.facades: now_s for step in range(self.facades)}
         while True:
             due = [index for index, due_s in not_before_s.items() if due_s <= now_s]
             failures: list[UnavailableError] = []
@@ -300,6 +300,7 @@ class Connection:
                 failures.append(failure)
                 due = self._successor_first(due, failure)
 
+            self._refuse_if_no_server(failures)
             self._adapt_head_start(failures)
             now_s = max(now_s, self._clock())
             if now_s >= ends_s or not not_before_s:
@@ -324,6 +325,13 @@ class Connection:
             may_repeat=may_repeat,
             has_proxy=bool(endpoint.proxy),
         )
+
+    def _refuse_if_no_server(self, failures: Sequence[UnavailableError]) -> None:
+        """If no URL leads to Threefold, they are probably mistyped, and the caller should learn that at once."""
+        if sum(isinstance(failure, NoServerError) for failure in failures) == len(self._endpoints):
+            refusal = RefusedError(HTTPStatus.NOT_FOUND, str(failures[-1]))
+            refusal.may_be_stored = failures[-1].may_be_stored
+            raise refusal from failures[-1]
 
     def _adapt_head_start(self, failures: Sequence[UnavailableError]) -> None:
         """After a round in which all have failed, an abandoned server gets more time: it may be just far away."""
@@ -412,9 +420,10 @@ def _then(body: bytes, work: Callable[[], object]) -> Iterator[bytes]:
 
 
 def _most_telling(failures: Sequence[UnavailableError]) -> UnavailableError:
-    """The last failure of a round. The error of a server says more than an abandoned attempt, so it is preferred."""
+    """The last failure of a round. A server's error says more than an abandoned attempt or a proxy's 404."""
     last = failures[-1]
-    failure = next((error for error in reversed(failures) if not isinstance(error, AbandonedError)), last)
+    telling = (error for error in reversed(failures) if not isinstance(error, AbandonedError | NoServerError))
+    failure = next(telling, last)
     failure.may_be_stored = last.may_be_stored  # That covers all attempts so far.
     return failure
 
@@ -432,6 +441,9 @@ def _document(response: urllib3.BaseHTTPResponse, parse_float: Callable[[str], o
         document = {} if status == HTTPStatus.NO_CONTENT else json.loads(response.data, parse_float=parse_float)
     except ValueError:
         document = None
+    is_our_error = isinstance(document, dict) and document.keys() >= PROBLEM_MEMBERS
+    if status == HTTPStatus.NOT_FOUND and not is_our_error:
+        raise NoServerError(f"a proxy or another program has answered 404 instead of Threefold: {response.data[:80]!r}")
     if not isinstance(document, dict):  # a proxy may answer with anything
         document = {"message": f"the response has no JSON object: {response.data[:80]!r}"}
     elif is_success or (status == HTTPStatus.BAD_REQUEST and "results" in document):

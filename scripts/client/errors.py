@@ -65,6 +65,13 @@ class BrokenStreamError(UnavailableError):
     """Raised when a connection breaks in the middle of a streamed response."""
 
 
+class NoServerError(UnavailableError):
+    """Raised for a 404 that does not come from Threefold, as from a proxy whose server is gone.
+
+    If every URL answers so, it becomes the `__cause__` of a RefusedError.
+    """
+
+
 class HttpsRequiredError(Exception):
     """The `__cause__` of a RefusedError for an unencrypted request to a port that serves HTTPS."""
 

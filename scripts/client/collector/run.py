@@ -15,7 +15,7 @@ from typing import Any
 from urllib.parse import parse_qs
 
 from ..connection import BACKOFF, Connection
-from ..errors import Error, RefusedError, UnavailableError
+from ..errors import Error, NoServerError, RefusedError, UnavailableError
 from ..keys import new_key
 from ..zones import machine_zone
 from .advice import POINTER
@@ -249,6 +249,8 @@ class _Loop:
                 if error.may_be_stored:
                     reason = f"one server does not answer, and another refuses: {error}"
                     raise UnavailableError(reason, may_be_stored=True) from error
+                if isinstance(error.__cause__, NoServerError):  # The connection has tried every URL.
+                    raise
                 if not others and error.status == HTTPStatus.NOT_FOUND:
                     reason = f"{self._connection!r} has no /v1/collect; it must be a server newer than release 0.3.0"
                     raise RefusedError(error.status, reason) from error

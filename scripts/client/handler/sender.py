@@ -13,7 +13,7 @@ from http import HTTPStatus
 
 from ..backoff import Backoff
 from ..client import Client
-from ..errors import Error, RefusedError, UnavailableError
+from ..errors import Error, NoServerError, RefusedError, UnavailableError
 from ..records import line_of
 
 WAITING = 10_000  # limit on the queued records
@@ -280,6 +280,8 @@ class Sender:
         except UnavailableError:
             raise
         except Exception as error:  # the thread must survive any response
+            if isinstance(error.__cause__, NoServerError):  # A proxy may answer so while its server restarts.
+                raise error.__cause__ from None
             status = error.status if isinstance(error, RefusedError) else 0
             if status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE and len(lines) > 1:
                 half = len(lines) // 2

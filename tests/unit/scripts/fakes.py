@@ -1,13 +1,36 @@
 """Stand-ins for a server, for tests of what the client and the commands do with unusual responses."""
 
+import io
 import json
 from types import SimpleNamespace
 from urllib.parse import parse_qsl, urlsplit
 
+import urllib3
 from click.testing import CliRunner
 
 from scripts.client import Client
+from scripts.client.connection import Connection
 from scripts.commands.terminal import Terminal
+
+
+class Servers(Connection):
+    """Each of the servers a and b has statuses, whose last one repeats. `asked` has a letter for each request."""
+
+    def __init__(self, a, b, *, retry_after_s=0, body=b"{}"):
+        self.now_s, self.asked = 0.0, ""
+        self._statuses, self._retry_after_s, self._body = {"a": a, "b": b}, retry_after_s, body
+        super().__init__(["http://a", "http://b"], retry_s=10, sleep=self._pass, clock=lambda: self.now_s)
+
+    def _pass(self, seconds):
+        self.now_s += seconds
+
+    def _request(self, endpoint, *_, **_options):
+        name = endpoint.url[-1]
+        self.asked += name
+        statuses = self._statuses[name]
+        status = statuses.pop(0) if len(statuses) > 1 else statuses[0]
+        headers = {"Retry-After": str(self._retry_after_s)} if status == 429 else {}
+        return urllib3.HTTPResponse(io.BytesIO(self._body), headers, status)
 
 
 class ScriptedConnection:

@@ -1,32 +1,10 @@
 """Tests of the retries of scripts.client.connection, without sockets."""
 
-import io
-
 import pytest
-import urllib3
 
+from facade import problem
 from scripts.client import RefusedError, UnavailableError
-from scripts.client.connection import Connection
-
-
-class Servers(Connection):
-    """Each of the servers a and b has statuses, whose last one repeats. `asked` has a letter for each request."""
-
-    def __init__(self, a, b, *, retry_after_s=0, body=b"{}"):
-        self.now_s, self.asked = 0.0, ""
-        self._statuses, self._retry_after_s, self._body = {"a": a, "b": b}, retry_after_s, body
-        super().__init__(["http://a", "http://b"], retry_s=10, sleep=self._pass, clock=lambda: self.now_s)
-
-    def _pass(self, seconds):
-        self.now_s += seconds
-
-    def _request(self, endpoint, *_, **_options):
-        name = endpoint.url[-1]
-        self.asked += name
-        statuses = self._statuses[name]
-        status = statuses.pop(0) if len(statuses) > 1 else statuses[0]
-        headers = {"Retry-After": str(self._retry_after_s)} if status == 429 else {}
-        return urllib3.HTTPResponse(io.BytesIO(self._body), headers, status)
+from tests.unit.scripts.fakes import Servers
 
 
 def test_the_server_that_answered_last_is_asked_first_until_it_is_skipped():
@@ -62,3 +40,54 @@ def test_a_refusal_remembers_what_an_earlier_attempt_may_have_stored(method, sta
     with pytest.raises(RefusedError) as raised:
         Servers([status], [401], body=body).answer(method, "/")
     assert may_be_stored == raised.value.may_be_stored
+
+
+FOREIGN_404S = [
+    b"",
+    b"404 page not found\n",
+    b"<html><h1>404 Not Found</h1></html>",
+    b'{"message":"no Route matched with those values"}',
+    b'{"type":"about:blank","title":"Not Found","status":404,"detail":"No static resource"}',
+]
+OUR_404S = [
+    problem.body(404, "there is no message"),
+    problem.body(404, "there is no message", kind=problem.TYPE + "missing"),
+    b'{"type":"about:blank","title":"Not Found","status":"failure","message":"there is no message"}',  # 0.1.0
+]
+
+
+@pytest.mark.parametrize("body", FOREIGN_404S)
+def test_after_the_404_of_a_proxy_the_next_server_gets_even_a_request_that_may_not_be_repeated(body):
+    servers = Servers([404], [204], body=body)
+    servers.answer("POST", "/", may_repeat=False, retry_s=0)
+    servers.answer("POST", "/", may_repeat=False, retry_s=0)
+    assert "abb" == servers.asked
+
+
+def test_a_stream_fails_over_after_the_404_of_a_proxy():
+    with pytest.raises(RefusedError, match="401"):
+        list(Servers([404], [401]).lines("/", {}))
+
+
+@pytest.mark.parametrize("body", OUR_404S)
+def test_the_404_of_any_release_is_final(body):
+    servers = Servers([404], [200], body=body)
+    with pytest.raises(RefusedError, match=r"^404: there is no message$"):
+        servers.answer("GET", "/")
+    assert "a" == servers.asked
+
+
+def test_the_404_of_a_proxy_does_not_end_the_wait_for_another_server():
+    Servers([404], [503, 503, 200]).answer("GET", "/")
+    with pytest.raises(UnavailableError, match="http://a: 503"):
+        Servers([503], [404]).answer("GET", "/")
+
+
+@pytest.mark.parametrize(("earlier", "may_be_stored"), [([], False), ([502], True)])
+def test_a_request_is_refused_as_soon_as_no_url_leads_to_threefold(earlier, may_be_stored):
+    servers = Servers([*earlier, 404], [404])
+    with pytest.raises(RefusedError, match=r"http://b: .* instead of Threefold") as raised:
+        servers.answer("POST", "/")
+    assert 404 == raised.value.status
+    assert may_be_stored == raised.value.may_be_stored
+    assert "ab" * (1 + len(earlier)) == servers.asked

@@ -122,6 +122,24 @@ def test_a_burst_waits_for_room_in_the_queue(facade, monkeypatch, wait_s):
     assert texts == facade.texts()
 
 
+def test_records_go_to_the_second_url_if_the_first_is_a_proxy_that_answers_404(facade):
+    with collecting() as proxy:
+        proxy.status = lambda _records: 404
+        with closing(new_handler([proxy.url, facade.url])) as handler:
+            logger_of(handler).error("paid")
+
+    assert ["paid"] == facade.texts()
+
+
+def test_records_wait_while_the_only_url_is_a_proxy_that_answers_404(facade, monkeypatch):
+    monkeypatch.setattr(sender_module, "BACKOFF", Backoff(0.001, 0.001))
+    facade.status = lambda _records: 404 if len(facade.requests) < 3 else 200
+    with closing(new_handler(facade.url)) as handler:
+        logger_of(handler).error("paid")
+
+    assert ["paid"] == facade.texts()
+
+
 class Broken(dict):
     """A value that can neither be listed nor printed."""
 

@@ -15,6 +15,7 @@ from scripts.client.collector.options import Settings
 from scripts.client.collector.reports import Reports
 from scripts.client.collector.state import StateError
 from tests.unit.scripts.collector.fakes import EndlessSource, MemoryState
+from tests.unit.scripts.fakes import Servers
 
 
 @pytest.fixture
@@ -118,6 +119,13 @@ def test_a_start_fails_only_if_every_server_refuses(capsys):
         loop_of(connection=two_servers(401, 404)).check("", {})
     loop_of(connection=two_servers(401, may_be_stored=True)).check("", {})
     assert "one server does not answer" in capsys.readouterr().err
+
+
+def test_the_404_of_a_proxy_ends_a_start_only_if_no_other_server_may_return(capsys):
+    loop_of(connection=Servers([404], [503])).check("", {})
+    assert "503" in capsys.readouterr().err
+    with pytest.raises(RefusedError, match="instead of Threefold"):
+        loop_of(connection=Servers([404], [404])).check("", {})
 
 
 def test_once_waits_for_a_source_that_has_nothing_to_send_yet(clock):
