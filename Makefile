@@ -160,8 +160,9 @@ systemd: $(TESTABLE)
 	$(BIN)/python -m tests.systemd.debian build
 	$(PYTEST) --exitfirst tests/systemd/scenarios.py tests/systemd/lifecycle.py tests/systemd/crashes.py
 
-# Pins what pyproject.toml asks for, with hashes and without addresses.
-LOCK := $(BIN)/uv pip compile --quiet --generate-hashes --no-header --no-emit-index-url --no-annotate --python-version 3.11
+# Pins what pyproject.toml asks for, with hashes and without addresses. The locks hold for Python 3.11 and later.
+LOCK := $(BIN)/uv pip compile --quiet --generate-hashes --no-header --no-emit-index-url --no-annotate \
+	--universal --python-version 3.11
 lock: $(TESTABLE)
 	$(LOCK) --upgrade --constraint .ci/constraints.txt --all-extras --output-file .ci/requirements-test.txt pyproject.toml
 	$(LOCK) --constraint .ci/requirements-test.txt --extra cluster --output-file .ci/requirements.txt pyproject.toml

@@ -71,10 +71,10 @@ def in_json(*records, resource=None, scope=None):
 
 
 def in_protobuf(request):
-    """The same request. OTLP's JSON has hexadecimal ids, and that of protobuf has base64."""
+    """The same request. OTLP's JSON has hexadecimal ids, and that of protobuf has URL-safe base64."""
     body = request.body.decode()
     for digits in (RECORD["traceId"], RECORD["spanId"]):
-        body = body.replace(digits, base64.b64encode(bytes.fromhex(digits)).decode())
+        body = body.replace(digits, base64.urlsafe_b64encode(bytes.fromhex(digits)).decode())
     message = json_format.Parse(body, ExportLogsServiceRequest(), ignore_unknown_fields=True)
     return post("/v1/logs", message.SerializeToString(), PROTOBUF)
 
