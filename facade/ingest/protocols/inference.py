@@ -44,6 +44,8 @@ BATCH_NAMES = ("logs", "records", "Records", "events", "logEvents", "entries", "
 ENVELOPE_NAMES = ("data", "payload", "body", "result", "response")  # of an object that may wrap a batch
 DETAIL_NAMES = ("errors", "warnings", "details", "causes", "exceptions", "violations")  # never those of a batch
 ENVELOPES = 3  # limit on the objects around a batch, such as the two of {"data":{"logs":[]}}
+# One of these members shows that rsyslog has written an object, by its default template or by a usual one.
+RSYSLOG_NAMES = frozenset(("facility", "fromhost", "programname", "syslogtag", "syslogfacility-text"))
 
 Inferred = LogRecord | RequestError | None
 
@@ -153,6 +155,8 @@ class Inference:
         singles.update(rows_where(map(not_, texts.names)))
         if self.time_field:
             singles.update(rows_where(map(not_, times.names)))
+        if not names.isdisjoint(RSYSLOG_NAMES):
+            singles.update(rows_where(map(self._has_syslog_separator, texts.values, objects)))
 
         # Without its text and its time, an object is the fields of its record. The singles must stay whole.
         texts.clear(singles)
@@ -262,6 +266,8 @@ class Inference:
         if not isinstance(record, LogRecord):
             return record
 
+        if self._has_syslog_separator(text, value):
+            record.text = record.text.removeprefix(" ")
         record.time = time
         if self.time_field:  # the user has named it, so no time inside the text replaces it
             record.dated = Dated.LOGGED
@@ -275,6 +281,20 @@ class Inference:
             record.fields = {name: member for name, member in record.fields.items() if name not in time_names}
         record.reading = Reading.VERBATIM if text in _EMPTY_LINES else self._reading(text_name)
         return record
+
+    def _has_syslog_separator(self, text: object, members: Mapping[str, object]) -> bool:
+        """True if a text starts with the space after `program[pid]:`, which rsyslog leaves in its property `msg`.
+
+        The program has not logged that space, and no line format fits behind it. Several spaces are left alone,
+        because they are an indentation, from which the sender may have removed the separator already.
+        """
+        return (
+            type(text) is str
+            and text.startswith(" ")
+            and text[1:2] not in ("", " ")
+            and self.formats.catalog.detects
+            and not RSYSLOG_NAMES.isdisjoint(members)
+        )
 
     def text_name(self, members: Mapping[str, object]) -> str:
         """The name of the member that holds the text; "" if there is none."""

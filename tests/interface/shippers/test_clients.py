@@ -4,6 +4,7 @@ import contextlib
 import logging.handlers
 import os
 import re
+import socket
 import subprocess
 import urllib.request
 import uuid
@@ -156,6 +157,35 @@ def test_the_manuals_rsyslog_survives_a_503(host, url, text, tmp_path):
         eventually(lambda: refusals() != before)
         host.start([1], print)
         assert_arrives(url, text, {"facility": "user", "program": "shop", "host": "web-1", "pid": "7"})
+
+
+@pytest.mark.needs("shippers/usr/sbin/rsyslogd")
+def test_the_manuals_rsyslog_sends_each_text_as_it_was_logged(url, text, tmp_path):
+    """The property `msg` starts with a space in the traditional protocol, but not in that of RFC 5424."""
+    (snippet,) = manual.blocks("docs/reference/shippers.md", "## rsyslog", "text")
+    traditional = f"<11>{TIME} web-1 shop[7]: "
+    logged = {f"{text} a": traditional, f"  {text} b": traditional, f"{text} c": f"<11>1 {TIME} web-1 shop 7 - - "}
+    port_file = tmp_path / "port"
+    (tmp_path / "conf").write_text(f"""
+        global(workDirectory="{tmp_path}")
+        module(load="imtcp")
+        input(type="imtcp" address="127.0.0.1" port="0" listenPortFileName="{port_file}")
+        {snippet.replace("http://localhost:5000", url).replace("/var/log", str(tmp_path))}
+    """)
+    (modules,) = SHIPPERS.glob("usr/lib/*/rsyslog")
+
+    def connect():
+        with contextlib.suppress(OSError, ValueError):  # It does not listen yet.
+            return socket.create_connection(("127.0.0.1", int(port_file.read_text())), timeout=10)
+
+    with (
+        daemon("rsyslogd", "-n", "-iNONE", "-f", tmp_path / "conf", "-M", modules),
+        contextlib.closing(Api(url)) as api,
+    ):
+        with eventually(connect) as connection:
+            connection.sendall("".join(f"{prefix}{line}\n" for line, prefix in logged.items()).encode())
+        eventually(lambda: len(api.page({"contains": text})) == len(logged))
+        assert set(logged) == {message["msg"] for message in api.page({"contains": text})}
 
 
 @pytest.mark.needs("shippers/usr/sbin/syslog-ng")
