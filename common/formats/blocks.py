@@ -236,6 +236,11 @@ class Block:
         if not self.held:
             self.stop = index + 1
 
+    def take(self, index: int) -> None:
+        """Take a line that certainly belongs to the block, and with it the held ones."""
+        self.stop = index + 1
+        self.held = 0
+
     def end(self) -> None:
         """Give up the held lines, and take no others."""
         self.held = 0

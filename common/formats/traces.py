@@ -13,6 +13,8 @@ The last two are guesses, so a drop query is tested on each of an entry's `doubt
 
 A line that fits a line format is a header, too. A format with the key `start` replaces all these rules, unless
 it is only detected: then its `start` makes a header, and its `continuation` makes a line part of that header's block.
+
+With `detect_formats`, the `continuations` of some programs' errors come first: such a line is never a header.
 """
 
 import enum
@@ -21,7 +23,7 @@ from functools import partial
 from itertools import repeat
 from typing import NamedTuple, Protocol
 
-from common.formats import notices
+from common.formats import continuations, notices
 from common.formats.blocks import (
     DEFAULT_GRAMMAR,
     DETECTING_GRAMMAR,
@@ -160,7 +162,8 @@ class EntryJoiner:
         formats: FormatsOfLines | None = None,
     ) -> None:
         self._catalog = formats.catalog if formats else None
-        self._grammar = DETECTING_GRAMMAR if formats and formats.catalog.detects else DEFAULT_GRAMMAR
+        self._detects = bool(formats and formats.catalog.detects)
+        self._grammar = DETECTING_GRAMMAR if self._detects else DEFAULT_GRAMMAR
         self._format_of = formats.of_line if formats and formats.is_active else None
         self._detected_for = formats.detected_for if formats and formats.detects else None
         self._entry_bytes = entry_bytes
@@ -223,7 +226,7 @@ class EntryJoiner:
                 self._append(line, size)
             return []
 
-        if (self._format_of or self._detected_for) and (described := self._add_by_format(line, size)) is not None:
+        if (self._format_of or self._detects) and (described := self._add_by_format(line, size)) is not None:
             return described
         start = _start(line)
         if self._lines and DOTNET_INDENT in line and self._is_text_of_dotnet(line):
@@ -238,6 +241,8 @@ class EntryJoiner:
         """As `add` for a line of ASCII, given its `dated_header` and the time of its fit, if it has one."""
         time_ns = fit_ns if header.has_time_of_fit else (self._timestamps or _ANY_ZONE).leading(line)
         may_continue = self._started_by and not header.started_by
+        if self._detects and self._lines and not may_continue:
+            may_continue = self._continues_error(line)
         is_full = self._bytes + len(line) >= self._entry_bytes
         if not time_ns or may_continue or is_full or self._head is not _FirstLine.DATED:
             return self.add(line)
@@ -307,8 +312,22 @@ class EntryJoiner:
             for text, time_ns in self.flush()
         ]
 
+    def _continues_error(self, line: str) -> bool:
+        """True if a line belongs to an error that the first waiting line, or else the last block, has begun."""
+        if continuations.continues(self._lines, line, _is_dated_or_record):
+            chosen = self._format_of(line) if self._format_of else None
+            table = self._catalog.configured.get(chosen.name) if chosen and self._catalog else None
+            return not (table and table.start)  # The user has said where records begin.
+        if len(self._blocks) > 1:
+            return continuations.continues([self._lines[self._blocks[-1].start]], line, _is_dated_or_record)
+        return False
+
     def _add_by_format(self, line: str, size: int) -> list[LogEntry] | None:
-        """Take a line by the format that was chosen for it, or else by detected ones; None if none decides."""
+        """Take a line that continues an error, or by its chosen format, or by detected ones; None if none decides."""
+        if self._detects and self._lines and self._continues_error(line):
+            self._last_block().take(len(self._lines))
+            self._append(line, size)
+            return []
         chosen = self._format_of(line) if self._format_of else None
         entries = self._add_described(line, size, chosen) if self._format_of else None
         if entries is None and not chosen and self._detected_for and (detected := self._detected_for(line)):
@@ -768,6 +787,10 @@ def _is_complete(start: str) -> bool:
     """True for JSON or an access line, perhaps behind a prefix. Nothing continues these."""
     is_json = '{"' in start and split_prefix(start)[0].startswith('{"')
     return bool(is_json or _JSON_OR_ACCESS.match(start)) and not is_unfinished(start)
+
+
+def _is_dated_or_record(line: str) -> bool:
+    return shows_time(line) or bool(_RECORD.match(_start(line)))
 
 
 def _is_request_notice(start: str) -> bool:

@@ -10,6 +10,7 @@ from itertools import repeat
 from typing import Any
 
 from common import times
+from common.formats.continuations import may_be_continued
 from common.formats.lines.matching import has_start
 from common.formats.traces import ENTRY_BYTES, are_headers, are_undated_texts
 from facade.ingest.columns import samples_of
@@ -125,7 +126,10 @@ class ContainerLines:
         waiting = [line[_text_name(line)] for lines in self._joiner.waiting() for line in lines]
         if waiting and len(texts) <= INTERLEAVED_LINES:
             return False
-        return are_headers(texts) or are_undated_texts(waiting + texts, detects=self._formats.catalog.detects)
+        detects = self._formats.catalog.detects
+        if detects and may_be_continued("\n".join(waiting + texts)):
+            return False
+        return are_headers(texts) or are_undated_texts(waiting + texts, detects=detects)
 
     def _complete(self) -> list[Any]:
         """The first value of each complete entry, with the text of all."""

@@ -1,0 +1,151 @@
+"""Finds the lines of one error that the usual rules would take for records of their own. Only with `detect_formats`.
+
+Xdebug and Rails 5 call their logger once for each part of an error, so each part has a timestamp. CodeIgniter and Odoo
+log a message of several lines, some of which start like a record. The rules here recognise these programs by their
+text alone, because their files and containers are usually named after the application.
+
+The collector's chunks may be parsed from any line with a timestamp. So a rule must also join the rest of an error whose
+first lines it has not seen.
+"""
+
+from collections.abc import Callable, Sequence
+
+from common.formats import notices
+from common.formats.blocks import DETECTING_GRAMMAR
+from common.formats.colours import without_colours
+from common.formats.prefixes import is_unmistakable, program_lines
+from common.regex import lazy_regex
+
+HEAD_CHARACTERS = 400  # The rules see only so much of a line, which bounds the time that they take.
+
+# The process behind a line, in the prefixes of syslog, Apache and PHP-FPM, or the container in that of Docker Compose
+_WRITER = lazy_regex(r"^[\w.-]++ ++\| |\S++ \S+?\[\d++\]: |\[pid [^\]]++\]|\] child \d++ said")
+
+# PHP's error_log() writes these behind a timestamp, or behind the prefix of a web server.
+_XDEBUG_TRACE = lazy_regex(r"(?:^|[\]:|] \"?)PHP (?:Stack trace:|(?: {2}\d| \d\d|\d{3,})\. \S)")
+_PHP_ERROR = lazy_regex(r"\bPHP [A-Z][A-Za-z ]{4,24}: ")
+# With display_errors, Xdebug prints a table of frames instead.
+_DISPLAYED_ERROR = lazy_regex(r"(?:Fatal error|Warning|Notice|Deprecated): ")
+_DISPLAYED_TRACE = lazy_regex(r"Call Stack:$| ++\d++\.\d{4} [ \d]++\. \S|[\w\\]++: .* in \S++ on line \d++$")
+
+_CODEIGNITER = lazy_regex(r"(?:\[[^\]]++\] |NOTICE: PHP message: )?[A-Z]{4,9} ++(?:- \d[^>]{7,40} )?--> (?P<text>.*)")
+_CODEIGNITER_PART = lazy_regex(r"\[Method: \w++, Route: |in \S.* on line \d++\.$|(?: \d|\d\d++) [^:]+?[)\]]: ")
+
+_ODOO = lazy_regex(r"[\d-]{10} [\d:,]{12} \d++ (?P<level>[A-Z]++) \S++ (?:odoo|openerp|werkzeug)[\w.]*+: (?P<text>.*)")
+_POSTGRESQL_PART = lazy_regex(r"(?:ERROR|FATAL|DETAIL|HINT|CONTEXT|QUERY|LINE \d++): ")
+
+_RAILS = lazy_regex(r"F, \[\S++ (?P<pid>#\d++)\] FATAL -- [^:]*+:(?P<tags>(?: \[[^\]]*+\])*+) ?(?P<text>.*)")
+_RAILS_TAGS = lazy_regex(r"(?:\[[^\]]*+\] ?)*+")
+_RAILS_EXCEPTION = lazy_regex(r"[A-Z][\w:]*+ \(")
+_RAILS_SOURCE = lazy_regex(r" *+\d++:(?: |$)")  # a numbered line of a template
+_RAILS_FRAME = lazy_regex(r"(?:\S++ \([^)]++\) )?\S+:\d++(?::in [`']|$)")
+
+IsHeader = Callable[[str], bool]  # True for a line that has a timestamp, or is JSON, logfmt or an access line
+
+
+def may_be_continued(text: str) -> bool:
+    """False if no line of a text begins an entry that `continues` would extend. It is quick enough for each line."""
+    return any(map(text.__contains__, _MARKS))
+
+
+def continues(entry: Sequence[str], line: str, is_header: IsHeader) -> bool:
+    """True if a line that is not blank certainly belongs to the error whose lines so far are `entry`."""
+    for mark, rule in _RULES:
+        if mark in entry[0] and rule(entry, _logged(line), is_header) and _writer(entry[0]) == _writer(line):
+            return True
+    return False
+
+
+def _in_xdebug_log(entry: Sequence[str], line: str, _is_header: IsHeader) -> bool:
+    if not _XDEBUG_TRACE.search(line):
+        return False
+    first = _logged(entry[0])
+    return bool(_PHP_ERROR.search(first) or _XDEBUG_TRACE.search(first))
+
+
+def _in_xdebug_display(entry: Sequence[str], line: str, _is_header: IsHeader) -> bool:
+    is_trace = _DISPLAYED_TRACE.match(line) and not _DISPLAYED_ERROR.match(line)
+    return bool(is_trace and _DISPLAYED_ERROR.match(_logged(entry[0])))
+
+
+def _in_codeigniter(entry: Sequence[str], line: str, is_header: IsHeader) -> bool:
+    """The message, the route, the place and the frames are one call of the logger. Each cause is another."""
+    first = _logged(entry[0])
+    if not _CODEIGNITER.match(first):
+        return False
+    if logged := _CODEIGNITER.match(line):
+        return logged["text"].startswith("[Caused by] ") and "CRITICAL " in first
+    # The message and the arguments of a frame may have any lines, such as those of an SQL statement.
+    is_error = "CRITICAL " in first or "ERROR " in first
+    return bool(_CODEIGNITER_PART.match(line)) or (is_error and _is_free_text(line, is_header))
+
+
+def _in_odoo(entry: Sequence[str], line: str, is_header: IsHeader) -> bool:
+    """Below a failed query stand its further lines and PostgreSQL's answer. That answer also ends many tracebacks."""
+    first = _ODOO.match(_logged(entry[0]))
+    if not first:
+        return False
+    if first["text"].startswith("bad query: "):
+        return _is_free_text(line, is_header) and not DETECTING_GRAMMAR.starts_trace(line)
+    return first["level"] != "INFO" and bool(_POSTGRESQL_PART.match(line))
+
+
+def _in_rails(entry: Sequence[str], line: str, _is_header: IsHeader) -> bool:
+    """Rails 5 logs a blank, the exception, the source of a template if there is one, a blank, and the frames."""
+    first = _RAILS.match(_logged(entry[0]))
+    if not first:
+        return False
+    logged = _RAILS.match(line)
+    if not logged:  # Only the first line of each call has the logger's prefix, but most have the request's tags.
+        tags = first["tags"].strip()
+        return line.startswith(tags) if tags else bool(_RAILS_FRAME.match(line) or _RAILS_SOURCE.match(line))
+    if logged.group("pid", "tags") != first.group("pid", "tags"):
+        return False
+
+    text = logged["text"]
+    above = _rails_text(entry[-1])
+    if _RAILS_EXCEPTION.match(text):
+        return not above.strip() and len(entry) == 1
+    is_below_exception = entry[-1].rstrip().endswith("):") or bool(_RAILS_SOURCE.match(above))
+    if not text.strip():  # Below the frames, a blank begins the next error. An empty trace is logged as no text.
+        return is_below_exception or not (text or above.strip())
+    return bool(_RAILS_SOURCE.match(text) and is_below_exception) or bool(_RAILS_FRAME.match(text))
+
+
+def _rails_text(line: str) -> str:
+    """A line without the logger's prefix and the tags."""
+    line = _logged(line)
+    if logged := _RAILS.match(line):
+        return logged["text"]
+    return _RAILS_TAGS.sub("", line, count=1)
+
+
+def _is_free_text(line: str, is_header: IsHeader) -> bool:
+    """False for a line that another logger or the runtime has written to the same file."""
+    return not (is_header(line) or notices.NOTICE.match(line) or DETECTING_GRAMMAR.crash.match(line))
+
+
+def _logged(line: str) -> str:
+    """The start of what the program has written, without colours and without the prefix of syslog or Compose."""
+    head = without_colours(line[:HEAD_CHARACTERS])
+    return program_lines(head)[0] if is_unmistakable(head) else head
+
+
+def _writer(line: str) -> str:
+    """The part of a line's prefix that tells the processes of one log apart; "" if it has none."""
+    head = without_colours(line[:HEAD_CHARACTERS]).partition("PHP ")[0]
+    may_have_prefix = "PHP " in line or is_unmistakable(head)
+    writer = _WRITER.search(head) if may_have_prefix else None
+    return writer[0] if writer else ""
+
+
+# Each rule applies only if the first line of the entry has its mark.
+_RULES: tuple[tuple[str, Callable[[Sequence[str], str, IsHeader], bool]], ...] = (
+    ("PHP ", _in_xdebug_log),
+    (" on line ", _in_xdebug_display),
+    (" --> ", _in_codeigniter),
+    (" odoo.", _in_odoo),
+    (" openerp.", _in_odoo),
+    ("FATAL -- ", _in_rails),
+)
+_MARKS = tuple(mark for mark, _ in _RULES)

@@ -1,0 +1,209 @@
+"""With `detect_formats`, one error of CodeIgniter, Odoo, Rails 5 or Xdebug is one record, from a source of any name."""
+
+import pytest
+
+from tests.support.filtering import collect_body
+from tests.unit.facade.ingest.doors.test_formats import BATCH, DETECT, Doors
+
+TIME = "2025-11-04T08:00:00"
+CODEIGNITER = "CRITICAL - 2025-11-04 08:00:00 --> "
+ODOO = "2025-11-04 08:00:00,000 7 ERROR shop "
+PHP = "[04-Nov-2025 08:00:00 UTC] "
+APACHE = "[Tue Nov 04 08:00:00.000000 2025] [php:{}] [pid {}] [client 192.0.2.7:4022] "
+RAILS = "F, [2025-11-04T08:00:00.000000 #7] FATAL -- : "
+TAG = "[0b6e2f0c-5d1a-4c3e-9f47-8a2b1c9d7e60] "
+WARNING = "PHP Warning:  Undefined variable $order in /srv/pay.php on line 2"
+XDEBUG = ["PHP Stack trace:", "PHP   1. {main}() /srv/pay.php:0", "PHP   2. pay($cart = ['id' => 7]) /srv/pay.php:4"]
+FRAMES = [f"{number:2} SYSTEMPATH/CodeIgniter.php({number}): App\\Cart->pay('a')" for number in range(1, 12)]
+
+
+def rails(*calls, tag=TAG):
+    """The lines of some calls of Rails' logger, each of which is a list of lines."""
+    return [f"{'' if index else RAILS}{tag}{line}" for call in calls for index, line in enumerate(call)]
+
+
+RUBY_FRAMES = ["app/models/cart.rb:3:in `pay'", "actionpack (5.2.8) lib/action_controller/metal.rb:191:in `dispatch'"]
+RUBY_ERROR = (["  "], ["KeyError (key not found: :vat):"], ["  "], RUBY_FRAMES)
+ERRORS = {
+    "CodeIgniter 4.1": ("fatal", [f"{CODEIGNITER}no cart", "#0 /srv/system/CodeIgniter.php(9): pay()", "#1 {main}"]),
+    "CodeIgniter 4.3": ("fatal", [f"{CODEIGNITER}no cart", "in APPPATH/Controllers/Cart.php on line 28.", *FRAMES]),
+    "CodeIgniter 4.5 with a cause": (
+        "fatal",
+        [
+            f"{CODEIGNITER}CodeIgniter\\Database\\Exceptions\\DatabaseException: ERROR:  duplicate key",
+            "DETAIL:  Key (id)=(7) already exists.",
+            "[Method: POST, Route: cart/pay]",
+            "in SYSTEMPATH/Database/BaseConnection.php on line 647.",
+            " 1 SYSTEMPATH/Database/BaseBuilder.php(2309): CodeIgniter\\Database\\BaseConnection->query('INSERT INTO a",
+            "VALUES (7)', [...], false)",
+            " 2 [internal function]: CodeIgniter\\Debug\\Exceptions->shutdownHandler()",
+            f"{CODEIGNITER}[Caused by] ErrorException: pg_query(): Query failed",
+            "in SYSTEMPATH/Database/Postgre/Connection.php on line 198.",
+            *FRAMES,
+        ],
+    ),
+    "a deprecation of CodeIgniter": (
+        "warn",
+        ["WARNING - 2025-11-04 08:00:00 --> [DEPRECATED] null in APPPATH/Cart.php on line 3.", *FRAMES],
+    ),
+    "Odoo's failed query": (
+        "error",
+        [
+            f"{ODOO}odoo.sql_db: bad query: ",
+            "            SELECT nme",
+            "",
+            "FROM cart",
+            'ERROR: column "nme" does not exist',
+            "LINE 2:             SELECT nme",
+            "                           ^",
+            'HINT:  Perhaps you meant to reference the column "cart.name".',
+        ],
+    ),
+    "Odoo's traceback": (
+        "error",
+        [
+            f"{ODOO}odoo.http: Exception during request handling. ",
+            "Traceback (most recent call last):",
+            '  File "/opt/odoo/odoo/sql_db.py", line 321, in execute',
+            "    res = self._obj.execute(query, params)",
+            'psycopg2.errors.NotNullViolation: null value in column "name" violates not-null constraint',
+            "DETAIL:  Failing row contains (7, null).",
+            "",
+            "",
+            "The above exception was the direct cause of the following exception:",
+            "",
+            "Traceback (most recent call last):",
+            '  File "/opt/odoo/odoo/tools/convert.py", line 7, in _tag_root',
+            "    raise ParseError(msg) from err",
+            "odoo.tools.convert.ParseError: while parsing /opt/addons/cart/views.xml:3",
+            "Error while validating view near:",
+            "",
+            '<form string="Cart">',
+            "View error context:",
+            "{'file': '/opt/addons/cart/views.xml',",
+            " 'line': 1}",
+        ],
+    ),
+    "Rails 5": ("fatal", rails(*RUBY_ERROR)),
+    "Rails 5 without tags": ("fatal", rails(*RUBY_ERROR, tag="")),
+    "Rails 5 with two tags": ("fatal", rails(*RUBY_ERROR, tag=f"[shop] {TAG}")),
+    "a template of Rails 5": (
+        "fatal",
+        rails(
+            ["  "],
+            ["ActionView::Template::Error (undefined method `nme' for nil:NilClass\nDid you mean?  name):"],
+            ["    1: <h1>", "    2: <%= @cart.nme %>"],
+            ["  "],
+            ["app/views/carts/show.html.erb:2:in `_app_views_carts_show_html_erb__1_2'"],
+        ),
+    ),
+    "Rails 6": ("fatal", rails([line for call in RUBY_ERROR for line in call])),
+    "Xdebug": ("warn", [PHP + line for line in (WARNING, *XDEBUG)]),
+    "Xdebug 2 below an exception": (
+        "fatal",
+        [
+            f"{PHP}PHP Fatal error:  Uncaught Error: no cart in /srv/pay.php:2",
+            *("Stack trace:", "#0 /srv/pay.php(4): pay()", "#1 {main}", "  thrown in /srv/pay.php on line 2"),
+            *(PHP + line for line in XDEBUG),
+        ],
+    ),
+    "Xdebug in Apache": (
+        "warn",
+        [APACHE.format("warn", 7) + WARNING, *(APACHE.format("notice", 7) + line for line in XDEBUG)],
+    ),
+    "Xdebug in a syslog file": ("warn", [f"{TIME}.000000+00:00 web php[7]: {line}" for line in (WARNING, *XDEBUG)]),
+}
+UNDATED_ERRORS = {
+    "stderr": ["PHP Fatal error:  two", "lines in /srv/pay.php on line 3", *XDEBUG],
+    "PHP-FPM": [f"NOTICE: PHP message: {line}" for line in (WARNING, *XDEBUG)],
+    "display_errors": [
+        "Fatal error: Uncaught Error: no cart in /srv/pay.php on line 2",
+        *("", "Error: no cart in /srv/pay.php on line 2", "", "Call Stack:"),
+        "    0.0001     397992   1. {main}() /srv/pay.php:0",
+    ],
+}
+
+
+def texts_of(messages):
+    return [message["msg"] for message in messages]
+
+
+@pytest.mark.parametrize("name", ERRORS)
+def test_an_error_is_one_record_with_its_time_and_level(system, name):
+    level, lines = ERRORS[name]
+    text = "\n".join(lines)
+
+    messages = Doors(system, DETECT).store("file", [text, text])
+
+    assert [text, text] == texts_of(messages)
+    assert {level} == {message["level"] for message in messages}
+    assert {TIME} == {message["time"][:19] for message in messages}
+
+
+@pytest.mark.parametrize("name", UNDATED_ERRORS)
+def test_xdebugs_trace_is_joined_without_timestamps_too(system, name):
+    text = "\n".join(UNDATED_ERRORS[name])
+    assert [text, text] == texts_of(Doors(system, DETECT).store("docker", [text, text]))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("service", "route"),
+    [
+        *(
+            ("shop", route)
+            for route in ("upload", "file", "docker", "kubelet", "journal", "loki-joined", "otlp", "send")
+        ),
+        *((service, "file") for service in ("rails", "php", "odoo")),
+    ],
+)
+def test_many_errors_are_joined_on_each_route(system, service, route):
+    doors = Doors(system, DETECT, service)
+    for name, (_, lines) in ERRORS.items():
+        text = "\n".join(filter(None, lines))  # The journal has no blank lines.
+        assert [text] * 4 * BATCH == texts_of(doors.store(route, [text] * 4 * BATCH)), name
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("service", ["shop", "rails", "php"])
+def test_the_records_do_not_depend_on_where_the_chunks_end(system, service):
+    doors = Doors(system, DETECT)
+    fields = {"collector.service": service}
+    for name, (_, lines) in ERRORS.items():
+        texts = ["\n".join(lines)] * 12
+        data = "\n".join(texts).encode()
+        for step in (97, len(data) // 3 + 97, len(data) // 2 + 150):
+            start = 0
+            for stop in range(step, len(data), step):
+                body = collect_body(data[start:stop], end="open", fields=fields)
+                start += doors.post("/v1/collect", body)["chunks"][0]["taken"]
+            doors.post("/v1/collect", collect_body(data[start:], fields=fields))
+            assert texts == texts_of(doors.news()), (name, step)
+
+
+SEPARATE = {
+    "two lines of CodeIgniter": [f"{CODEIGNITER}no cart", "INFO - 2025-11-04 08:00:00 --> paid"],
+    "a crash below CodeIgniter": [f"{CODEIGNITER}no cart", "PHP Fatal error:  no memory in /srv/a.php on line 3"],
+    "an access line below CodeIgniter": [
+        f"{CODEIGNITER}a",
+        '::1 - - [04/Nov/2025:08:00:00 +0000] "GET / HTTP/1.1" 500 1',
+    ],
+    "two lines of Odoo": [f"{ODOO}odoo.sql_db: bad query: SELECT", f"{ODOO}odoo.http: failed"],
+    "an error below Odoo's info": [f"{ODOO.replace('ERROR', 'INFO')}odoo.http: ready", "ERROR: no such file"],
+    "two warnings of PHP": [PHP + WARNING, PHP + WARNING],
+    "the trace of another process": [APACHE.format("warn", 7) + WARNING, APACHE.format("notice", 8) + XDEBUG[0]],
+    "another request of Rails": [f"{RAILS}{TAG}  ", f"{RAILS}[{'a' * 32}] KeyError (no cart):"],
+    "another process of Rails": [f"{RAILS}  ", f"{RAILS.replace('#7', '#8')}KeyError (no cart):"],
+    "two fatal messages of Rails": [f"{RAILS}{TAG}no database", f"{RAILS}{TAG}Shutdown (now)"],
+}
+
+
+@pytest.mark.parametrize("name", SEPARATE)
+def test_unrelated_lines_stay_apart(system, name):
+    assert SEPARATE[name] == texts_of(Doors(system, DETECT).store("file", SEPARATE[name]))
+
+
+@pytest.mark.parametrize("settings", ["", DETECT + "[formats.mine]\nservices = ['shop']\nstart = '\\['"])
+def test_nothing_is_joined_without_the_setting_or_against_the_users_start(system, settings):
+    _, lines = ERRORS["Xdebug"]
+    assert lines == texts_of(Doors(system, settings).store("file", lines))
