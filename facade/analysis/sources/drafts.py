@@ -3,6 +3,7 @@
 import re
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from itertools import islice
 from typing import NamedTuple
 
 from common.formats.colours import without_colours
@@ -71,6 +72,24 @@ def drafts(texts: Sequence[str], all_texts: Sequence[str]) -> Iterator[FormatDes
         yield FormatDescription(pattern=(pattern,), time=layout, levels=levels)
 
 
+def first_line_of(text: str) -> str:
+    """The first line of a record as its program has written it, without wrappers, prefixes and colours."""
+    return program_lines(without_colours(unwrapped(text)[0]).partition("\n")[0])[0]
+
+
+def time_in_head(text: str) -> re.Match[str] | None:
+    """The date and time among the first words of a record, as a match in its `first_line_of`."""
+    line = first_line_of(text)[:HEAD_CHARACTERS]
+    words = islice(_WORD.finditer(line), WORDS_BEFORE_TIME + 1)
+    return next(filter(None, (_TIME.match(line, word.start()) for word in words)), None)
+
+
+def layouts_for(value: str) -> tuple[str, ...]:
+    """The strptime formats that could parse a text which is only a date and a time."""
+    time = _TIME.fullmatch(value)
+    return _layouts_of(time) if time else ()
+
+
 def _level_column(texts: Sequence[str]) -> int | None:
     """The index of the word that most likely holds the log level in these lines; None if no word does.
 
@@ -91,7 +110,7 @@ def _level_column(texts: Sequence[str]) -> int | None:
 
 def _head_of(text: str, level_column: int | None) -> _Head | None:
     """Parse the start of a line into a template; None if it has no time, and no level in the word `level_column`."""
-    line = program_lines(without_colours(unwrapped(text)[0]).partition("\n")[0])[0][:HEAD_CHARACTERS]
+    line = first_line_of(text)[:HEAD_CHARACTERS]
     pattern = head = level = previous = ""
     layouts: tuple[str, ...] = ()
     position = 0

@@ -55,6 +55,7 @@ TOP = 100  # A response lists this many sources by default.
 SAMPLE_LINES = 50
 SAMPLES_AT_ONCE = 4
 SAMPLES_S = 20.0  # No further sample is read after this time.
+SIBLINGS = 10  # A drafted `start` is tried on the samples of so many sources of its service, the largest first.
 USUAL_SHARE = 0.8  # By chance, a format's share of all lines may be this fraction of its share in the sample.
 MOST_ROWS = 10_000  # A row of the table is a source and a stored format.
 
@@ -148,10 +149,14 @@ class SourceSurvey:
         samples = dict(self._samples(chosen))
         keys = sorted(chosen, key=lambda key: (not key.service, key.service.lower(), -self._counts[key].lines))
         finder = RemedyFinder(self._catalog)
+        samples_by_service = defaultdict[str, list[list[SampledLine]]](list)
+        for key, lines in samples.items():
+            samples_by_service[key.service].append(lines)
         listed = []
         for key in keys:
             with self._turns():
-                source = SourceSample(key.service, self._query(key), samples.get(key, ()))
+                siblings = samples_by_service[key.service][:SIBLINGS]
+                source = SourceSample(key.service, self._query(key), samples.get(key, ()), siblings)
                 finder.add(source)
                 listed.append(self._describe(key, source))
 

@@ -6,7 +6,7 @@ import re
 import shlex
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Annotated, Literal, NamedTuple
 
 import msgspec
@@ -23,7 +23,9 @@ from common.query.level_fields import ERROR, FATAL, LEVELS, WARN
 from common.query.sources import COLLECTOR_HOST
 from common.query.stages.format import format_stage
 from facade.analysis.sources.drafts import drafts
-from facade.analysis.sources.sample import FILE_FIELDS, SampledLine
+from facade.analysis.sources.fragments import are_joined_by, draft_start, find_fragments, first_lines, starts_all
+from facade.analysis.sources.sample import FILE_FIELDS, JOURNAL_FIELD, SampledLine
+from facade.analysis.sources.unread_times import draft_for_field, find_unread_times, times_by
 from facade.ingest.parsing.choice import FormatChoice
 from facade.ingest.parsing.reading import FIELDS_PER_LEVEL, PLAIN_TEXT, Gain, LineReading, fitting_formats
 from facade.ingest.turns import checkpoint
@@ -39,12 +41,15 @@ PROBLEM_LEVELS = (WARN, ERROR, FATAL)
 class Remedy(Struct, frozen=True):
     """What would read a source better."""
 
-    kind: Annotated[Literal["setting", "format", "description", "zone", "service"], Meta(description="What it changes")]
+    kind: Annotated[
+        Literal["setting", "format", "description", "zone", "service", "fragments", "time"],
+        Meta(description="What it changes, or what it mends"),
+    ]
     advice: Annotated[str, Meta(description="What is missing and what to do, in sentences for people")]
     config: Annotated[str, Meta(description="TOML for the configuration of each host; empty if it needs no change")]
     format: Annotated[str, Meta(description="The format that then reads the lines")]
     example: Annotated[str, Meta(description="The start of a stored line that it reads better")]
-    query: Annotated[str, Meta(description="A table query that reads the stored lines with that format")]
+    query: Annotated[str, Meta(description="A table query that reads the stored lines with that format, if one can")]
     command: Annotated[str, Meta(description="If times or boundaries are wrong: the command that reads a file again")]
     is_important: Annotated[bool, Meta(description="Without it, searches by level, time or service miss lines")]
     levels: Annotated[dict[str, int], Meta(description="If it changes levels: the sampled lines that then have each")]
@@ -53,11 +58,15 @@ class Remedy(Struct, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class SourceSample:
-    """A source with its newest lines. `query` selects all its lines, and `service` is "" if it has none."""
+    """A source with its newest lines. `query` selects all its lines, and `service` is "" if it has none.
+
+    `siblings` are the samples of its service's sources, to which a table in `[formats]` would apply too.
+    """
 
     service: str
     query: str
     lines: Sequence[SampledLine]
+    siblings: Sequence[Sequence[SampledLine]] = ()
 
 
 class _Improvement(NamedTuple):
@@ -83,6 +92,14 @@ class _Improvement(NamedTuple):
         return is_complete and not self.gain.states_level and len(self.gain.fields) < FIELDS_PER_LEVEL
 
 
+class _Draft(NamedTuple):
+    """A drafted format, the lines that it improves, and sentences about what the user should check in it."""
+
+    format: CompiledFormat
+    improvements: list[_Improvement]
+    advice: str
+
+
 class RemedyFinder:
     """Finds remedies that can all be pasted into one configuration: no table and no service stands twice in them.
 
@@ -97,11 +114,16 @@ class RemedyFinder:
         self._remedies: list[tuple[Remedy | None, str]] = []  # each with the name of its table
 
     def add(self, source: SourceSample) -> None:
-        """Find the simplest remedy for a source: format detection, an existing format, or a newly drafted one."""
+        """Find the simplest remedy for a source: format detection, an existing format, or a newly drafted one.
+
+        Errors that fall apart matter more than the fields of a line, so their remedy comes before other formats.
+        """
         self._remedies.append(
             self._detection_remedy(source)
+            or self._fragments_remedy(source)
             or self._existing_format_remedy(source)
             or self._new_format_remedy(source)
+            or self._time_remedy(source)
             or (None, "")
         )
 
@@ -125,6 +147,86 @@ class RemedyFinder:
         ((name, _),) = Counter(improved.reading.format for improved in improvements).most_common(1)
         advice = f"With detect_formats, the format {name} {_summary(improvements, source)}."
         return _remedy("setting", advice, SETTING, self._detecting.catalog.named(name), source, improvements), ""
+
+    def _fragments_remedy(self, source: SourceSample) -> tuple[Remedy, str] | None:
+        """The advice for a source whose errors are stored as several records, and the name of its table, if any."""
+        lines = source.lines
+        fragments = find_fragments(lines)
+        if not fragments or next(self._multiline_formats(source), None):
+            return None
+        example = fragments[0]
+        finding = f"{len(fragments)} of {len(lines)} sampled records seem to be further lines of the error above them."
+
+        if are_joined_by(FormatChoice(self._catalog), lines, len(fragments)):
+            if collected_path(example) or JOURNAL_FIELD in example.stored_fields:
+                return None  # They were stored under an earlier configuration or release.
+            advice = (
+                f"{finding} Their sender passes on each line by itself. Add multiline=true to its URL for Loki's API or"
+                " OTLP, turn on its own multiline option, or let `threefold collect` read the file or the journal."
+            )
+            return _finding("fragments", advice, example), ""
+        if self._detecting and are_joined_by(self._detecting, lines, len(fragments)):
+            remedy = _finding("fragments", f"{finding} With detect_formats, they are joined.", example)
+            return msgspec.structs.replace(remedy, config=SETTING, command=again_command(example)), ""
+
+        heads = first_lines(lines)
+        start = draft_start(heads, fragments)
+        if not start:
+            advice = (
+                f"{finding} Let the program log each error in one call, or as JSON. Or describe its lines in [formats],"
+                " with a `start` that matches only the first line of each record."
+            )
+            return _finding("fragments", advice, example), ""
+        return self._start_remedy(replace(source, lines=heads), start, finding, example)
+
+    def _start_remedy(self, heads: SourceSample, start: str, finding: str, example: SampledLine) -> tuple[Remedy, str]:
+        """The advice to use a format with this `start`. `heads` has only the lines of a sample that begin records."""
+        ((present, _),) = Counter(line.reading.format for line in heads.lines).most_common(1)
+        of_service = self._catalog.of_service(heads.service)
+        if present in self._catalog.configured or of_service:
+            name = of_service.name if of_service else present
+            advice = f"{finding} To join them, set start = {toml_string(start)} in [formats.{name}]."
+            return _finding("fragments", advice, example, name), ""
+
+        advice = f"{finding} With this table, a record begins only at a line that matches `start`."
+        description = FormatDescription(base=present if present in builtins() else "", start=start)
+        if drafted := self._best_draft(heads):
+            description = msgspec.structs.replace(drafted.format.description, start=start)
+            advice += drafted.advice
+        name = self._name_for(heads.service, description)
+        # In another file of the service, a `start` that matches no line would make one record of them all.
+        candidate = CompiledFormat(name, description)
+        if all(starts_all(candidate, first_lines(sample) or sample) for sample in heads.siblings):
+            advice += self._propose(heads, name, description)
+        else:
+            self._tables[name] = description
+            advice += f" It does not suit the service's other logs, so name it for this one: --format {name}."
+        return _finding("fragments", advice, example, name), name
+
+    def _time_remedy(self, source: SourceSample) -> tuple[Remedy, str] | None:
+        """The advice for lines that show a time which no format reads, and the name of its table, if any."""
+        unread = find_unread_times(source.lines)
+        if len(unread.lines) < max(LEAST_SHARE * len(source.lines), 1):
+            return None
+        example = unread.lines[0]
+        configured = self._catalog.of_service(source.service)
+        if unread.field and configured and configured.time_name == unread.field and times_by(configured, unread):
+            return None  # They were stored before that format was configured.
+
+        place = f" in the field {unread.field} ({unread.example})" if unread.field else ""
+        advice = f"{len(unread.lines)} of {len(source.lines)} sampled lines show a time{place} that was not read."
+        advice += " They have the time of their arrival, or of their file."
+        description = draft_for_field(unread) if unread.field else None
+        if not description:
+            advice += " Let the program write times such as 2026-11-04T08:00:00Z, or give their layout as `time` in"
+            return _finding("time", f"{advice} a table of [formats].", example), ""
+
+        advice += " This table reads it."
+        if description.time:
+            advice += " Check the order of day, month and year in `time`."
+        name = self._name_for(source.service, description)
+        advice += self._propose(source, name, description)
+        return _finding("time", advice, example, name), name
 
     def _existing_format_remedy(self, source: SourceSample) -> tuple[Remedy, str] | None:
         """The advice to use a built-in or configured format, and the name of its new table in `[formats]`, if any."""
@@ -187,6 +289,16 @@ class RemedyFinder:
 
     def _new_format_remedy(self, source: SourceSample) -> tuple[Remedy, str] | None:
         """A drafted format for plain lines that lack a level or a time, and the name of its table in `[formats]`."""
+        drafted = self._best_draft(source)
+        if not drafted:
+            return None
+        best = drafted.format
+        advice = f"This start of a description {_summary(drafted.improvements, source)}.{drafted.advice}"
+        advice += self._propose(source, best.name, best.description)
+        return _remedy("description", advice, "", best, source, drafted.improvements), best.name
+
+    def _best_draft(self, source: SourceSample) -> _Draft | None:
+        """The drafted format that improves most of the plain lines which lack a level or a time."""
         plain = [line for line in source.lines if line.reading.format == PLAIN_TEXT]
         incomplete = [line for line in plain if not (line.has_level and line.has_time)]
         min_lines = max(LEAST_SHARE * len(source.lines), 1)
@@ -210,17 +322,20 @@ class RemedyFinder:
         results = [result for result in results if len(result[1]) == max_improved]
         best, improvements = min(results, key=lambda result: _distance_ms(*result))
 
-        advice = f"This start of a description {_summary(improvements, source)}."
+        advice = ""
         if not best.description.time and not any(line.has_time for line in incomplete):
             advice += " It finds no time. If the lines show one, put <time> into `pattern`, and its layout into `time`."
         if len(results) > 1:
             advice += " Check the order of day, month and year in `time`, which these lines do not show."
-        self._tables[best.name] = best.description
-        if self._can_assign(source.service, best.name):
-            self._table_by_service[source.service] = best.name
-        else:
-            advice += self._naming_advice(source, best.name)
-        return _remedy("description", advice, "", best, source, improvements), best.name
+        return _Draft(best, improvements, advice)
+
+    def _propose(self, source: SourceSample, name: str, description: FormatDescription) -> str:
+        """Propose a new table for the service of a source. Returns what to do instead if it cannot list that."""
+        self._tables[name] = description
+        if not self._can_assign(source.service, name):
+            return self._naming_advice(source, name)
+        self._table_by_service[source.service] = name
+        return ""
 
     def _can_assign(self, service: str, table: str) -> bool:
         """True if `[formats.TABLE]` may list a service: its name is valid, and no other format has claimed it."""
@@ -362,6 +477,21 @@ def _remedy(  # noqa: PLR0917 (the parts of one answer)
     )
 
 
+def _finding(kind: Literal["fragments", "time"], advice: str, example: SampledLine, format_name: str = "") -> Remedy:
+    """A remedy that no query can apply to stored lines. With `format_name`, it says how to read their file again."""
+    return Remedy(
+        kind=kind,
+        advice=advice,
+        config="",
+        format=format_name or example.reading.format,
+        example=example_of(example),
+        query="",
+        command=again_command(example) if format_name else "",
+        is_important=kind == "fragments",  # A live line without a time has that of its arrival, which is close.
+        levels={},
+    )
+
+
 def _toml(name: str, description: FormatDescription) -> str:
     lines = [f"[formats.{name}]"]
     if description.base:
@@ -370,8 +500,8 @@ def _toml(name: str, description: FormatDescription) -> str:
         lines.append(f"services = [{', '.join(map(toml_string, description.services))}]")
     if description.pattern:
         lines.append(f"pattern = {toml_string(description.pattern[0])}")
-    if description.time:
-        lines.append(f"time = {toml_string(description.time)}")
+    texts = {"start": description.start, "time": description.time, "time_field": description.time_field}
+    lines += (f"{key} = {toml_string(text)}" for key, text in texts.items() if text)
     if description.levels:
         pairs = ", ".join(f"{word} = {toml_string(level)}" for word, level in description.levels.items())
         lines.append(f"levels = {{ {pairs} }}")

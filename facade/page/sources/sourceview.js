@@ -68,6 +68,7 @@ function Remedy({ source, index, view }) {
     }
     ${
       !isOfSender &&
+      query &&
       html`<p>
         ${remedy?.kind === "description" ? "After that, this" : "This"} query reads the stored lines:${" "}
         <a href=${linkTo(`> ${query}`, view)}><code>${visible(query)}</code></a>

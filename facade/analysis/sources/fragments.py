@@ -1,0 +1,124 @@
+"""Finds the *fragments* in a sample: records that are only a further line of the error above them. Pure.
+
+A false alarm would advise a `start` that joins unrelated lines. So a record counts only if it looks like a stack frame,
+or if it lacks the timestamp that the other lines of its log have, and such lines follow errors and little else.
+"""
+
+import itertools
+import re
+from collections.abc import Sequence
+
+from common.formats.lines.description import FormatDescription
+from common.formats.lines.matching import CompiledFormat
+from common.formats.traces import EntryJoiner, shows_time
+from common.query.level_fields import ERROR, FATAL, WARN
+from common.query.levels import level_of
+from facade.analysis.sources.drafts import first_line_of, time_in_head
+from facade.analysis.sources.sample import SampledLine
+from facade.ingest.parsing.choice import FormatChoice
+from facade.ingest.parsing.reading import PLAIN_TEXT
+from facade.ingest.turns import checkpoint
+
+FEWEST_FRAGMENTS = 5  # Fewer may be the end of one entry that a rotation or a restart has cut.
+FEWEST_ERRORS = 2  # Undated lines below a single error may be there by chance.
+MOST_SHARE = 2 / 3  # what counts as most of some lines
+SAME_ERROR_MS = 1_000  # The lines of one error are written within this time.
+FRAME_CHARACTERS = 400  # Only so much of a line is searched for a frame.
+
+_PLACE = r"\.[A-Za-z]\w{0,5}(?::\d++|\(\d++\))"  # the end of a file's name, and a line in it
+_FRAME = re.compile(
+    rf"(?:^|\t|  |#011)at \S.*(?:\)|{_PLACE}(?::\d++)?|:line \d++)$"  # Java, JavaScript and .NET
+    r'|(?:^|\s)File "[^"]++", line \d++'  # Python
+    r"|:\d++:in [`'][^']*+'$"  # Ruby
+    rf"|(?:^|\s)#\d++ ++\S*{_PLACE}"  # PHP
+    rf"|^ *+(?:#|\[)?\d{{1,3}}[.:)\]]? ++\S*{_PLACE}:? \S++\(|(?:^|\s)#?\d{{1,3}}[.:] \S.*\) \S*{_PLACE}$"  # numbered
+    rf"|^\s++\S.*{_PLACE}"  # any indented line with a place in the code
+)
+_RUNS = ("[A-Za-z]+", r"\d+", r"\s+", "[+-]")  # The last is for the sign of a zone's offset.
+_LEVEL_AT_START = r"\W?(?i:trace|debug|info|notice|warn|warning|error|severe|critical|fatal)\b"
+
+
+def find_fragments(lines: Sequence[SampledLine]) -> list[SampledLine]:
+    """The fragments of a sample, whose newest line is first; none unless there are many."""
+    frames = []
+    undated = []  # below errors
+    errors_with_undated = set()
+    error = None  # the dated line that the current one may continue
+    for above, line in itertools.pairwise([None, *reversed(lines)]):
+        checkpoint()
+        is_frame = _FRAME.search(first_line_of(line.text)[:FRAME_CHARACTERS].rstrip())
+        if is_frame and above and _are_close(above, line):
+            frames.append(line)
+        elif not _is_undated_text(line):
+            error = line if _has_timestamp(line) and line.level in (WARN, ERROR, FATAL) else None
+        elif error and _are_close(error, line) and line.level in ("", WARN, ERROR, FATAL):
+            undated.append(line)
+            errors_with_undated.add(id(error))
+        else:
+            error = None
+
+    all_undated = sum(map(_is_undated_text, lines)) - sum(map(_is_undated_text, frames))
+    follow_errors = len(errors_with_undated) >= FEWEST_ERRORS and len(undated) >= MOST_SHARE * all_undated
+    fragments = frames + undated if follow_errors or len(frames) >= FEWEST_FRAGMENTS else frames
+    return fragments if len(fragments) >= FEWEST_FRAGMENTS else []
+
+
+def first_lines(lines: Sequence[SampledLine]) -> list[SampledLine]:
+    """The lines of a sample that evidently begin a record, because they have a timestamp, a level or a format."""
+    fragments = set(map(id, find_fragments(lines)))
+    return [line for line in lines if id(line) not in fragments and (line.level or not _is_undated_text(line))]
+
+
+def are_joined_by(formats: FormatChoice, lines: Sequence[SampledLine], fragment_count: int) -> bool:
+    """True if most fragments of a sample would be joined, were its lines read from a file with these formats."""
+    joiner = EntryJoiner(None, level_of=level_of, formats=formats.within(lines[0].source_fields))
+    entry_count = 0
+    for line in reversed(lines):
+        for text in line.text.split("\n"):
+            checkpoint()
+            entry_count += len(joiner.add(text))
+    entry_count += len(joiner.flush())
+    return len(lines) - entry_count >= MOST_SHARE * fragment_count
+
+
+def draft_start(heads: Sequence[SampledLine], fragments: Sequence[SampledLine]) -> str:
+    """An expression for the key `start` that matches all `heads` and none of the `fragments`; "" if none is found."""
+    if not heads:
+        return ""
+    candidates = [_LEVEL_AT_START]
+    if time := time_in_head(heads[0].text):
+        up_to_time = _generalised(time.string[: time.end()])
+        # The second is for a logger that puts its timestamp before each line, including the indented ones.
+        candidates = [up_to_time, rf"{up_to_time}[^\w\s]* \S", *candidates]
+    for start in candidates:
+        line_format = CompiledFormat("draft", FormatDescription(start=start))
+        if starts_all(line_format, heads) and not any(starts_all(line_format, [line]) for line in fragments):
+            return start
+    return ""
+
+
+def starts_all(line_format: CompiledFormat, lines: Sequence[SampledLine]) -> bool:
+    return all(line_format.starts_record(first_line_of(line.text)) for line in lines)
+
+
+def _generalised(text: str) -> str:
+    """An expression for the texts that differ from this one only in their words, numbers and padding."""
+    parts = []
+    for part in re.findall(r"[A-Za-z]+|[0-9]+|\s+|.", text):
+        matching = (run for run in _RUNS if re.fullmatch(run, part, re.ASCII))
+        parts.append(next(matching, re.escape(part)))
+    return "".join(parts)
+
+
+def _has_timestamp(line: SampledLine) -> bool:
+    """True if a line shows a time, whether or not that is readable."""
+    return line.reading.has_time or shows_time(first_line_of(line.text)) or bool(time_in_head(line.text))
+
+
+def _is_undated_text(line: SampledLine) -> bool:
+    return line.reading.format == PLAIN_TEXT and not _has_timestamp(line)
+
+
+def _are_close(above: SampledLine, line: SampledLine) -> bool:
+    is_same_stream = above.stored_fields.get("stream") == line.stored_fields.get("stream")
+    return is_same_stream and line.time_ms - above.time_ms <= SAME_ERROR_MS
