@@ -8,9 +8,13 @@ from typing import Any
 from ..collector.listing import matches_path
 from ..collector.options import DOCKER_FOLDER, DOCKER_LOGS, POD_LOGS
 from .duplicates import find_originals
+from .installation import TEMPORARY
 from .journal_copies import Evidence, find_copies, receives_from_network
+from .open_logs import find_open_logs
 from .plan import SetupPlan
 from .search import LOGS, LogFile, docker_drivers, find_logs
+
+IN_TEMPORARY = "a service cannot see a temporary folder (write such a log to /var/log instead)"
 
 SourceTable = dict[str, Any]  # a [[source]] of `threefold collect --sources`
 
@@ -78,8 +82,10 @@ def _files(plan: SetupPlan, chosen: Collection[str], is_excluded: Callable[[str]
             "the syslog daemon also receives lines from the network, which are not in the journal and are left out; "
             "to collect them, name their files, as in `threefold setup '/var/log/remote/*.log'`"
         )
-    logs = [log for log in find_logs(machine) if not is_excluded(log.path) and not log.pattern.endswith(DOCKER_LOGS)]
+    logs = find_logs(machine, find_open_logs(machine))
+    logs = [log for log in logs if not is_excluded(log.path) and not log.pattern.endswith(DOCKER_LOGS)]
     reasons = {log.path: log.obstacle for log in logs if log.obstacle and log.is_usual}  # why each file is left out
+    reasons |= {log.path: IN_TEMPORARY for log in logs if log.is_live and log.path.startswith(TEMPORARY)}
     logs = [log for log in logs if not log.obstacle]
     copies = find_copies(machine, logs)
     patterns = set()

@@ -6,8 +6,9 @@ import os
 import re
 import stat
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
+from itertools import islice
 from pathlib import Path, PurePath
 from typing import NamedTuple
 
@@ -32,6 +33,20 @@ OTHER_PLACES = (
     "/var/lib/*/*.log",
     "/var/lib/mysql/*.err",
 )
+# Sites and applications are deployed to these folders, or at most so many levels below them.
+SITE_DEPTHS = {"/var/www": 3, "/srv": 3, "/home": 3, "/opt": 2, "/root": 1, "/var/lib": 1, "/usr/share/nginx": 2}
+MAX_FOLDERS = 2_000  # limit on the entries of one folder, and on the folders of one level, that are examined for sites
+# By a folder that a framework makes in a site, the logs in that folder
+FRAMEWORK_LOGS = {
+    ".pm2": ("logs/*.log", "pm2.log"),
+    "shared": ("log/*.log", "storage/logs/*.log", "var/log/*.log"),  # Capistrano and Deployer
+    "wp-content": ("debug.log", "uploads/wc-logs/*.log"),  # WordPress and WooCommerce
+    "writable": ("logs/log-*",),  # CodeIgniter 4
+    "application": ("logs/log-*",),  # CodeIgniter 3
+    "storage": ("logs/*.log",),  # Laravel
+    "var": ("log/*.log",),  # Symfony
+    "log": ("production.log",),  # Rails
+}
 DOCKER_CONFIGS = {  # by the default folder for the data
     DOCKER_FOLDER: "/etc/docker/daemon.json",
     "/var/snap/docker/common/var-lib-docker": "/var/snap/docker/current/config/daemon.json",
@@ -67,10 +82,14 @@ class LogFile(NamedTuple):
     obstacle: str
 
 
-def find_logs(machine: Machine) -> list[LogFile]:
-    """The logs without their rotated copies. A file with several paths is listed once."""
+def find_logs(machine: Machine, further_paths: Iterable[str] = ()) -> list[LogFile]:
+    """The logs in the known places and among `further_paths`, without their rotated copies.
+
+    A file with several paths is listed once.
+    """
     containers = [POD_LOGS, *(f"{glob.escape(folder)}/{DOCKER_LOGS}" for folder in docker_drivers(machine))]
     places = (*containers, *USUAL_PLACES, *OTHER_PLACES, *_rotated_by_logrotate(machine))
+    places += (*_framework_places(machine), *map(glob.escape, further_paths))
     logs: dict[str, LogFile] = {}  # by real path
     for place in places:
         for path, status in _newest_files(machine, place):
@@ -110,6 +129,38 @@ def pattern_for(path: str) -> str:
 
 def _undated(name: str) -> str:
     return _DAY_OR_MONTH.sub("[A-Z]??", _NUMBER.sub("[0-9]*", glob.escape(name)))
+
+
+def _framework_places(machine: Machine) -> Iterator[str]:
+    """The patterns for the logs of the frameworks whose folders exist in some site."""
+    for top, depth in SITE_DEPTHS.items():
+        for site in _folders_down_to(machine, top, depth):
+            for folder, logs in FRAMEWORK_LOGS.items():
+                if machine.has(f"{site}/{folder}"):
+                    yield from (f"{glob.escape(site)}/{folder}/{log}" for log in logs)
+
+
+def _folders_down_to(machine: Machine, top: str, depth: int) -> Iterator[str]:
+    """A folder and the visible ones below it, level by level.
+
+    A log is listed under its first path, so Capistrano's `shared` must come before the links in each release.
+    """
+    level = [top]
+    yield top
+    for _ in range(depth):
+        below = (child for folder in level for child in _subfolders(machine, folder))
+        level = list(islice(below, MAX_FOLDERS))
+        yield from level
+
+
+def _subfolders(machine: Machine, folder: str) -> list[str]:
+    names = []
+    with suppress(OSError), os.scandir(machine.path(folder)) as entries:
+        for entry in islice(entries, MAX_FOLDERS):
+            with suppress(OSError):
+                if entry.is_dir() and not entry.name.startswith("."):
+                    names.append(entry.name)
+    return [f"{folder}/{name}" for name in sorted(names)]
 
 
 def _newest_files(machine: Machine, pattern: str) -> list[tuple[str, os.stat_result]]:

@@ -106,6 +106,42 @@ def test_a_log_of_any_name_is_collected_with_its_successors(machine, today, tomo
 
 
 @pytest.mark.parametrize(
+    "file",
+    [
+        "/home/ann/.pm2/logs/bot-error.log",
+        "/root/.pm2/logs/bot-out.log",
+        "/var/www/html/wp-content/debug.log",
+        "/var/www/vhosts/blog.example/httpdocs/wp-content/debug.log",
+        "/home/ann/public_html/wp-content/debug.log",
+        "/var/www/crm/writable/logs/log-2027-01-02.log",
+        "/srv/www/crm/application/logs/log-2027-01-02.php",
+        "/var/www/till/shared/log/production.log",
+        "/home/deploy/apps/till/shared/log/sidekiq.log",
+    ],
+)
+def test_a_frameworks_log_is_named_and_listed_until_it_is_added(machine, system, file):
+    machine.add({file: ORDERS, f"{file.rpartition('/')[0]}/index.html": "<p>Forbidden</p>\n"})
+
+    assert file in run("--yes --no-start")
+    (log,) = search(machine, system)["uncollected"]
+    assert file == log["file"]
+
+    run(f"--yes --no-start --add {shlex.quote(log['pattern'])}")
+    assert is_collected(machine, file)
+
+
+def test_a_capistrano_log_is_listed_once_under_the_path_that_outlives_a_release(machine, system):
+    log = "/var/www/till/shared/log/production.log"
+    machine.add({log: ORDERS, "/var/www/till/releases/20270102/Gemfile": ""})
+    machine.path("/var/www/till/releases/20270102/log").symlink_to("../../shared/log")
+    machine.path("/var/www/till/current").symlink_to("releases/20270102")
+
+    run("--yes --no-start")
+
+    assert [log] == listed(machine, system)
+
+
+@pytest.mark.parametrize(
     ("files", "in_file", "age_s", "in_journal", "outcome"),
     [
         pytest.param(CONFIG | RSYSLOG, SENT, 60, SENT, "left out", id="a copy"),
