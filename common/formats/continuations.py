@@ -50,8 +50,9 @@ def may_be_continued(text: str) -> bool:
 
 def continues(entry: Sequence[str], line: str, is_header: IsHeader) -> bool:
     """True if a line that is not blank certainly belongs to the error whose lines so far are `entry`."""
+    head = entry[0][:HEAD_CHARACTERS]
     for mark, rule in _RULES:
-        if mark in entry[0] and rule(entry, _logged(line), is_header) and _writer(entry[0]) == _writer(line):
+        if mark in head and rule(entry, _logged(line), is_header) and _writer(head) == _writer(line):
             return True
     return False
 
@@ -101,8 +102,13 @@ def _in_rails(entry: Sequence[str], line: str, _is_header: IsHeader) -> bool:
         return line.startswith(tags) if tags else bool(_RAILS_FRAME.match(line) or _RAILS_SOURCE.match(line))
     if logged.group("pid", "tags") != first.group("pid", "tags"):
         return False
+    # Since Rails 6, one call logs the whole error, so the next call is another record.
+    is_one_call = len(entry) > 1 and not first["text"].strip() and not _RAILS.match(_logged(entry[1]))
+    return not is_one_call and _is_next_rails_call(entry, logged["text"])
 
-    text = logged["text"]
+
+def _is_next_rails_call(entry: Sequence[str], text: str) -> bool:
+    """True if Rails 5 logs a text right after the lines of `entry`, as a part of the same error."""
     above = _rails_text(entry[-1])
     if _RAILS_EXCEPTION.match(text):
         return not above.strip() and len(entry) == 1
@@ -133,9 +139,8 @@ def _logged(line: str) -> str:
 
 def _writer(line: str) -> str:
     """The part of a line's prefix that tells the processes of one log apart; "" if it has none."""
-    head = without_colours(line[:HEAD_CHARACTERS]).partition("PHP ")[0]
-    may_have_prefix = "PHP " in line or is_unmistakable(head)
-    writer = _WRITER.search(head) if may_have_prefix else None
+    head, is_php, _ = without_colours(line[:HEAD_CHARACTERS]).partition("PHP ")
+    writer = _WRITER.search(head) if is_php or is_unmistakable(head) else None
     return writer[0] if writer else ""
 
 

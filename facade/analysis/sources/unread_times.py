@@ -45,11 +45,12 @@ def find_unread_times(lines: Sequence[SampledLine]) -> UnreadTimes:
     A line whose container, journal or shipper has given it a time does not count, because that is as good.
     """
     undated = [line for line in lines if not line.has_time and not line.shift]
-    groups = [UnreadTimes([line for line in undated if _starts_with_time(line)], "")]
+    groups = []
     names = Counter(name for line in undated for name in line.stored_fields if _TIME_NAME.fullmatch(name))
     for name, _ in names.most_common(3):
         groups.append(UnreadTimes([line for line in undated if _is_time(line.stored_fields.get(name))], name))
-    return max(reversed(groups), key=lambda group: len(group.lines))
+    groups.append(UnreadTimes([line for line in undated if _starts_with_time(line)], ""))
+    return max(groups, key=lambda group: len(group.lines))
 
 
 def draft_for_field(unread: UnreadTimes) -> FormatDescription | None:

@@ -96,13 +96,19 @@ def test_a_log_in_a_temporary_folder_is_not_offered_because_the_collector_cannot
     assert "--add" not in output
 
 
-@pytest.mark.slow
+class ThisProcess(Machine):
+    """The real machine, on which only the test's own process is listed."""
+
+    def glob(self, pattern):
+        return super().glob(pattern.replace("[0-9]*", str(os.getpid())))
+
+
 def test_the_real_proc_shows_an_open_log_until_it_is_deleted(tmp_path):
     log = tmp_path.resolve() / "app.log"
     with log.open("a") as file:
         print(DATED, file=file, flush=True)
-        assert str(log) in find_open_logs(Machine())
+        assert str(log) in find_open_logs(ThisProcess())
 
         log.unlink()
         log.write_text(DATED)
-        assert str(log) not in find_open_logs(Machine())
+        assert str(log) not in find_open_logs(ThisProcess())

@@ -3,7 +3,8 @@
 import pytest
 
 from tests.support.filtering import collect_body
-from tests.unit.facade.ingest.doors.test_formats import BATCH, DETECT, Doors
+
+from .test_formats import BATCH, DETECT, Doors
 
 TIME = "2025-11-04T08:00:00"
 CODEIGNITER = "CRITICAL - 2025-11-04 08:00:00 --> "
@@ -59,6 +60,15 @@ ERRORS = {
             'HINT:  Perhaps you meant to reference the column "cart.name".',
         ],
     ),
+    "a failed query of Odoo 8": (
+        "error",
+        [
+            f"{ODOO}openerp.sql_db: bad query: SELECT 1",
+            "Traceback (most recent call last):",
+            '  File "/opt/odoo/openerp/sql_db.py", line 247, in execute',
+            "InternalError: current transaction is aborted",
+        ],
+    ),
     "Odoo's traceback": (
         "error",
         [
@@ -97,6 +107,7 @@ ERRORS = {
             ["app/views/carts/show.html.erb:2:in `_app_views_carts_show_html_erb__1_2'"],
         ),
     ),
+    "Rails 5 without frames": ("fatal", rails(["  "], ["ActionController::RoutingError (No route):"], ["  "], [""])),
     "Rails 6": ("fatal", rails([line for call in RUBY_ERROR for line in call])),
     "Xdebug": ("warn", [PHP + line for line in (WARNING, *XDEBUG)]),
     "Xdebug 2 below an exception": (
