@@ -22,6 +22,7 @@ _PREFIX_CHARACTERS = 200  # before a value, in which _SOURCE_OF_LINE is searched
 # Parts of the expressions below.
 _QUOTE = "[\"']"
 _KEY = r"[\w.-]{1,64}"  # any name, masked or not
+_PARENTS = r"(?:[\w-]{1,64}+\.){0,8}"  # `db.` of `db.password`
 _PAIR = rf"{_KEY}=[^\s=]"
 _COMPARISON = r"[!=]={1,2}(?=[ \"'])"  # in `a==b`, the second sign may be a part of the value
 _SIGN = rf"[ \t]*+(?:=>|->(?= )|:=|{_COMPARISON}|=|:(?!:))[ \t]*+"
@@ -176,13 +177,15 @@ def _name_in_text(name: str) -> re.Pattern[str]:
     # `password.new=x`. Before a colon, such a name may be a file or a logger.
     member = r"(?P<member>(?:\.[\w-]{1,64}+){1,8}+)(?==)"
     attributes = r'(?: [\w:-]++="[^"<>]*+")*+'
+    # A dotted name in angle brackets may also be a type, as in `List<auth.Token>`, which has no closing tag.
+    in_tag = r"(?:(?<![\w:][<:])|(?=[^<]{1,4096}+</))"
     headers = r"(?:\r?\nContent-[^\r\n]*+){0,4}"
     syntaxes = (
         rf"{name}(?P<dump>{_DUMP_SIGN})",
         rf"""{name}(?:{index}|{member})?(?P<quote>["'`]\]?)?(?P<sign>{_SIGN})""",  # password=x, env['password'] = x
-        rf"--{name}[ \t]++(?!-)",  # --password x
+        rf"--{_PARENTS}{name}[ \t]++(?!-)",  # --password x, --db.password x
         rf"{name} ++(?=(?-i:[EN])?{_QUOTE}[^\s,)\]}}])",  # PASSWORD 'x'
-        rf"(?<=[<:]){name}(?P<element>{attributes}>)",  # <password>x
+        rf"(?<=[<:])(?:{in_tag}{_PARENTS})?{name}(?P<element>{attributes}>)",  # <password>x, <db.password>x
         rf'(?<=name="){name}(?P<form_part>"{headers}\r?\n\r?\n)',  # name="password", an empty line, and x
     )
     return re.compile(rf"(?<!\w)(?<!\w-)(?:{'|'.join(syntaxes)})", re.IGNORECASE)
@@ -198,7 +201,7 @@ def _name_in_list(name: str) -> re.Pattern[str]:
     syntaxes = (
         rf"[\[(]\s*+b?{quoted},\s*+(?={last_string})",  # ("password", "x")
         rf"[\[,]\s*+{quoted},\s*+(?={_QUOTE}(?:{credentials}))",  # [..., "authorization", "Bearer x", ...]
-        rf"[\[,]\s*+{_QUOTE}--{name}{_QUOTE},\s*+(?={_QUOTE}[^-])",  # ["--password", "x"]
+        rf"[\[,]\s*+{_QUOTE}--{_PARENTS}{name}{_QUOTE},\s*+(?={_QUOTE}[^-])",  # ["--password", "x"]
         rf"[{{, ]{name_is}{quoted},?\s*+{value_is}(?={_QUOTE})",  # {"name": "password", "value": "x"}
     )
     return re.compile("|".join(syntaxes), re.IGNORECASE)

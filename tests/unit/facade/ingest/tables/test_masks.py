@@ -48,6 +48,13 @@ VALUES = [
     ("next=%2Fin%3Fpassword%3Dab%26n%3D1 4111+1111+1111+1111", "next=%2Fin%3Fpassword%3D#%26n%3D1 #"),
     ("Authorization: Bearer a b\nHost: c", "Authorization: #\nHost: c"),
     ("{'password': 'a b', 'token': 7, 'n': 1}", "{'password': '#', 'token': #, 'n': 1}"),
+    ("run --db.password ab --a.b.x-token cd --db.port 5", "run --db.password # --a.b.x-token # --db.port 5"),
+    ("['run', '--db.password', 'ab', '-v']", "['run', '--db.password', '#', '-v']"),
+    (
+        "<db.password>a b</db.password> c<sonar.token>d</sonar.token>",
+        "<db.password>#</db.password> c<sonar.token>#</sonar.token>",
+    ),
+    ("cannot read List<auth.Token> from the cache", "cannot read List<auth.Token> from the cache"),
     ("run --password ab -v <token>c d</token>", "run --password # -v <token>#</token>"),
     ('{"user":{"email":"ab"},"shop":{"email":"cd"}}', '{"user":{"email":"#"},"shop":{"email":"cd"}}'),
     (r'{"log":"{\"token\":7,\"k\":\"sk_1\"}\n"}', r'{"log":"{\"token\":\"#\",\"k\":\"#\"}\n"}'),
