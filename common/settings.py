@@ -145,6 +145,10 @@ class Storage(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
         bool,
         Meta(description="true: recognise more programs' logs, also by names such as `postgresql.log`, in all topics"),
     ] = False
+    mask_secrets: Annotated[
+        bool, Meta(description="true: mask passwords, tokens, keys and card numbers in all topics, by built-in rules")
+    ] = False
+    mask_secrets_except: Annotated[MaskFields, Meta(description="names whose values `mask_secrets` leaves alone")] = ()
 
 
 class Archive(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

@@ -8,6 +8,7 @@ from collections.abc import Collection
 from typing import Annotated
 
 from msgspec import Meta, Struct
+from msgspec.structs import replace
 
 DEFAULT = "default"
 MOST_TOPICS = 100  # limit on the declared topics
@@ -23,6 +24,9 @@ TOKENS_TOPIC = f"{INTERNAL}tokens"  # has the additions and revocations of token
 ALERTS_TOPIC = f"{INTERNAL}alerts"  # has the alert rules, and the progress of their evaluation
 URGENT_TOPICS = (ERASURES_TOPIC, ERASED_IDS_TOPIC, TOKENS_TOPIC)  # their messages may use the reserve of a full disk
 STORED_NAME = f"{INTERNAL}?{NAME}"
+# What `mask_secrets` stores in place of a secret. Patterns and kinds ignore it, as they ignore most secrets, because it
+# has a digit and no bracket. So a known error keeps its kind, also for stored marks and for earlier releases.
+BUILT_IN_MASK = "*masked-v1*"
 
 Topic = Annotated[str, Meta(pattern=rf"^({STORED_NAME})?\Z")]
 # The topics that a request covers. None: all that are not internal, also undeclared ones. Empty: none at all.
@@ -73,18 +77,24 @@ class FilterSettings(Struct, frozen=True):
     mask_patterns: tuple[str, ...] = ()
     mask_keys: tuple[str, ...] = ()
     drop_whole_entries: bool = False
+    mask_secrets: bool = False
+    mask_secrets_except: tuple[str, ...] = ()
 
     @property
     def has_masks(self) -> bool:
+        return self.has_own_masks or self.mask_secrets
+
+    @property
+    def has_own_masks(self) -> bool:
+        """True if the user has listed names or patterns to mask."""
         return bool(self.mask_keys or self.mask_fields or self.mask_patterns)
 
     def with_masks_of(self, other: "FilterSettings") -> "FilterSettings":
-        return FilterSettings(
-            self.drop,
-            self.mask_fields + other.mask_fields,
-            self.mask_patterns + other.mask_patterns,
-            self.mask_keys + other.mask_keys,
-            self.drop_whole_entries,
+        return replace(
+            self,
+            mask_fields=self.mask_fields + other.mask_fields,
+            mask_patterns=self.mask_patterns + other.mask_patterns,
+            mask_keys=self.mask_keys + other.mask_keys,
         )
 
 

@@ -34,6 +34,10 @@ RETENTION_GB = 20
 URL_KINDS = [  # the destinations that need only a URL
     kind for kind, service in catalog.services().items() if "https" in service.schemes and service.auth != "in_request"
 ]
+MASKS_OFFER = (
+    "to mask the passwords, tokens and card numbers that programs log, add `mask_secrets = true` under [storage] "
+    f"in {CONFIG} on every host; see docs/use/mask-secrets.md"
+)
 
 
 @click.command(
@@ -141,9 +145,9 @@ def _check_usage(
         raise click.UsageError(JOIN_USAGE)
 
 
-def config_text(days: int, gigabytes: int) -> str:
+def config_text(days: int, gigabytes: int, *, masks_secrets: bool = True) -> str:
     """The config.toml of a new host with these limits of retention."""
-    return (
+    text = (
         f"# See docs/operate/configuration.md. After a change: systemctl restart {UNIT}\n"
         "[storage]\n"
         "# The oldest messages are deleted beyond either limit. 0 means no limit.\n"
@@ -151,6 +155,10 @@ def config_text(days: int, gigabytes: int) -> str:
         f"retention_gb = {gigabytes}\n"
         "detect_formats = true\n"
     )
+    if masks_secrets:
+        text += "# Passwords, tokens, keys and card numbers are replaced; see docs/use/mask-secrets.md.\n"
+        text += "mask_secrets = true\n"
+    return text
 
 
 class HostSetup:
@@ -267,19 +275,22 @@ class HostSetup:
                 plan.refuse(f"{CONFIG} has another retention: change it there, and run `systemctl restart {UNIT}`")
             if not storage.retention_days and not storage.retention_gb:
                 plan.note(f"{CONFIG} sets no retention, so the log grows until the disk is full")
+            if not storage.mask_secrets:
+                plan.note(MASKS_OFFER)
             return
-        if self._has_log or self._has_unit:
+        is_existing = self._has_log or self._has_unit
+        if is_existing:
             plan.note(f"{self._data} belongs to an existing host, so it gets only the retention that you ask for")
+            plan.note(MASKS_OFFER)
         else:
             disk = self._machine.path(DATA if self._machine.has(DATA) else "/var")
             half_of_free_gb = max(1, shutil.disk_usage(disk).free // 2 // 10**9)
             days = collecting.HISTORY_DAYS if days is None else days
             gigabytes = min(RETENTION_GB, half_of_free_gb) if gigabytes is None else gigabytes
-        text = config_text(days or 0, gigabytes or 0)
+        text = config_text(days or 0, gigabytes or 0, masks_secrets=not is_existing)
         limits = " or ".join(f"{limit} {unit}" for limit, unit in ((days, "days"), (gigabytes, "GB")) if limit)
-        plan.add_file(
-            CONFIG, text, f"detect formats, and delete {f'messages beyond {limits}' if limits else 'nothing'}"
-        )
+        purpose = "detect formats" if is_existing else "detect formats, mask passwords and other secrets"
+        plan.add_file(CONFIG, text, f"{purpose}, and delete {f'messages beyond {limits}' if limits else 'nothing'}")
         if self._has_unit:
             plan.add(f"restart {UNIT} if it runs", partial(self._machine.run, "systemctl", "try-restart", UNIT))
 

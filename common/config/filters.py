@@ -24,6 +24,7 @@ def check_filters(config: Config) -> None:
         "mask_keys": _check_name,
         "mask_fields": _check_name,
         "mask_patterns": _check_pattern,
+        "mask_secrets_except": _check_name,
     }
     for topic, settings in config.filters.items():
         table = f"[topics.{topic}]" if topic else "[storage]"

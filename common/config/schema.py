@@ -162,7 +162,10 @@ class Config(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     def filters(self) -> dict[str, FilterSettings]:
         """The settings of the topics that drop or mask anything, by the name in records."""
         tables = {"": self.storage, **self.topics}
-        filters = {name: _only(FilterSettings, table) for name, table in tables.items()}
+        # The built-in masks are set in `[storage]` alone, and apply to every topic.
+        exempt = self.storage.mask_secrets_except if self.storage.mask_secrets else ()
+        built_in = {"mask_secrets": self.storage.mask_secrets, "mask_secrets_except": exempt}
+        filters = {name: _only(FilterSettings, table, **built_in) for name, table in tables.items()}
         if self.storage.masks_for_all_topics:
             filters |= {name: filters[name].with_masks_of(filters[""]) for name in self.topics}
         return {name: settings for name, settings in filters.items() if settings != FilterSettings()}
@@ -189,13 +192,14 @@ class Config(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
             if settings.drop_whole_entries:  # without it, the digest is that of earlier releases
                 drops.setdefault(topic, []).append("drop_whole_entries = true")
         texts[DROP] = digest_of(drops)
-        texts[MASKS] = digest_of(
-            {
-                topic: [sorted(settings.mask_fields), sorted(settings.mask_patterns), *sorted(settings.mask_keys)]
-                for topic, settings in filters
-                if settings.has_masks
-            }
-        )
+        masks: dict[str, object] = {
+            topic: [sorted(settings.mask_fields), sorted(settings.mask_patterns), *sorted(settings.mask_keys)]
+            for topic, settings in filters
+            if settings.has_own_masks
+        }
+        if self.storage.mask_secrets:  # Earlier releases report this digest too, so they show up as different.
+            masks["[storage] mask_secrets"] = sorted(self.storage.mask_secrets_except)
+        texts[MASKS] = digest_of(masks)
         texts[FORMATS] = digest_of(self.formats)
         texts[NOTIFY] = ", ".join(f"{name} ({self.notify[name].kind})" for name in sorted(self.notify)) or "empty"
 
@@ -211,9 +215,9 @@ class Config(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
         return texts
 
 
-def _only(kind: type[S], table: object) -> S:
-    """A `kind` with the values that a table has for its keys."""
-    return kind(**{key: getattr(table, key) for key in kind.__struct_fields__})
+def _only(kind: type[S], table: object, **given: object) -> S:
+    """A `kind` with the `given` values, and with those that a table has for its other keys."""
+    return kind(**given, **{key: getattr(table, key) for key in kind.__struct_fields__ if key not in given})
 
 
 # Such as [topics.audit]: each of their keys names a table of this type.

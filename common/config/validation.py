@@ -17,7 +17,7 @@ from common.config.schema import HIDDEN, NAMED_TABLES, TABLES, Config, Facade, n
 from common.errors import ConfigError, suggestion
 from common.hostport import HIGHEST_PORT, split
 from common.settings import MAP_SHARE, Hazelcast
-from common.topics import DEFAULT, MOST_TOPICS, NAME_RULE
+from common.topics import DEFAULT, MOST_TOPICS, NAME_RULE, FilterSettings
 from common.topics import NAME as TOPIC_NAME
 
 SHOWN_CHARACTERS = 80  # An error shows at most this much of a wrong value.
@@ -45,7 +45,7 @@ def check(tables: Mapping[str, object]) -> Config:
         check_destination(f"notify.{name}", destination)
     check_alerts(config.alerts)
     _refuse_half_of_sso(config)
-    if config.filters:
+    if any(settings != FilterSettings(mask_secrets=True) for settings in config.filters.values()):
         from common.config.filters import check_filters  # noqa: PLC0415 (most processes need no query parser)
 
         check_filters(config)

@@ -14,6 +14,7 @@ parsing and encoding at once for the short streams of a push.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
+from functools import partial
 from typing import NamedTuple
 
 from common import ids
@@ -89,25 +90,27 @@ class IngestPipeline:
         """The messages of a body, and in its place each item that is not stored."""
         if self._options.reads_lines:
             items = self._reader(self._maker.storable_ns(self._topic)).read_all(items)
-        if masker := self._filter.masker:
+        for masker in self._filter.maskers:
             items = masker.masked_items(items)
         return self._filter.sifted(self._encoded(items))
 
     def message(self, record: LogRecord | ExactRecord) -> SingleMessage:
         """The message of a single post, whose text is not parsed. Raises RequestError if it is older than retention."""
-        masker = self._filter.masker
-        masked = masker.masked_one(record) if masker else record
+        masked = record
+        for masker in self._filter.maskers:
+            masked = masker.masked_one(masked)
         message = self._maker.message(masked, self._token, self._topic)
         is_dropped = self._filter.drops(message.msg, message.fields)
         return SingleMessage(message, is_masked=masked != record, is_dropped=is_dropped)
 
     def imported(self, message: Message) -> Message:
         """A message of an export, masked. It keeps its id."""
-        masker = self._filter.masker
-        if not masker:
+        if not self._filter.maskers:
             return message
         record = with_push(stored_record(message.msg, message.fields), message)
-        masked = masker.masked(record)
+        masked = record
+        for masker in self._filter.maskers:
+            masked = masker.masked(masked)
         if masked == record:
             return message
         text, fields = FieldEncoder(self._maker.limits).encode_one(masked.text, {**masked.shared, **masked.fields})
@@ -122,19 +125,21 @@ class IngestPipeline:
         arrival, and a record that does not fit a message is divided into parts.
         """
         storable_ns = self._maker.storable_ns(self._topic)
-        masker = self._filter.masker
-        for section in request.sections(storable_ns, masker, self._maker.limits.fields):
+        maskers = self._filter.maskers
+        for section in request.sections(storable_ns, maskers, self._maker.limits.fields):
             reader = self._reader(storable_ns)
             reader.hosts = section.hosts
             reader.header_format = section.header_format
             reader.sliced = section.sliced
-            shared = masker.masked_shared(section.fields) if masker else section.fields
+            shared = section.fields
+            for masker in maskers:
+                shared = masker.masked_shared(shared)
             divider = Divider(self._maker.limits, shared, self._filter.defaults, self._filter.drops_whole)
 
             batches = gathered(map(reader.parsed, section.records), ParsedBatch)
             batches = section.dater.dated(section.sampled(batches))
-            if masker:
-                batches = (masker.masked_batch(batch, has_random_keys=True) for batch in batches)
+            for masker in maskers:
+                batches = map(partial(masker.masked_batch, has_random_keys=True), batches)
             yield from section.divided(batches, divider)
 
     def collected_messages(self, parts: Iterable[ParsedBatch]) -> Iterator[Encoded]:
@@ -146,7 +151,7 @@ class IngestPipeline:
         reader_type = BatchReader
         if options.keeps_streams:
             # The shortcut encodes a line as soon as it has parsed it, so no step may come between these two.
-            reader_type = PushReader if self._filter.masker or options.default_fields else PushShortcut
+            reader_type = PushReader if self._filter.maskers or options.default_fields else PushShortcut
         return reader_type(self._maker.limits, options.timestamps, storable_ns, options.default_fields, options.formats)
 
     def _encoded(self, items: Iterable[Item]) -> Iterator[EncodedBatch | RequestError | None]:

@@ -30,7 +30,7 @@ from facade.ingest.filters.copies import Copies, is_long, places
 from facade.ingest.filters.escapes import readings
 from facade.ingest.filters.secrets import MASK, Edit, Masks, UnnamedValue, edited, merged
 from facade.ingest.jsontext import json_in
-from facade.ingest.loki.records import Push, PushedRecord
+from facade.ingest.loki.records import DecodedStream, ParsedStream, Push, PushedRecord
 from facade.ingest.members import leaves_of
 from facade.ingest.parsing.lines import LineReader
 from facade.ingest.parsing.record_times import ns_of
@@ -73,20 +73,23 @@ class Masker:
             if isinstance(item, LogRecord | ExactRecord):
                 yield self.masked_one(item)
             elif isinstance(item, DecodedBatch):
-                for record in item.records():  # the encoder gathers them again
-                    checkpoint()
-                    yield self.masked(record)
+                yield from self.masked_records(item) or [item]  # the encoder gathers single records again
             elif isinstance(item, ExactBatch):
                 yield from map(self.masked_one, map(ExactRecord, item.texts, item.fields, item.keys))
             else:
                 yield item
 
     def masked_batch(self, batch: DecodedBatch, *, has_random_keys: bool = False) -> ParsedBatch:
+        records = self.masked_records(batch, has_random_keys=has_random_keys)
+        return ParsedBatch.of(records) if records else batch.as_parsed()
+
+    def masked_records(self, batch: DecodedBatch, *, has_random_keys: bool = False) -> list[LogRecord] | None:
+        """All records of a batch, masked. A subclass may return None if it knows that none of them changes."""
         records = []
         for record in batch.records():
             checkpoint()
             records.append(self.masked(record, has_random_key=has_random_keys))
-        return ParsedBatch.of(records)
+        return records
 
     def masked_one(self, record: LogRecord | ExactRecord) -> LogRecord | ExactRecord:
         """The masked record. An ExactRecord with a masked value becomes a LogRecord, because it may have grown."""
@@ -121,7 +124,10 @@ class Masker:
 
         # Most records have nothing to mask, which one search in all their parts shows.
         everything = "\n".join([*texts, key, json_of([*objects, dict(time_fields)])])
-        has_copy = bool(self._copies_of_shared.edits(everything))
+        known = self._copies_of_shared
+        if secrets := self._known_secrets(record.text):
+            known = Copies([*known.values, *secrets])
+        has_copy = bool(known.edits(everything))
         if not (self._masks.may_match(everything) or self._has_masked_keys or has_copy):
             if shared is record.shared:
                 return record
@@ -132,7 +138,7 @@ class Masker:
         checkpoint()
         if not _becomes_field(record.time):
             time_fields = NO_FIELDS
-        search = _Search(self._masks, [*objects, time_fields], texts, self._copies_of_shared)
+        search = _Search(self._masks, [*objects, time_fields], texts, known)
         if key and (self._has_masked_keys or search.masked_text(key) != key):
             key = hashlib.sha256(key.encode()).hexdigest()
         is_time_masked = search.masked_fields(time_fields) is not time_fields
@@ -162,12 +168,23 @@ class Masker:
                 cut = edit.origin
         return cut
 
+    def _known_secrets(self, text: str) -> Sequence[str]:  # noqa: ARG002 (the built-in masks use the text)
+        """The parts of a record's text that only the records before it show to be secret."""
+        return ()
+
     def _masked_common(self, fields: Mapping[str, Any], known: Copies) -> tuple[Mapping[str, Any], Copies]:
         """Mask fields that many records share. Also returns a search for their masked values and the `known` ones."""
         if not fields or not (known.values or self._masks.may_match(json_of(dict(fields)))):
             return fields, known
         search = _Search(self._masks, [fields], [], known)
         return search.masked_fields(fields), search.copies
+
+
+def pushed_columns(batch: DecodedBatch) -> Iterator[list[str]]:
+    """For a batch that came through Loki's API, the pushed lines and their metadata, in which a value may stand too."""
+    if isinstance(batch, DecodedStream | ParsedStream):
+        yield [push.line for push in batch.pushes]
+        yield [json_of(dict(push.metadata)) if push.metadata else "" for push in batch.pushes]
 
 
 def stored_record(text: str, encoded: str) -> LogRecord:
@@ -224,6 +241,8 @@ class _Search:
         self._with_pairs = "\0".join(value for value in (*known.values, *self._found) if "=" in value)[:LINE_CHARACTERS]
         for text in texts:
             self._edits_of("", text)
+        if masks.is_built_in:  # A short password such as `postgres` often equals another word, which must stay.
+            self._found = list(filter(is_long, self._found))
         searched = self._found
         if masks.names.only_keys:
             # A short value may equal another by chance. It is searched only if no key marks it, as in an access line.
@@ -231,7 +250,7 @@ class _Search:
         self.copies = Copies([*known.values, *searched], short=set(self._found).difference(searched))
 
     def masked_text(self, text: str) -> str:
-        return edited(text, self._all_edits(text))
+        return self._masks.applied(text, self._all_edits(text))
 
     def masked_fields(self, members: Mapping[str, Any]) -> Mapping[str, Any]:
         """The same object if it has nothing to mask; else its flattened fields."""
@@ -246,19 +265,23 @@ class _Search:
         return self._edits_by_text[text]
 
     def _masked_name(self, name: str) -> str:
-        if f"{name}=" in self._with_pairs and self._edits_from_line(name, []):
-            return MASK  # a value such as `ab=cd` has been parsed as a pair of the text
-        return edited(name, merged(self._edits_of("", name)))
+        # A value such as `ab=cd` may have been parsed as a pair of the text.
+        may_be_from_value = self._masks.is_built_in or f"{name}=" in self._with_pairs
+        if may_be_from_value and self._edits_from_line(name, []):
+            return self._masks.applied(name, [Edit(0, len(name), 0)])
+        return self._masks.applied(name, merged(self._edits_of("", name)))
 
     def _masked_value(self, name: str, value: object) -> object:
         text = _as_text(value)
-        edits = self._edits_of_field(name, value) + self.copies.edits(text)
-        edits += self._edits_from_line(text, edits)
-        return edited(text, merged(edits)) if edits else value
+        edits = self._edits_of_field(name, value)
+        if not self._masks.protects(name):
+            edits = edits + self.copies.edits(text)
+            edits += self._edits_from_line(text, edits)
+        return self._masks.applied(text, merged(edits)) if edits else value
 
     def _edits_of(self, name: str, text: str) -> list[Edit]:
         if (name, text) not in self._edits:
-            may_match = self._masks.may_match(text)
+            may_match = self._masks.may_match(text, name)
             self._edits[name, text] = self._masks.edits(text, self._found, name) if may_match else []
         return self._edits[name, text]
 

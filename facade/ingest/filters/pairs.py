@@ -1,6 +1,6 @@
 """Finds the values of some names in a text of any syntax: `name=value`, `name: value`, `--name value`, `<name>value`.
 
-`Names` finds a name with its sign, and `_value_after` decides where its value starts and ends. That end is a guess. In
+`Names` finds a name with its sign, and `value_after` decides where its value starts and ends. That end is a guess. In
 doubt the value is too long, because a part of a secret must not remain.
 
 Repetitions are possessive (`*+`, `++`), atomic (`(?>...)`) or bounded, so that no text takes quadratic time.
@@ -31,7 +31,7 @@ _DUMP_SIGN = r"""["'](?::"[^"]{1,200}")?(?::\w++)?[\] ]=>\r?\n[ \t]*+&?"""
 _DUMPED_OBJECT = r"(?:array|object\([^)]{1,200}\)#\d++ )\(\d++\) (?=\{)"
 
 # What may stand between the sign and the value.
-_LEAD_IN = lazy_regex(
+LEAD_IN = lazy_regex(
     r"""(?:[\w.]{1,64}+\(){1,3}(?=b?["'].{0,256}?["'][,)])  # Some("x"), SecretStr('x')
     | \[\]\w++(?=\{)              # []string{"x"} of Go
     | string\(\d++\)[ ](?=")      # string(1) "x" of PHP
@@ -42,7 +42,7 @@ _LEAD_IN = lazy_regex(
 )
 
 # The kinds of values. Each matches from the start of a value to its end.
-_QUOTED = lazy_regex(
+QUOTED = lazy_regex(
     r"""[buNE]?(?P<quote>["'`])  # the letters are prefixes of Python and SQL
     (?P<value>(?>(?:
         [^"'`\\]++
@@ -109,8 +109,8 @@ class Names:
         choices = "|".join(map(name_expression, names)) or "(?!)"
         name = rf"(?:{choices})(?:_\d++|_extracted){{0,8}}"  # we add these suffixes to a repeated name
         self._in_path = re.compile(rf"(?:\A|[.\[]){name}(?:\Z|[.\[\]])", re.IGNORECASE)
-        self._in_text = _name_in_text(name)
-        self._in_list = _name_in_list(name)
+        self._in_text = re.compile(name_in_text(name), re.IGNORECASE)
+        self._in_list = re.compile(name_in_list(name), re.IGNORECASE)
         self._nested = [_nested(*name.split(".", 1)) for name in names if "." in name]
         self.has = lru_cache(maxsize=1_024)(self._has)
 
@@ -124,7 +124,7 @@ class Names:
 
         # Names that are strings themselves, as in `("password", "x")`.
         for listed in self._in_list.finditer(text):
-            quoted = _QUOTED.match(text, listed.end())
+            quoted = QUOTED.match(text, listed.end())
             if quoted and quoted["value"]:
                 yield listed.start(), *quoted.span("value")
 
@@ -153,7 +153,7 @@ class Names:
                 continue  # Reading the value of each name within a value would take quadratic time.
             if self.only_keys and not self._is_key(name):
                 continue
-            start, end = _dumped_value(text, name.end()) if name["dump"] else _value_after(name, text)
+            start, end = dumped_value(text, name.end()) if name["dump"] else value_after(name, text)
             if start < end:
                 name_start = name.start()
                 if name["quote"] or name["element"] or name["dump"]:  # The opening quote or `<` belongs to the name.
@@ -171,8 +171,8 @@ class Names:
         return not prose.ends_path(name) and not prose.names_logger(name, ends_with_key=ends_with_key)
 
 
-def _name_in_text(name: str) -> re.Pattern[str]:
-    """Matches a name at the start of a word, and what follows it up to its value."""
+def name_in_text(name: str) -> str:
+    """An expression that matches a name at the start of a word, and what follows it up to its value."""
     index = r"\[\d*+\]|\]|\)(?==\()"  # `password[0]`, `user[password]`, and `Key (password)=(x)` of Postgres
     # `password.new=x`. Before a colon, such a name may be a file or a logger.
     member = r"(?P<member>(?:\.[\w-]{1,64}+){1,8}+)(?==)"
@@ -188,11 +188,11 @@ def _name_in_text(name: str) -> re.Pattern[str]:
         rf"(?<=[<:])(?:{in_tag}{_PARENTS})?{name}(?P<element>{attributes}>)",  # <password>x, <db.password>x
         rf'(?<=name="){name}(?P<form_part>"{headers}\r?\n\r?\n)',  # name="password", an empty line, and x
     )
-    return re.compile(rf"(?<!\w)(?<!\w-)(?:{'|'.join(syntaxes)})", re.IGNORECASE)
+    return rf"(?<!\w)(?<!\w-)(?:{'|'.join(syntaxes)})"
 
 
-def _name_in_list(name: str) -> re.Pattern[str]:
-    """Matches from before a name that is a string itself up to the string that is its value."""
+def name_in_list(name: str) -> str:
+    """An expression that matches from before a name that is a string itself up to the string that is its value."""
     quoted = f"{_QUOTE}{name}{_QUOTE}"
     last_string = r"""b?(?:"[^"]*+"|'[^']*+')\s*+[\])]"""
     credentials = rf"{SCHEME.pattern}|{_PAIR}"  # of the headers Authorization and Cookie
@@ -204,7 +204,7 @@ def _name_in_list(name: str) -> re.Pattern[str]:
         rf"[\[,]\s*+{_QUOTE}--{_PARENTS}{name}{_QUOTE},\s*+(?={_QUOTE}[^-])",  # ["--password", "x"]
         rf"[{{, ]{name_is}{quoted},?\s*+{value_is}(?={_QUOTE})",  # {"name": "password", "value": "x"}
     )
-    return re.compile("|".join(syntaxes), re.IGNORECASE)
+    return "|".join(syntaxes)
 
 
 def _nested(parent: str, member: str) -> tuple[re.Pattern[str], Names]:
@@ -213,24 +213,24 @@ def _nested(parent: str, member: str) -> tuple[re.Pattern[str], Names]:
     return re.compile(rf"(?<!\w){name_expression(parent)}(?:{sign})", re.IGNORECASE), Names([member])
 
 
-def _value_after(name: re.Match[str], text: str) -> tuple[int, int]:
-    """The start and the end of the value after a match of `_name_in_text`. They are equal if it has none."""
+def value_after(name: re.Match[str], text: str) -> tuple[int, int]:
+    """The start and the end of the value after a match of `name_in_text`. They are equal if it has none."""
     start = name.end()
     if name["element"]:
-        return start, _end(_ELEMENT, text, start)
+        return start, end_of(_ELEMENT, text, start)
     if name["form_part"]:
-        return start, _end(_FORM_PART, text, start)
-    if _has_no_value(name, text):
+        return start, end_of(_FORM_PART, text, start)
+    if has_no_value(name, text):
         return start, start
-    start = _end(_LEAD_IN, text, start)
-    if quoted := _QUOTED.match(text, start):
+    start = end_of(LEAD_IN, text, start)
+    if quoted := QUOTED.match(text, start):
         return quoted.span("value")
     if _ESCAPED_QUOTE.match(text, start):  # the value is found after this layer of escapes is decoded
         return start, start
     return start, _end_of_unquoted(name, text, start)
 
 
-def _dumped_value(text: str, start: int) -> tuple[int, int]:
+def dumped_value(text: str, start: int) -> tuple[int, int]:
     """The start and the end of a value of var_dump. It escapes nothing in a string, but gives its length in bytes."""
     dumped = _DUMPED.match(text, start)
     if not dumped:
@@ -246,7 +246,7 @@ def _dumped_value(text: str, start: int) -> tuple[int, int]:
     return start, closing if closing >= 0 else len(text)
 
 
-def _has_no_value(name: re.Match[str], text: str) -> bool:
+def has_no_value(name: re.Match[str], text: str) -> bool:
     """True if what follows a name is the rest of its line."""
     start, sign = name.end(), name["sign"] or ""
     if name["quote"]:
@@ -269,13 +269,13 @@ def _end_of_unquoted(name: re.Match[str], text: str, start: int) -> int:
     # A list or an object is a part of the value, whatever it contains.
     rest = _end_of_brackets(text, start) if text.startswith(("[", "{"), start) else start
     if name["quote"]:
-        return _end(_MEMBER, text, rest)
+        return end_of(_MEMBER, text, rest)
     if sign.strip() == ":" and sign.endswith((" ", "\t")):
         end = _end_of_phrase(name, text, rest, before)
     else:
-        end = _end(_WORD, text, rest)
+        end = end_of(_WORD, text, rest)
         if before.endswith((", ", "(", "{")):  # an attribute in the `repr` of an object may have blanks
-            end = max(end, _end(_ATTRIBUTE, text, rest))
+            end = max(end, end_of(_ATTRIBUTE, text, rest))
     without_closers = rest + len(text[rest:end].rstrip(_CLOSERS))
     return max(without_closers, min(start + 1, end))  # a value that consists of closers keeps its first character
 
@@ -285,11 +285,11 @@ def _end_of_phrase(name: re.Match[str], text: str, start: int, before: str) -> i
     if block := _YAML_BLOCK.match(text, start):
         return block.end()
     if "auth" in name[0].lower():  # the pair after a scheme belongs to it, as in `Digest username="a"`
-        start = _end(_FIRST_WORD, text, start)
-    return _end(_PHRASE_IN_QUOTES if before.endswith("'") else _PHRASE, text, start)
+        start = end_of(_FIRST_WORD, text, start)
+    return end_of(_PHRASE_IN_QUOTES if before.endswith("'") else _PHRASE, text, start)
 
 
-def _end(pattern: re.Pattern[str], text: str, start: int) -> int:
+def end_of(pattern: re.Pattern[str], text: str, start: int) -> int:
     """The end of a match at `start`; without one, `start`."""
     match = pattern.match(text, start)
     return match.end() if match else start

@@ -87,6 +87,8 @@ class _Member(NamedTuple):
 class Masks:
     """The names and the patterns of a topic, which have been validated. The names of `mask_keys` are `only_keys`."""
 
+    is_built_in = False
+
     def __init__(self, names: Sequence[str], patterns: Sequence[str], *, only_keys: bool = False) -> None:
         self.names = Names(names, only_keys=only_keys)
         self._patterns = [compiled(pattern, captures=True) for pattern in patterns]
@@ -102,8 +104,8 @@ class Masks:
             self._clues = list(map(compiled, clues))
         self._has_clue_cached = lru_cache(maxsize=2_048)(self._has_clue)
 
-    def may_match(self, text: str) -> bool:
-        """False if neither a text nor any part of it has something to mask. This is much faster than `edits`."""
+    def may_match(self, text: str, path: str = "") -> bool:  # noqa: ARG002 (the built-in masks use the path)
+        """False if no part of a text has something to mask. This is much faster than `edits`."""
         return self._has_clue_cached(text) if len(text) <= CACHED_CHARACTERS else self._has_clue(text)
 
     def _has_clue(self, text: str) -> bool:
@@ -113,6 +115,14 @@ class Masks:
                 if clue.search(data):
                     return True
         return False
+
+    def protects(self, name: str) -> bool:  # noqa: ARG002 (the built-in masks use the name)
+        """True if a field keeps its value even if that is a copy of a masked one."""
+        return False
+
+    def applied(self, text: str, edits: Sequence[Edit]) -> str:
+        """The text after some `merged` edits."""
+        return edited(text, edits)
 
     def match_member(self, path: str, value: object) -> bool:
         """True if a pattern for a member of JSON, such as `"pin":"[0-9]+"`, covers a field that was decoded."""
@@ -146,9 +156,9 @@ class Masks:
         json.search_all(path)
 
         # Then the whole text is searched, without the matches that begin in those strings.
-        named = (Edit(start, end, origin) for origin, start, end in self.names.values_in(text))
+        named, matched = self._found_in(text, path)
         outside_json = [edit for edit in named if not json.has_string_at(edit.origin + 1)]
-        matched = [edit for edit in _matches(self._patterns, text) if not json.has_value_at(edit.origin)]
+        matched = [edit for edit in matched if not json.has_value_at(edit.origin)]
         found += (text[edit.start : edit.end] for edit in outside_json)
         found += (UnnamedValue(text[edit.start : edit.end]) for edit in matched)
         edits = json.edits + outside_json + matched
@@ -161,6 +171,11 @@ class Masks:
             if self.may_match(decoded):
                 edits += in_source(layer, rest, self.edits(decoded, found, path, depth + 1))
         return edits
+
+    def _found_in(self, text: str, path: str) -> tuple[list[Edit], list[Edit]]:  # noqa: ARG002 (as in `may_match`)
+        """The edits for the values of the names, and those for the matches of the patterns, without decoding."""
+        named = [Edit(start, end, origin) for origin, start, end in self.names.values_in(text)]
+        return named, list(_matches(self._patterns, text))
 
 
 class _JsonScan:
@@ -257,7 +272,7 @@ class _JsonScan:
         if member.origin is not None:  # its name or an outer one is masked, so all of the value is
             self._found.append(value)
             self.edits.append(Edit(start, end, member.origin, QUOTED_MASK if needs_quotes else MASK))
-        elif self._masks.may_match(value):
+        elif self._masks.may_match(value, member.path):
             edits = self._masks.edits(value, self._found, member.path, self._depth + 1)
             if edits and needs_quotes:
                 edits = [Edit(0, len(value), 0, f'"{edited(value, merged(edits))}"')]

@@ -1,7 +1,8 @@
 """The filters of all topics, and their use in one upload."""
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import cache
 
 from common.config import Limits
 from common.errors import RequestError
@@ -11,6 +12,8 @@ from common.query.tree import Condition
 from common.topics import FilterSettings
 from facade.ingest.encoding.fields import FieldEncoder
 from facade.ingest.encoding.maker import EncodedBatch
+from facade.ingest.filters.builtin.masker import BuiltInMasker
+from facade.ingest.filters.builtin.masks import BuiltInMasks
 from facade.ingest.filters.dropping import Dropped, Dropper, Offload
 from facade.ingest.filters.masking import Masker
 from facade.ingest.filters.secrets import Masks
@@ -32,10 +35,14 @@ class Filters:
     def __init__(self, settings: Mapping[str, FilterSettings] | None = None, *, has_topics: bool = False) -> None:
         self._conditions: dict[str, list[Condition]] = {}
         self._masks: dict[str, Masks] = {}
+        self._built_in: dict[str, BuiltInMasks] = {}
         self._dropping_whole = {topic for topic, filters in (settings or {}).items() if filters.drop_whole_entries}
+        built_in_masks = cache(BuiltInMasks)  # All topics share them.
         for topic, filters in (settings or {}).items():
             self._conditions[topic] = [parse_drop(query, has_topics=has_topics) for query in filters.drop]
-            if filters.has_masks:
+            if filters.mask_secrets:
+                self._built_in[topic] = built_in_masks(filters.mask_secrets_except)
+            if filters.has_own_masks:
                 names = filters.mask_keys or filters.mask_fields
                 self._masks[topic] = Masks(names, filters.mask_patterns, only_keys=bool(filters.mask_keys))
         self.dropped = Counter({topic: 0 for topic, conditions in self._conditions.items() if conditions})
@@ -47,29 +54,34 @@ class Filters:
         conditions = [*self._conditions.get(topic, ()), *options.drop]
         whole_entries = topic in self._dropping_whole
         dropper = Dropper(conditions, topic, offload, whole_entries=whole_entries) if conditions else None
-        masker = None
-        masks = self._masks.get(topic)
-        if masks:
+        # The user's own masks come first, so that they see each record as they would without the built-in ones.
+        maskers: list[Masker] = []
+        defaults = options.default_fields
+        if masks := self._masks.get(topic):
             key_field = options.member_names.key_field if options.member_names else ""
-            masker = Masker(masks, options.default_fields, are_read=options.reads_lines, key_field=key_field)
-        return UploadFilter(masker, dropper, limits, options.default_fields)
+            maskers.append(Masker(masks, defaults, are_read=options.reads_lines, key_field=key_field))
+            defaults = maskers[-1].defaults
+        if built_in := self._built_in.get(topic):
+            maskers.append(BuiltInMasker(built_in, defaults))
+            defaults = maskers[-1].defaults
+        return UploadFilter(maskers, dropper, limits, defaults)
 
 
 class UploadFilter:
     """Filters the records of one upload in one topic. Without settings, it passes everything on as it is.
 
     Attributes:
-        masker: None if nothing is masked.
+        maskers: each record passes through these in turn.
         defaults: the fields for the records that lack them, masked.
     """
 
     def __init__(
-        self, masker: Masker | None, dropper: Dropper | None, limits: Limits, defaults: Mapping[str, object]
+        self, maskers: Sequence[Masker], dropper: Dropper | None, limits: Limits, defaults: Mapping[str, object]
     ) -> None:
         self._dropper = dropper
         self._limits = limits
-        self.masker = masker
-        self.defaults = masker.defaults if masker else defaults
+        self.maskers = maskers
+        self.defaults = defaults
 
     @property
     def dropped(self) -> int:

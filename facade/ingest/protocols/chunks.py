@@ -16,7 +16,7 @@ import itertools
 import math
 import re
 from bisect import bisect, bisect_left
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache, partial
 from itertools import accumulate, chain
 from typing import Annotated, Any, Literal, NamedTuple
@@ -219,17 +219,17 @@ class ChunkReader:
         self._sampled_records = 0
         self._ends: list[int] = []  # the number of records up to the end of each chunk
 
-    def sections(self, storable: StorableTimes, masker: Masker | None, most_fields: int) -> Iterator[ChunkSection]:
+    def sections(self, storable: StorableTimes, maskers: Sequence[Masker], most_fields: int) -> Iterator[ChunkSection]:
         """The records of all chunks. The caller must finish each section before it takes the next one.
 
-        `masker` only says where a line may be cut. `most_fields` is the limit on the fields of a message.
+        `maskers` only say where a line may be cut. `most_fields` is the limit on the fields of a message.
         """
         for chunk in map(_without_admin_token, self._chunks):
             checkpoint()
             result = ChunkResult()
             self.results.append(result)
             self._ends.append(self._ends[-1] if self._ends else 0)
-            yield from self._of_chunk(chunk, result, storable, masker, most_fields)
+            yield from self._of_chunk(chunk, result, storable, maskers, most_fields)
 
     def reject(self, index: int, reason: str) -> None:
         """Count a record that is not stored in the result of its chunk."""
@@ -238,7 +238,12 @@ class ChunkReader:
         result.message = result.message or reason
 
     def _of_chunk(
-        self, chunk: FileChunk, result: ChunkResult, storable: StorableTimes, masker: Masker | None, most_fields: int
+        self,
+        chunk: FileChunk,
+        result: ChunkResult,
+        storable: StorableTimes,
+        maskers: Sequence[Masker],
+        most_fields: int,
     ) -> Iterator[ChunkSection]:
         """A section for the entries of a chunk, and one for its data. Fills in `result`."""
         hosts = Hosts()
@@ -273,7 +278,7 @@ class ChunkReader:
             except RequestError as error:  # only this file is refused, not the other chunks of the request
                 result.refused = str(error)
                 return
-            result.taken = file.complete_bytes(masker)
+            result.taken = file.complete_bytes(maskers)
             file.show_hosts(hosts)
             backlog_end = file.backlog_end(result.taken)
             # Counting means parsing twice, which is not needed if all records are backlog.
@@ -430,7 +435,7 @@ class _GrowingFile:
         items = self.records(self._chunk.data[:end]) if end else ()
         return sum(len(item.texts) if isinstance(item, DecodedBatch) else item is not None for item in items)
 
-    def complete_bytes(self, masker: Masker | None) -> int:
+    def complete_bytes(self, maskers: Sequence[Masker]) -> int:
         """How many bytes of the data can be stored now. `FileChunk.end` says what must be left for the next chunk.
 
         If one entry fills a chunk that has reached its limit, it is cut, and the attributes `_is_cut*` say how.
@@ -457,7 +462,7 @@ class _GrowingFile:
         # One entry fills the chunk, and the collector cannot send more at once. So some of it must be taken.
         if not line_count:
             self._is_cut = self._is_cut_in_line = True
-            return self._cut_in_line(masker)
+            return self._cut_in_line(maskers)
         last_lines = offsets[-3:]  # the unfinished one, and the two before it
         if any(data[offset : offset + 1] in (b" ", b"\t") for offset in last_lines):
             # This looks like a stack trace. It goes on in the next chunk, unless the unfinished line starts an entry.
@@ -517,27 +522,29 @@ class _GrowingFile:
             earlier_parts = 0
             yield from parts
 
-    def _cut_in_line(self, masker: Masker | None) -> int:
+    def _cut_in_line(self, maskers: Sequence[Masker]) -> int:
         """Where to cut a line that fills the chunk. A masked value stays in one piece, so that it is recognised."""
         data = self._chunk.data
         half = len(data) // 2
-        end = max(len(data) - LOOKAHEAD_BYTES, half) if masker else len(data)
+        end = max(len(data) - LOOKAHEAD_BYTES, half) if maskers else len(data)
         if self._utf_16:
             cut = end // 2 * 2  # between two code units
         else:
             # Some text is left over, so that the record gets a last part even if its line ends here.
             last_text = len(data[:end].rstrip()) - 1
             cut = word_end(data[: max(last_text, half)])
-        if not masker:
+        if not maskers:
             return cut
 
-        # The masker works on characters. These error handlers keep the number of bytes when the text is encoded again.
+        # A masker works on characters. These error handlers keep the number of bytes when the text is encoded again.
         encoding = self._utf_16 or "utf-8"
         errors = "surrogatepass" if self._utf_16 else "surrogateescape"
         decodable = 2 * half if self._utf_16 else len(data)
         before = data[:cut].decode(encoding, errors)
         after = data[cut:decodable].decode(encoding, errors)
-        safe_characters = masker.safe_cut(before + after, len(before))
+        safe_characters = len(before)
+        for masker in maskers:
+            safe_characters = masker.safe_cut(before + after, safe_characters)
         safe_bytes = len(before[:safe_characters].encode(encoding, errors))
         self._is_cut_in_value = not safe_bytes
         return safe_bytes or cut

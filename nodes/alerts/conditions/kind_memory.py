@@ -13,17 +13,22 @@ import heapq
 from collections import Counter
 from operator import itemgetter
 
+import re2
+
 from common.alerts.rules import Group, Rule
 from common.protocol.content import Message
 from common.query import error_kinds, masking
 from common.query.kinds import keys
 from common.query.message import DecodedMessage
 from common.query.reducers.known_kinds import FormRow, GroupForm, KnownKinds
+from common.topics import BUILT_IN_MASK
 from nodes.alerts.conditions.earlier_reader import earlier_kind
 from nodes.alerts.conditions.state import MatchRange, digest
 
 READER_VERSION = 2  # the present `StoredKinds.reader`
 STORED_DIGESTS = 2_000  # limit on the digests in a state, which is stored every minute
+
+_SECRET_WORD = "themaskedsecret"  # noqa: S105 (It marks the place of a mask in a form, because no step replaces it.)
 
 
 class KindMemory(KnownKinds):
@@ -56,6 +61,26 @@ class KindMemory(KnownKinds):
                 return True
         return False
 
+    def knows_unmasked(self, group: Group, example: Message, time_ms: int, rule: Rule) -> bool:
+        """True if a masked message was known at this time with its secret, because `mask_secrets` was still off.
+
+        Most secrets have the same form as the mask. But one without a digit, such as `letmein`, is a part of its form.
+        """
+        if BUILT_IN_MASK not in example.msg + example.fields:
+            return False
+        text, fields = (part.replace(BUILT_IN_MASK, _SECRET_WORD) for part in (example.msg, example.fields))
+        key = GroupForm.of((*group, _kind_of(text, fields, rule)))
+        first, *others = key.form.split(_SECRET_WORD)
+        if not others:
+            return False
+        pattern = re2.escape(first)
+        for rest in others:
+            is_quoted = rest.startswith(("'", '"', "<"))  # Only then can the secret have been several words.
+            pattern += (".+" if is_quoted else "[^ ]+") + re2.escape(rest)
+        expression = re2.compile(pattern)
+        similar = (known for known in self.last_ms if known.scope == key.scope and known.form.startswith(first))
+        return any(self.has(known, time_ms) and expression.fullmatch(known.form) for known in similar)
+
     def learn(self, row: FormRow, arrived: MatchRange | None) -> None:
         """Take in a form of the past, without the late messages of that form that have `arrived` since the start."""
         self.recognise(row.key)
@@ -82,6 +107,15 @@ class KindMemory(KnownKinds):
         oldest = heapq.nsmallest(STORED_DIGESTS, self.last_ms.items(), key=itemgetter(1))
         digests = [*self._inherited.items(), *((digest(key), last_ms) for key, last_ms in oldest)]
         return dict(heapq.nsmallest(STORED_DIGESTS, digests, key=itemgetter(1)))
+
+
+def _kind_of(text: str, encoded_fields: str, rule: Rule) -> str:
+    """What the rule groups a message by."""
+    message = DecodedMessage(text, encoded_fields)
+    if rule.per_kind:
+        return keys.key_of(text, message.fields)
+    marks = error_kinds.marks_of(text, message.fields, per_frame=rule.per_frame)
+    return error_kinds.kind_text(message.form, masking.form_of(marks.cause), marks, per_frame=rule.per_frame)
 
 
 def _earlier_kinds(example: Message, rule: Rule) -> list[str]:

@@ -347,8 +347,8 @@ class NewKinds(Condition):
         for kind, example in itertools.zip_longest(kinds, examples):
             # A kind without an example is beyond the limit, or was erased, and then its texts must not be sent.
             if example and (matches := self._matches_of(kind)):
-                is_corrected = self._known.claim_earlier_form(kind.group, example, matches.from_ms, self.rule)
-                if not is_corrected:
+                occurrence = kind.group, example, matches.from_ms, self.rule
+                if not self._known.claim_earlier_form(*occurrence) and not self._known.knows_unmasked(*occurrence):
                     self._name(kind, matches, example)
             else:
                 self._count_unnamed(kind)

@@ -28,7 +28,9 @@ TOPICS = f"[topics.{AUDIT}]\nerasable = false\n" + "".join(
 )
 # Of `default`. NOISE is dropped only if it is masked first; else the checker reads a message that it has never sent.
 FILTERS = """mask_fields = ["password"]\ndrop = ['"password=[masked]"']\n"""
-NOISE = "probe password=hunter2"
+NOISE = "probe password=hunter2 redis://:s3cret@cache"
+# The same for a checkout that has built-in masks. The line is dropped only if both kinds of masks have applied.
+BUILT_IN_FILTERS = """mask_secrets = true\nmask_fields = ["password"]\ndrop = ['"password=[masked]" -s3cret']\n"""
 DESTINATION, DELIVERY_TIMEOUT_S = "ops", 60  # of alerts
 LOCAL_BYTES = 300_000  # local_gb
 SEGMENT_RECORDS = 500
@@ -85,6 +87,7 @@ class Stage:
         self.bucket, self._checkout, self.overrides = bucket, checkout, ()
         self.topics = (DEFAULT, AUDIT, DEBUG) if has_topics else (DEFAULT,)
         self.has_filters = (checkout / "facade/ingest/filters").is_dir()
+        filters = BUILT_IN_FILTERS if (checkout / "facade/ingest/filters/builtin").is_dir() else FILTERS
         self.backup, self.full_backup = str(folder / "backup"), str(folder / "full-backup")
         own_python = checkout / ".venv/bin/python"
         self._python = str(own_python if own_python.exists() else Path(sys.executable))
@@ -93,7 +96,7 @@ class Stage:
         write_config(
             path := folder / "config.toml",
             more=f'[storage]\nengine = "embedded"\nretention_gb = {LIMIT_BYTES / 1e9}\n'
-            f"segment_records = {SEGMENT_RECORDS}\nmin_in_sync = {min_in_sync}\n{FILTERS * self.has_filters}"
+            f"segment_records = {SEGMENT_RECORDS}\nmin_in_sync = {min_in_sync}\n{filters * self.has_filters}"
             f'[archive]\nurl = "{bucket.url}"\nlocal_gb = {LOCAL_BYTES / 1e9}\ninterval_minutes = 0.2\n'
             + (TOPICS + notify)
             * has_topics,

@@ -127,6 +127,24 @@ def test_a_new_host_gets_everything_and_its_secrets_stay_private(machine):
     assert "SECRET" not in str(machine.commands) + run(f"{EVERYTHING} --dry-run")
 
 
+def test_a_new_host_masks_secrets_and_its_plan_says_so(machine):
+    output = run("--yes")
+
+    assert toml(machine, setup.CONFIG)["storage"]["mask_secrets"] is True
+    assert "mask passwords" in output
+    assert setup.MASKS_OFFER not in output + run("--yes")
+
+
+@pytest.mark.parametrize("has_config", [False, True])
+def test_an_existing_host_is_only_offered_the_masks(machine, has_config):
+    machine.add(LOG | ({setup.CONFIG: "[storage]\nretention_days = 30\n"} if has_config else {}))
+
+    output = run("--yes")
+
+    assert "mask_secrets" not in machine.read(setup.CONFIG)
+    assert setup.MASKS_OFFER in output
+
+
 def test_a_dry_run_prints_the_files_and_changes_nothing(machine):
     before = machine.files()
     output = run(f"{EVERYTHING} --retention-gb 1 --dry-run")

@@ -12,6 +12,7 @@ from common.query.reducers.known_kinds import DOUBTFUL_NAMES, OPEN_NAMES, GroupF
 from nodes.alerts.conditions import kind_memory, new_kinds
 from nodes.alerts.conditions.kind_reports import RecentReports
 from nodes.alerts.conditions.tables import Tables
+from tests.support import leaks
 from tests.support.alert_world import AlertWorld, new_id, now_ms
 from tests.support.exceptions import NO_ATTRIBUTE, NO_PROPERTY, node, python
 from tests.support.virtual_time import in_virtual_time
@@ -64,6 +65,22 @@ async def test_a_kind_is_reported_once_for_each_group_unless_it_occurred_within_
         assert ("mail",) == by_pattern["boom in job <"].group
         assert 3 == by_pattern["boom long ago"].count
         assert "java.io.IOException: Pipe" == dict(by_pattern["Charge failed"].values)["cause"]
+
+
+@pytest.mark.usefixtures("one_host")
+@pytest.mark.parametrize("per_kind", [False, True])
+@in_virtual_time
+async def test_a_known_error_is_not_new_once_its_secret_is_masked(per_kind):
+    known = ["boom at redis://:«s3cret»@db/0", "boom, password=«letmein» refused", "boom with token '«a b»' today"]
+    other = "boom, password=«letmein» expired"
+    async with AlertWorld() as world:
+        post_all(world, map(leaks.sent, known), age_ms=HOUR_MS)
+        world.define("r", "boom", new="3d", per_kind=per_kind)
+        await sleep(2)
+        post_all(world, map(leaks.masked, [*known, other]))
+        await sleep(6)
+
+        assert ["boom, password=<*> expired"] == told(world)
 
 
 @pytest.mark.slow

@@ -9,12 +9,13 @@ from urllib.parse import quote_plus
 import pytest
 
 from common import config
+from common.cluster.settings import MASKS
 from common.errors import ConfigError
 from common.protocol.identity import Profile
 from facade.status.agreement import agreement_warnings, filter_warnings
 from tests.support.commands import threefold
 from tests.support.filtering import JSON, ROUTES, collect_body, encoded, writes
-from tests.support.ingest import http_with
+from tests.support.ingest import http_of, http_with
 
 NAMES = ("password", "authorization", "user.email", "*token*", "client")
 PATTERNS = (r"\b\d{4}( ?\d{4}){3}\b", r"[\w.+-]+@corp\.example", r"pin=\S+", r"^sk_\w+$", r"/reset/(?P<value>\w+)")
@@ -169,6 +170,26 @@ def test_a_host_without_the_masks_differs():
     assert "not set at b:1 and c:1: some hosts store values that others mask" in warning
     (warning,) = filter_warnings({"a:1": nodes["a:1"]}, plain)
     assert "not set at this server" in warning
+
+
+@pytest.mark.parametrize("route", ROUTES)
+def test_the_built_in_masks_apply_to_every_route_and_every_topic(system, route):
+    http = http_of(system, config.check({"storage": {"mask_secrets": True}, "topics": {"web": {}}}))
+    path, body = writes("cannot reach redis://:s3cr3t@cache, password=Zs3cr3t")[route]
+    paths = [path] if route == "facade" else [path, f"{path}{'&' if '?' in path else '?'}topic=web"]
+
+    assert_nothing_is_revealed(system, *(http.simulate_post(path, body=encoded(body), headers=JSON) for path in paths))
+
+
+def test_hosts_differ_if_only_one_has_the_built_in_masks_or_an_exemption():
+    tables = [{}, {"mask_secrets": True}, {"mask_secrets": True, "mask_secrets_except": ["pin"]}]
+
+    assert 3 == len({config.check({"storage": table}).shared()[MASKS] for table in tables})
+
+
+def test_a_wrong_exemption_is_refused():
+    with pytest.raises(ConfigError, match=r"\[storage\] mask_secrets_except has"):
+        config.check({"storage": {"mask_secrets": True, "mask_secrets_except": ["a,b"]}})
 
 
 def test_a_dry_run_shows_the_effect_of_a_file_of_settings_without_a_server(tmp_path):

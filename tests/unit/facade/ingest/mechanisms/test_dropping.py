@@ -49,6 +49,6 @@ def test_a_topic_has_only_its_own_filters_and_a_counter_only_if_it_drops():
 
     assert ["web"] == [*filters.dropped]
     assert web.drops("noise", "")
-    assert web.masker is None
+    assert not web.maskers
     assert not pay.drops("noise", "")
-    assert pay.masker
+    assert pay.maskers

@@ -327,7 +327,8 @@ test_no_part_of_a_record_keeps_a_value = table(
 
 DOCS = Path(__file__).parents[5] / "docs"
 MANUAL = (DOCS / "use/mask-secrets.md").read_text() + (DOCS / "reference/drops-and-masks.md").read_text()
-EXAMPLE = tomli.loads("\n".join(re.findall(r"(?m)^mask_\w+ = .*$", MANUAL)))
+EXAMPLE = tomli.loads("\n".join(re.findall(r"(?m)^mask_(?:keys|patterns) = .*$", MANUAL)))
+EXAMPLE["mask_patterns"].append(r"(^|[^\w.]|\D\.)(?P<value>[45]\d{3}([ -]?\d{4}){3})\b")  # from 0.8.0's manual
 HARMLESS = [
     *re.search(r"stay whole:\n\n```text\n(.*?)\n```", MANUAL, re.DOTALL)[1].splitlines(),
     'ERROR Post "https://id.example/oauth/token": context deadline exceeded',

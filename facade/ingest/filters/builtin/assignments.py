@@ -1,0 +1,208 @@
+"""Finds the secrets that follow their name in a text, as in `password=x`, `--api-key x` and `Cookie: sid=x`.
+
+The syntaxes are those of users' own masks (`pairs`), but any name is matched, and `names` and `values` then decide.
+An unquoted value is one word. After a colon, it may also be the start of a sentence, as in `cannot reset password:
+user not found`, and in a stack trace it may be source code. Both stay.
+"""
+
+import re
+from collections.abc import Iterator
+
+from common.regex import lazy_regex
+from facade.ingest.filters import pairs, prose
+from facade.ingest.filters.builtin.names import NAME_CHARACTERS, SecretKind, kind_of
+from facade.ingest.filters.builtin.values import EXAMINED_CHARACTERS, Span, looks_random, secret_spans
+from facade.ingest.filters.secrets import Edit
+from facade.ingest.turns import checkpoint
+
+NAMES_PER_CHECKPOINT = 32
+WORDS_CHARACTERS = 32  # The last two words before a name are searched in this much of the line.
+BEFORE_CHARACTERS = 160  # This much of the line before a name is examined.
+TOKEN_CHARACTERS = 16  # The name of a user or a resource is usually shorter than this, and a token is not.
+
+_ANY_NAME = r"[\w-]{1,64}+"
+_NAME_IN_TEXT = lazy_regex(pairs.name_in_text(_ANY_NAME), re.IGNORECASE)
+_NAME_IN_LIST = lazy_regex(pairs.name_in_list(r"[\w.-]{1,64}+"), re.IGNORECASE)
+_SINGLE_DASH_OPTION = lazy_regex(r"(?<!\S)-(?P<name>[A-Za-z][\w.-]{3,63}+) ++(?!-)")  # `keytool -storepass x`
+_DOTTED_NAME = lazy_regex(r"[\w.-]++")
+_WORD_BEFORE_KEY = lazy_regex(r"(?i)\b(?:api|secret|access|private|license|master|encryption) \Z")  # `API key: x`
+_LAST_STRING = lazy_regex(r"""(?P<name>[\w.-]++)["'],?\s*+(?:["']?value\W++)?\Z""", re.IGNORECASE)
+
+# The ends of unquoted values.
+_SCHEME = r"(?:(?i:bearer|basic|token)[ +]++)?"
+_NEXT_PARAMETER = r"(?:&amp;|[&,;])[\w.%\[\]-]{1,64}=|;[A-Z][a-z]++ [A-Z][a-z]++="
+_WORD = lazy_regex(rf"""{_SCHEME}(?>(?:(?!{_NEXT_PARAMETER}|\\[nrt"']|</)[^\s"'`])*)""")
+_CLOSERS = ",;)]}>\\"
+_HEADER_WITH_PARAMETERS = lazy_regex(
+    r"""(?i:digest|oauth|aws4-[\w-]++|signature) (?>(?:\w++=(?:"[^"]*+"|[^\s,"']*+),? ?)+)"""
+)
+_CREDENTIALS = lazy_regex(r"""(?:[A-Za-z-]{3,12}+[ +](?![\w-]++=\w))?[^\s,;&"'`\\)\]}]*+""")
+_COOKIES = lazy_regex(
+    r"""(?>(?:
+        [^\s;"'\\\]}]++ | ;[ ]?
+        | (?<==)"[^\s;"]++"                                       # a quoted value
+        | (?<=[a-z],)[ ]\d\d[ -]\w{3}[ -]\d++[ ][\d:]++[ ]GMT      # the date of Expires
+    )*)""",
+    re.VERBOSE,
+)
+_LIST_START = lazy_regex(r"""\[(?=b?["'])|\[(?=[^\n\[\]]++\])|\{(?=[^\s{}:="']++\};)""")
+
+_SOURCE_CODE = lazy_regex(
+    r"""[A-Za-z_$][A-Za-z_.>:$-]*+[(\[](?:[A-Za-z_$)"']|\Z)  # a call or an index
+    | (?:self|this|cls|settings|config|conf|request|req|os|process|env|args|options|form|data|user)
+        \.[A-Za-z_.]++[,;)]*+\Z                               # an attribute of a usual object
+    """,
+    re.VERBOSE,
+)
+_IDENTIFIER = lazy_regex(r"[A-Za-z_][A-Za-z_.]*+\Z")
+_INDENTED_LINE = lazy_regex(r"(?:\A|\n)(?: {4}|\t|\s*+>? *+\d++ ?[|:])[^\n]*\Z")
+_NOT_ONLY_LETTERS = lazy_regex(r"[^A-Za-z._'-]")
+_REST_OF_MESSAGE = lazy_regex(
+    r"""[a-z_]++=[^=] | HTTP/ | E[A-Z_]++\Z         # a pair, a protocol, or a code such as ENOENT
+    | [^@]++@[\w-]++\.\w | \d++\.[\d.:]++\Z | \d++m?s\Z  # an address or a duration
+    | .*:\Z | [(\[]                                 # the next part of a chain of errors; a remark
+    """,
+    re.VERBOSE,
+)
+_ACTION_ON_SECRET = lazy_regex(
+    r"(?i)\b(?:reset|resetting|change|changing|forgot|update|updating|verify|check|read|reading|get|fetch|load|parse"
+    r"|refresh|validate|decode|hash|revoke|revoked|delete|deleted|create|created|sync|syncing) (?:the |a |an |user )?\Z"
+)
+_WORD_OF_SENTENCE = lazy_regex(r"(?<![:=,] )(?<!\S)(?!(?:with|and|using|default|admin|root|new) )[A-Za-z][a-z]++ \Z")
+_END_OF_VALUE = lazy_regex(r"""[ \t]*+(?:\Z|[\r\n,;)\]}"']|\\n)| [\w-]++[:=]""")
+
+
+def secrets_in(text: str) -> Iterator[tuple[str, Edit]]:
+    """Each secret that follows its name, with that name."""
+    yield from _after_names(_NAME_IN_TEXT, text)
+    yield from _after_names(_SINGLE_DASH_OPTION, text)
+    for listed in _NAME_IN_LIST.finditer(text):  # The name is a string itself, as in `("password", "x")`.
+        name = _LAST_STRING.search(listed[0])
+        kind = kind_of(name["name"]) if name else None
+        quoted = pairs.QUOTED.match(text, listed.end()) if kind else None
+        if name and kind and quoted:
+            yield from ((name["name"], edit) for edit in _edits(kind, text, quoted.span("value"), listed.start()))
+
+
+def name_before(text: str, position: int) -> str:
+    """The name whose value begins at a position, such as `order` in `order=4711`; "" if there is none."""
+    before = text[max(position - NAME_CHARACTERS, 0) : position]
+    name = before.rstrip("\\\"' :=>#")
+    return _parents(name) if name != before else ""
+
+
+def _parents(before: str) -> str:
+    """The letters, digits, dots and dashes with which a text ends."""
+    ending = _DOTTED_NAME.match(before[::-1])
+    return ending[0][::-1] if ending else ""
+
+
+def _after_names(expression: re.Pattern[str], text: str) -> Iterator[tuple[str, Edit]]:
+    position = count = 0
+    while match := expression.search(text, position):
+        position = match.end()
+        count += 1
+        if not count % NAMES_PER_CHECKPOINT:
+            checkpoint()
+        name = _whole_name(match)
+        kind = kind_of(name)
+        if not kind:
+            continue
+        start, end = _value_after(match, kind)
+        origin = match.start() - 1 if text[match.start() - 1 : match.start()] in ('"', "'", "<") else match.start()
+        edits = list(_edits(kind, text, (start, end), origin))
+        yield from ((name, edit) for edit in edits)
+        # A harmless value may contain another name. But to search each long one again would take quadratic time.
+        if edits or end - start > EXAMINED_CHARACTERS:
+            position = max(position, end)
+
+
+def _edits(kind: SecretKind, text: str, span: Span, origin: int) -> Iterator[Edit]:
+    start, end = span
+    for secret_start, secret_end in secret_spans(kind, text[start:end]):
+        yield Edit(start + secret_start, start + secret_end, origin)
+
+
+def _whole_name(match: re.Match[str]) -> str:
+    """The name in a match, with the parents that precede it, as in `db.password`."""
+    name = _DOTTED_NAME.match(match[0])
+    before = match.string[max(match.start() - NAME_CHARACTERS, 0) : match.start()]
+    if not name:
+        return ""
+    if name[0].lower() == "key" and (word := _WORD_BEFORE_KEY.search(before)):
+        return word[0] + name[0]
+    return _parents(before) + name[0]
+
+
+def _value_after(name: re.Match[str], kind: SecretKind) -> Span:
+    """The range of the value after a name. It is empty if there is no value, or if that is no data."""
+    text, start = name.string, name.end()
+    syntax = name.groupdict()
+    if syntax.get("dump"):
+        return pairs.dumped_value(text, start)
+    if syntax.get("element") or syntax.get("form_part"):
+        return pairs.value_after(name, text)
+    sign = syntax.get("sign") or ""
+    if sign.strip() in ("==", "===", "!=", "!==") or (sign and pairs.has_no_value(name, text)):
+        return start, start
+
+    start = pairs.end_of(pairs.LEAD_IN, text, start)
+    start = pairs.end_of(_LIST_START, text, start)  # `Authorization:[Bearer x]` of Go, `'password': ['x']` of Django
+    if quoted := pairs.QUOTED.match(text, start):
+        return quoted.span("value")
+    if text.startswith(("{", "[", "<", "\\"), start):  # Its members and escapes are searched by themselves.
+        return start, start
+    return _unquoted_value(name, kind, start)
+
+
+def _unquoted_value(name: re.Match[str], kind: SecretKind, start: int) -> Span:
+    text = name.string
+    if kind is SecretKind.COOKIES:
+        return start, pairs.end_of(_COOKIES, text, start)
+    if kind is SecretKind.AUTHORIZATION:
+        return start, max(pairs.end_of(_HEADER_WITH_PARAMETERS, text, start), pairs.end_of(_CREDENTIALS, text, start))
+
+    word = text[start : pairs.end_of(_WORD, text, start)]
+    if len(word) > EXAMINED_CHARACTERS:
+        return start, start + len(word.rstrip(_CLOSERS))
+    value = word.rstrip(_CLOSERS)
+    if kind is not SecretKind.PASSWORD:
+        value = value.rstrip(".")
+    if not any(secret_spans(kind, value)):  # This is much faster than the tests below.
+        return start, start
+    end = start + len(value)
+    before = text[max(name.start() - BEFORE_CHARACTERS, 0) : name.start()]
+    is_data = not _is_source_code(name, word, before) and not _is_message(name, value, end, before)
+    return start, end if is_data else start
+
+
+def _is_source_code(name: re.Match[str], word: str, before: str) -> bool:
+    """True for a value such as `self.password`, or a variable in a source line of a stack trace."""
+    if _SOURCE_CODE.match(word):
+        return True
+    sign = name.groupdict().get("sign") or ""
+    is_argument = word.endswith((",", ")", ";")) or sign == " = "
+    is_variable = bool(_IDENTIFIER.match(word.rstrip(_CLOSERS)))
+    return is_variable and is_argument and bool(_INDENTED_LINE.search(before))
+
+
+def _is_message(name: re.Match[str], value: str, end: int, before: str) -> bool:
+    """True if what follows a name and a colon is the rest of a sentence, as in `cannot read password: no such file`."""
+    syntax = name.groupdict()
+    if (syntax.get("sign") or "").strip() != ":" or syntax.get("quote"):
+        return False
+    if _REST_OF_MESSAGE.match(value) or prose.ends_path(name):
+        return True
+    key = name[0].partition(":")[0].lower()
+    if key == "pass":  # also the result of a test
+        return "user" not in before.lower()
+    last_words = max(len(before) - WORDS_CHARACTERS, 0)
+    if _ACTION_ON_SECRET.search(
+        before, last_words
+    ):  # The value names a user or a resource, unless it is as long as a token.
+        return len(value) < TOKEN_CHARACTERS
+    if _NOT_ONLY_LETTERS.search(value) or looks_random(value):
+        return False
+    # An ordinary word is a secret only if it stands alone, as in a list of settings. `passwd` is also a program.
+    stands_alone = _END_OF_VALUE.match(name.string, end) and not _WORD_OF_SENTENCE.search(before, last_words)
+    return not stands_alone or key.startswith("passwd")

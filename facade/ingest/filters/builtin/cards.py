@@ -1,0 +1,68 @@
+"""Finds the numbers of payment cards.
+
+One number in ten has a valid check digit by chance, and many order numbers and ids have sixteen digits. So a number
+must also be written in a card's groups, or stand near a word such as "card". A name such as `order` always protects it.
+"""
+
+from collections.abc import Iterator
+
+from common.regex import lazy_regex
+from facade.ingest.filters.builtin.assignments import name_before
+from facade.ingest.filters.secrets import Edit
+
+CONTEXT_CHARACTERS = 60  # A word about cards counts within this distance from the number.
+
+_GAP = "(?:[ +-]|%20)"
+CLUE = (
+    r"(?:^|[^\w.-]|\\[nt]|%[0-9A-Fa-f]{2}|\dm)"  # It may follow an escape or the code of a colour.
+    rf"(?:[2-6]\d{{15}}|3\d{{13,14}}|[2-6]\d{{3}}{_GAP}(?:\d{{4}}{_GAP}\d{{4}}|\d{{6}}){_GAP}\d{{4,5}})\b"
+)
+
+_NUMBER = lazy_regex(
+    r"(?<![\w.+/-])(?<!\d )"
+    r"(?:[2-6]\d{13,15}|[2-6]\d{3}(?P<gap>[ -])(?:\d{4}(?P=gap)\d{4}(?P=gap)\d{4}|\d{6}(?P=gap)\d{4,5}))"
+    r"(?![\w-]|\.\d| \d{4}\b)"
+)
+# Visa, Mastercard, Discover, UnionPay and JCB have 16 digits, American Express 15, and Diners Club 14.
+_ISSUED = lazy_regex(r"(?:4\d|5[1-5]|2[2-7]|6[0245]|35)\d{14}\Z|3[47]\d{13}\Z|3[068]\d{12}\Z")
+_CARD_NAME = lazy_regex(
+    r"(?i)(?:card|(?<![a-z])(?:cc|pan|visa|amex))[ _.-]?(?:number|num|no|nr)?(?:_\d++|_extracted)?\Z|\A(?:number|num)\Z"
+)
+_ABOUT_CARDS = lazy_regex(
+    r"(?i)card|visa\b|amex|\bcc\b|\bpan\b|cv[vc]|\bexp|payment|charg|declin|checkout|billing|paid"
+)
+# The words that may stand between a word about cards and the number. Any other word says what the number is instead.
+_LINKING_WORD = lazy_regex(r"(?i)(?:for|with|using|on|of|from|is|was|declined|rejected|invalid|charging|charged)?\Z")
+_OTHER_NUMBER = lazy_regex(
+    r"(?i)(?:order|invoice|tracking|account|serial|ticket|ref\w*|transaction|loyalty|gift|sim)[ _.-]?\w*\W*\Z"
+)
+
+
+def cards_in(text: str, path: str) -> Iterator[Edit]:
+    """The card numbers in a text. `path` is the dotted name of the field that has this text, or ""."""
+    for number in _NUMBER.finditer(text):
+        digits = number[0].replace(" ", "").replace("-", "")
+        if not _ISSUED.match(digits) or not _has_check_digit(digits):
+            continue
+        start, end = number.span()
+        before = text[max(start - CONTEXT_CHARACTERS, 0) : start] if start else f"{path[-CONTEXT_CHARACTERS:]} "
+        if _is_card(before, text[end : end + CONTEXT_CHARACTERS], is_grouped=bool(number["gap"])):
+            yield Edit(start, end, start)
+
+
+def _is_card(before: str, after: str, *, is_grouped: bool) -> bool:
+    """Judge a valid number by the text around it."""
+    if _OTHER_NUMBER.search(before):
+        return False
+    name = name_before(before, len(before))
+    is_about_cards = bool(_ABOUT_CARDS.search(before) or _ABOUT_CARDS.search(after))
+    if _CARD_NAME.search(name) or _LINKING_WORD.match(name):
+        return is_grouped or is_about_cards or name.lower().startswith(("cc", "pan"))
+    return is_grouped and not name.lower().endswith("id")
+
+
+def _has_check_digit(digits: str) -> bool:
+    """The Luhn algorithm: every second digit from the right counts as the sum of the digits of its double."""
+    plain = sum(map(int, digits[-1::-2]))
+    doubled = sum(sum(divmod(2 * int(digit), 10)) for digit in digits[-2::-2])
+    return (plain + doubled) % 10 == 0

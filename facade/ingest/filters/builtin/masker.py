@@ -1,0 +1,95 @@
+"""Applies the built-in masks to the records of an upload.
+
+These masks are on by default and few records have a secret, so a whole batch is searched for clues at once. Only the
+records with a clue are masked one by one.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+from common.regex import lazy_regex
+from facade.ingest.encoding.fields import json_of
+from facade.ingest.filters.builtin.masks import BuiltInMasks, any_clue
+from facade.ingest.filters.builtin.patterns import KEY_START
+from facade.ingest.filters.masking import Masker, pushed_columns
+from facade.ingest.records import DecodedBatch, LogRecord, ParsedBatch
+from facade.ingest.turns import checkpoint
+
+KEY_LINES = 200  # A private key has no more lines than this. An RSA key of 4,096 bits has 50.
+
+_KEY_END = "-----END "
+_LINE_OF_KEY = lazy_regex(r"(?<![^\s:])(?:[A-Za-z\d+/]{40,76}+={0,2}|[A-Za-z\d+/]{2,76}+={1,2})\s*+\Z")
+_LAST_WORD = lazy_regex(r"(?<![^\s:])[A-Za-z\d+/]{4,76}+\s*+\Z")
+
+
+class BuiltInMasker(Masker):
+    """A Masker that also hides a private key whose lines are separate records."""
+
+    def __init__(self, masks: BuiltInMasks, defaults: Mapping[str, Any]) -> None:
+        super().__init__(masks, defaults, are_read=True)
+        self._key_lines_left = 0  # It is positive between the BEGIN and the END of a private key.
+        self._key_column = -1  # where the previous line of that key began in its record
+
+    def masked_records(self, batch: DecodedBatch, *, has_random_keys: bool = False) -> list[LogRecord] | None:
+        has_secret_in_common = self.masked_shared(batch.shared) is not batch.shared or self._copies_of_shared.values
+        if has_secret_in_common:
+            return super().masked_records(batch, has_random_keys=has_random_keys)
+        rows = {row for column in _columns(batch, has_random_keys=has_random_keys) for row in _rows_with_clue(column)}
+        if not rows and not self._key_lines_left:
+            return None
+        records = list(batch.records())
+        is_changed = False
+        for row, record in enumerate(records):
+            if row in rows or self._key_lines_left:
+                checkpoint()
+                records[row] = self.masked(record, has_random_key=has_random_keys)
+                is_changed = is_changed or records[row] != record
+        return records if is_changed else None
+
+    def _known_secrets(self, text: str) -> Sequence[str]:
+        if "-----" in text:
+            is_open = bool(KEY_START.search(text)) and text.rfind(_KEY_END) < text.rfind("-----BEGIN ")
+            self._key_lines_left = KEY_LINES if is_open else 0
+            self._key_column = -1
+            return ()
+        if not self._key_lines_left:
+            return ()
+        self._key_lines_left -= 1
+        end = max(len(text) - 100, 0)
+        line = _LINE_OF_KEY.search(text, end)
+        if not line:  # The last line of a key is shorter, but begins where the others do.
+            line = _LAST_WORD.search(text, end)
+            if not line or line.start() != self._key_column:
+                self._key_column = -1
+                return ()
+        self._key_column = line.start()
+        return (line[0].strip(),)
+
+
+def _columns(batch: DecodedBatch, *, has_random_keys: bool) -> Iterator[Sequence[str]]:
+    """The parts of the records in which a secret may stand, each as one text for each record."""
+    yield batch.texts
+    if isinstance(batch, ParsedBatch) and batch.encoded:
+        yield batch.encoded
+    elif any(batch.fields):
+        yield [json_of(dict(fields)) if fields else "" for fields in batch.fields]
+    if not has_random_keys:
+        yield batch.keys
+    yield [time if isinstance(time, str) else "" for time in batch.times]
+    yield from pushed_columns(batch)
+
+
+def _rows_with_clue(texts: Sequence[str]) -> Iterator[int]:
+    # Each text becomes one line. A clue treats a tab like any other white space.
+    data = "\n".join(texts)
+    if data.count("\n") >= len(texts):
+        data = "\n".join(text.replace("\n", "\t") for text in texts)
+    encoded = data.encode(errors="replace")
+    position = row = 0
+    while clue := any_clue().search(encoded, position):
+        row += encoded.count(b"\n", position, clue.end() - 1)
+        yield row
+        position = encoded.find(b"\n", clue.end() - 1) + 1
+        if not position:
+            return
+        row += 1

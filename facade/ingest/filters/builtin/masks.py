@@ -1,0 +1,120 @@
+"""Applies all built-in searches to one text, and leaves out the names that the user has exempted."""
+
+from collections.abc import Iterator, Sequence
+from functools import cache
+from typing import Any
+
+import re2
+
+from common.query import level_fields, sources
+from common.query.levels import stated_by_line
+from common.topics import BUILT_IN_MASK
+from facade.ingest.filters.builtin import assignments, cards, names
+from facade.ingest.filters.builtin.patterns import PATTERNS
+from facade.ingest.filters.builtin.values import secret_spans
+from facade.ingest.filters.pairs import Names
+from facade.ingest.filters.secrets import MASK, Edit, Masks, edited
+from facade.ingest.turns import SLICE_ITEMS, checkpoint
+
+RE2_BYTES = 16 << 20  # With much less memory, RE2 gives up its automaton for the clues, and is many times slower.
+
+_CLUES = (*(pattern.clue for pattern in PATTERNS), names.CLUE, cards.CLUE)
+_NAMES_CLUE, _CARDS_CLUE = len(PATTERNS), len(PATTERNS) + 1  # their indexes
+_SOURCE_FIELDS = frozenset(name for fields in sources.FIELDS.values() for name in fields)
+
+
+class BuiltInMasks(Masks):
+    """The masks of `mask_secrets`. `exempt` are the names of `mask_secrets_except`, written as those of `mask_keys`."""
+
+    is_built_in = True
+
+    def __init__(self, exempt: Sequence[str] = ()) -> None:
+        super().__init__((), ())
+        self._exempt = Names(exempt)
+
+    def may_match(self, text: str, path: str = "") -> bool:
+        return bool(path and names.kind_of(path)) or super().may_match(text)
+
+    def protects(self, name: str) -> bool:
+        """A service named `postgres` stays even if that is also the password, and so do hosts and levels."""
+        return name in _SOURCE_FIELDS or level_fields.is_read(name) or self._exempt.has(name)
+
+    def edits(self, text: str, found: list[str], path: str = "", depth: int = 0) -> list[Edit]:
+        if path and self._exempt.has(path):
+            return []
+        edits = super().edits(text, found, path, depth)
+        kind = names.kind_of(path) if path else None
+        if kind and not text.startswith(('["', '{"', "[{", "[]", "{}")):  # The members of JSON have been searched.
+            spans = list(secret_spans(kind, text))
+            found += (text[start:end] for start, end in spans)
+            edits += (Edit(start, end, 0) for start, end in spans)
+        return edits
+
+    def applied(self, text: str, edits: Sequence[Edit]) -> str:
+        edits = [_without_padding(text, edit) for edit in edits]
+        masked = edited(text, (_with_mask(edit, BUILT_IN_MASK) for edit in edits))
+        if edits and stated_by_line(masked) != stated_by_line(text):
+            # A level is searched only near the start of a text, so the words after a secret must not move.
+            return edited(text, (_with_mask(edit, _mask_of_length(edit.end - edit.start)) for edit in edits))
+        return masked
+
+    def _has_clue(self, text: str) -> bool:
+        return bool(any_clue().search(text.encode(errors="replace")))
+
+    def _found_in(self, text: str, path: str) -> tuple[list[Edit], list[Edit]]:
+        clues = _clue_set().Match(text.encode(errors="replace")) or ()
+        named = []
+        if _NAMES_CLUE in clues:
+            named = [edit for name, edit in assignments.secrets_in(text) if not self._exempt.has(name)]
+        matched = [edit for index in clues if index < len(PATTERNS) for edit in _matches(index, text)]
+        if _CARDS_CLUE in clues:
+            matched += cards.cards_in(text, path)
+        return named, [edit for edit in matched if not self._exempt.has(assignments.name_before(text, edit.origin))]
+
+
+@cache
+def any_clue() -> Any:
+    """An RE2 expression for bytes, which matches within each line that may have a secret."""
+    return re2.compile(("(?m)" + "|".join(f"(?:{clue})" for clue in _CLUES)).encode(), _options())
+
+
+@cache
+def _clue_set() -> Any:
+    """Tells in one pass which of the clues a text matches."""
+    clues = re2.Set.SearchSet(_options())
+    for clue in _CLUES:
+        clues.Add(f"(?m){clue}".encode())
+    clues.Compile()
+    return clues
+
+
+def _options() -> Any:
+    options = re2.Options()
+    options.encoding = re2.Options.Encoding.LATIN1  # The clues are ASCII, and this makes the automaton smaller.
+    options.never_capture = True
+    options.max_mem = RE2_BYTES
+    return options
+
+
+def _matches(index: int, text: str) -> Iterator[Edit]:
+    pattern = PATTERNS[index]
+    for count, match in enumerate(pattern.expression.finditer(text), 1):
+        if pattern.is_secret(match["value"]):
+            yield Edit(*match.span("value"), match.start())
+        if not count % SLICE_ITEMS:
+            checkpoint()
+
+
+def _without_padding(text: str, edit: Edit) -> Edit:
+    """Leave the `=` at the end of Base64. They reveal nothing, and are a part of the record's pattern."""
+    last = text[max(edit.end - 2, edit.start + 1) : edit.end]
+    return edit._replace(end=edit.end - (len(last) - len(last.rstrip("="))))
+
+
+def _with_mask(edit: Edit, mask: str) -> Edit:
+    return edit._replace(replacement=edit.replacement.replace(MASK, mask))
+
+
+def _mask_of_length(length: int) -> str:
+    """A mask such as `***1` or `*masked-v1*****`. It has a digit for the same reason as BUILT_IN_MASK."""
+    return BUILT_IN_MASK.ljust(length, "*") if length >= len(BUILT_IN_MASK) else "1".rjust(length, "*")

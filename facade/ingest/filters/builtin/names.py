@@ -1,0 +1,111 @@
+"""Tells from the name of a field or a parameter which kind of secret its value may be.
+
+    kind_of("spring.datasource.password")  # SecretKind.PASSWORD
+    kind_of("csrfToken")                   # SecretKind.TOKEN
+    kind_of("max_tokens")                  # None
+
+The end of a name decides, so `password_file` and `token_type` name no secret.
+"""
+
+# ruff: noqa: S105 (The constants list the names of secrets, not secrets.)
+
+import enum
+import re
+from functools import lru_cache
+
+from common.regex import lazy_regex
+
+NAME_CHARACTERS = 96  # Only this much of the end of a name is examined.
+
+
+class SecretKind(enum.Enum):
+    """The kinds of names. They differ in how much a value must look like a secret before it is masked."""
+
+    PASSWORD = enum.auto()  # The name leaves no doubt, so even an ordinary word is masked.
+    TOKEN = enum.auto()  # Programs also use the name for other things, so the value must look random.
+    PIN = enum.auto()  # The value must be a few digits.
+    AUTHORIZATION = enum.auto()  # The value is that of the HTTP header, whose scheme stays.
+    COOKIES = enum.auto()  # The value is a list of cookies, whose names stay.
+    COOKIE = enum.auto()  # The name is that of one cookie, as in the field `cookies.sid`.
+
+
+# These expressions match names in snake_case. An underscore in them is optional, so `api_key` also matches `apikey`.
+_PASSWORD = "pass_word|passwd|passwort|pass_phrase|pass_code|(?:store|key|require|ssh|bind|db)_pass|masterauth|bindpw"
+_CERTAIN = (
+    "(?:client|consumer|app|api|jwt|session|cookie|webhook|signing|shared|oauth|auth|hmac|totp|otp)_secret"
+    "|(?:api|secret|secret_access)_key|secret_key_base|(?:access|refresh|auth|api|bearer|private|session)_token"
+)
+_TOKEN = (
+    "token|secret|credentials?|jwt|x_(?:amz|goog)_signature|shared_access_signature|phpsessid|jsessionid|secret_id"
+    "|(?:access|private|priv|signing|encryption|master|license|auth|account|subscription|app|application|consumer"
+    "|client|session|hmac|jwt|service|role|admin|webhook|deploy|write|shared|stripe|sendgrid|mailgun|openai)_key"
+)
+# These are too short to be recognised at the end of a longer word, as in `bypass` and `oauth`.
+_SHORT_PASSWORD = "pass|pwd|pw|psk"
+_SHORT_TOKEN = "auth|sessionid|connect_sid|laravel_session"
+_PIN = "cv[vc]|otp|totp|pin|(?:otp|pin|mfa|2fa)_code|(?:card_)?security_code"
+# A name keeps its meaning with these endings. We add `_2` and `_extracted` to repeated names ourselves.
+_SUFFIX = (
+    r"(?:_?(?:\d+|extracted|confirm(?:ation)?|repeat|again|value|new|old|current|plain|raw|b64|base64|first|second))"
+)
+
+
+def _relaxed(expression: str, separator: str = "_") -> str:
+    """The expression with each underscore replaced by an optional separator."""
+    return expression.replace("_?", "_").replace("_", f"{separator}?")
+
+
+def _at_end(long_names: str, short_names: str) -> re.Pattern[str]:
+    return lazy_regex(rf"(?:{_relaxed(long_names)}|(?<![a-z])(?:{_relaxed(short_names)})){_SUFFIX}{{0,3}}\Z")
+
+
+_KINDS = (
+    (_at_end(f"{_PASSWORD}|{_CERTAIN}", _SHORT_PASSWORD), SecretKind.PASSWORD),
+    (_at_end(_TOKEN, _SHORT_TOKEN), SecretKind.TOKEN),
+    (_at_end("authorization", "authorisation"), SecretKind.AUTHORIZATION),
+    (_at_end("cookies?", "cookie_header"), SecretKind.COOKIES),
+    (_at_end("card_cv[vc]", _PIN), SecretKind.PIN),
+)
+# These tokens are positions, ids or the units of a text, and `proxy_pass` and `first_pass` are no passwords.
+_HARMLESS = lazy_regex(
+    r"(?<![a-z])(?:"
+    r"(?:page|paging|pagination|next|prev|previous|continuation|cursor|sync|resume|delta|scroll|cancel|cancellation"
+    r"|idempotency|request|correlation|trace|lock|fencing|lease|sequence|start|end|first|last|stop|[eb]os|pad|unk"
+    r"|unexpected|window|app_window|activity|task|client|per|from|to|base|quote)_?token"
+    r"|(?:proxy|fastcgi|uwsgi|grpc|first|second|last|single|multi|two|render|boarding|by|tests?|gc|spf|dkim)_pass"
+    r"|old_?pwd|(?:tls|pull|existing|kube|k8s)_?secret|(?:gpio|led|input|output|data|clock)_pin"
+    r")\Z"
+)
+_IN_COOKIES = lazy_regex(r"(?i)(?:\A|[._-])cookies?\.(?!(?:name|path|domain|expires|max_?age|same_?site)\Z).")
+_ENVIRONMENT_VARIABLE = lazy_regex(r"(?<![\w-])[A-Z][A-Z\d_]*_(?:SECRET|TOKEN)\Z")
+_BETWEEN_WORDS = lazy_regex(r"[^A-Za-z\d]+|(?<=[a-z\d])(?=[A-Z])")
+
+_ANY_SEPARATOR = "(?:[-_. +]|%20)"
+_LONG_NAMES = _relaxed(f"{_PASSWORD}|{_CERTAIN}|{_TOKEN}|authori[sz]ation|cookies?|cookie_header", _ANY_SEPARATOR)
+_SHORT_NAMES = _relaxed(f"{_SHORT_PASSWORD}|{_SHORT_TOKEN}|{_PIN}", _ANY_SEPARATOR)
+_WORD_START = r"(?:^|[^a-z]|\\[nt]|%[0-9a-f]{2}|\dm)"  # also after an escape or the code of a colour
+_IN_CAMEL_CASE = "(?-i:[a-z](?:Pass|Pwd|PWD|Pw|Psk|Auth|Cv[vc]|CV[VC]|Otp|Pin))|cardcv[vc]"
+_ANY_NAME = f"{_LONG_NAMES}|{_WORD_START}(?:{_SHORT_NAMES})|{_IN_CAMEL_CASE}"
+_NAME_WITH_SUFFIXES = rf"(?:{_ANY_NAME}){_relaxed(_SUFFIX, _ANY_SEPARATOR)}*"
+# A name before a sign, a quote or an escape; a name as an option; a single cookie; and `key` nested in JSON.
+CLUE = (
+    rf"""(?i:{_NAME_WITH_SUFFIXES}(?:[ \t]*(?:[=:>%\\\x1b"'`\]\[]|->|[EN]'|\)=)| [\w:-]+=")"""
+    rf"""|-[\w.-]*{_NAME_WITH_SUFFIXES}[ \t+]|-(?:pass|pwd?)[ \t]|cookies?\.[\w.-]+\\*["=]|"key\\*" ?:)"""
+)
+
+
+@lru_cache(maxsize=4_096)
+def _kind_of(name: str) -> SecretKind | None:
+    if _IN_COOKIES.search(name):
+        return SecretKind.COOKIE
+    words = _BETWEEN_WORDS.sub("_", name).lower().strip("_")
+    if _HARMLESS.search(words):
+        return None
+    if _ENVIRONMENT_VARIABLE.search(name):
+        return SecretKind.PASSWORD
+    return next((kind for expression, kind in _KINDS if expression.search(words)), None)
+
+
+def kind_of(name: str) -> SecretKind | None:
+    """The kind of secret that a name implies, or None. The name may have dots, and be in any usual style."""
+    return _kind_of(name[-NAME_CHARACTERS:])

@@ -1,0 +1,148 @@
+"""Decides whether the value of a name is a secret, and which parts of it are.
+
+secret_spans(SecretKind.TOKEN, "512")                           # nothing
+secret_spans(SecretKind.AUTHORIZATION, "Bearer k3Jd8sLq0")      # (7, 16), so the scheme stays
+secret_spans(SecretKind.COOKIES, "theme=dark; sid=k3Jd8sLq0")   # (16, 25)
+"""
+
+import re
+from collections.abc import Iterator
+
+from common.regex import lazy_regex
+from facade.ingest.filters.builtin.names import SecretKind, kind_of
+
+EXAMINED_CHARACTERS = 256  # The start of a longer value is enough to judge it.
+SHORTEST_TOKEN = 8
+SHORTEST_NUMBER = 4  # A number with fewer digits is a count or a status, not a password.
+
+Span = tuple[int, int]
+
+# What programs print in place of a secret, or say about one.
+_STATUS_WORDS = (
+    "true|false|yes|no|on|off|null|none|nil|undefined|n/a|ok|empty|blank|set|unset|not set|present|absent|unknown"
+    "|required|optional|missing|invalid|valid|wrong|incorrect|expired|enabled|disabled|provided|configured|changed"
+    "|unchanged|updated|failed|failure|success|error|timeout|denied|mismatch|forbidden|unauthorized|eof|auto|default"
+    "|string|str|text|varchar|bytes|bool|boolean|int|object|object object|array|function|prompt|stdin"
+    "|redacted|filtered|masked|hidden|censored|scrubbed|protected|sensitive|removed|omitted|obfuscated|encrypted"
+    "|not_logging_password|not_logging_parameter|value_specified_in_no_log_parameter"
+)
+_PLACEHOLDER = lazy_regex(
+    rf"""[\W_]*+ (?: (?-x:{_STATUS_WORDS}) | x*+ | \d ) [\W_]*+\Z
+    | .*?(?:\*\*\*|\*masked|\[masked\]|redacted)                        # Somebody has masked it already.
+    | \$[{{(] | \$(?-i:[A-Z_]++|[a-z_]++)\Z                             # a variable of a shell
+    | \{{\{{ | \{{\w*+\}}\Z | %(?:\(\w++\))?[sdvq]\Z | <.*>\Z           # the gap of a template
+    | \$\d\d?\Z | [:@](?:p\d++|[a-z_]++)\Z                              # a parameter of SQL
+    | \$(?:2[aby]|[156y]|argon2\w++|scrypt|pbkdf2[\w-]*+)\$             # a hash of crypt
+    | (?:pbkdf2_\w++|argon2|bcrypt\w*+|scram-sha-256)\$                 # a hash of Django or PostgreSQL
+    | (?:~|\.\.?)?/(?-i:[a-z._][\w.-]*+)(?:/|\Z) | [a-z]:\\ | [a-z]++:// | arn:  # the place that has the secret
+    """,
+    re.VERBOSE | re.IGNORECASE | re.DOTALL,
+)
+_PATH = lazy_regex(r"/(?:[\w.@-]++/)+[\w.@ -]*+\Z")
+# Validators give their message the name of the field, as in {"password": ["This field is required."]}.
+_MESSAGE = lazy_regex(
+    r"(?i)(?=\S++ \S).*?\b(?:must|required|should|cannot|can't|too (?:short|long|common|weak)|at least|invalid"
+    r"|incorrect|(?:is|are|do|does|may|was) not|doesn't|has expired)\b"
+)
+
+_TOKEN_CHARACTERS = lazy_regex(r"[\w+/=.~%:|$!@#*^&-]++\Z")
+_NOT_RANDOM = lazy_regex(
+    r"""0x[\da-fA-F]++\Z                                 # an address in memory
+    | \d{4}-\d\d-\d\d | (?:[\d.]++[a-zµ]{1,2})+\Z        # a date; a duration
+    | (?:[a-z]\w*+\.)+[A-Z][\w$]*+(?:@[\da-f]++|:)?\Z    # a class or an object of Java
+    | [^@]++@[\w-]++(?:\.[\w-]++)+\Z                     # an e-mail address
+    | sha\d++:
+    """,
+    re.VERBOSE,
+)
+_WORD = lazy_regex(r"[A-Za-z\d]++")
+_LETTER_BESIDE_DIGIT = lazy_regex(r"[A-Za-z](?=\d)|\d(?=[A-Za-z])")
+_CAPITAL_IN_WORD = lazy_regex(r"[a-z][A-Z]|[A-Z][A-Z](?=[a-z])")
+_RESOURCE_NAME = lazy_regex(r"[a-z]{3,}+[-/.]")  # `default-token-x7k2p`
+_PIN = lazy_regex(r"\d{3,8}\Z")
+
+_SCHEME = lazy_regex(r"(?i:bearer|basic|token|negotiate|ntlm|api-?key|key|bot|jwt|splunk|ssws|client-id|oauth)[ +]++")
+_PLAIN_WORD = lazy_regex(r"[A-Za-z][a-z]{0,14}[.:]?\Z")
+# Digest, OAuth 1 and AWS put parameters into the header. Only these ones prove who the sender is.
+_PROOF = lazy_regex(r"""(?i:response|signature|token)=\\?"?(?P<value>[^\s,"\\]{8,}+)""")
+
+_COOKIE = lazy_regex(r"""(?:\A|; ?|, )(?P<name>[^\s=;,"']{1,128}+)=(?P<quote>"?)(?P<value>[^\s;,"'\\]++)""")
+_COOKIE_ATTRIBUTES = frozenset(("path", "domain", "expires", "max-age", "samesite", "priority"))
+_SETTING = lazy_regex(r"[A-Za-z]{1,12}+(?:[-_/][A-Za-z]{1,12}+){0,3}\Z|[\d.]{1,7}\Z")  # `dark`, `en-GB`, `1`
+
+
+def secret_spans(kind: SecretKind, value: str) -> Iterator[Span]:
+    """The ranges of a value that are to be masked, given the kind of its name."""
+    if kind is SecretKind.COOKIES:
+        yield from _in_cookies(value)
+    elif kind is SecretKind.AUTHORIZATION:
+        yield from _in_authorization(value)
+    else:
+        scheme = _SCHEME.match(value)  # as in `token: "Bearer x"`
+        start = scheme.end() if scheme else 0
+        if _is_secret(kind, value[start : start + EXAMINED_CHARACTERS]):
+            yield start, len(value)
+
+
+def is_placeholder(value: str) -> bool:
+    """True for what stands in place of a secret, such as `null`, `***`, `${DB_PASSWORD}` or the path of a file."""
+    return bool(_PLACEHOLDER.match(value[:EXAMINED_CHARACTERS]))
+
+
+def looks_random(value: str) -> bool:
+    """True for a value that a generator or a careful person may have made, unlike a word, a number or a name."""
+    value = value[:EXAMINED_CHARACTERS]
+    if len(value) < SHORTEST_TOKEN or not _TOKEN_CHARACTERS.match(value) or _NOT_RANDOM.match(value):
+        return False
+    if is_placeholder(value):
+        return False
+    if any(map(_is_random_word, _WORD.findall(value))):
+        return True
+    return bool(_LETTER_BESIDE_DIGIT.search(value)) and not _RESOURCE_NAME.match(value)
+
+
+def _is_random_word(word: str) -> bool:
+    if len(word) < SHORTEST_TOKEN:
+        return False
+    if not word.isalpha():
+        return not word.isdigit()
+    # A name in CamelCase has a capital every five letters or so, and random letters have one much more often.
+    return len(_CAPITAL_IN_WORD.findall(word)) * 4 >= len(word) >= 2 * SHORTEST_TOKEN
+
+
+def _is_secret(kind: SecretKind, value: str) -> bool:
+    if kind is SecretKind.PIN:
+        return bool(_PIN.match(value))
+    if kind is SecretKind.TOKEN:
+        return looks_random(value)
+    if is_placeholder(value):
+        return False
+    if kind is SecretKind.COOKIE:
+        return not _SETTING.match(value)
+    is_small_number = value.isdigit() and len(value) < SHORTEST_NUMBER
+    is_path = _PATH.match(value) and not looks_random(value.replace("/", "-"))
+    return not (is_small_number or is_path or _MESSAGE.match(value))
+
+
+def _in_authorization(header: str) -> Iterator[Span]:
+    if proofs := [proof.span("value") for proof in _PROOF.finditer(header) if not is_placeholder(proof["value"])]:
+        yield from proofs
+    elif scheme := _SCHEME.match(header):
+        credentials = header[scheme.end() :]
+        if not is_placeholder(credentials) and not _PLAIN_WORD.match(credentials.partition(" ")[0]):
+            yield scheme.end(), len(header)
+    else:
+        start = header.rfind(" ") + 1  # after a scheme that we do not know
+        if header.count(" ") <= 1 and looks_random(header[start:]):
+            yield start, len(header)
+
+
+def _in_cookies(header: str) -> Iterator[Span]:
+    if "=" not in header.rstrip("=") and looks_random(header):  # a cookie's value without its name
+        yield 0, len(header)
+    for cookie in _COOKIE.finditer(header):
+        if cookie["name"].lower() in _COOKIE_ATTRIBUTES:
+            continue
+        is_password = kind_of(cookie["name"]) is SecretKind.PASSWORD
+        if _is_secret(SecretKind.PASSWORD if is_password else SecretKind.COOKIE, cookie["value"][:EXAMINED_CHARACTERS]):
+            yield cookie.span("value")

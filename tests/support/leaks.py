@@ -1,0 +1,159 @@
+"""Lines for the tests of the built-in masks. All of them are invented, and so are their secrets.
+
+In LEAKS, each part between « and » must be masked, and everything else must stay.
+"""
+
+import re
+
+MASK = "*masked-v1*"
+SECRET = re.compile("«(.*?)»", re.DOTALL)
+
+# The tokens are put together here, so that no scanner of repositories takes them for real ones.
+RANDOM = "k3Jd8sLq0ZpX7vTn2BwY5mRc9HgF4aUe6iOx"
+JWT = "ey" + "JhbGciOiJIUzI1NiJ9.ey" + "JzdWIiOiI0MiJ9." + RANDOM
+KEY_LINES = [
+    "MIIEvQIBADANBgkqhkiG9w0BAQEFAASC" + RANDOM[:32],
+    RANDOM[4:] + "Qm9vdHN0cmFw+2tleS/mb3JUZXN0czAx",
+    "Zk3P0aQ7",
+]
+BEGIN, END = (f"-----{word} RSA PRIVATE KEY-----" for word in ("BEGIN", "END"))
+
+LEAKS = [
+    # Names
+    "login failed user=ada password=«hunter2» ip=10.0.0.1",
+    "env DB_PASSWORD=«letmein» PGPASSWORD=«Tr0ub4dor&3» HOME=/root",
+    "POSTGRES_PASSWORD=«password» JWT_SECRET=«changeme»",
+    "starting with spring.datasource.password=«s3cret» -Djavax.net.ssl.keyStorePassword=«changeit»",
+    "Server=db;Database=shop;User Id=sa;Password=«Pa55w0rd!»;Trusted Connection=no",
+    "DRIVER={ODBC};UID=sa;PWD={«s3cr3t»};",
+    "config {'user': 'ada', 'password': '«correct horse»', 'port': 5432}",
+    "<QueryDict: {'username': ['ada'], 'password1': ['«hunter2»']}>",
+    'Parameters: {"user"=>{"email"=>"a@b.example", "password_confirmation"=>"«hunter2»"}}',
+    'request body {"user":{"name":"ada","newPassword":"«hunter2»"},"remember":true}',
+    r'got body="{\"apiKey\":\"«abcdef»\",\"n\":1}"',
+    "loaded {User:ada Password:«hunter2» Port:5432}",
+    "Settings(user=ada, password=«hunter2», port=5432)",
+    "settings: password: «letmein»",
+    "Using generated security password: «8e557245-73e2-4286-969a-ff57fe326336»",
+    "connecting, user: ada, pass: «hunter2»",
+    "    [password] => «hunter2»",
+    "<login><user>ada</user><db.password>«a b c»</db.password></login>",
+    '[{"name":"SMTP_PASS","value":"«hunter2»"},{"name":"PORT","value":"25"}]',
+    "refused grant_type=client_credentials&client_id=shop&client_secret=«Tr0ub4dor9x»&scope=read",
+    f"GET /v1/items?page=2&access_token=«{RANDOM}» HTTP/1.1",
+    f"GET /in?next=%2Fx%3Ftoken%3D«{RANDOM}»%26n%3D1",
+    f"rejected X-Api-Key: «{RANDOM}» from 10.0.0.1",
+    f"invalid API key: «{RANDOM}»",
+    f"aws_secret_access_key = «{RANDOM}/K7+b»",
+    f"AccountName=shop;AccountKey=«{RANDOM}»;EndpointSuffix=core.example",
+    f"csrfToken=«{RANDOM}» secret=«{RANDOM[:12]}»",
+    f"\x1b[36mtoken\x1b[0m=«{RANDOM}»",
+    "charge with cvv=«123» otp: «481516»",
+    # URLs
+    "cannot connect to postgresql://shop:«Tr0ub4dor9x»@db:5432/shop?sslmode=require",
+    "no cache at redis://:«letmein»@cache:6379/0",
+    "amqp://guest:«guest»@mq and mongodb+srv://a:«p@ss%2Fw0rd»@c.example/db",
+    r'{"dsn":"mysql:\/\/shop:«s3cret»@db\/shop"}',
+    "dial shop:«s3cret»@tcp(db:3306)/shop failed",
+    "jdbc:oracle:thin:scott/«tiger»@db:1521/orcl",
+    f"fatal: unable to access 'https://«{RANDOM}»@git.example/shop.git/'",
+    f"GET https://b.s3.example/a.pdf?X-Amz-Expires=300&X-Amz-Signature=«{'5d67' * 16}» failed",
+    f"GET https://a.blob.example/a?sv=2022-11-02&sp=r&sig=«{RANDOM}%2B%3D» failed",
+    f"GET /callback?code=«{RANDOM}»&state=7 HTTP/1.1",
+    f"POST https://hooks.slack.com/services/T0A1/B0B2/«{RANDOM[:24]}» gave 404",
+    # Command lines and SQL
+    "COMMAND=/usr/bin/mysqldump -u root -p«hunter2» shop",
+    "Command '['mysql', '-h', 'db', '-p«hunter2»', 'shop']' returned 1",
+    'exec ["mysql","-uroot","-p«hunter2»"] failed',
+    "run app --db.password «hunter2» --api-key=«abcdef» --verbose",
+    "['restic', '--password', '«hunter2»']",
+    "sshpass -p '«two words»' ssh -p 2222 host",
+    "curl -s -u admin:«hunter2» https://ci.example",
+    "redis-cli -h cache -a «hunter2» ping",
+    "docker login -u ci -p «hunter2» registry.example",
+    "keytool -list -storepass «changeit» -keystore a.jks",
+    "sh -c echo 'ada:«hunter2»' | chpasswd",
+    "openssl rsa -passin pass:«hunter2» -in a.pem",
+    "STATEMENT:  ALTER USER shop WITH PASSWORD '«it''s me»';",
+    "CREATE USER 'shop'@'%' IDENTIFIED BY '«hunter2»'",
+    '[0 127.0.0.1:5000] "AUTH" "default" "«hunter2»"',
+    # Sentences
+    "login as ada with password «hunter2» failed",
+    "A temporary password is generated for root@localhost: «kq3;Zp!u7w»",
+    f"rejected token «{RANDOM}» of ada",
+    # Headers
+    f"Authorization: Bearer «{RANDOM}» from 10.0.0.1",
+    "headers map[Accept:[*/*] Authorization:[Basic «YWRhOmh1bnRlcjI»=]]",
+    f"{{'Authorization': 'Token «{RANDOM}»', 'Host': 'shop'}}",
+    f"curl -H 'Authorization: Bearer «{RANDOM}»' https://a.example",
+    f"Authorization: AWS4-HMAC-SHA256 SignedHeaders=host, Signature=«{'5d67' * 16}»",
+    f"upstream refused Bearer «{RANDOM}»",
+    "bad header Cookie: sessionid=«Tr0ub4dor9x»",
+    f"Cookie: theme=dark; sid=«{RANDOM}»; lang=en-GB",
+    f"Set-Cookie: auth=«{RANDOM}»; Path=/; Expires=Wed, 21 Oct 2026 07:28:00 GMT; HttpOnly",
+    f'{{"headers":{{"cookie":"a=1; connect.sid=«s%3A{RANDOM}»"}},"cookies":{{"x":"«{RANDOM}»","lang":"en"}}}}',
+    f"GET /cart;jsessionid=«{RANDOM}» HTTP/1.1",
+    # Keys and the tokens of services
+    f"cannot verify «{JWT}»: expired",
+    f"cannot parse {BEGIN}\n«{chr(10).join(KEY_LINES)}»\n{END}\nat line 1",
+    rf'{{"private_key_id":"7","pem":"{BEGIN}\n«{KEY_LINES[0]}\n{KEY_LINES[1]}»\n{END}\n"}}',
+    f"clone with «ghp_{RANDOM}» and «glpat-{RANDOM[:20]}»",
+    f"Invalid key provided: «sk_live_{RANDOM}», «sk-proj-{RANDOM}», «xoxb-12-34-{RANDOM}»",
+    f"maps said no to «AIza{RANDOM[:35]}» of «AKIA{RANDOM[:16].upper()}»",
+    f"POST https://api.telegram.org/bot123456789:«AA{RANDOM[:33]}»/sendMessage",
+    # Cards
+    "declined card «4111111111111111» for order 4532015112830366",
+    "customer typed «5555 5555 5555 4444» into the search",
+    "charge failed for «378282246310005»",
+    '{"card":{"number":"«4242424242424242»","exp_month":12}}',
+]
+
+HARMLESS = [
+    "usage tokens=512 max_tokens=4096 token=512 token_type=Bearer prompt_tokens: 31",
+    "TTY=pts/0 ; PWD=/home/app ; USER=root ; OLDPWD=/Users/Ada",
+    'FATAL:  password authentication failed for user "shop"',
+    "Failed password for invalid user admin2 from 10.0.0.1 port 22 ssh2",
+    "Access denied for user 'shop'@'db' (using password: YES)",
+    "pam_unix(passwd:chauthtok): password changed for ada",
+    "cannot reset password: user not found",
+    "failed to change password: deadline",
+    "reset password: ada123",
+    "cannot refresh token: timeout",
+    "ERROR POST /oauth/token: 502 Bad Gateway",
+    "ERROR PasswordResetService: cannot reach the mail server",
+    "InvalidPasswordException: too short",
+    "failed to get api key: x509: certificate has expired",
+    'password=null token= secret="" pwd=*** passwd=[FILTERED] api_key=<redacted> db_password=${DB_PASSWORD}',
+    "password_file=/run/secrets/db password=/run/secrets/db password_min_length=12 has_password=true",
+    'UPDATE users SET password = $1, token = ? WHERE "password" = :password',
+    '{"password":["This field is required."],"token":{"expires_in":3600,"aud":"billing"}}',
+    '  File "db.py", line 3, in open\n    db = connect(user=user, password=password)\n    token = request.headers["x"]',
+    "self.login(password=settings.DB_PASSWORD, secret=get_secret())",
+    'secret "db-credentials" not found; secret=default/tls-cert-2024 token=default-token-x7k2p',
+    f"GET /items?pageToken={RANDOM}&next_token={RANDOM}&key=reports/2026.csv&code=404",
+    "token=android.os.BinderProxy@3a4f5c1b sessionid:0x14ed93111f20005 session_id=8e557245-73e2",
+    f'[["encrypted_password", "$2a$04${RANDOM}"]] password_hash={RANDOM}',
+    "--- PASS: TestLogin2 (0.00s)",
+    "tests pass=12 fail=0 bypass=always proxy_pass=backend1 pin=13",
+    "trace_id=4bf92f3577b34da6a3ce929d0e0e4736 commit=9fceb02d0ae598e95dc970b74767f19372d61af8",
+    f"pulled docker://nginx:1.25@sha256:{'5d67' * 16} cache_key={RANDOM} public_key={RANDOM}",
+    "Accepted publickey for ada: RSA SHA256:nThbg6kXUpJWGl7E1IGOCspRomTxdCARLviKw6E5SY8",
+    "GET http://shop:8080/@ada and http://shop:8080?mail=a@b.example via ssh://git@git.example:22/a",
+    "order 4532015112830366 paid by card",
+    "payment 4532015112830366 failed; tracking number 4111 1111 1111 1111",
+    "card_id=4532015112830366 span=4111111111111111 ratio=0.4111111111111111",
+    "card 4111111111111112 and blk_-4111111111111111",
+    "Authorization: denied for ada; authorization=required; Bearer token missing; Basic authentication failed",
+    "Cookie: theme=dark; consent=1",
+    "mysql -u root -p shop; mkdir -p /srv/a; ssh -p 2222 host; curl -u ada https://a.example",
+    "-----BEGIN CERTIFICATE-----\n" + KEY_LINES[0],
+    "installed sk-learn task-1234567890123456789012345678901234 npm_config_cache=/tmp",
+]
+
+
+def sent(leak):
+    return SECRET.sub(r"\1", leak)
+
+
+def masked(leak):
+    return SECRET.sub(MASK, leak)
