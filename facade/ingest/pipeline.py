@@ -9,8 +9,8 @@ Masking follows parsing, because it needs the fields that a line holds. It prece
 could no longer be recognised. Dropping comes last, so a drop query sees what a search would see, and cannot be used to
 guess a masked value.
 
-The steps are generators, which hold a few hundred records at a time. In a topic without masks, `loki.shortcut` does
-parsing and encoding at once for the short streams of a push.
+The steps are generators, which hold a few hundred records at a time. Unless the user has set masks, `loki.shortcut`
+does parsing and encoding at once for the short streams of a push.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -24,6 +24,7 @@ from facade.ingest.encoding.fields import FieldEncoder
 from facade.ingest.encoding.maker import EncodedBatch, MessageMaker, StorableTimes
 from facade.ingest.encoding.notes import NoteWriter
 from facade.ingest.encoding.parts import Divider
+from facade.ingest.filters.builtin.masker import BuiltInMasker
 from facade.ingest.filters.dropping import Dropped, Offload
 from facade.ingest.filters.masking import stored_record
 from facade.ingest.filters.topic import Filters
@@ -148,11 +149,18 @@ class IngestPipeline:
 
     def _reader(self, storable_ns: StorableTimes) -> BatchReader:
         options = self._options
-        reader_type = BatchReader
-        if options.keeps_streams:
-            # The shortcut encodes a line as soon as it has parsed it, so no step may come between these two.
-            reader_type = PushReader if self._filter.maskers or options.default_fields else PushShortcut
-        return reader_type(self._maker.limits, options.timestamps, storable_ns, options.default_fields, options.formats)
+        arguments = self._maker.limits, options.timestamps, storable_ns, options.default_fields, options.formats
+        if not options.keeps_streams:
+            return BatchReader(*arguments)
+        # The shortcut encodes a line as soon as it has parsed it, so no step may come between these two. Only the
+        # built-in masks can tell it quickly which lines to leave to them.
+        maskers = self._filter.maskers
+        built_in = [masker for masker in maskers if isinstance(masker, BuiltInMasker)]
+        if options.default_fields or len(built_in) < len(maskers):
+            return PushReader(*arguments)
+        shortcut = PushShortcut(*arguments)
+        shortcut.may_need_masks = built_in[0].may_change if built_in else None
+        return shortcut
 
     def _encoded(self, items: Iterable[Item]) -> Iterator[EncodedBatch | RequestError | None]:
         notes = LayoutWriter() if self._options.keeps_streams else NoteWriter()

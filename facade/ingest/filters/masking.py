@@ -73,7 +73,8 @@ class Masker:
             if isinstance(item, LogRecord | ExactRecord):
                 yield self.masked_one(item)
             elif isinstance(item, DecodedBatch):
-                yield from self.masked_records(item) or [item]  # the encoder gathers single records again
+                records = self.masked_records(item)
+                yield from [item] if records is None else records  # the encoder gathers single records again
             elif isinstance(item, ExactBatch):
                 yield from map(self.masked_one, map(ExactRecord, item.texts, item.fields, item.keys))
             else:

@@ -8,7 +8,7 @@ general steps, which get every other line. What depends only on a stream's label
 
 import functools
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from collections.abc import Set as AbstractSet
 from typing import Any
 
@@ -81,7 +81,13 @@ def _known_streams(limits: Limits) -> tuple[LabelCache[_KnownStream], FieldEncod
 
 
 class PushShortcut(PushReader):
-    """A reader that also encodes, so nothing may change its records afterwards. It applies no default fields."""
+    """A reader that also encodes, so nothing may change its records afterwards. It applies no default fields.
+
+    Attributes:
+        may_need_masks: is asked with a record's line and encoded fields. If it returns True, the record is only parsed.
+    """
+
+    may_need_masks: Callable[[str], bool] | None = None
 
     def read_all(self, items: Iterable[Item]) -> Iterator[Item]:
         """The same items, parsed. Most records of short streams come as a FinalBatch."""
@@ -134,9 +140,16 @@ class PushShortcut(PushReader):
         time_ns = ns_of(self.read(record).time)
         if time_ns in self._storable_ns:
             text, fields = stream.encoder.encode_one(record.text, record.fields)
-            self._final.add(time_ns, *stream.labels.noted(record.push, text, fields, time_ns))
-        else:
-            yield from self._after_final(record)
+            if not self._is_for_masks(record, text, fields):
+                self._final.add(time_ns, *stream.labels.noted(record.push, text, fields, time_ns))
+                return
+        yield from self._after_final(record)
+
+    def _is_for_masks(self, record: PushedRecord, text: str, fields: str) -> bool:
+        if not self.may_need_masks:
+            return False
+        line = record.push.line
+        return self.may_need_masks(f"{text}\n{fields}" if line == text else f"{line}\n{text}\n{fields}")
 
     def _add_simple(self, record: PushedRecord, stream: _KnownStream) -> bool:  # noqa: C901, PLR0911, PLR0912, PLR0915 (for speed)
         """Convert a record if it is simple, and return whether it was. The record itself is not changed."""
@@ -212,7 +225,7 @@ class PushShortcut(PushReader):
         else:
             notes_end = '$t"}' if line == text else f'$t{escaped(line[len(text) :])}"}}'
         encoded = f"{members}{layout_start}{notes_end}"
-        if len(encoded) > stream.fields_characters:
+        if len(encoded) > stream.fields_characters or self._is_for_masks(record, text, members):
             return False
         self._final.add(time_ns, text, "{" + encoded[1:])
         return True

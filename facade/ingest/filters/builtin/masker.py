@@ -30,6 +30,10 @@ class BuiltInMasker(Masker):
         self._key_lines_left = 0  # It is positive between the BEGIN and the END of a private key.
         self._key_column = -1  # where the previous line of that key began in its record
 
+    def may_change(self, parts: str) -> bool:
+        """False if the next record has no secret, given all of its texts and encoded fields in one string."""
+        return bool(self._key_lines_left) or self._masks.may_match(parts)
+
     def masked_records(self, batch: DecodedBatch, *, has_random_keys: bool = False) -> list[LogRecord] | None:
         has_secret_in_common = self.masked_shared(batch.shared) is not batch.shared or self._copies_of_shared.values
         if has_secret_in_common:

@@ -62,6 +62,8 @@ test_a_field_is_masked_by_its_name = table(
             *FILLER,
             Hidden("s3cret"),
         ),
+        "a label of a short stream": (on(push("a", labels={"password": "s3cret"})), "a", Hidden("s3cret")),
+        "metadata of a short stream": (on(push("a", metadata={"password": "s3cret"})), "a", Hidden("s3cret")),
         "metadata": (on(push(*FILLER, metadata={"password": "s3cret"})), *FILLER, Hidden("s3cret")),
     }
 )
@@ -91,6 +93,16 @@ def test_no_secret_is_left_in_a_parsed_batch_and_each_record_keeps_its_time_leve
         assert before.time == after.time
         assert before.level == after.level
         assert service_of(before) == service_of(after)
+
+
+@pytest.mark.parametrize("wrapper", ["plain", "json"])
+def test_short_streams_of_a_push_are_masked_as_long_ones_are(log, wrapper):
+    lines = [in_wrapper(wrapper, line) for line in [*map(sent, SINGLE_LINES), *HARMLESS[:9]]]
+
+    singly = [record for line in lines for record in log.send(on(push(line))).records]
+
+    assert [record.text for record in log.send(on(push(*lines * 2))).records] == [record.text for record in singly] * 2
+    assert "hunter2" not in repr(singly)
 
 
 def service_of(record):
@@ -138,7 +150,7 @@ test_a_private_key_is_masked_although_each_line_is_a_record = table(
     {
         f"{door.__name__} {before}": (on(door(*FILLER[:before], *lines)), *FILLER[:before], *stored)
         for lines, stored in [key_in(f"{STAMP} web deploy[7]: ")]
-        for door in (upload, collect)
+        for door in (upload, collect, push)
         for before in (0, MANY)
     }
 )
