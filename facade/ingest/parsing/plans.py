@@ -17,6 +17,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
+from common.formats import crash_reports
 from common.formats.colours import ESCAPE
 from common.formats.lines.builtin import access, iis
 from common.formats.lines.catalog import has_member_mark
@@ -136,6 +137,8 @@ class Planner:
         """The plan for the lines like a model; None if they must be read in full."""
         layer, *_ = layers(line, json_in)
         if layer.syntax is not PLAIN or layer.source.lstrip().startswith("{") or not _is_plain(line):
+            return None
+        if crash_reports.has_mark(line):  # Whether it is raised depends on the level in its text.
             return None
 
         # Find where the groups are in all formats that the joiner or the reader may try.

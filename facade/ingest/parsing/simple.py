@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from functools import lru_cache
 from typing import Any
 
+from common.formats import crash_reports
 from common.formats.colours import ESCAPE
 from common.formats.lines.builtin import access, logfmt
 from common.formats.lines.catalog import has_member_mark, marked_formats
@@ -34,6 +35,7 @@ def simple_members(line: str) -> tuple[Members, Any] | None:
         time_name = next(filter(pairs.get, LOGFMT_TIME_NAMES), "")
         time = pairs.pop(time_name, None)
         is_special = time_name in SPECIAL_TIME_NAMES or ("=" in message and pairs_in(message))
+        is_special = is_special or crash_reports.has_mark(message)
         return (pairs, time) if not is_special and are_simple(pairs) else None
 
     if is_one_line and access.MARK in line and (request := access.access_line(line)):
@@ -58,5 +60,5 @@ def are_simple(fields: Mapping[str, Any]) -> bool:
 
 
 def _holds_fields(text: str) -> bool:
-    """True if a text without layers ends with pairs, or has the mark of a line format."""
+    """True if a text without layers ends with pairs, or has the mark of a line format or a crash report."""
     return bool(("=" in text and pairs_in(text)) or marked_formats(text))

@@ -37,7 +37,7 @@ class SpecialRows:
 
     Attributes:
         maybe_layered: the rows whose texts may have a prefix or another layer, apart from plain logfmt.
-        layered: those of them that `LineReader` would search for layers, and those with the mark of a line format.
+        layered: those of them that `LineReader` would search for layers, and those with a mark; see `FormatCatalog.marks`.
         unmarked: texts of those rows that certainly have no such mark.
         pairs: by row, the pairs of a text that is not layered. They end the text, or all of it is plain logfmt.
         logfmt: the rows whose texts are plain logfmt.
@@ -60,10 +60,10 @@ class SpecialRows:
             self._add_start(row, texts[row])
         self.layered = {row for row in self.maybe_layered if may_have_layers(texts[row])}
         self.layered.update(singles)
-        if marks := catalog.marked(joined):
+        if marks := catalog.marks(joined):
             others = set(rows_where(texts)) - self.layered - self.logfmt
             has_header = "iis" in marks  # the rows below it have no mark
-            self.layered.update(row for row in others if has_header or catalog.marked(texts[row]))
+            self.layered.update(row for row in others if has_header or catalog.marks(texts[row]))
         self.unmarked = set() if marks else set(map(texts.__getitem__, self.layered))
         if "=" in joined:
             self._add_pairs(texts)

@@ -11,10 +11,9 @@ from collections.abc import Mapping
 from typing import Any
 
 from common.formats.lines.matching import LineFit
-from common.query import levels
-from common.query.level_fields import stated_by
 from common.query.text import FAILED_UNIT
 from common.regex import lazy_regex
+from facade.ingest.parsing.raising import error_level, is_error
 
 FORMATS = ("systemd", "kernel")
 STOP_REQUESTED = "stop_requested"  # the field of a failure that only ended a stop
@@ -100,7 +99,7 @@ class FailureReader:
         elif not journal_unit:
             for sign in filter(message.startswith, _SIGNS_OF_STOP):
                 self._excused.setdefault(key, _SIGNS_OF_STOP[sign])
-        if not _is_error(known):
+        if not is_error(known):
             return {}
         return _as_error(self._unit_of_error(unit, action or message, manager, known), known)
 
@@ -117,13 +116,7 @@ class FailureReader:
 
 def _as_error(unit: str, known: Mapping[str, Any]) -> dict[str, Any]:
     """The fields that make a record an error of a unit, which is "" if unknown."""
-    added = {}
-    if not _is_error(known):
-        added["levelname" if "level" in known else "level"] = levels.ERROR  # A shipper may have copied the priority.
+    added = error_level(known)
     if unit:
         added[FAILED_UNIT] = _GENERATED.sub("*", unit[:UNIT_CHARACTERS])
     return added
-
-
-def _is_error(fields: Mapping[str, Any]) -> bool:
-    return stated_by(fields).level in (levels.ERROR, levels.FATAL)

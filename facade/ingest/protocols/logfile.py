@@ -18,6 +18,7 @@ from typing import Any
 from common import times
 from common.formats.blocks import is_unfinished
 from common.formats.lines.builtin import access
+from common.formats.lines.catalog import CRASH_REPORT
 from common.formats.lines.matching import first_fit
 from common.formats.prefixes import MAY_HAVE_PREFIX
 from common.formats.traces import ENTRY_BYTES, EntryJoiner, LogEntry, shows_time
@@ -219,11 +220,15 @@ class LogFile:
         for part in self._reader.in_batches(lines) if lines else ():
             if not isinstance(part, DecodedBatch):
                 yield from self._of_log(part)
-            elif self._inference.formats.detects and self._has_detected(part.texts):
+            elif self._inference.formats.detects and self._must_be_read_singly(part.texts):
                 yield from self._of_log(part.texts)
             else:
                 yield from self._inference.of_entries(self._joiner.flush())
                 yield part
+
+    def _must_be_read_singly(self, lines: list[str]) -> bool:
+        """True if `detect_formats` may find more in some lines than `in_batches` has."""
+        return CRASH_REPORT in self._inference.formats.catalog.marks("\n".join(lines)) or self._has_detected(lines)
 
     def _has_detected(self, lines: list[str]) -> bool:
         """True if a detected format fits one of some lines that have no colours."""

@@ -1,0 +1,34 @@
+"""Raises the level of a record to `error`. The field with the sender's level stays, so another one must outrank it."""
+
+from collections.abc import Mapping
+from typing import Any
+
+from common.formats import crash_reports
+from common.formats.colours import without_colours
+from common.query import levels
+from common.query.level_fields import stated_by
+
+_LEVEL_NAMES = ("level", "levelname", "level.name")  # Each outranks those before it; see `level_fields`.
+_SEVERE = (levels.ERROR, levels.FATAL)
+
+
+def is_error(fields: Mapping[str, Any]) -> bool:
+    """True if some fields state the level `error` or `fatal`."""
+    return stated_by(fields).level in _SEVERE
+
+
+def error_level(known: Mapping[str, Any]) -> dict[str, Any]:
+    """The field that makes an error of a record with the `known` fields; none if they already say so."""
+    if is_error(known):
+        return {}
+    for name in _LEVEL_NAMES:
+        if name not in known and is_error({**known, name: levels.ERROR}):
+            return {name: levels.ERROR}
+    return {}
+
+
+def crash_level(stored_text: str, logged_text: str, known: Mapping[str, Any]) -> dict[str, Any]:
+    """The same, but only if the text that a program has logged is its runtime's report of a crash."""
+    if not crash_reports.is_report(without_colours(logged_text)) or levels.level_of(stored_text, known) in _SEVERE:
+        return {}
+    return error_level(known)
