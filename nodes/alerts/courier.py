@@ -159,7 +159,7 @@ class Courier:
     async def _with_history(self, content: NotificationContent, delivery: StoredDelivery) -> NotificationContent:
         """Add what tells people how bad it is: the lines around a unit's failure, or the firing that has ended."""
         notification = content.notification
-        if crashes.failed_unit(notification) and content.lines:
+        if crashes.has_unit_lines(notification) and content.lines:
             return content._replace(unit_lines=await self._unit_lines(content.lines[0], self._topics(content)))
         is_end_of_burst = notification.occasion is Occasion.RESOLVED and notification.kind is not RuleKind.ABSENT
         if is_end_of_burst and (firing := self._ledger.announcement(delivery)):

@@ -216,7 +216,7 @@ class DeliveryQueue:
         if (
             self._limits.is_for_people
             and age_ms < 1_000 * crashes.AFTER_S
-            and crashes.failed_unit(delivery.notification)
+            and crashes.has_unit_lines(delivery.notification)
         ):
             return True  # It is reported only once, and in its first seconds a crash loop looks like one crash.
         return self._courier.is_muted(delivery) and waiting not in self._never_muted(delivery.subject)

@@ -346,7 +346,7 @@ def test_others_import_only_what_the_read_interface_exports():
 
 def test_only_storage_reaches_sqlite_and_the_engine():
     """Neither a snapshot nor the journal is a way to the connection or the catalog."""
-    files = files_with(r"\.sql\b|journal\.(engine\b|_)|snapshot\._|\blog_of\b")
+    files = files_with(r"\.sql\b[^\"]|journal\.(engine\b|_)|snapshot\._|\blog_of\b")  # not Podman's file "db.sql"
 
     assert [] == [file for file in files if not file.startswith(STORAGE)]
 

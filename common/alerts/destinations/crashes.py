@@ -1,6 +1,7 @@
 """How a failed unit of systemd has ended and what followed, according to systemd's own lines. Pure.
 
-These lines are read for each delivery, so nothing of them is stored with a notification.
+These lines are read for each delivery, so nothing of them is stored with a notification. A container counts as a unit
+too, but only the record of its failure describes it.
 """
 
 import re
@@ -12,13 +13,14 @@ from common.alerts.notifications import RECORD_KIND, Notification
 from common.protocol.content import Message, fields_of
 from common.query import sources
 from common.query.syntax.quoting import quoted
-from common.query.text import FAILED_UNIT
+from common.query.text import CONTAINER_UNIT, FAILED_UNIT
 
 BEFORE_S = 100  # By default, systemd waits 90 s for a unit's other processes before it logs the failure.
 AFTER_S = 12  # systemd logs a restart only after RestartSec, which is seldom above 10 s.
 LOOP_FAILURES = 3
 
-_KIND = re.compile(r"(\S+\.(?:service|scope|socket|mount|automount|swap|timer|path)) failed")
+_KIND = re.compile(rf"(\S+\.(?:service|scope|socket|mount|automount|swap|timer|path)|{CONTAINER_UNIT}\S+) failed")
+_OUT_OF_MEMORY = re.compile(r"ut of memory|OOM killer|systemd-oomd|'oom-kill'")
 _EXIT = re.compile(r"(Main|Control) process exited, code=(exited|killed|dumped),? status=(\d+)(?:/([A-Z_\d]+))?")
 _RESTART = re.compile(r"Scheduled restart job|scheduling restart")
 _COUNTER = re.compile(r"restart counter is at (\d{1,10})")
@@ -44,6 +46,12 @@ def failed_unit(notification: Notification) -> str:
     return failure[1] if failure else ""
 
 
+def has_unit_lines(notification: Notification) -> bool:
+    """True if it reports a unit of systemd, whose further lines tell what has followed the failure."""
+    unit = failed_unit(notification)
+    return bool(unit) and not unit.startswith(CONTAINER_UNIT)
+
+
 def query_of(failure: Message) -> str:
     """The search for systemd's lines about the unit of this line, on its host."""
     fields = fields_of(failure.fields)
@@ -55,6 +63,8 @@ def query_of(failure: Message) -> str:
 
 def described(failure: Message, lines: Sequence[Message]) -> UnitCrash | None:
     """Describe a failure by all the lines of `query_of` around it; None if none of them has its result."""
+    if str(fields_of(failure.fields).get(FAILED_UNIT)).startswith(CONTAINER_UNIT):
+        return _of_container(failure)
     first = next((line for line in lines if line.id >= failure.id and _result(line)), None)
     if not first:
         return None
@@ -63,6 +73,18 @@ def described(failure: Message, lines: Sequence[Message]) -> UnitCrash | None:
     cause = _cause(lines[:start], _result(first))
     was_stopped = any(_action(line) == "Stopping" for line in lines[:start])
     return _aftermath(lines[start:], cause, was_stopped=was_stopped)
+
+
+def _of_container(failure: Message) -> UnitCrash:
+    fields = fields_of(failure.fields)
+    summary = "failed"
+    if fields.get("oom_killed") or _OUT_OF_MEMORY.search(failure.msg):
+        summary += " (out of memory)"
+    elif "exit_status" in fields:
+        summary += f" (exit status {fields['exit_status']})"
+    if fields.get("restarted"):
+        summary += "; its restart policy starts it again"
+    return UnitCrash(summary, [])
 
 
 def _aftermath(lines: Sequence[Message], cause: str, *, was_stopped: bool) -> UnitCrash:

@@ -37,7 +37,7 @@ class SpecialRows:
 
     Attributes:
         maybe_layered: the rows whose texts may have a prefix or another layer, apart from plain logfmt.
-        layered: those of them that `LineReader` would search for layers, and those with a mark; see `FormatCatalog.marks`.
+        layered: those of them that `LineReader` would search for layers, and those with any of the catalog's marks.
         unmarked: texts of those rows that certainly have no such mark.
         pairs: by row, the pairs of a text that is not layered. They end the text, or all of it is plain logfmt.
         logfmt: the rows whose texts are plain logfmt.

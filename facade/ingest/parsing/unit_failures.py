@@ -2,6 +2,7 @@
 
 One crash leaves several lines, from the kernel, systemd and systemd-coredump. Each gets the unit's name in the field
 FAILED_UNIT, so that they are one kind. They are recognised by their text, because syslog files have no message ids.
+A container counts as a unit of its own; see `containers`.
 
 systemd also says that a unit has failed if it was told to stop, and then exited with 143 or took too long. Only the
 lines around that one show the difference: those before it in the same upload, or the next one (`protocols.unit_stops`).
@@ -13,9 +14,10 @@ from typing import Any
 from common.formats.lines.matching import LineFit
 from common.query.text import FAILED_UNIT
 from common.regex import lazy_regex
+from facade.ingest.parsing import containers
 from facade.ingest.parsing.raising import error_level, is_error
 
-FORMATS = ("systemd", "kernel")
+FORMATS = ("systemd", "kernel", "dockerd")
 STOP_REQUESTED = "stop_requested"  # the field of a failure that only ended a stop
 REMEMBERED = 10_000  # limit on the units and processes that one upload remembers
 UNIT_CHARACTERS = 255  # systemd's limit on a name
@@ -60,6 +62,8 @@ class FailureReader:
         host = str(known.get("_HOSTNAME") or known.get("host"))
         if fit.format.name == "kernel":
             added = self._of_kernel(fit.values, host, known)
+        elif fit.format.name == "dockerd":
+            added = _of_docker_restart(fit.values, known)
         else:
             tag = _SYSLOG_TAG.search(text)
             manager = f"{host} {tag[1] if tag else known.get('_PID')}"  # Each user has a systemd of their own.
@@ -70,9 +74,9 @@ class FailureReader:
         process = (host, values.get("pid", ""))
         if "cgroup" in values:
             units = [name for name in values["cgroup"].split("/") if name.endswith((".service", ".scope"))]
-            self._victims[process] = units[-1] if units else ""
+            self._victims[process] = _reported_name(units[-1] if units else "", known, cgroup=values["cgroup"])
         elif "ut of memory" in values.get("msg", ""):
-            return _as_error(self._victims.pop(process, ""), known)
+            return _with_unit(self._victims.pop(process, ""), known)
         return {}
 
     def _of_systemd(self, values: Mapping[str, str], manager: str, known: Mapping[str, Any]) -> dict[str, Any]:
@@ -114,9 +118,27 @@ class FailureReader:
         return unit if is_of_run or message.startswith(("Failed at step ", "Watchdog timeout")) else ""
 
 
+def _of_docker_restart(values: Mapping[str, str], known: Mapping[str, Any]) -> dict[str, Any]:
+    """Docker restarts a container by its policy. It does not log this line after `docker stop`."""
+    if known.get(STOP_REQUESTED) or known.get("manualRestart") in (True, "true"):
+        return {}
+    status = containers.status_in(values["exit_status"])
+    return containers.failure_fields(
+        str(known.get("container")), known, status, is_restarted=True, is_out_of_memory=False
+    )
+
+
 def _as_error(unit: str, known: Mapping[str, Any]) -> dict[str, Any]:
     """The fields that make a record an error of a unit, which is "" if unknown."""
-    added = error_level(known)
-    if unit:
-        added[FAILED_UNIT] = _GENERATED.sub("*", unit[:UNIT_CHARACTERS])
-    return added
+    return _with_unit(_reported_name(unit, known), known)
+
+
+def _with_unit(reported_name: str, known: Mapping[str, Any]) -> dict[str, Any]:
+    return error_level(known) | ({FAILED_UNIT: reported_name} if reported_name else {})
+
+
+def _reported_name(unit: str, known: Mapping[str, Any], cgroup: str = "") -> str:
+    """The value of FAILED_UNIT. A container inside the control group of a service is reported as that service."""
+    if container_id := containers.id_in(unit or cgroup):
+        return containers.unit_of(container_id, known)
+    return _GENERATED.sub("*", unit[:UNIT_CHARACTERS])

@@ -9,6 +9,7 @@ from typing import Any, NamedTuple
 
 from common.formats.traces import ENTRY_BYTES
 from facade.ingest.parsing.choice import AUTOMATIC, FormatChoice
+from facade.ingest.protocols.container_exits import mark_exits
 from facade.ingest.protocols.streams import PAUSE_NS, StreamJoiner
 from facade.ingest.protocols.unit_stops import mark_stops
 from facade.ingest.turns import checkpoint
@@ -42,7 +43,7 @@ def join_entries(
         else:
             joiner.add_other(index)
 
-    undecided = [[index] for index in mark_stops(values, _time_ns)] if formats.catalog.detects else []
+    undecided = _mark_failures(values) if formats.catalog.detects else []
     left = set[int]()
     if is_open:
         # The time of the last value stands for the present, so that the result depends only on the input.
@@ -64,6 +65,11 @@ def join_entries(
             if joined.text is not None:
                 entry["MESSAGE"] = joined.text
     return JoinedEntries(complete, sorted(left))
+
+
+def _mark_failures(values: Sequence[Any]) -> list[list[int]]:
+    """Tell crashes from stops. Returns the groups of entries for which later ones may still change the result."""
+    return [[index] for index in mark_stops(values, _time_ns)] + mark_exits(values, _time_ns)
 
 
 def _printed_line(value: Any) -> str:

@@ -48,6 +48,7 @@ def open_inputs(plan: Plan, state: State, reports: Reports, stack: ExitStack) ->
     origins: dict[str, Origin] = {}
     uses = Counter[str]()  # of each pattern
     since_s: dict[str, float] = {}  # by the name of a source
+    docker_folders = tuple(source.docker_dir for source in plan.sources.values() if source.docker_dir)
     for name, source in plan.sources.items():
         if (age_s := source.since_s()) is not None and age_s < now_s and not again:
             since_s[name] = now_s - age_s
@@ -56,7 +57,9 @@ def open_inputs(plan: Plan, state: State, reports: Reports, stack: ExitStack) ->
             listeners.append(stack.enter_context(closing(listener)))
         if (folder := source.journal_folder()) is not None:
             since_us = int(since_s.get(name, 0) * 10**6)
-            journals[folder] = JournalOptions(source.source_query(), since_us, uses_unit_names=source.unit_names)
+            journals[folder] = JournalOptions(
+                source.source_query(), since_us, uses_unit_names=source.unit_names, docker_folders=docker_folders
+            )
         for pattern, option in source.options_by_pattern().items():
             owners[pattern + REPEAT * uses[pattern]] = name  # a later source gets what the earlier ones exclude
             origins[pattern + REPEAT * uses[pattern]] = Origin(name, option)

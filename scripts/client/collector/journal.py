@@ -17,6 +17,7 @@ from itertools import accumulate, takewhile
 from typing import Any, NamedTuple
 
 from .boots import BootReader, Position, Start
+from .containers import ContainerFacts
 from .group import Group
 from .journalctl import Cursor, Journalctl
 from .reports import Reports
@@ -43,12 +44,14 @@ class JournalOptions(NamedTuple):
         since_us: the time from which its first start reads; 0 for all.
         is_new: this is its first start.
         uses_unit_names: see `unit_names`.
+        docker_folders: the folders that sources name for Docker's data.
     """
 
     query: str = ""
     since_us: int = 0
     is_new: bool = False
     uses_unit_names: bool = False
+    docker_folders: tuple[str, ...] = ()
 
 
 @dataclass
@@ -167,6 +170,7 @@ class Journal(QueuedSource[Position]):
         self._last_cursor = ""  # that was stored in this run
         self._active_s = math.inf  # when an entry was last queued or acknowledged
         self._journalctl = Journalctl(folder, reports.warn)
+        self._containers = ContainerFacts(options.docker_folders if options else (), self._journalctl.podman_name)
         self._reader: BootReader | None = None
         self._closed = threading.Event()
         self._thread: threading.Thread | None = None
@@ -271,7 +275,7 @@ class Journal(QueuedSource[Position]):
     def put(self, entry: bytes, position: Position) -> bool:
         if self._options and self._options.uses_unit_names:
             entry = with_unit_name(entry)
-        self._put(entry, position)
+        self._put(self._containers.added_to(entry), position)
         self._active_s = time.monotonic()
         return self._has_room(BLOCKED_S) and not self._closed.is_set()
 

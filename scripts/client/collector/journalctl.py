@@ -101,6 +101,12 @@ class Journalctl:
         fields = json.loads(line) if line.endswith(b"\n") else {"__CURSOR": cursor.text}
         return json.dumps(fields | {"MESSAGE": message}).encode()
 
+    def podman_name(self, container_id: str) -> str:
+        """The name in Podman's latest event about a container, whoever runs it; "" if there is no event."""
+        with self._run("--merge", f"PODMAN_ID={container_id}", "--lines=1", "--output=json") as process:
+            line = process.stdout.readline(ENTRY_BYTES)
+        return str(json.loads(line).get("PODMAN_NAME") or "") if line.startswith(b"{") else ""
+
     def kill(self) -> None:
         """End the running processes, from any thread."""
         for process in list(self._processes):

@@ -125,3 +125,22 @@ async def test_a_crash_loop_is_reported_once_and_a_later_crash_again():
 
         await crash(6)
         assert 2 == len(told(world))
+
+
+@pytest.mark.usefixtures("one_host")
+@in_virtual_time
+async def test_each_container_is_reported_once_by_its_name_and_without_the_wait_for_systemd():
+    async with AlertWorld() as world:
+        world.receivers.pace = world.receivers.pace._replace(is_for_people=True)
+        world.define("r", f"{FAILED_UNIT}=*", new="10m", per_kind=True)
+        await sleep(4)
+        for _ in range(3):
+            world.post("container died", exit_status=1, restarted=True, **{FAILED_UNIT: "container web"})
+            await sleep(2)
+        [loop] = world.receivers.received["ops"]
+        world.post("Memory cgroup out of memory: Killed process 81 (java)", **{FAILED_UNIT: "container db"})
+        await sleep(60)
+
+    _, kill = world.receivers.received["ops"]
+    assert "container web failed (exit status 1); its restart policy" in heading([loop])
+    assert "container db failed (out of memory)" in heading([kill])

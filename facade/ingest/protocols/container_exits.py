@@ -1,0 +1,120 @@
+"""Finds the failures of containers in a collected journal. `parsing.containers` says what counts as one.
+
+Docker logs that a container's task was deleted, but neither its name nor how it has ended. The collector adds those
+from Docker's files, as fields `collector.container.*`.
+
+Podman logs the event `died` with the name and the status, whether the container has crashed or was stopped. Its event
+`stop` is usually missing, because the process that cleans up sees the exit first. So a stop is recognised like this:
+
+- Where Podman keeps its state in SQLite, as it does since 4.8, the collector looks it up.
+- Otherwise the neighbouring events tell. After a crash, one process cleans up. After `podman stop`, `rm` or `restart`,
+  that command logs an event too. So an event waits briefly for the next ones, as the failure of a unit does.
+
+A container that is removed as it exits (`run --rm`) leaves neither sign, so its exit is not reported.
+"""
+
+from collections.abc import Callable, Iterator, Sequence
+from typing import Any
+
+from facade.ingest.parsing import containers
+from facade.ingest.parsing.unit_failures import STOP_REQUESTED
+from facade.ingest.protocols.streams import PAUSE_NS
+
+Entry = dict[str, Any]
+
+# The collector's fields; see `scripts.client.collector.containers`.
+_STATUS = "collector.container.exit_status"
+_IS_STOPPED = "collector.container.stopped"  # It is missing if the collector could not find that out.
+_IS_RESTARTED = "collector.container.restarted"
+_IS_OUT_OF_MEMORY = "collector.container.oom_killed"
+
+_STOPS = ("stop", "kill")
+_EVENTS_OF_EXIT = (*_STOPS, "died", "restart", "cleanup", "remove", "start")
+
+
+def mark_exits(entries: Sequence[Any], time_ns: Callable[[Any], int]) -> list[list[int]]:
+    """Make an error of each entry that reports the failure of a container.
+
+    Returns the indexes of the events of each exit whose sequel may still come.
+    """
+    events_by_container: dict[str, list[int]] = {}
+    for index, entry in enumerate(entries):
+        if not isinstance(entry, dict):
+            continue
+        if "PODMAN_EVENT" in entry:
+            if entry.get("PODMAN_TYPE") == "container" and entry["PODMAN_EVENT"] in _EVENTS_OF_EXIT and time_ns(entry):
+                events_by_container.setdefault(str(entry.get("PODMAN_ID")), []).append(index)
+        elif _IS_STOPPED in entry:
+            _mark_docker_exit(entry)
+
+    waiting = []
+    for indexes in events_by_container.values():
+        for episode in _episodes(indexes, entries, time_ns):
+            events = [entries[index] for index in episode]
+            _mark_podman_exit(events)
+            if events[-1]["PODMAN_EVENT"] != "start":
+                waiting.append(episode)
+    return waiting
+
+
+def _episodes(indexes: list[int], entries: Sequence[Entry], time_ns: Callable[[Any], int]) -> Iterator[list[int]]:
+    """Divide the events of a container into those of each exit. These end with its next start, or with a pause."""
+    episode: list[int] = []
+    for index in indexes:
+        if episode:
+            previous = entries[episode[-1]]
+            is_later = time_ns(entries[index]) - time_ns(previous) > PAUSE_NS
+            if is_later or previous["PODMAN_EVENT"] == "start" or len(episode) >= 2 * len(_EVENTS_OF_EXIT):
+                yield episode
+                episode = []
+        episode.append(index)
+    yield episode
+
+
+def _mark_docker_exit(entry: Entry) -> None:
+    if entry[_IS_STOPPED]:
+        entry[STOP_REQUESTED] = True
+    elif containers.COLLECTED_NAME in entry:
+        _add_failure(
+            entry,
+            containers.status_in(entry.get(_STATUS)),
+            is_restarted=bool(entry.get(_IS_RESTARTED)),
+            is_out_of_memory=bool(entry.get(_IS_OUT_OF_MEMORY)),
+        )
+
+
+def _mark_podman_exit(events: list[Entry]) -> None:
+    names = [event["PODMAN_EVENT"] for event in events]
+    if "died" not in names:
+        return
+    position = names.index("died")
+    died = events[position]
+    is_restarted = "restart" in names[position:]  # by its policy; `podman restart` logs that before the exit
+    is_stopped = died.get(_IS_STOPPED)
+    if is_stopped is None:
+        is_asked = "restart" in names[:position] or any(name in _STOPS for name in names)
+        processes = {str(event.get("_PID")) for event in events[position + 1 :]}
+        is_stopped = not is_restarted and (is_asked or len(processes) > 1)
+
+    status = containers.status_in(died.get("PODMAN_EXIT_CODE"))  # Older versions leave out 0.
+    if is_stopped:
+        died[STOP_REQUESTED] = True
+    elif status and (is_restarted or not ("remove" in names or _belongs_to_service(died))):
+        is_out_of_memory = died.get("PODMAN_OOM_KILLED") == "true"
+        _add_failure(died, status, is_restarted=is_restarted, is_out_of_memory=is_out_of_memory)
+
+
+def _belongs_to_service(event: Entry) -> bool:
+    """True if systemd runs the container, and so reports its failure. podman-compose sets this label in any case."""
+    labels = str(event.get("PODMAN_LABELS"))
+    return '"PODMAN_SYSTEMD_UNIT":' in labels and '"PODMAN_SYSTEMD_UNIT":"podman-compose@' not in labels
+
+
+def _add_failure(entry: Entry, status: int | None, *, is_restarted: bool, is_out_of_memory: bool) -> None:
+    container_id = str(entry.get("PODMAN_ID", ""))
+    added = containers.failure_fields(
+        container_id, entry, status, is_restarted=is_restarted, is_out_of_memory=is_out_of_memory
+    )
+    if "level" in added:  # The text of dockerd has a field with that name.
+        added["levelname"] = added.pop("level")
+    entry.update(added | entry)

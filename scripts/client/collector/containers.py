@@ -1,0 +1,204 @@
+"""Adds to the journal's entries about containers what only this machine knows, so that a server can report failures.
+
+The kernel, systemd and Docker know a container only by its id. Docker does not log how a container has ended, unless it
+is at least version 29.3 and restarts it. Podman does not say whether somebody has stopped it. All of that is in their
+files, so their sockets are not needed. The files describe only the last exit, so an older entry gets just the name.
+
+The fields are named `collector.container.*`. They are facts, and only a server with `detect_formats` judges them.
+"""
+
+import json
+import os
+import pwd
+import re
+import sqlite3
+import time
+from collections.abc import Callable, Sequence
+from contextlib import closing, suppress
+from datetime import datetime
+from functools import lru_cache
+from pathlib import Path
+from typing import Any
+
+from .options import DOCKER_FOLDER
+
+PODMAN_FOLDER = "/var/lib/containers/storage"
+ROOTLESS_PODMAN_FOLDER = ".local/share/containers/storage"  # in the user's home
+SAVE_S = 3.0  # Docker logs an exit before it saves it. An entry waits for that until it is so old.
+POLL_S = 0.02  # Docker restarts a container after 0.1 s, and then forgets its status.
+LOGGED_WITHIN_S = 60  # Docker's time of an exit is at most so long before or after its line.
+DATABASE_WAIT_S = 1.0  # for Podman's lock on its database
+DATABASE_STEPS = 100_000  # A user owns that database, so the work of a query is limited.
+REMEMBERED = 1_000  # limit on the names of containers, and on the stops, that are kept in memory
+
+# Within a JSON string each quote is escaped, so the text of a message cannot match.
+_PROGRAM = re.compile(rb'"SYSLOG_IDENTIFIER" ?: ?"(?:docker\.)?(dockerd|podman|kernel|systemd)"')
+_IN_DOCKERS_LINE = re.compile(r" container=([0-9a-f]{64})\b")
+_IN_CGROUP = re.compile(r"(?:^|[/ ])(docker|libpod)[-/]([0-9a-f]{64})\b")
+_PODMAN_RUN_STATES = (3, 4, 6, 8)  # running, stopped, exited and stopping, as Podman numbers them
+_ERRORS = (OSError, ValueError, LookupError, TypeError, AttributeError, OverflowError, RecursionError, sqlite3.Error)
+
+Facts = dict[str, Any]
+
+
+class ContainerFacts:
+    """Completes the entries of one journal, which it must see in their order.
+
+    Args:
+        docker_folders: the folders with Docker's data, apart from the usual one.
+        podman_name: finds the name of a container of Podman by its id; "" if there is none.
+        podman_folder: the storage of the containers that root runs.
+    """
+
+    def __init__(
+        self,
+        docker_folders: Sequence[str],
+        podman_name: Callable[[str], str],
+        podman_folder: str = PODMAN_FOLDER,
+        clock: Callable[[], float] = time.time,
+        sleep: Callable[[float], None] = time.sleep,
+    ) -> None:
+        self._docker_folders = [*map(os.path.expanduser, docker_folders), DOCKER_FOLDER]
+        self._podman_name = lru_cache(REMEMBERED)(podman_name)
+        self._podman_folder = podman_folder
+        self._clock = clock
+        self._sleep = sleep
+        # When the machine or Docker shuts down, the engines' files do not say that the containers were stopped.
+        self._stopping: set[str] = set()  # the containers whose scopes systemd is stopping
+        self._ending_daemon: object = None  # the boot and the process of a dockerd that was told to end
+
+    def added_to(self, entry: bytes) -> bytes:
+        """An entry of journalctl with the facts about its container. Any other entry is unchanged."""
+        program = _PROGRAM.search(entry)
+        if not program:
+            return entry
+        with suppress(*_ERRORS):  # The entry must be stored in any case.
+            fields = json.loads(entry)
+            if program[1] == b"dockerd":
+                facts = self._of_docker(fields)
+            elif program[1] == b"podman":
+                facts = self._of_podman(fields)
+            else:
+                facts = self._of_system(fields)
+            if facts:
+                named = {f"collector.container.{name}": value for name, value in facts.items()}
+                return json.dumps(fields | named, ensure_ascii=False).encode()
+        return entry
+
+    def _of_system(self, fields: dict[str, Any]) -> Facts:
+        """The name for a line of the kernel or of systemd that may report a failure."""
+        text = fields["MESSAGE"]
+        unit = fields.get("USER_UNIT") or fields.get("UNIT") or ""
+        match = _IN_CGROUP.search(unit or text.rpartition("task_memcg=")[2])
+        if not match:
+            return {}
+        engine, container_id = match.groups()
+        if text.startswith("Stopping "):
+            if len(self._stopping) >= REMEMBERED:
+                self._stopping.clear()
+            self._stopping.add(container_id)
+        elif text.startswith("Started "):
+            self._stopping.discard(container_id)
+        elif "oom" in text.lower() or "Failed with result" in text:
+            name = self._podman_name(container_id) if engine == "libpod" else _name_in(self._settings(container_id))
+            return {"name": name} if name else {}
+        return {}
+
+    def _of_docker(self, fields: dict[str, Any]) -> Facts:
+        text = fields["MESSAGE"]
+        daemon = (fields.get("_BOOT_ID"), fields.get("_PID"))
+        if "Processing signal 'terminated'" in text or "Processing signal 'interrupt'" in text:
+            self._ending_daemon = daemon
+        is_exit = " topic=/tasks/delete" in text
+        match = _IN_DOCKERS_LINE.search(text)
+        if not match or not (is_exit or 'msg="restarting container"' in text):
+            return {}
+
+        container_id = match[1]
+        settings = self._settings(container_id)
+        facts: Facts = {"name": _name_in(settings)}
+        if daemon == self._ending_daemon or container_id in self._stopping:
+            return facts | {"stopped": True}
+        # With `run --rm`, it would be a matter of luck whether the files are still there.
+        if not is_exit or self._settings(container_id, "hostconfig.json").get("AutoRemove"):
+            return facts
+        logged_s = _time_of(fields)
+        while not _has_saved_exit(settings["State"], logged_s):
+            if not 0 <= self._clock() - logged_s < SAVE_S:
+                return facts
+            self._sleep(POLL_S)
+            settings = self._settings(container_id)
+        exit_facts = _docker_exit(settings, logged_s)
+        # Since 29.3, Docker has this wording, and the line about a restart has the status that the file has lost.
+        if "exit_status" not in exit_facts and "received task-delete event" in text:
+            return facts
+        return facts | exit_facts
+
+    def _settings(self, container_id: str, name: str = "config.v2.json") -> dict[str, Any]:
+        """What Docker has saved about a container. Raises OSError if it was removed."""
+        paths = [Path(folder, "containers", container_id, name) for folder in self._docker_folders]
+        path = next((path for path in paths if os.path.isfile(path)), paths[0])
+        settings: dict[str, Any] = json.loads(path.read_bytes())
+        return settings
+
+    def _of_podman(self, fields: dict[str, Any]) -> Facts:
+        if fields.get("PODMAN_EVENT") != "died" or fields.get("PODMAN_EXIT_CODE", "0") == "0":
+            return {}
+        container_id = fields["PODMAN_ID"]
+        if container_id in self._stopping:
+            return {"stopped": True}
+        folder = Path(self._podman_folder)
+        if user := int(fields["_UID"]):
+            folder = Path(pwd.getpwuid(user).pw_dir, ROOTLESS_PODMAN_FOLDER)
+        state = _podman_state(folder / "db.sql", container_id)
+        # A stop sets the flag before the exit, and only the preparation of the next start clears it.
+        logged_s = _time_of(fields)
+        is_same_run = _seconds(state["startedTime"]) <= logged_s and state["state"] in _PODMAN_RUN_STATES
+        return {"stopped": bool(state.get("stoppedByUser"))} if is_same_run else {}
+
+
+def _has_saved_exit(state: dict[str, Any], logged_s: float) -> bool:
+    """False while Docker's file still describes the run that has ended."""
+    return not state["Running"] or state["Restarting"] or _seconds(state["StartedAt"]) > logged_s
+
+
+def _docker_exit(settings: dict[str, Any], logged_s: float) -> Facts:
+    """How a container has ended; nothing if its file describes another exit than the logged one."""
+    state = settings["State"]
+    if abs(logged_s - _seconds(state["FinishedAt"])) > LOGGED_WITHIN_S:
+        return {}
+    if state["Running"] and not state["Restarting"]:
+        # It runs again, and its status is lost. Only the restart policy counts restarts; any other start resets that.
+        return {"stopped": False, "restarted": True} if settings["RestartCount"] else {}
+    if _seconds(state["StartedAt"]) > logged_s:
+        return {}
+    return {
+        "stopped": settings["HasBeenManuallyStopped"] and not state["Restarting"],
+        "restarted": state["Restarting"],
+        "exit_status": state["ExitCode"],
+        "oom_killed": state["OOMKilled"],
+    }
+
+
+def _podman_state(database: Path, container_id: str) -> dict[str, Any]:
+    """What Podman has saved about a container. Raises one of _ERRORS if it has nothing, or uses BoltDB."""
+    if not database.is_file():
+        raise FileNotFoundError(database)
+    uri = f"{database.absolute().as_uri()}?mode=ro"
+    with closing(sqlite3.connect(uri, timeout=DATABASE_WAIT_S, uri=True)) as connection:
+        connection.set_progress_handler(lambda: True, DATABASE_STEPS)
+        row = connection.execute("SELECT JSON FROM ContainerState WHERE ID = ?", [container_id]).fetchone()
+    state: dict[str, Any] = json.loads(row[0])
+    return state
+
+
+def _name_in(settings: dict[str, Any]) -> str:
+    return str(settings["Name"]).removeprefix("/")
+
+
+def _time_of(fields: dict[str, Any]) -> float:
+    return int(fields["__REALTIME_TIMESTAMP"]) / 10**6
+
+
+def _seconds(time_text: str) -> float:
+    return datetime.fromisoformat(time_text).timestamp()
