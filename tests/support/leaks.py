@@ -4,6 +4,7 @@ In LEAKS, each part between « and » must be masked, and everything else must s
 """
 
 import re
+from base64 import b64encode
 
 MASK = "*masked-v1*"
 SECRET = re.compile("«(.*?)»", re.DOTALL)
@@ -49,6 +50,7 @@ LEAKS = [
     f"csrfToken=«{RANDOM}» secret=«{RANDOM[:12]}»",
     f"\x1b[36mtoken\x1b[0m=«{RANDOM}»",
     "charge with cvv=«123» otp: «481516»",
+    "tried password=«Pa(ss)word» and DB_PASSWORD=«x»",
     # URLs
     "cannot connect to postgresql://shop:«Tr0ub4dor9x»@db:5432/shop?sslmode=require",
     "no cache at redis://:«letmein»@cache:6379/0",
@@ -61,7 +63,10 @@ LEAKS = [
     f"GET https://a.blob.example/a?sv=2022-11-02&sp=r&sig=«{RANDOM}%2B%3D» failed",
     f"GET /callback?code=«{RANDOM}»&state=7 HTTP/1.1",
     f"POST https://hooks.slack.com/services/T0A1/B0B2/«{RANDOM[:24]}» gave 404",
+    "connect postgres://app:«p@ss/w0rd#77x»@db/app, not http://a:«b2»@host/@ada or http://a:«b2»@host/x?to=a@b.example",
     # Command lines and SQL
+    f"+ aws configure set aws_secret_access_key «{RANDOM}»",
+    "#0 Connector.php(70): PDO->__construct('mysql:host=db;d...', 'forge', '«blueSky4821»', Array)",
     "COMMAND=/usr/bin/mysqldump -u root -p«hunter2» shop",
     "Command '['mysql', '-h', 'db', '-p«hunter2»', 'shop']' returned 1",
     'exec ["mysql","-uroot","-p«hunter2»"] failed',
@@ -87,6 +92,7 @@ LEAKS = [
     f"{{'Authorization': 'Token «{RANDOM}»', 'Host': 'shop'}}",
     f"curl -H 'Authorization: Bearer «{RANDOM}»' https://a.example",
     f"Authorization: AWS4-HMAC-SHA256 SignedHeaders=host, Signature=«{'5d67' * 16}»",
+    'out >> "Proxy-Authorization: Basic «YWRhOmh1bnRlcjIy»[\\r][\\n]"',
     f"upstream refused Bearer «{RANDOM}»",
     "bad header Cookie: sessionid=«Tr0ub4dor9x»",
     f"Cookie: theme=dark; sid=«{RANDOM}»; lang=en-GB",
@@ -97,6 +103,7 @@ LEAKS = [
     f"cannot verify «{JWT}»: expired",
     f"cannot parse {BEGIN}\n«{chr(10).join(KEY_LINES)}»\n{END}\nat line 1",
     rf'{{"private_key_id":"7","pem":"{BEGIN}\n«{KEY_LINES[0]}\n{KEY_LINES[1]}»\n{END}\n"}}',
+    f"user: client-key-data: «{b64encode(f'{BEGIN} {RANDOM}'.encode()).decode().rstrip('=')}»",
     f"clone with «ghp_{RANDOM}» and «glpat-{RANDOM[:20]}»",
     f"Invalid key provided: «sk_live_{RANDOM}», «sk-proj-{RANDOM}», «xoxb-12-34-{RANDOM}»",
     f"maps said no to «AIza{RANDOM[:35]}» of «AKIA{RANDOM[:16].upper()}»",
@@ -147,6 +154,7 @@ HARMLESS = [
     "Cookie: theme=dark; consent=1",
     "mysql -u root -p shop; mkdir -p /srv/a; ssh -p 2222 host; curl -u ada https://a.example",
     "-----BEGIN CERTIFICATE-----\n" + KEY_LINES[0],
+    f"certificate-authority-data: {b64encode(f'-----BEGIN CERTIFICATE----- {RANDOM}'.encode()).decode()}",
     "installed sk-learn task-1234567890123456789012345678901234 npm_config_cache=/tmp",
 ]
 

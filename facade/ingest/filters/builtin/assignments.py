@@ -36,7 +36,7 @@ _CLOSERS = ",;)]}>\\"
 _HEADER_WITH_PARAMETERS = lazy_regex(
     r"""(?i:digest|oauth|aws4-[\w-]++|signature) (?>(?:\w++=(?:"[^"]*+"|[^\s,"']*+),? ?)+)"""
 )
-_CREDENTIALS = lazy_regex(r"""(?:[A-Za-z-]{3,12}+[ +](?![\w-]++=\w))?[^\s,;&"'`\\)\]}]*+""")
+_CREDENTIALS = lazy_regex(r"""(?:[A-Za-z-]{3,12}+[ +](?![\w-]++=\w))?[^\s,;&"'`\\)\[\]}]*+""")
 _COOKIES = lazy_regex(
     r"""(?>(?:
         [^\s;"'\\\]}]++ | ;[ ]?
@@ -48,7 +48,7 @@ _COOKIES = lazy_regex(
 _LIST_START = lazy_regex(r"""\[(?=b?["'])|\[(?=[^\n\[\]]++\])|\{(?=[^\s{}:="']++\};)""")
 
 _SOURCE_CODE = lazy_regex(
-    r"""[A-Za-z_$][A-Za-z_.>:$-]*+[(\[](?:[A-Za-z_$)"']|\Z)  # a call or an index
+    r"""[A-Za-z_$][A-Za-z_.>:$-]*+[(\[](?!.*[)\]]\w)(?:[A-Za-z_$)"']|\Z)  # a call or an index
     | (?:self|this|cls|settings|config|conf|request|req|os|process|env|args|options|form|data|user)
         \.[A-Za-z_.]++[,;)]*+\Z                               # an attribute of a usual object
     """,

@@ -42,6 +42,10 @@ def _is_login(encoded: str) -> bool:
     return ":" in decoded and decoded.isprintable()
 
 
+def _is_encoded_key(encoded: str) -> bool:
+    return b"PRIVATE KEY" in base64.b64decode(encoded[:56])  # These characters hold the whole first line.
+
+
 def _is_generated(value: str) -> bool:
     """True for a random value with both cases, unlike a hash or a UUID."""
     return looks_random(value) and value != value.lower() and value != value.upper()
@@ -66,7 +70,10 @@ _URL_PATTERNS = (
     _pattern(  # postgresql://shop:x@db. The password may contain `@` or `/`, but `:8080/@ann` is a port and a path.
         rf"{_COLON}{_SLASH}{_SLASH}[^\s/\"]*{_COLON}[^\s\"]+(?:@|%40)",
         r"""://(?:[\w.%+~$-]{0,128}+(?:@[\w.-]{1,64}+)?):(?!\d{1,5}[/?\#,;|)])
-        (?P<value>[^\s/"'<>]{1,256}|[^\s:@"'<>]{1,256}+)@(?!sha\d{3}:)(?=[\w\[/%(])""",
+        (?P<value>
+            [^\s:/@"'<>]{1,64}+@[^\s:/@."'<>]{1,64}+/[^\s:@?="'<>]{1,64}+(?<!/)  # both `@` and `/`
+            | [^\s/"'<>]{1,256} | [^\s:@"'<>]{1,256}+
+        )@(?!sha\d{3}:)(?=[\w\[/%(])""",
     ),
     _pattern(  # https://x@git.example, where the user is a token
         rf"{_COLON}{_SLASH}{_SLASH}[\w-]{{20}}[\w-]*(?:@|%40)",
@@ -129,6 +136,11 @@ _COMMAND_PATTERNS = (
         r"(?i:identified (?:with \w+ )?by )",
         r"""(?i:identified[ ](?:with[ ]\w++[ ])?by)[ ](?P<quote>['"])(?P<value>[^\n]{1,256}?)(?P=quote)(?!\w)""",
     ),
+    _pattern(  # The stack traces of PHP before 8.2 show the arguments of a call.
+        r"(?:(?:PDO|mysqli)-\S+__construct|mysqli?_connect)\(",
+        r"(?:(?:PDO|mysqli)->__construct|mysqli?_connect)"
+        r"\('[^']{0,256}+',[ ]'[^']{0,64}+',[ ]'(?P<value>[^']{1,256}+)'",
+    ),
     _pattern(r'(?i:"auth\\*" )', r"""(?i:"auth")[ ](?:"[^"]{1,64}+"[ ])?"(?P<value>[^"]{1,256}+)"(?![ ]")"""),  # Redis
 )
 
@@ -145,9 +157,10 @@ _SENTENCE_PATTERNS = (
         \S{1,64}(?::|[ ]is:?)[ ](?P<value>[^\s"\\]{6,64}+)(?![^\r\n"\\])""",
         lambda value: not value.isalpha() and not is_placeholder(value) and not _NO_PASSWORD.match(value),
     ),
-    _pattern(  # "rejected API key x"
-        r"(?i:(?:token|api key|secret) (?:is |was )?[\w+/=.~-]{20})",
-        r"(?i:\b(?:token|api[ ]key|secret)[ ](?:is[ ]|was[ ])?)(?P<value>[\w+/=~-]{20,}+)(?![^\s,;)]|\.\w)",
+    _pattern(  # "rejected API key x", `aws configure set aws_secret_access_key x`
+        r"(?i:(?:token|(?:api|access)[ _]key|secret) (?:is |was )?[\w+/=.~-]{20})",
+        r"(?i:(?:\btoken|(?:access|auth)_token|(?:api|access)[ _]key|secret)[ ](?:is[ ]|was[ ])?)"
+        r"""(?P<value>[\w+/=~-]{20,}+)(?![^\s,;)."'\\]|\.\w)""",
         _is_generated,
     ),
     _pattern(rf"(?i:bearer){_BLANK}", r"\b(?i:bearer)[ ](?P<value>[\w+/=.~|-]{8,}+)", looks_random),
@@ -191,4 +204,7 @@ _PRIVATE_KEY = _pattern(
     lambda _: True,
 )
 
-PATTERNS = (*_URL_PATTERNS, *_COMMAND_PATTERNS, *_SENTENCE_PATTERNS, *_TOKEN_PATTERNS, _PRIVATE_KEY)
+# Kubernetes encodes a whole key in Base64 again. All such texts begin alike, including those of certificates.
+_ENCODED_KEY = _pattern("LS0tLS1CRUdJTi", r"(?P<value>LS0tLS1CRUdJTi[A-Za-z\d+/]{42,}+)", _is_encoded_key)
+
+PATTERNS = (*_URL_PATTERNS, *_COMMAND_PATTERNS, *_SENTENCE_PATTERNS, *_TOKEN_PATTERNS, _PRIVATE_KEY, _ENCODED_KEY)

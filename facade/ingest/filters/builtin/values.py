@@ -27,7 +27,7 @@ _STATUS_WORDS = (
     "|not_logging_password|not_logging_parameter|value_specified_in_no_log_parameter"
 )
 _PLACEHOLDER = lazy_regex(
-    rf"""[\W_]*+ (?: (?-x:{_STATUS_WORDS}) | x*+ | \d ) [\W_]*+\Z
+    rf"""[\W_]*+ (?: (?-x:{_STATUS_WORDS}) | x{{3,}}+ | \d? ) [\W_]*+\Z
     | .*?(?:\*\*\*|\*masked|\[masked\]|redacted)                        # Somebody has masked it already.
     | \$[{{(] | \$(?-i:[A-Z_]++|[a-z_]++)\Z                             # a variable of a shell
     | \{{\{{ | \{{\w*+\}}\Z | %(?:\(\w++\))?[sdvq]\Z | <.*>\Z           # the gap of a template

@@ -23,7 +23,7 @@ def masked_text(text):
     [
         (json.dumps, LEAKS),
         (lambda text: json.dumps({"log": json.dumps({"m": text})}), LEAKS),
-        (quote, [leak for leak in LEAKS if "=" in leak or "://" in leak]),  # what a URL may carry in its query
+        (quote, [leak for leak in LEAKS if "=«" in leak or "://" in leak]),  # what a URL may carry in its query
     ],
     ids=["JSON", "nested JSON", "URL"],
 )
