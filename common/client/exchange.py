@@ -1,0 +1,89 @@
+"""One request on its way through the nodes: its deadline, its failed attempts, and the error that ends it."""
+
+from collections.abc import Callable, Sequence
+from typing import Generic
+
+from msgspec import Struct, field
+
+from common import ids
+from common.client.discovery import ReplyType
+from common.client.progress import Progress
+from common.client.retry_policy import RetryPolicy
+from common.errors import FailedError, PeerError, RefusedError, UnavailableError, UnreachableError
+from common.protocol.codec import Request
+from common.protocol.messages import Append, Code
+from common.telemetry.metrics import Timing
+
+AHEAD_S = ids.AHEAD_MS // 1_000  # nodes refuse a message that is further ahead of their clocks
+
+
+class AheadError(UnavailableError):
+    """Raised when all listed `nodes` refuse a request, because a message is too far ahead of their clocks."""
+
+    def __init__(self, service: str, nodes: Sequence[str]) -> None:
+        super().__init__(service, f"a message is over {AHEAD_S} s ahead of the clocks of {', '.join(nodes)}")
+        self.nodes = nodes
+
+
+class RequestExchange(Struct, Generic[ReplyType]):
+    """What the attempts of one request share. `LogClient` and its `ask` explain the attributes that are not listed.
+
+    Attributes:
+        began_s, ends_s: when the request began, and its present deadline.
+        timeout_s: of the next attempt.
+        first: the address that is tried first.
+        died: the nodes that have died while they worked on the request.
+    """
+
+    service: str
+    request: Request
+    expect: type[ReplyType]
+    policy: RetryPolicy
+    began_s: float
+    ends_s: float
+    timeout_s: float
+    first: str
+    failures: list[PeerError]
+    timing: Timing
+    progress: Progress | None
+    must_end: Callable[[], bool]
+    clock: Callable[[], float]
+    is_abandoned: Callable[[], bool]
+    died: list[str] = field(default_factory=list)
+
+    def left_s(self) -> float:
+        """The seconds until the deadline."""
+        return self.ends_s - self.clock()
+
+    def may_continue(self, needs_s: float = 0.0) -> bool:
+        """True if another attempt is worthwhile, even after a pause of `needs_s`."""
+        return self.left_s() > needs_s and not (self.failures and self.is_unwanted())
+
+    def is_unwanted(self) -> bool:
+        """True for a read whose result nobody waits for any more. A node cancels what nobody resumes."""
+        return hasattr(self.request, "search") and self.is_abandoned()
+
+    def renew_deadline(self) -> None:
+        """Begin the deadline again, because a node has reported progress."""
+        self.ends_s = self.clock() + self.policy.deadline_s
+        if self.progress:
+            self.progress.note()
+
+    def raise_if_all_refuse(self, failures: Sequence[PeerError]) -> None:
+        """End the request if each reachable node has refused it in one round, for a reason that no retry changes."""
+        codes = {getattr(error, "code", None) for error in failures if not isinstance(error, UnreachableError)}
+        if codes == {Code.AHEAD}:
+            raise AheadError(self.service, [error.address for error in failures])
+        if codes == {Code.INVALID} and not isinstance(self.request, Append):  # so the nodes are older than we are
+            reason = f"finish the upgrade, a process of an earlier version runs ({failures[-1]})"
+            raise UnavailableError(self.service, reason)
+
+    def unavailable(self) -> UnavailableError:
+        """The error of a request that no node has answered.
+
+        The deadline may cut the last attempt short, so a node's own explanation says more than a timeout.
+        """
+        for kind in (FailedError, RefusedError, PeerError):
+            if causes := [error for error in self.failures if isinstance(error, kind)]:
+                return UnavailableError(self.service, str(causes[-1]))
+        return UnavailableError(self.service, "no registry lists one")

@@ -1,0 +1,100 @@
+"""Waits for a node that is slow, but works.
+
+Such a node answers PENDING before the attempt times out, and continues its work; see `nodes.handlers.resumable`. The
+client sends it the same request again at once. The deadline begins again whenever a PENDING reports progress.
+"""
+
+from collections.abc import Awaitable, Callable
+
+from msgspec import structs
+
+from common.client.discovery import ReplyType
+from common.client.exchange import RequestExchange
+from common.client.quarantine import Quarantine
+from common.errors import (
+    AttemptUnknownError,
+    Cause,
+    CostlyQueryError,
+    DisconnectedError,
+    FailedError,
+    NotErasableError,
+    PeerError,
+    RefusedError,
+    UnavailableError,
+    UnlistedError,
+    UnreachableError,
+)
+from common.protocol.codec import Request
+from common.protocol.messages import PENDING_S, Append, Code
+from common.protocol.search import TOO_COSTLY
+
+RESUME_S = 1.5 * PENDING_S  # a request is not resumed in less time: a timeout would make its node a suspect
+FRESH_S = 10.0  # a third of the time for which nodes recognise the retry of a fresh id
+
+
+async def send_while_pending(
+    send: Callable[[str, Request, RequestExchange[ReplyType]], Awaitable[ReplyType]],
+    address: str,
+    request: Request,
+    exchange: RequestExchange[ReplyType],
+    quarantine: Quarantine,
+) -> ReplyType:
+    """Send a request to one node, and again for as long as it answers PENDING.
+
+    Raises:
+        PeerError: the next node should be tried.
+        CostlyQueryError, NotErasableError, UnavailableError: the request has failed, and would do so at any node.
+    """
+    has_begun = False
+    progress_s = exchange.clock()
+    while True:
+        request = _fresh_unless_late(request, exchange)
+        try:
+            return await send(address, request, exchange)
+        except PeerError as error:
+            failure = error
+        _raise_if_final(failure)
+        if not (isinstance(failure, RefusedError) and failure.code == Code.PENDING):
+            raise _interrupted(failure, exchange, quarantine) if has_begun else failure
+        has_begun = True
+        exchange.first = address  # it keeps its work for a while, even if this attempt fails
+        if failure.cause == Cause.PROGRESS:
+            progress_s = exchange.clock()
+            exchange.renew_deadline()
+        elif exchange.clock() - progress_s > exchange.policy.stalled_s:
+            raise _interrupted(failure, exchange, quarantine)
+        is_over = exchange.left_s() < RESUME_S and failure.cause != Cause.PROGRESS
+        if is_over or exchange.must_end() or exchange.is_unwanted():
+            exchange.failures.append(_interrupted(failure, exchange, quarantine))
+            raise UnavailableError(exchange.service, failure.reason) from failure  # others would take as long
+
+
+def _fresh_unless_late(request: Request, exchange: RequestExchange[ReplyType]) -> Request:
+    """Stop calling the ids of an Append fresh after FRESH_S.
+
+    Nodes look for a fresh id only among recent arrivals, and an earlier attempt may be older than those by now.
+    """
+    is_late = exchange.clock() - exchange.began_s > FRESH_S
+    if is_late and isinstance(request, Append) and request.fresh:
+        return structs.replace(request, fresh=False)
+    return request
+
+
+def _interrupted(error: PeerError, exchange: RequestExchange[ReplyType], quarantine: Quarantine) -> PeerError:
+    """The failure of an attempt whose node has begun the work."""
+    if isinstance(error, DisconnectedError | UnreachableError) and not isinstance(error, UnlistedError):
+        exchange.died.append(error.address)
+        quarantine.note_deaths(exchange.request, exchange.died)
+    if isinstance(exchange.request, Append) and not isinstance(error, AttemptUnknownError):
+        return FailedError(error.address, error.reason)  # the messages may be stored
+    return error
+
+
+def _raise_if_final(error: PeerError) -> None:
+    """End a request that one node has refused as any other would."""
+    if not isinstance(error, RefusedError):
+        return
+    if error.cause == Cause.COSTLY_SEARCH:
+        raise CostlyQueryError(TOO_COSTLY) from error
+    if error.cause == Cause.NOT_ERASABLE:
+        raise NotErasableError(error.explanation) from error
