@@ -76,6 +76,7 @@ from nodes.storage.values import DiskUsage
 from nodes.uptime import Uptime
 
 if TYPE_CHECKING:
+    from nodes.hazelcast.keeper import MapKeeper
     from nodes.hazelcast.map import MessageMap
     from nodes.storage.archive import Archiver
 
@@ -129,7 +130,7 @@ class LoggingNode:
         self._last_state_since_ms = now_ms()
         self.uptime = Uptime(lambda: self.state() is State.READY)
         self._served = self._failed = self._serving = 0
-        self._map: MessageMap | None = None
+        self._map_keeper: MapKeeper | None = None
         self._archiver: Archiver | None = None
         self._own_member = ""
         self._barrier = barrier = ReadBarrier(replicator)
@@ -174,9 +175,10 @@ class LoggingNode:
         """Report the state of the archive, and let a compaction upload."""
         self._archiver = archiver
 
-    def use_map(self, message_map: "MessageMap", *, own_member: str) -> None:
+    def use_map(self, message_map: "MessageMap", keeper: "MapKeeper", *, own_member: str) -> None:
         """Use the Hazelcast map for posts and reads; `own_member` (host:port) is this node's member."""
-        self._map = self._appends.map = self._reads.map = message_map
+        self._appends.map = self._reads.map = message_map
+        self._map_keeper = keeper
         self._own_member = own_member
 
     def leave(self) -> None:
@@ -271,7 +273,7 @@ class LoggingNode:
     async def _ping(self, request: Ping) -> Status:
         if request.session and self.state() is State.READY:
             await self._barrier.read(request, lambda: asyncio.sleep(0))
-        members = len(self._map.members()) if self._map else 0
+        members = len(self._map_keeper.members()) if self._map_keeper else 0
         uptime_s = round(self.uptime.seconds(), 3)
         return Status(
             service="logging-service",
@@ -312,9 +314,9 @@ class LoggingNode:
             failed=self._failed,
             engine=self._engine,
             own_member=self._own_member,
-            members=self._map.members() if self._map else (),
-            entries=self._map.entries() if self._map else -1,
-            map=self._map.report() if self._map else None,
+            members=self._map_keeper.members() if self._map_keeper else (),
+            entries=self._map_keeper.entries() if self._map_keeper else -1,
+            map=self._map_keeper.report() if self._map_keeper else None,
             messages=size.messages,
             journal_bytes=size.bytes,
             key_bytes=self._journal.maintenance.key_bytes,

@@ -11,7 +11,8 @@ from common.protocol.messages import State
 from nodes.cluster_id import IdKeeper
 from nodes.hazelcast.client import MapClient
 from nodes.hazelcast.feeder import Budget, Source
-from nodes.hazelcast.map import MessageMap, feeder_of, quiet_abandoned_calls
+from nodes.hazelcast.keeper import MapKeeper, feeder_of
+from nodes.hazelcast.map import MessageMap
 from nodes.hazelcast.member import (
     HazelcastCluster,
     cluster_of,
@@ -19,6 +20,7 @@ from nodes.hazelcast.member import (
     keep_running,
     running_member,
 )
+from nodes.hazelcast.requests import quiet_abandoned_calls
 from nodes.hazelcast.separation import run_apart
 from nodes.metrics import NodeMetrics
 from nodes.replication.runtime import Replicator
@@ -81,8 +83,10 @@ async def run(
     # The client, and the map that the node uses through it.
     client = MapClient(cluster.cluster_name, members())
     client.on_change = identity.changes.notify
-    message_map = MessageMap(
+    message_map = MessageMap(client, journal, on_put=metrics.map_s.observe)
+    keeper = MapKeeper(
         client,
+        message_map.requests,
         Source(
             journal,
             confirmed=lambda: replicator.may_be_shown(dict(replicator.core.replica.pending)),
@@ -93,12 +97,12 @@ async def run(
         changed=identity.changes.wait,
         on_put=metrics.map_s.observe,
     )
-    node.use_map(message_map, own_member=cluster.own or "")
+    node.use_map(message_map, keeper, own_member=cluster.own or "")
     metrics.count_missed(lambda: message_map.missed)
 
     # `run_apart` keeps the client and the member away from the members of other clusters, by restarting them.
     apart = partial(run_apart, hosts, identity)
-    works = [message_map.run(), apart(connect)]
+    works = [keeper.run(), apart(connect)]
     if cluster.own:  # this node starts a member of its own, as a child process
         log_path = options.directory / "logs" / f"hazelcast-{hostport.split(options.address)[1]}.log"
         with contextlib.suppress(OSError):  # if it can be neither removed nor written, no member starts

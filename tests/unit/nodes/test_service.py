@@ -438,7 +438,7 @@ async def test_the_map_gets_what_is_stored():
     journal = FaultyJournal()
 
     async with on(journal=journal) as one:
-        one.node.use_map(recording := RecordingMap(), own_member="")
+        one.node.use_map(recording := RecordingMap(), None, own_member="")
         plain, first, again = (Message(ids.new_id(), "a", key=key) for key in ("", "k", "k"))
         for entry in (plain, first, again):
             await one.node.handle(Append(entries=(entry,)))

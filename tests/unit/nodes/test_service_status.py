@@ -133,11 +133,11 @@ async def test_a_report_has_the_sizes_of_the_journal_and_what_the_map_and_the_ar
     )
     parts.journal.size = AsyncMock(return_value=size)
     parts.node.use_archive(archiver := Mock())
-    parts.node.use_map(message_map := Mock(members=lambda: ("one", "two"), entries=lambda: 11), own_member="b:5701")
+    parts.node.use_map(Mock(), keeper := Mock(members=lambda: ("one", "two"), entries=lambda: 11), own_member="b:5701")
     report = await parts.node.report()
 
     expected = {"journal_bytes": 9, "erasure_bytes": 8, "segments": 7, "sealed_messages": 6, "sealed_bytes": 5}
     expected |= {"synced_ms": 4, "retention_bytes": 2 * 10**9, "own_member": "b:5701", "entries": 11, "reason": ""}
-    expected |= {"map": message_map.report(), "archive": archiver.report(), "members": ("one", "two")}
+    expected |= {"map": keeper.report(), "archive": archiver.report(), "members": ("one", "two")}
     assert expected == {name: getattr(report, name) for name in expected}
     assert 2 == (await parts.node.handle(Ping())).members

@@ -29,8 +29,10 @@ from nodes.hazelcast.feeder import (
     Feeder,
     Source,
 )
-from nodes.hazelcast.map import RETRY_S, SIZE_S, MessageMap, feeder_of, quiet_abandoned_calls
+from nodes.hazelcast.keeper import RETRY_S, SIZE_S, MapKeeper, feeder_of
+from nodes.hazelcast.map import MessageMap
 from nodes.hazelcast.member import HazelcastCluster
+from nodes.hazelcast.requests import quiet_abandoned_calls
 from nodes.hazelcast.window import ENTRY_BYTES
 from tests.support.nodes.entries import map_items
 from tests.support.nodes.map_client import PARTITIONS, DictClient
@@ -110,7 +112,7 @@ class ListLog:
 
 
 class Node:
-    """A MessageMap with its log and its client."""
+    """A MessageMap with its keeper, its log and its client."""
 
     def __init__(self, budget_bytes, elected):
         self.log, self.client, self.elected = ListLog(), DictClient(), elected
@@ -118,8 +120,10 @@ class Node:
         self.confirmed.set()
         self.source = Source(self.log, self.confirmed.wait, self.log.wait_for_arrival)
         self.changes, self.puts_s = Notifier(), []
-        self.map = MessageMap(
+        self.map = MessageMap(self.client, self.log, on_put=self.puts_s.append)
+        self.keeper = MapKeeper(
             self.client,
+            self.map.requests,
             self.source,
             Budget(budget_bytes),
             is_feeder=lambda _: self.elected,
@@ -137,7 +141,7 @@ async def running(messages=100_000, *, elected=True):
     """A node whose budget is so many messages of one character."""
     node = Node(messages * (ENTRY_BYTES + 1), elected)
     async with asyncio.TaskGroup() as tasks:
-        task = tasks.create_task(node.map.run())
+        task = tasks.create_task(node.keeper.run())
         yield node
         task.cancel()
 
@@ -177,8 +181,8 @@ async def test_the_map_ends_with_exactly_the_newest_messages_that_fit(seed):
         newest = sorted(log.texts.items(), reverse=True)
         used = accumulate(ENTRY_BYTES + len(text.encode()) for _, text in newest)
         assert dict(newest[: sum(total <= 300 * (ENTRY_BYTES + 1) for total in used)]) == client.texts
-        assert len(client.texts) == node.map.entries() == sum(count for _, count in node.map.report().shares)
-        assert node.map.report().unverified_s < 5
+        assert len(client.texts) == node.keeper.entries() == sum(count for _, count in node.keeper.report().shares)
+        assert node.keeper.report().unverified_s < 5
 
 
 @pytest.mark.parametrize(("foreign", "passes"), [(0, 1), (NEARLY_EMPTY + 1, 2)])
@@ -311,7 +315,7 @@ async def test_foreign_entries_stay_and_are_not_counted():
         node.client.texts |= {**foreign, ids.new_id(): "removed from the log"}
         await asyncio.sleep(300)
         assert map_items(messages) | foreign == node.client.texts
-        assert 2 == node.map.entries()
+        assert 2 == node.keeper.entries()
         assert 2 == node.client.puts
         assert node.client.busy_s < 1.5
 
@@ -324,7 +328,7 @@ async def test_a_message_that_may_yet_be_lost_is_not_put():
         messages = node.log.add(new_entries("a"))
         await asyncio.sleep(40)
         assert {} == node.client.texts
-        assert node.map.report().unverified_s > 39
+        assert node.keeper.report().unverified_s > 39
         node.confirmed.set()
         await asyncio.sleep(1)
         assert map_items(messages) == node.client.texts
@@ -337,7 +341,7 @@ async def test_a_map_that_keeps_losing_messages_is_reported_and_refilled_less_an
         node.log.add(new_entries("a"))
         node.client.texts = type("Leaky", (dict,), {"__ior__": lambda texts, _: texts})()
         await asyncio.sleep(300)
-        assert node.map.report().unverified_s > 299
+        assert node.keeper.report().unverified_s > 299
         assert 5 < node.client.puts < 15
 
 
@@ -373,10 +377,10 @@ async def test_occasional_posts_are_put_before_they_are_answered_and_frequent_on
         node.log.erased.add(erased.id)
         await node.map.put_if_occasional([kept, erased])
         assert {"x", "kept"} == set(node.client.texts.values())
-        assert -1 == node.map.entries()
-        assert node.map.report() is None
+        assert -1 == node.keeper.entries()
+        assert node.keeper.report() is None
         await asyncio.sleep(1)
-        assert len(node.client.texts) == node.map.entries()
+        assert len(node.client.texts) == node.keeper.entries()
 
 
 @in_virtual_time
@@ -453,8 +457,8 @@ async def test_a_cut_off_by_retention_leaves_the_map_and_its_report():
         node.log.expire([message.id for message in messages[:2]])
         await asyncio.sleep(2)
         assert map_items(messages[2:]) == node.client.texts
-        assert 2 == node.map.entries()
-        assert 2 == sum(count for _, count in node.map.report().shares)
+        assert 2 == node.keeper.entries()
+        assert 2 == sum(count for _, count in node.keeper.report().shares)
 
 
 @in_virtual_time
@@ -478,7 +482,7 @@ async def test_a_node_that_is_no_longer_elected_stops_feeding():
         node.log.add(new_entries("a"))
         await asyncio.sleep(2)
         assert {} == node.client.texts
-        assert node.map.report() is None
+        assert node.keeper.report() is None
 
 
 @pytest.mark.parametrize(
@@ -498,9 +502,9 @@ async def test_a_node_that_does_not_feed_counts_the_map_now_and_then():
     async with running(elected=False) as node:
 
         async def entries_soon():
-            node.map.entries()
+            node.keeper.entries()
             await asyncio.sleep(1)
-            return node.map.entries()
+            return node.keeper.entries()
 
         assert 0 == await entries_soon()
         node.client.texts["key"] = "text"
@@ -508,7 +512,7 @@ async def test_a_node_that_does_not_feed_counts_the_map_now_and_then():
         await asyncio.sleep(SIZE_S)
         assert 1 == await entries_soon()
         node.client.is_connected = False
-        assert -1 == node.map.entries()
+        assert -1 == node.keeper.entries()
 
 
 @in_virtual_time
@@ -584,13 +588,13 @@ async def test_a_node_without_a_connection_neither_feeds_nor_asks_the_map():
         node.client.is_connected = False
         messages = node.log.add(new_entries("a"))
         await node.map.put_if_occasional(messages)
-        node.map.entries()
+        node.keeper.entries()
         await asyncio.sleep(1)
         node.client.on_overwritten(messages[0].id, "false")
 
         assert 0 == node.client.busy_s
         assert 1 == node.map.missed
-        assert node.map.report() is None
+        assert node.keeper.report() is None
 
 
 @in_virtual_time
@@ -599,13 +603,13 @@ async def test_a_map_is_unverified_since_the_election_or_the_last_complete_count
         await asyncio.sleep(100)
         node.elect(elected=True)
         await asyncio.sleep(0.001)
-        assert pytest.approx(0.001) == node.map.report().unverified_s
+        assert pytest.approx(0.001) == node.keeper.report().unverified_s
         await asyncio.sleep(20)
-        assert node.map.report().unverified_s < COUNT_S + 1
+        assert node.keeper.report().unverified_s < COUNT_S + 1
 
         node.client.failures = 100
         await asyncio.sleep(COUNT_S + 2 * RETRY_S)
-        assert 2 * RETRY_S < node.map.report().unverified_s < 15
+        assert 2 * RETRY_S < node.keeper.report().unverified_s < 15
 
 
 @in_virtual_time
@@ -615,7 +619,7 @@ async def test_the_report_has_the_messages_of_each_member():
         await asyncio.sleep(2)
         of_b = sum(Text(message.id).partition(PARTITIONS) == 1 for message in messages)
 
-        assert {"a": 9 - of_b, "b": of_b} == dict(node.map.report().shares)
+        assert {"a": 9 - of_b, "b": of_b} == dict(node.keeper.report().shares)
 
 
 @pytest.mark.parametrize(

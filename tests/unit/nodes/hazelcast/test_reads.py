@@ -11,7 +11,6 @@ from common.ids import new_id
 from common.protocol.content import Message
 from common.protocol.messages import PAGE_MESSAGES
 from nodes.hazelcast.digests import CAPACITY, TextDigests
-from nodes.hazelcast.feeder import Budget, Source
 from nodes.hazelcast.map import MessageMap
 from nodes.storage.segments.file_reader import FileReader
 from tests.support.nodes.entries import map_items
@@ -32,7 +31,7 @@ class Node:
         self.restart()
 
     def restart(self):
-        self.map = MessageMap(self.client, Source(self.journal, None, None), Budget(0), is_feeder=lambda _: False)
+        self.map = MessageMap(self.client, self.journal)
 
     async def store(self, messages, *, sealed=False, as_range=range_of):
         self.origin += 1

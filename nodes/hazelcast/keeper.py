@@ -1,0 +1,147 @@
+"""The background work on the map: runs the feeder while this node is elected, and reports what the map holds."""
+
+import asyncio
+from collections import Counter
+from collections.abc import Awaitable, Callable, Collection, Sequence
+from functools import partial
+from typing import Never
+
+import structlog
+
+from common.errors import StoreError
+from common.protocol.admin import HazelcastMember, MapReport
+from nodes.hazelcast.client import MapClient
+from nodes.hazelcast.feeder import ArrivalRate, Budget, Feeder, Source
+from nodes.hazelcast.member import HazelcastCluster
+from nodes.hazelcast.requests import OpenRequests
+
+log = structlog.get_logger()
+
+ELECTION_S = 0.5  # The time between two checks of whether this node is the feeder, if nobody reports changes.
+RETRY_S = 2.0  # pause after a feeder has failed
+SIZE_S = 10.0  # a node that is not the feeder counts the map for its report at most this often
+
+
+class MapKeeper:
+    """Looks after the map for one node, while `run` and `client.run` run.
+
+    Args:
+        client: the connection to the members.
+        requests: those of the node's `MessageMap`, so that a map which hangs is not counted.
+        source: the log.
+        budget: what the map holds.
+        is_feeder: takes host:port of the visible members, and returns whether this node feeds their map.
+        changed: returns when the client's connection, its members, or the result of `is_feeder` may have changed.
+        on_put: called with the duration of each successful put, in seconds.
+    """
+
+    def __init__(
+        self,
+        client: MapClient,
+        requests: OpenRequests,
+        source: Source,
+        budget: Budget,
+        *,
+        is_feeder: Callable[[Collection[str]], bool],
+        changed: Callable[[], Awaitable[object]] = lambda: asyncio.sleep(ELECTION_S),
+        on_put: Callable[[float], object] = lambda _seconds: None,
+    ) -> None:
+        self._changed = changed
+        self._client = client
+        self._requests = requests
+        self._journal = source.journal
+        self._is_feeder = is_feeder
+        self._new_feeder = partial(Feeder, client, source, budget, ArrivalRate(), on_put=on_put)
+        self._loop = asyncio.get_running_loop()
+        self._feeder: Feeder | None = None
+        self._complete_s = 0.0  # when this node was elected, or an earlier feeder of it last saw a complete map
+        self._size = -1  # the entries of the map at the last count; -1 if that is unknown
+        self._counted_s = float("-inf")
+
+    async def run(self) -> Never:
+        """Run a feeder whenever this node is elected, until this is cancelled."""
+        self._client.on_overwritten = self._overwritten
+        self._journal.watch_removals(self._removed, self._expired)
+        while True:
+            while not self._is_elected():
+                await self._changed()
+            log.info("this node feeds the Hazelcast map")
+            self._complete_s = self._loop.time()
+            try:
+                async with asyncio.TaskGroup() as tasks:
+                    feeding = tasks.create_task(self._feed())
+                    while self._is_elected():
+                        await self._changed()
+                    feeding.cancel()
+            finally:
+                self._feeder = None
+
+    def _overwritten(self, key: str, value: str | None) -> None:
+        if self._feeder:
+            self._feeder.overwritten(key, value)
+
+    def _removed(self, message_ids: Collection[str]) -> None:
+        """Pass removals on to the feeder; the journal calls this in the thread that commits."""
+        if feeder := self._feeder:
+            self._loop.call_soon_threadsafe(feeder.removed, message_ids)
+
+    def _expired(self, until: str) -> None:
+        """Pass a cut-off on to the feeder; the journal calls this in the thread that commits."""
+        if feeder := self._feeder:
+            self._loop.call_soon_threadsafe(feeder.expired, until)
+
+    def _is_elected(self) -> bool:
+        return self._client.is_connected and self._is_feeder(self._client.addresses().values())
+
+    async def _feed(self) -> Never:
+        while True:
+            try:
+                previous, self._feeder = self._feeder, self._new_feeder()
+                if previous:
+                    self._complete_s = max(self._complete_s, previous.complete_s)
+                    self._feeder.removed(previous.pending_erasures())
+                del previous  # its window is large
+                await self._feeder.run()
+            except Exception as error:  # after a defect too: no other node takes over while this one is elected
+                defect = {} if isinstance(error, StoreError) else {"exc_info": error}
+                log.warning("feeding the Hazelcast map failed and starts again", reason=str(error), **defect)
+                await asyncio.sleep(RETRY_S)
+
+    # Status
+
+    def members(self) -> tuple[HazelcastMember, ...]:
+        """The members that this node sees, each with the number of partitions that it owns."""
+        return self._client.members()
+
+    def entries(self) -> int:
+        """The number of messages in the map at the last count; -1 if it is unknown."""
+        if self._feeder and self._feeder.held >= 0:
+            return self._feeder.held
+        if self._requests.is_responsive() and self._loop.time() - self._counted_s >= SIZE_S:
+            self._counted_s = self._loop.time()
+            self._requests.start(self._count())
+        return self._size if self._client.is_connected else -1
+
+    async def _count(self) -> None:
+        self._size = await self._client.size()
+
+    def report(self) -> MapReport | None:
+        """What the feeder knows about the map; None if this node is not the feeder."""
+        if not (feeder := self._feeder):
+            return None
+        owned = Counter[str]()
+        for owner, count in zip(self._client.owners(), feeder.window.counts(), strict=False):
+            owned[owner] += count
+        held, wanted = max(feeder.held, 0), max(len(feeder.window), 1)
+        return MapReport(
+            shares=tuple((uuid, owned[uuid] * held // wanted) for uuid in self._client.addresses()),
+            unverified_s=self._loop.time() - max(self._complete_s, feeder.complete_s),
+        )
+
+
+def feeder_of(cluster: HazelcastCluster, listed: Sequence[str], visible: Collection[str]) -> str | None:
+    """The node that feeds the map of the `visible` members: the first listed one whose own member is among them.
+
+    So each side of a split map has a feeder. If no node's member is known to be visible, it is the first listed node.
+    """
+    return next((node for node in listed if cluster.member_of.get(node) in visible), listed[0] if listed else None)
