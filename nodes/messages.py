@@ -8,17 +8,29 @@ from common import ids
 from common.alerts.protocol import InspectAlerts, SendTest
 from common.client.discovery import Discovery
 from common.client.log import LogClient, RetryPolicy
-from common.errors import Cause, CostlyQueryError, InvalidMessageError, UnavailableError
+from common.errors import Cause, CostlyQueryError, InvalidMessageError, PeerError, RefusedError, UnavailableError
 from common.protocol.admin import Inspect, report
 from common.protocol.codec import Reply, Request
-from common.protocol.messages import Code, Describe, Description, Page, Ping, Read, State, Status, failure
+from common.protocol.messages import (
+    Code,
+    Describe,
+    Description,
+    Page,
+    Ping,
+    Read,
+    ReadTotal,
+    State,
+    Status,
+    Total,
+    failure,
+)
 from common.protocol.search import TOO_COSTLY
 from common.query.protocol.scans import Count, Counted
 from common.query.steps import ALL_MS
 from common.wording import counted
 from nodes.alerts.service import AlertService
 
-# A facade waits for half a second, and then asks another way.
+# A facade waits for half a second, and then does without this node.
 PROXY_POLICY = RetryPolicy(attempt_timeout_s=0.4, deadline_s=5.0, rounds=1, is_optional=True)
 _UNITS = ((86_400, "day"), (3_600, "hour"), (60, "minute"))
 
@@ -60,7 +72,7 @@ class MessagesNode:
                 return report("messages-service", State.READY)
             case Describe():
                 return await self._describe(request)
-            case Count():  # this node does not wait for a slow count: the facade then asks a logging node itself
+            case Count():  # Facades up to 0.8.0 send it. If it is slow, they ask a logging node themselves.
                 return await self._client.ask(structs.replace(request, ticket=0), Counted)
             case InspectAlerts(name=name) if self._alerts:
                 return self._alerts.report(name)
@@ -70,15 +82,28 @@ class MessagesNode:
                 raise InvalidMessageError(f"the messages node does not answer {type(request).__name__}")
 
     async def _describe(self, request: Describe) -> Description:
+        failures: list[PeerError] = []
+        try:
+            read_total = ReadTotal(session=request.session, topics=request.topics)
+            total = await self._client.ask(read_total, Total, failures=failures)
+        except UnavailableError:
+            if not any(isinstance(error, RefusedError) and error.code == Code.INVALID for error in failures):
+                raise
+            total = await self._total_of_earlier_release(request)
+        if not total.last_id:
+            return Description(text="no messages yet")
+        age_s = max(self._now_ms() - ids.time_ms(total.last_id), 0) // 1_000
+        return Description(text=f"{counted(total.messages, 'message')}, the last one {ago(age_s)}")
+
+    async def _total_of_earlier_release(self, request: Describe) -> Total:
+        """Nodes of 0.8.0 and earlier refuse ReadTotal, so they are asked for the last message, and for a count."""
         newest = await self._client.ask(
             Read(after="", limit=1, newest_first=True, session=request.session, topics=request.topics), Page
         )
         if not newest.entries:
-            return Description(text="no messages yet")
+            return Total(messages=0, last_id="")
         reply = await self._client.ask(Count(step_ms=ALL_MS, session=request.session, topics=request.topics), Counted)
-        messages = sum(step.messages for step in reply.steps)
-        age_s = max(self._now_ms() - ids.time_ms(newest.entries[0].id), 0) // 1_000
-        return Description(text=f"{counted(messages, 'message')}, the last one {ago(age_s)}")
+        return Total(messages=sum(step.messages for step in reply.steps), last_id=newest.entries[0].id)
 
 
 def ago(seconds: int) -> str:

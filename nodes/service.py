@@ -42,6 +42,7 @@ from common.protocol.messages import (
     Ping,
     Read,
     ReadSince,
+    ReadTotal,
     State,
     Status,
     Tail,
@@ -150,6 +151,7 @@ class LoggingNode:
             Read: (self._reads.read, HOLD_S),  # a scan only if it has a search
             Tabulate: (queries.tabulate, HOLD_S),
             ReadSince: (self._reads.read_since, HOLD_S),
+            ReadTotal: (self._reads.total, HOLD_S),
             Match: (matches.match, HOLD_S),
             Forget: (erasures.forget, HOLD_S),
             FindErased: (erasures.find_erased, HOLD_S),

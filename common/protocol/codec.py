@@ -204,7 +204,7 @@ register(
     *(messages.Ping, messages.Status, messages.Failure),
     *(messages.Lookup, messages.LookupResult, messages.Register, messages.Deregister, messages.LeaseGranted),
     *(messages.Append, messages.Appended, messages.Read, messages.Page, messages.Describe, messages.Description),
-    *(messages.ReadSince, messages.Arrived, messages.Tail, messages.Tailed),
+    *(messages.ReadSince, messages.Arrived, messages.Tail, messages.Tailed, messages.ReadTotal, messages.Total),
     *(messages.Erase, messages.Forget, messages.Erased, messages.FindErased, messages.FoundErased),
     *(replication.Join, replication.Heartbeat, replication.ReplicaState),
     *(replication.Replicate, replication.Replicated),

@@ -395,6 +395,21 @@ class Describe(WireRequest, frozen=True, kw_only=True):
     topics: Topics = None
 
 
+class ReadTotal(WireRequest, frozen=True, kw_only=True):
+    """Asks a logging node how many messages there are, and which is the last. Answered by Total.
+
+    Nodes of 0.8.0 and earlier refuse it as INVALID.
+
+    Attributes:
+        session, topics: as in BaseScan.
+    """
+
+    SUBJECT = LOG
+
+    session: Vector = ()
+    topics: Topics = None
+
+
 class LookupResult(WireReply, frozen=True, kw_only=True):
     """The values under `name` at the registry: the addresses of a service, or a setting."""
 
@@ -556,6 +571,13 @@ class Tailed(WireReply, frozen=True, kw_only=True):
     position: PositionText = ""
     positions: Annotated[tuple[PositionText, ...], Meta(max_length=PAGE_MESSAGES)] = ()
     truncated: bool = False
+
+
+class Total(WireReply, frozen=True, kw_only=True):
+    """The number of messages in the log, and their highest id, which is "" if there are none."""
+
+    messages: Annotated[int, Meta(ge=0)]
+    last_id: Cursor
 
 
 class Description(WireReply, frozen=True, kw_only=True):

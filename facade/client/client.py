@@ -1,6 +1,5 @@
 """The operations on the log that the handlers of a facade use, limited to the topics of their request."""
 
-import contextlib
 import copy
 import time
 from collections import Counter
@@ -233,15 +232,7 @@ class Client:
         )
 
     def scan(self, request: BaseScan, expect: type[ReplyType], timing: Timing, *, first: str = "") -> ReplyType:
-        """One reply to a search, a count or a survey, preferably from the node `first`; raises UnavailableError.
-
-        Only a precomputed count begins at the messages service, whose short timeout would make a second node repeat
-        the work of a scan.
-        """
-        is_precomputed = not request.needs_scan and not isinstance(request, Read)
-        if is_precomputed and not first:
-            with contextlib.suppress(UnavailableError):
-                return self.ask(MESSAGES, request, expect, policy=ONE_ROUND, timing=timing)
+        """One reply to a search, a count or a survey, preferably from the node `first`; raises UnavailableError."""
         return self.ask(LOGGING, request, expect, timing=timing, first=first)
 
     def description(self) -> str:

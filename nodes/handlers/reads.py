@@ -1,4 +1,4 @@
-"""Handles the reads of clients: pages, reads by position, and long polls."""
+"""Handles the reads of clients: pages, the total, reads by position, and long polls."""
 
 import asyncio
 import contextlib
@@ -10,7 +10,19 @@ from typing import TYPE_CHECKING, Protocol
 from msgspec import structs
 
 from common.protocol.codec import Reply
-from common.protocol.messages import PAGE_MESSAGES, TAIL_S, Arrived, BaseScanReply, Page, Read, ReadSince, Tail, Tailed
+from common.protocol.messages import (
+    PAGE_MESSAGES,
+    TAIL_S,
+    Arrived,
+    BaseScanReply,
+    Page,
+    Read,
+    ReadSince,
+    ReadTotal,
+    Tail,
+    Tailed,
+    Total,
+)
 from common.telemetry.metrics import ms_since
 from nodes.handlers.consistency import ReadBarrier
 from nodes.replication.runtime import Replicator
@@ -84,6 +96,10 @@ class ReadHandler:
         self.counts["map"] += from_map
         self.counts["disk"] += len(page.entries) - from_map
         return page
+
+    async def total(self, request: ReadTotal) -> Total:
+        (messages, last_id), _ = await self._barrier.read(request, partial(self._journal.total, request.topics))
+        return Total(messages=messages, last_id=last_id)
 
     async def read_since(self, request: ReadSince) -> Arrived:
         began_s, replica = time.perf_counter(), self._replicator.core.replica

@@ -268,6 +268,10 @@ class SqliteJournal:
         wanted = [message_id for message_id in message_ids if message_id not in self.erased]  # those need no bucket
         return await self.engine.look_up(partial(lookups.get, message_ids=wanted), topics)
 
+    async def total(self, topics: Topics = EVERY_TOPIC) -> tuple[int, str]:
+        """The number of messages and their highest id, from one snapshot. The id is "" if there are none."""
+        return await self.engine.look_up(lookups.total, topics)
+
     async def newest_bound(self, count: int, topics: Topics = EVERY_TOPIC) -> str:
         """The id of the message just below the newest `count` ones; "" if the log has no more than those."""
         return await self.engine.look_up(lambda log: log.newest_bound(count), topics)

@@ -22,6 +22,7 @@ from common.protocol.messages import (
     Lookup,
     Ping,
     ReadSince,
+    ReadTotal,
     State,
     Tail,
 )
@@ -109,9 +110,13 @@ class MemoryNode:
             case Append():
                 ahead = appends.ahead(request.messages, self._now_ms(), self.address)
                 return ahead or await self.append(request)
-            case _ if isinstance(request, messages.Erase | ReadSince | Tail | Tabulate | messages.BaseScan):
+            case _ if isinstance(request, messages.Erase | ReadSince | ReadTotal | Tail | Tabulate | messages.BaseScan):
                 return await getattr(self, type(request).__name__.lower(), self.scan)(request)
         raise InvalidMessageError(f"a node in memory does not answer {type(request).__name__}")
+
+    async def readtotal(self, request):
+        count, last_id = await self.journal.total(request.topics)
+        return messages.Total(messages=count, last_id=last_id)
 
     async def erase(self, request):
         """Erase messages; every topic is erasable."""

@@ -75,7 +75,7 @@ JOURNAL_MEMBERS = {
     "groups": "cluster health maintenance repairs engine",
     "writes": "commit commit_now new_incarnation store_lineage watch_commits watch_removals close",
     "snapshots": "short_read long_read request",
-    "look-ups": "read get newest_bound arrivals last_arrival load known_ids is_above_history find_keys",
+    "look-ups": "read get total newest_bound arrivals last_arrival load known_ids is_above_history find_keys",
     "reads through the map": "page_ids read_with_texts",
     "removals": "find_excess plan_cutoffs plan_forgetting plan_erasure",
     "comparison": "hours count_until hour_after lacking removals",

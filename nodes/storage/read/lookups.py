@@ -1,4 +1,4 @@
-"""Plain pages of messages: by id, and by arrival."""
+"""Plain reads of messages: pages by id and by arrival, and the total."""
 
 from collections.abc import Collection, Iterable
 
@@ -7,8 +7,9 @@ from common.errors import StoreError
 from common.protocol.content import Message, content_bytes
 from common.protocol.messages import PAGE_BYTES, PAGE_MESSAGES
 from nodes.storage.db.tables import ARCHIVED_ARRIVAL, meta_number
+from nodes.storage.log import totals
 from nodes.storage.log.reader import Log
-from nodes.storage.values import Matches, Stored
+from nodes.storage.values import ABOVE_ALL, HOUR_MS, Matches, Stored
 
 
 def page(log: Log, after: str, before: str, limit: int, *, newest_first: bool) -> Matches:
@@ -56,3 +57,10 @@ def fill(log: Log, source: Iterable[Stored], limit: int) -> tuple[list[Message],
 def get(log: Log, message_ids: Collection[str]) -> list[Message]:
     """The stored messages with these ids, in id order."""
     return sorted(map(log.message, log.get(message_ids).values()))
+
+
+def total(log: Log) -> tuple[int, str]:
+    """The number of messages, from the sums for each hour, and their highest id; "" if there are none."""
+    hours = totals.hours(log, 0, ids.HIGHEST_MS // HOUR_MS)
+    newest = next(log.between("", ABOVE_ALL, newest_first=True, read_ahead=1), None)
+    return sum(messages for _, messages, _ in hours), newest.record.id if newest else ""

@@ -20,6 +20,7 @@ from common.protocol.messages import (
     Lookup,
     Read,
     ReadSince,
+    ReadTotal,
     State,
     Status,
     Tail,
@@ -165,7 +166,7 @@ async def test_a_request_that_has_waited_for_the_check_gets_its_own_error():
 
 def test_an_outdated_node_gets_no_kind_of_request_about_the_log_or_about_alerts():
     transport = ReleaseCheckingTransport(Blocking(Peer("0.6.0")), ManualClock())
-    for kind in (Append, Erase, Count, Tabulate, ReadSince, Tail, Match, Forget, FindErased, InspectAlerts):
+    for kind in (Append, Erase, Count, Tabulate, ReadSince, ReadTotal, Tail, Match, Forget, FindErased, InspectAlerts):
         assert OUTDATED == transport.call(PEER, Mock(kind), timeout_s=1.0), kind
 
 

@@ -384,11 +384,12 @@ def test_a_limited_client_asks_only_for_the_topics_that_both_it_and_the_request_
     assert [entry.msg for entry in system.client.page("").entries] == ["db", "audit"]
 
 
-def test_only_a_precomputed_count_begins_at_the_messages_service(system):
+def test_a_count_goes_straight_to_a_logging_node(system):
     system.client.scan(Count(after="", step_ms=3_600_000), Counted, Timing())
     system.client.scan(Count(after="", step_ms=3_600_000, search=Search("disk")), Counted, Timing())
 
-    assert system.attempts() == [MESSAGES, NODES[0]]
+    assert system.attempts() == [NODES[0], NODES[0]]
+    assert [type(request) for _, request in system.transport.called] == [Lookup, Count] * 2
 
 
 def test_scans_are_not_divided_among_suspected_nodes(system):

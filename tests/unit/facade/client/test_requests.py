@@ -141,7 +141,7 @@ def test_only_the_ids_of_posts_are_called_fresh(nodes):
     assert [len(request.contexts) for request in nodes.requests] == [1, 0, 0, 0]
 
 
-def test_a_count_goes_to_a_logging_node_soon_if_the_messages_node_is_dead(nodes):
+def test_a_count_does_not_need_the_messages_node(nodes):
     nodes.dead.add(MESSAGES)
 
     assert nodes.client.scan(HOURLY, Counted, Timing()).node == NODES[0]

@@ -2,14 +2,16 @@
 
 import asyncio
 from types import SimpleNamespace
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
 from common.ids import last_id
 from common.protocol.content import Message, VectorEntry
-from common.protocol.messages import PAGE_MESSAGES, TAIL_S, WIRE, Read, ReadSince, Tail
+from common.protocol.messages import PAGE_MESSAGES, TAIL_S, WIRE, Read, ReadSince, ReadTotal, Tail, Total
 from common.protocol.position import Position
+from common.query.protocol.scans import Count
+from common.query.steps import ALL_MS
 from nodes.handlers import reads
 from nodes.handlers.reads import ReadHandler
 from nodes.query.scanner import Scanner
@@ -100,3 +102,31 @@ async def test_a_long_poll_by_position_waits_for_confirmations_and_says_if_more_
     assert TEXTS[:2] == texts_of(tailed)
     assert tailed.more
     node.may_be_shown.assert_awaited_once_with(dict(SESSION))
+
+
+@in_virtual_time
+async def test_the_total_covers_only_the_requested_topics():
+    handler = (await Node.with_texts()).handler
+
+    assert await handler.total(ReadTotal()) == Total(messages=3, last_id=last_id(3))
+    assert await handler.total(ReadTotal(topics=("audit",))) == Total(messages=0, last_id="")
+
+
+@pytest.mark.parametrize(
+    "read",
+    [
+        pytest.param(lambda node: node.handler.read(Read(after="", limit=PAGE_MESSAGES)), id="page"),
+        pytest.param(lambda node: node.handler.total(ReadTotal()), id="total"),
+        pytest.param(lambda node: Scanner(node.journal).scan(Count(step_ms=ALL_MS)), id="count"),
+    ],
+)
+@in_virtual_time
+async def test_a_small_read_is_handed_to_a_thread_exactly_once(read):
+    """Each hand-over costs two wake-ups. Without any, a slow disk would stall the event loop."""
+    node = await Node.with_texts()
+    files = node.journal.engine.files  # In memory, it stands in for all pools of threads.
+    files.start = Mock(wraps=files.start)
+
+    await read(node)
+
+    assert files.start.call_count == 1

@@ -186,6 +186,7 @@ class Model:
             step.begin_ms // HOUR_MS: step.messages for step in counted.steps
         }
         assert (messages[-8].id if len(messages) > 7 else "") == await journal.newest_bound(7)
+        assert (len(messages), messages[-1].id if messages else "") == await journal.total()
         claims = await journal.find_keys([*self.claims, "k"])
         assert self.claims.keys() == claims.keys()
         for key, (message_id, record) in self.claims.items():
