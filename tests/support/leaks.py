@@ -51,6 +51,7 @@ LEAKS = [
     f"\x1b[36mtoken\x1b[0m=«{RANDOM}»",
     "charge with cvv=«123» otp: «481516»",
     "tried password=«Pa(ss)word» and DB_PASSWORD=«x»",
+    '{"token":null,"Cookie":["REDACTED"],"password":["","«hunter2»"],"api":{"key":"«abcdef»"}}',
     # URLs
     "cannot connect to postgresql://shop:«Tr0ub4dor9x»@db:5432/shop?sslmode=require",
     "no cache at redis://:«letmein»@cache:6379/0",
@@ -140,6 +141,8 @@ HARMLESS = [
     f"GET /items?pageToken={RANDOM}&next_token={RANDOM}&key=reports/2026.csv&code=404",
     "token=android.os.BinderProxy@3a4f5c1b sessionid:0x14ed93111f20005 session_id=8e557245-73e2",
     f'[["encrypted_password", "$2a$04${RANDOM}"]] password_hash={RANDOM}',
+    "450 4.7.1 <mail.example.pw>: Helo command rejected; helo=<a.pw> from mx.example.pw: refused; use <password> here",
+    "CREATE TABLE users (name VARCHAR(64) NOT NULL, password VARCHAR(64) NOT NULL)",
     "--- PASS: TestLogin2 (0.00s)",
     "tests pass=12 fail=0 bypass=always proxy_pass=backend1 pin=13",
     "trace_id=4bf92f3577b34da6a3ce929d0e0e4736 commit=9fceb02d0ae598e95dc970b74767f19372d61af8",

@@ -141,7 +141,9 @@ def _value_after(name: re.Match[str], kind: SecretKind) -> Span:
     if syntax.get("dump"):
         return pairs.dumped_value(text, start)
     if syntax.get("element") or syntax.get("form_part"):
-        return pairs.value_after(name, text)
+        start, end = pairs.value_after(name, text)
+        is_closed = not syntax["element"] or text.startswith("</", end)  # Other text has angle brackets, too.
+        return start, end if is_closed else start
     sign = syntax.get("sign") or ""
     if sign.strip() in ("==", "===", "!=", "!==") or (sign and pairs.has_no_value(name, text)):
         return start, start

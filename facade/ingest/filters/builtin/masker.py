@@ -9,7 +9,7 @@ from typing import Any
 
 from common.regex import lazy_regex
 from facade.ingest.encoding.fields import json_of
-from facade.ingest.filters.builtin.masks import BuiltInMasks, any_clue
+from facade.ingest.filters.builtin.masks import BuiltInMasks, clue_end
 from facade.ingest.filters.builtin.patterns import KEY_START
 from facade.ingest.filters.masking import Masker, pushed_columns
 from facade.ingest.records import DecodedBatch, LogRecord, ParsedBatch
@@ -90,10 +90,10 @@ def _rows_with_clue(texts: Sequence[str]) -> Iterator[int]:
         data = "\n".join(text.replace("\n", "\t") for text in texts)
     encoded = data.encode(errors="replace")
     position = row = 0
-    while clue := any_clue().search(encoded, position):
-        row += encoded.count(b"\n", position, clue.end() - 1)
+    while (end := clue_end(encoded, position)) >= 0:
+        row += encoded.count(b"\n", position, end - 1)
         yield row
-        position = encoded.find(b"\n", clue.end() - 1) + 1
+        position = encoded.find(b"\n", end - 1) + 1
         if not position:
             return
         row += 1

@@ -1,5 +1,6 @@
 """Applies all built-in searches to one text, and leaves out the names that the user has exempted."""
 
+import re
 from collections.abc import Iterator, Sequence
 from functools import cache
 from typing import Any
@@ -20,6 +21,12 @@ RE2_BYTES = 16 << 20  # With much less memory, RE2 gives up its automaton for th
 
 _CLUES = (*(pattern.clue for pattern in PATTERNS), names.CLUE, cards.CLUE)
 _NAMES_CLUE, _CARDS_CLUE = len(PATTERNS), len(PATTERNS) + 1  # their indexes
+# Some programs have a member such as `"Cookie": ["REDACTED"]` in every line, which would make every line slow.
+_EMPTY_MEMBER = re.compile(
+    rb"""\\*+"[ ]?:[ ]?(?: null | true | false | \[\] | \\*+"\\*+"[,}]
+    | (?:\\*+["\[]){1,3} (?i:redacted|filtered) \]?\\*+" )""",
+    re.VERBOSE,
+)
 _SOURCE_FIELDS = frozenset(name for fields in sources.FIELDS.values() for name in fields)
 
 
@@ -59,7 +66,7 @@ class BuiltInMasks(Masks):
         return masked
 
     def _has_clue(self, text: str) -> bool:
-        return bool(any_clue().search(text.encode(errors="replace")))
+        return clue_end(text.encode(errors="replace"), 0) >= 0
 
     def _found_in(self, text: str, path: str) -> tuple[list[Edit], list[Edit]]:
         clues = _clue_set().Match(text.encode(errors="replace")) or ()
@@ -72,9 +79,17 @@ class BuiltInMasks(Masks):
         return named, [edit for edit in matched if not self._exempt.has(assignments.name_before(text, edit.origin))]
 
 
+def clue_end(data: bytes, position: int) -> int:
+    """Where the first clue from a position on ends, or -1. Each line that may have a secret has a clue."""
+    while clue := _any_clue().search(data, position):
+        position = clue.end()
+        if not _EMPTY_MEMBER.match(data, position - 1):
+            return position
+    return -1
+
+
 @cache
-def any_clue() -> Any:
-    """An RE2 expression for bytes, which matches within each line that may have a secret."""
+def _any_clue() -> Any:
     return re2.compile(("(?m)" + "|".join(f"(?:{clue})" for clue in _CLUES)).encode(), _options())
 
 

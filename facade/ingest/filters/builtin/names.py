@@ -87,11 +87,12 @@ _WORD_START = r"(?:^|[^a-z]|\\[nt]|%[0-9a-f]{2}|\dm)"  # also after an escape or
 _IN_CAMEL_CASE = "(?-i:[a-z](?:Pass|Pwd|PWD|Pw|Psk|Auth|Cv[vc]|CV[VC]|Otp|Pin))|cardcv[vc]"
 _ANY_NAME = f"{_LONG_NAMES}|{_WORD_START}(?:{_SHORT_NAMES})|{_IN_CAMEL_CASE}"
 _NAME_WITH_SUFFIXES = rf"(?:{_ANY_NAME}){_relaxed(_SUFFIX, _ANY_SEPARATOR)}*"
-# A name before a sign, a quote or an escape; a name as an option; a single cookie; and `key` nested in JSON.
-CLUE = (
-    rf"""(?i:{_NAME_WITH_SUFFIXES}(?:[ \t]*(?:[=:>%\\\x1b"'`\]\[]|->|[EN]'|\)=)| [\w:-]+=")"""
-    rf"""|-[\w.-]*{_NAME_WITH_SUFFIXES}[ \t+]|-(?:pass|pwd?)[ \t]|cookies?\.[\w.-]+\\*["=]|"key\\*" ?:)"""
-)
+# What follows a name that has a value: a sign, a quote, a bracket, an escape, or the attribute of an XML element.
+_AFTER_NAME = r"""(?:[ \t]*(?:[=:>%\x1b"'`\]\[]|\\+["'nrtux]|-> |[EN]'|\)=)| [\w:-]+=")"""
+_OPTION = rf"-[\w.-]*{_NAME_WITH_SUFFIXES}[ \t+]|-(?:pass|pwd?)[ \t]"
+_SINGLE_COOKIE = r"""cookies?\.[\w.-]+\\*["=]"""
+_NESTED_KEY = r"""\b(?:api|secret|access|private)\\*" ?: ?\{"""  # {"api": {"key": "x"}} has the field `api.key`
+CLUE = f"(?i:{_NAME_WITH_SUFFIXES}{_AFTER_NAME}|{_OPTION}|{_SINGLE_COOKIE}|{_NESTED_KEY})"
 
 
 @lru_cache(maxsize=4_096)
@@ -99,7 +100,7 @@ def _kind_of(name: str) -> SecretKind | None:
     if _IN_COOKIES.search(name):
         return SecretKind.COOKIE
     words = _BETWEEN_WORDS.sub("_", name).lower().strip("_")
-    if _HARMLESS.search(words):
+    if _HARMLESS.search(words) or name.endswith(".pw"):  # The latter is a domain.
         return None
     if _ENVIRONMENT_VARIABLE.search(name):
         return SecretKind.PASSWORD

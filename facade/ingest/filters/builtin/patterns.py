@@ -58,7 +58,7 @@ def _is_no_word(value: str) -> bool:
 
 
 _NO_PASSWORD = lazy_regex(
-    r"[\w.-]++=\w|[^@]++@[\w-]++\.\w|\d{4}-\d\d|[(\[]|.*:\Z|(?i:sha|md5|argon|pbkdf|scram|base64|utf)"
+    r"[\w.-]++=\w|[^@]++@[\w-]++\.\w|\d{4}-\d\d|\w*+[(\[]|.*:\Z|(?i:sha|md5|argon|pbkdf|scram|base64|utf)"
 )
 
 # In a clue, these stand for a character that may be escaped.

@@ -54,6 +54,14 @@ def test_a_batch_without_secrets_is_passed_on_as_it_is():
     assert result is batch
 
 
+def test_a_member_that_its_program_has_emptied_is_no_clue():
+    line = json.dumps({"Cookie": ["REDACTED"], "token": None, "secret": "", "password": "[FILTERED]", "n": 1})
+
+    assert not MASKS.may_match(line)
+    assert not MASKS.may_match(json.dumps({"log": line}))
+    assert MASKS.may_match('{"token":null,"password":["","a"]}')
+
+
 REPEATED = [
     *(
         "password=",
