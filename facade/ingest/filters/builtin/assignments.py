@@ -190,12 +190,11 @@ def _is_source_code(name: re.Match[str], word: str, before: str) -> bool:
 
 def _is_message(name: re.Match[str], value: str, end: int, before: str) -> bool:
     """True if what follows a name and a colon is the rest of a sentence, as in `cannot read password: no such file`."""
-    syntax = name.groupdict()
-    if (syntax.get("sign") or "").strip() != ":" or syntax.get("quote"):
+    if (name.groupdict().get("sign") or "").strip() != ":":
         return False
     if _REST_OF_MESSAGE.match(value) or prose.ends_path(name):
         return True
-    key = name[0].partition(":")[0].lower()
+    key = name[0].partition(":")[0].lower().strip("\"'")
     if key == "pass":  # also the result of a test
         return "user" not in before.lower()
     last_words = max(len(before) - WORDS_CHARACTERS, 0)

@@ -71,7 +71,7 @@ _HARMLESS = lazy_regex(
     r"(?<![a-z])(?:"
     r"(?:page|paging|pagination|next|prev|previous|continuation|cursor|sync|resume|delta|scroll|cancel|cancellation"
     r"|idempotency|request|correlation|trace|lock|fencing|lease|sequence|start|end|first|last|stop|[eb]os|pad|unk"
-    r"|unexpected|window|app_window|activity|task|client|per|from|to|base|quote)_?token"
+    r"|unexpected|window|app_window|activity|task|client|per|from|to|base|quote|postman)_?token"
     r"|(?:proxy|fastcgi|uwsgi|grpc|first|second|last|single|multi|two|render|boarding|by|tests?|gc|spf|dkim)_pass"
     r"|old_?pwd|(?:tls|pull|existing|kube|k8s)_?secret|(?:gpio|led|input|output|data|clock)_pin"
     r")\Z"

@@ -30,7 +30,7 @@ _PLACEHOLDER = lazy_regex(
     rf"""[\W_]*+ (?: (?-x:{_STATUS_WORDS}) | x{{3,}}+ | \d? ) [\W_]*+\Z
     | .*?(?:\*\*\*|\*masked|\[masked\]|redacted)                        # Somebody has masked it already.
     | \$[{{(] | \$(?-i:[A-Z_]++|[a-z_]++)\Z                             # a variable of a shell
-    | \{{\{{ | \{{\w*+\}}\Z | %(?:\(\w++\))?[sdvq]\Z | <.*>\Z           # the gap of a template
+    | \{{\{{ | \{{\w*+\}}\Z | %(?:\(\w++\))?[sdvq]\Z | <.*>\Z | (?-i:\[[A-Z_ ]++\])\Z  # the gap of a template
     | \$\d\d?\Z | [:@](?:p\d++|[a-z_]++)\Z                              # a parameter of SQL
     | \$(?:2[aby]|[156y]|argon2\w++|scrypt|pbkdf2[\w-]*+)\$             # a hash of crypt
     | (?:pbkdf2_\w++|argon2|bcrypt\w*+|scram-sha-256)\$                 # a hash of Django or PostgreSQL
@@ -67,7 +67,10 @@ _PLAIN_WORD = lazy_regex(r"[A-Za-z][a-z]{0,14}[.:]?\Z")
 _PROOF = lazy_regex(r"""(?i:response|signature|token)=\\?"?(?P<value>[^\s,"\\]{8,}+)""")
 
 _COOKIE = lazy_regex(r"""(?:\A|; ?|, )(?P<name>[^\s=;,"']{1,128}+)=(?P<quote>"?)(?P<value>[^\s;,"'\\]++)""")
-_COOKIE_ATTRIBUTES = frozenset(("path", "domain", "expires", "max-age", "samesite", "priority"))
+# The attributes of Set-Cookie, and the cookies by which Google and Facebook count visitors.
+_HARMLESS_COOKIE = lazy_regex(
+    r"(?i)(?:path|domain|expires|max-age|samesite|priority|_gid|_fbp)\Z|_gat?(?:_|\Z)|_gcl_|__utm"
+)
 _SETTING = lazy_regex(r"[A-Za-z]{1,12}+(?:[-_/][A-Za-z]{1,12}+){0,3}\Z|[\d.]{1,7}\Z")  # `dark`, `en-GB`, `1`
 
 
@@ -141,7 +144,7 @@ def _in_cookies(header: str) -> Iterator[Span]:
     if "=" not in header.rstrip("=") and looks_random(header):  # a cookie's value without its name
         yield 0, len(header)
     for cookie in _COOKIE.finditer(header):
-        if cookie["name"].lower() in _COOKIE_ATTRIBUTES:
+        if _HARMLESS_COOKIE.match(cookie["name"]):
             continue
         is_password = kind_of(cookie["name"]) is SecretKind.PASSWORD
         if _is_secret(SecretKind.PASSWORD if is_password else SecretKind.COOKIE, cookie["value"][:EXAMINED_CHARACTERS]):
