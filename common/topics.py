@@ -25,7 +25,7 @@ ALERTS_TOPIC = f"{INTERNAL}alerts"  # has the alert rules, and the progress of t
 URGENT_TOPICS = (ERASURES_TOPIC, ERASED_IDS_TOPIC, TOKENS_TOPIC)  # their messages may use the reserve of a full disk
 STORED_NAME = f"{INTERNAL}?{NAME}"
 # What `mask_secrets` stores in place of a secret. Patterns and kinds ignore it, as they ignore most secrets, because it
-# has a digit and no bracket. So a known error keeps its kind, also for stored marks and for earlier releases.
+# has a digit and no bracket. So a known error keeps its kind, even in stored marks and in earlier releases.
 BUILT_IN_MASK = "*masked-v1*"
 
 Topic = Annotated[str, Meta(pattern=rf"^({STORED_NAME})?\Z")]

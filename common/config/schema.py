@@ -197,7 +197,7 @@ class Config(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
             for topic, settings in filters
             if settings.has_own_masks
         }
-        if self.storage.mask_secrets:  # Earlier releases report this digest too, so they show up as different.
+        if self.storage.mask_secrets:  # This makes a host with an earlier release show up as different.
             masks["[storage] mask_secrets"] = sorted(self.storage.mask_secrets_except)
         texts[MASKS] = digest_of(masks)
         texts[FORMATS] = digest_of(self.formats)

@@ -16,12 +16,12 @@ from common.formats.colours import without_colours
 from common.formats.prefixes import is_unmistakable, program_lines
 from common.regex import lazy_regex
 
-HEAD_CHARACTERS = 400  # The rules see only so much of a line, which bounds the time that they take.
+HEAD_CHARACTERS = 400  # The rules see only this much of a line, which bounds their running time.
 
-# The process behind a line, in the prefixes of syslog, Apache and PHP-FPM, or the container in that of Docker Compose
+# Who wrote a line: the process in a syslog, Apache or PHP-FPM prefix, or the container in a Docker Compose prefix
 _WRITER = lazy_regex(r"^[\w.-]++ ++\| |\S++ \S+?\[\d++\]: |\[pid [^\]]++\]|\] child \d++ said")
 
-# PHP's error_log() writes these behind a timestamp, or behind the prefix of a web server.
+# PHP's error_log() writes these after a timestamp or a web server's prefix.
 _XDEBUG_TRACE = lazy_regex(r"(?:^|[\]:|] \"?)PHP (?:Stack trace:|(?: {2}\d| \d\d|\d{3,})\. \S)")
 _PHP_ERROR = lazy_regex(r"\bPHP [A-Z][A-Za-z ]{4,24}: ")
 # With display_errors, Xdebug prints a table of frames instead.
@@ -70,7 +70,7 @@ def _in_xdebug_display(entry: Sequence[str], line: str, _is_header: IsHeader) ->
 
 
 def _in_codeigniter(entry: Sequence[str], line: str, is_header: IsHeader) -> bool:
-    """The message, the route, the place and the frames are one call of the logger. Each cause is another."""
+    """One call to the logger writes the message, route, location and frames. Each cause is a separate call."""
     first = _logged(entry[0])
     if not _CODEIGNITER.match(first):
         return False
@@ -82,7 +82,7 @@ def _in_codeigniter(entry: Sequence[str], line: str, is_header: IsHeader) -> boo
 
 
 def _in_odoo(entry: Sequence[str], line: str, is_header: IsHeader) -> bool:
-    """Below a failed query stand its further lines and PostgreSQL's answer. That answer also ends many tracebacks."""
+    """A failed query is followed by the rest of its SQL and by PostgreSQL's error, which also ends many tracebacks."""
     first = _ODOO.match(_logged(entry[0]))
     if not first:
         return False
@@ -92,7 +92,7 @@ def _in_odoo(entry: Sequence[str], line: str, is_header: IsHeader) -> bool:
 
 
 def _in_rails(entry: Sequence[str], line: str, _is_header: IsHeader) -> bool:
-    """Rails 5 logs a blank, the exception, the source of a template if there is one, a blank, and the frames."""
+    """Rails 5 logs a blank line, the exception, any template source, another blank line, and the frames."""
     first = _RAILS.match(_logged(entry[0]))
     if not first:
         return False
@@ -113,7 +113,7 @@ def _is_next_rails_call(entry: Sequence[str], text: str) -> bool:
     if _RAILS_EXCEPTION.match(text):
         return not above.strip() and len(entry) == 1
     is_below_exception = entry[-1].rstrip().endswith("):") or bool(_RAILS_SOURCE.match(above))
-    if not text.strip():  # Below the frames, a blank begins the next error. An empty trace is logged as no text.
+    if not text.strip():  # Below the frames, a blank line starts the next error. An empty trace is logged as no text.
         return is_below_exception or not (text or above.strip())
     return bool(_RAILS_SOURCE.match(text) and is_below_exception) or bool(_RAILS_FRAME.match(text))
 

@@ -11,13 +11,13 @@ import re
 
 from common.regex import lazy_regex
 
-HEADER_CHARACTERS = 200  # A logger's time, level and name take at most so many characters before the report.
-REPORT_CHARACTERS = 2_000  # Only so much of a text is searched.
+HEADER_CHARACTERS = 200  # A logger's time, level and name take at most this many characters before the report.
+REPORT_CHARACTERS = 2_000  # Only this much of a text is searched.
 
 # An application that has recovered from a panic prints its stack with `debug.Stack`.
 _GOROUTINE = r".*+\n(?:.++\n){0,8}+\n(?:goroutine \d++ .*+\n(?!runtime/debug\.Stack)|runtime stack:)"
 
-# Each report is listed under its *mark*, a literal part of it by which whole batches are searched.
+# Each report is listed under its *mark*, a literal substring that is used to search whole batches at once.
 _REPORTS = {
     # Go
     ": panic serving ": r"http2?: panic serving \S+: ",
@@ -53,7 +53,7 @@ _REPORT = lazy_regex(rf"(?:{_HEADER})??(?:{'|'.join(_REPORTS.values())})", re.AS
 
 
 def has_mark(text: str) -> bool:
-    """A quick test that is true for every report, even while it is still inside its line."""
+    """A quick test that is true for every report, even before it has been extracted from its line."""
     for mark in MARKS:  # noqa: SIM110 (a generator takes twice as long)
         if mark in text:
             return True

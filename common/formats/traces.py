@@ -313,7 +313,7 @@ class EntryJoiner:
         ]
 
     def _continues_error(self, line: str) -> bool:
-        """True if a line belongs to an error that the first waiting line, or else the last block, has begun."""
+        """True if a line belongs to an error that starts at the first waiting line or at the last block."""
         if continuations.continues(self._lines, line, _is_dated_or_record):
             chosen = self._format_of(line) if self._format_of else None
             table = self._catalog.configured.get(chosen.name) if chosen and self._catalog else None
@@ -323,7 +323,7 @@ class EntryJoiner:
         return False
 
     def _add_by_format(self, line: str, size: int) -> list[LogEntry] | None:
-        """Take a line that continues an error, or by its chosen format, or by detected ones; None if none decides."""
+        """Add a line as an error's continuation, or by its chosen or detected formats; None if none of these apply."""
         if self._detects and self._lines and self._continues_error(line):
             self._last_block().take(len(self._lines))
             self._append(line, size)

@@ -18,7 +18,7 @@ SERVICE_NOTE, HOST_NOTE = "threefold.service", "threefold.host"  # the fields of
 SERVICE_NAME_NOTE = "threefold.service_name"  # the same for LogQL's `service_name`, which has another rule
 GUESS_END = "threefold.guess_end"  # follows the fields of a line format that has applied by itself
 FAILED_UNIT = "systemd.failed_unit"  # names the unit in each error that its failure has left
-CONTAINER_UNIT = "container "  # begins the value of that field for a container, and its name follows
+CONTAINER_UNIT = "container "  # precedes a container's name in that field
 BY_NAME = "name"  # the value of GUESS_END if formats were detected by the name of the source; otherwise that is empty
 ZONE_NOTE = "threefold.zone_shift"  # marks a live line whose time seems to be read in the wrong zone
 # Notes are fields that say how a record was sent. Words are not searched in them, and lists of fields omit them.

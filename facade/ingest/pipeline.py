@@ -153,7 +153,7 @@ class IngestPipeline:
         if not options.keeps_streams:
             return BatchReader(*arguments)
         # The shortcut encodes a line as soon as it has parsed it, so no step may come between these two. Only the
-        # built-in masks can tell it quickly which lines to leave to them.
+        # built-in masks are allowed, because they can quickly identify the few lines that must bypass it.
         maskers = self._filter.maskers
         built_in = [masker for masker in maskers if isinstance(masker, BuiltInMasker)]
         if options.default_fields or len(built_in) < len(maskers):

@@ -327,7 +327,7 @@ class Connection:
         )
 
     def _refuse_if_no_server(self, failures: Sequence[UnavailableError]) -> None:
-        """If no URL leads to Threefold, they are probably mistyped, and the caller should learn that at once."""
+        """Fail at once if none of the URLs leads to Threefold, because they are then probably mistyped."""
         if sum(isinstance(failure, NoServerError) for failure in failures) == len(self._endpoints):
             refusal = RefusedError(HTTPStatus.NOT_FOUND, str(failures[-1]))
             refusal.may_be_stored = failures[-1].may_be_stored
@@ -443,7 +443,9 @@ def _document(response: urllib3.BaseHTTPResponse, parse_float: Callable[[str], o
         document = None
     is_our_error = isinstance(document, dict) and document.keys() >= PROBLEM_MEMBERS
     if status == HTTPStatus.NOT_FOUND and not is_our_error:
-        raise NoServerError(f"a proxy or another program has answered 404 instead of Threefold: {response.data[:80]!r}")
+        raise NoServerError(
+            f"a proxy or another program answered with 404 instead of Threefold: {response.data[:80]!r}"
+        )
     if not isinstance(document, dict):  # a proxy may answer with anything
         document = {"message": f"the response has no JSON object: {response.data[:80]!r}"}
     elif is_success or (status == HTTPStatus.BAD_REQUEST and "results" in document):

@@ -68,7 +68,7 @@ class BrokenStreamError(UnavailableError):
 class NoServerError(UnavailableError):
     """Raised for a 404 that does not come from Threefold, as from a proxy whose server is gone.
 
-    If every URL answers so, it becomes the `__cause__` of a RefusedError.
+    If every URL returns such a 404, it becomes the `__cause__` of a RefusedError.
     """
 
 

@@ -47,7 +47,7 @@ def failed_unit(notification: Notification) -> str:
 
 
 def has_unit_lines(notification: Notification) -> bool:
-    """True if it reports a unit of systemd, whose further lines tell what has followed the failure."""
+    """True if it reports a systemd unit rather than a container, so later lines show what followed the failure."""
     unit = failed_unit(notification)
     return bool(unit) and not unit.startswith(CONTAINER_UNIT)
 

@@ -73,7 +73,7 @@ def drafts(texts: Sequence[str], all_texts: Sequence[str]) -> Iterator[FormatDes
 
 
 def first_line_of(text: str) -> str:
-    """The first line of a record as its program has written it, without wrappers, prefixes and colours."""
+    """The first line of a record as its program wrote it, without wrappers, prefixes and colours."""
     return program_lines(without_colours(unwrapped(text)[0]).partition("\n")[0])[0]
 
 

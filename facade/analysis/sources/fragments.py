@@ -1,7 +1,7 @@
-"""Finds the *fragments* in a sample: records that are only a further line of the error above them. Pure.
+"""Finds the *fragments* in a sample: records that are really continuation lines of the error above them. Pure.
 
-A false alarm would advise a `start` that joins unrelated lines. So a record counts only if it looks like a stack frame,
-or if it lacks the timestamp that the other lines of its log have, and such lines follow errors and little else.
+A false positive would suggest a `start` that joins unrelated lines. So a record counts only if it looks like a stack
+frame, or if it lacks the timestamp that the log's other lines have and most such records directly follow an error.
 """
 
 import itertools
@@ -21,25 +21,25 @@ from facade.ingest.turns import checkpoint
 
 FEWEST_FRAGMENTS = 5  # Fewer may be the end of one entry that a rotation or a restart has cut.
 FEWEST_ERRORS = 2  # Undated lines below a single error may be there by chance.
-MOST_SHARE = 2 / 3  # what counts as most of some lines
+MAJORITY = 2 / 3  # the share of lines that counts as "most"
 SAME_ERROR_MS = 1_000  # The lines of one error are written within this time.
-FRAME_CHARACTERS = 400  # Only so much of a line is searched for a frame.
+FRAME_CHARACTERS = 400  # Only this much of a line is searched for a frame.
 
-_PLACE = r"\.[A-Za-z]\w{0,5}(?::\d++|\(\d++\))"  # the end of a file's name, and a line in it
+_PLACE = r"\.[A-Za-z]\w{0,5}(?::\d++|\(\d++\))"  # a file extension and a line number
 _FRAME = re.compile(
     rf"(?:^|\t|  |#011)at \S.*(?:\)|{_PLACE}(?::\d++)?|:line \d++)$"  # Java, JavaScript and .NET
     r'|(?:^|\s)File "[^"]++", line \d++'  # Python
     r"|:\d++:in [`'][^']*+'$"  # Ruby
     rf"|(?:^|\s)#\d++ ++\S*{_PLACE}"  # PHP
     rf"|^ *+(?:#|\[)?\d{{1,3}}[.:)\]]? ++\S*{_PLACE}:? \S++\(|(?:^|\s)#?\d{{1,3}}[.:] \S.*\) \S*{_PLACE}$"  # numbered
-    rf"|^\s++\S.*{_PLACE}"  # any indented line with a place in the code
+    rf"|^\s++\S.*{_PLACE}"  # any indented line with a source location
 )
 _RUNS = ("[A-Za-z]+", r"\d+", r"\s+", "[+-]")  # The last is for the sign of a zone's offset.
 _LEVEL_AT_START = r"\W?(?i:trace|debug|info|notice|warn|warning|error|severe|critical|fatal)\b"
 
 
 def find_fragments(lines: Sequence[SampledLine]) -> list[SampledLine]:
-    """The fragments of a sample, whose newest line is first; none unless there are many."""
+    """The fragments in a sample that is ordered newest first; empty if there are fewer than FEWEST_FRAGMENTS."""
     frames = []
     undated = []  # below errors
     errors_with_undated = set()
@@ -58,7 +58,7 @@ def find_fragments(lines: Sequence[SampledLine]) -> list[SampledLine]:
             error = None
 
     all_undated = sum(map(_is_undated_text, lines)) - sum(map(_is_undated_text, frames))
-    follow_errors = len(errors_with_undated) >= FEWEST_ERRORS and len(undated) >= MOST_SHARE * all_undated
+    follow_errors = len(errors_with_undated) >= FEWEST_ERRORS and len(undated) >= MAJORITY * all_undated
     fragments = frames + undated if follow_errors or len(frames) >= FEWEST_FRAGMENTS else frames
     return fragments if len(fragments) >= FEWEST_FRAGMENTS else []
 
@@ -70,7 +70,7 @@ def first_lines(lines: Sequence[SampledLine]) -> list[SampledLine]:
 
 
 def are_joined_by(formats: FormatChoice, lines: Sequence[SampledLine], fragment_count: int) -> bool:
-    """True if most fragments of a sample would be joined, were its lines read from a file with these formats."""
+    """True if most fragments of a sample would be joined if its lines were read from a file with these formats."""
     joiner = EntryJoiner(None, level_of=level_of, formats=formats.within(lines[0].source_fields))
     entry_count = 0
     for line in reversed(lines):
@@ -78,7 +78,7 @@ def are_joined_by(formats: FormatChoice, lines: Sequence[SampledLine], fragment_
             checkpoint()
             entry_count += len(joiner.add(text))
     entry_count += len(joiner.flush())
-    return len(lines) - entry_count >= MOST_SHARE * fragment_count
+    return len(lines) - entry_count >= MAJORITY * fragment_count
 
 
 def draft_start(heads: Sequence[SampledLine], fragments: Sequence[SampledLine]) -> str:

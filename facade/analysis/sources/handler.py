@@ -55,7 +55,7 @@ TOP = 100  # A response lists this many sources by default.
 SAMPLE_LINES = 50
 SAMPLES_AT_ONCE = 4
 SAMPLES_S = 20.0  # No further sample is read after this time.
-SIBLINGS = 10  # A drafted `start` is tried on the samples of so many sources of its service, the largest first.
+SIBLINGS = 10  # A drafted `start` is tried on the samples of this many sources of its service, the largest first.
 USUAL_SHARE = 0.8  # By chance, a format's share of all lines may be this fraction of its share in the sample.
 MOST_ROWS = 10_000  # A row of the table is a source and a stored format.
 

@@ -43,13 +43,13 @@ class Remedy(Struct, frozen=True):
 
     kind: Annotated[
         Literal["setting", "format", "description", "zone", "service", "fragments", "time"],
-        Meta(description="What it changes, or what it mends"),
+        Meta(description="What it changes, or what it fixes"),
     ]
     advice: Annotated[str, Meta(description="What is missing and what to do, in sentences for people")]
     config: Annotated[str, Meta(description="TOML for the configuration of each host; empty if it needs no change")]
     format: Annotated[str, Meta(description="The format that then reads the lines")]
     example: Annotated[str, Meta(description="The start of a stored line that it reads better")]
-    query: Annotated[str, Meta(description="A table query that reads the stored lines with that format, if one can")]
+    query: Annotated[str, Meta(description="A table query that reads the stored lines with that format, if possible")]
     command: Annotated[str, Meta(description="If times or boundaries are wrong: the command that reads a file again")]
     is_important: Annotated[bool, Meta(description="Without it, searches by level, time or service miss lines")]
     levels: Annotated[dict[str, int], Meta(description="If it changes levels: the sampled lines that then have each")]
@@ -60,7 +60,7 @@ class Remedy(Struct, frozen=True):
 class SourceSample:
     """A source with its newest lines. `query` selects all its lines, and `service` is "" if it has none.
 
-    `siblings` are the samples of its service's sources, to which a table in `[formats]` would apply too.
+    `siblings` are samples of the sources with the same service, to which a table in `[formats]` would also apply.
     """
 
     service: str
@@ -116,7 +116,7 @@ class RemedyFinder:
     def add(self, source: SourceSample) -> None:
         """Find the simplest remedy for a source: format detection, an existing format, or a newly drafted one.
 
-        Errors that fall apart matter more than the fields of a line, so their remedy comes before other formats.
+        Split errors matter more than missing fields, so their remedy comes before other formats.
         """
         self._remedies.append(
             self._detection_remedy(source)
@@ -155,13 +155,13 @@ class RemedyFinder:
         if not fragments or next(self._multiline_formats(source), None):
             return None
         example = fragments[0]
-        finding = f"{len(fragments)} of {len(lines)} sampled records seem to be further lines of the error above them."
+        finding = f"{len(fragments)} of {len(lines)} sampled records seem to continue the error above them."
 
         if are_joined_by(FormatChoice(self._catalog), lines, len(fragments)):
             if collected_path(example) or JOURNAL_FIELD in example.stored_fields:
                 return None  # They were stored under an earlier configuration or release.
             advice = (
-                f"{finding} Their sender passes on each line by itself. Add multiline=true to its URL for Loki's API or"
+                f"{finding} Their sender forwards each line separately. Add multiline=true to its URL for Loki's API or"
                 " OTLP, turn on its own multiline option, or let `threefold collect` read the file or the journal."
             )
             return _finding("fragments", advice, example), ""
@@ -173,8 +173,8 @@ class RemedyFinder:
         start = draft_start(heads, fragments)
         if not start:
             advice = (
-                f"{finding} Let the program log each error in one call, or as JSON. Or describe its lines in [formats],"
-                " with a `start` that matches only the first line of each record."
+                f"{finding} Make the program log each error in one call, or as JSON. Or describe its lines in"
+                " [formats], with a `start` that matches only the first line of each record."
             )
             return _finding("fragments", advice, example), ""
         return self._start_remedy(replace(source, lines=heads), start, finding, example)
@@ -194,13 +194,13 @@ class RemedyFinder:
             description = msgspec.structs.replace(drafted.format.description, start=start)
             advice += drafted.advice
         name = self._name_for(heads.service, description)
-        # In another file of the service, a `start` that matches no line would make one record of them all.
+        # If `start` matched no line in another of the service's files, all its lines would become one record.
         candidate = CompiledFormat(name, description)
         if all(starts_all(candidate, first_lines(sample) or sample) for sample in heads.siblings):
             advice += self._propose(heads, name, description)
         else:
             self._tables[name] = description
-            advice += f" It does not suit the service's other logs, so name it for this one: --format {name}."
+            advice += f" It does not suit the service's other logs, so apply it to this log only, with --format {name}."
         return _finding("fragments", advice, example, name), name
 
     def _time_remedy(self, source: SourceSample) -> tuple[Remedy, str] | None:
@@ -215,10 +215,10 @@ class RemedyFinder:
 
         place = f" in the field {unread.field} ({unread.example})" if unread.field else ""
         advice = f"{len(unread.lines)} of {len(source.lines)} sampled lines show a time{place} that was not read."
-        advice += " They have the time of their arrival, or of their file."
+        advice += " They were stored with their arrival time or their file's time."
         description = draft_for_field(unread) if unread.field else None
         if not description:
-            advice += " Let the program write times such as 2026-11-04T08:00:00Z, or give their layout as `time` in"
+            advice += " Make the program write times such as 2026-11-04T08:00:00Z, or give their layout as `time` in"
             return _finding("time", f"{advice} a table of [formats].", example), ""
 
         advice += " This table reads it."
@@ -330,7 +330,7 @@ class RemedyFinder:
         return _Draft(best, improvements, advice)
 
     def _propose(self, source: SourceSample, name: str, description: FormatDescription) -> str:
-        """Propose a new table for the service of a source. Returns what to do instead if it cannot list that."""
+        """Propose a new table for the service of a source. Returns advice if the table cannot list that service."""
         self._tables[name] = description
         if not self._can_assign(source.service, name):
             return self._naming_advice(source, name)

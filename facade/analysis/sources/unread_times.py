@@ -15,7 +15,7 @@ from facade.ingest.parsing.lines import ZONE_NS
 from facade.ingest.parsing.reading import PLAIN_TEXT
 from facade.ingest.turns import checkpoint
 
-HEAD_CHARACTERS = 48  # A later time is rather something that the message speaks of.
+HEAD_CHARACTERS = 48  # A time further into the line is probably part of the message.
 VALUE_CHARACTERS = 64  # No timestamp is longer.
 
 _CLOCK = re.compile(r"(?<![\d:])[0-2]?\d:[0-5]\d:[0-5]\d(?!\d|:\w\w:)")
@@ -28,7 +28,7 @@ _EPOCH = re.compile(r"1\d{9}(?:\d{3}){0,3}(?:\.\d+)?")
 
 
 class UnreadTimes(NamedTuple):
-    """Some lines that have no time although they show one, in the field `field`, or in their text if that is ""."""
+    """Lines with a timestamp that was not parsed. It is in the field `field`, or in the text if `field` is ""."""
 
     lines: list[SampledLine]
     field: str
@@ -42,7 +42,7 @@ class UnreadTimes(NamedTuple):
 def find_unread_times(lines: Sequence[SampledLine]) -> UnreadTimes:
     """The largest group of lines that show an unread time in the same place.
 
-    A line whose container, journal or shipper has given it a time does not count, because that is as good.
+    A line whose container, journal or shipper has given it a time does not count, because that time is good enough.
     """
     undated = [line for line in lines if not line.has_time and not line.shift]
     groups = []
@@ -64,7 +64,7 @@ def draft_for_field(unread: UnreadTimes) -> FormatDescription | None:
 
 
 def times_by(line_format: CompiledFormat, unread: UnreadTimes) -> list[int]:
-    """The times that a format reads in the field; none unless it reads all, and none is after its line's arrival."""
+    """The times that a format parses from the field; empty if any is unreadable or later than its line's arrival."""
     timestamps = line_format.timestamps(Timestamps())
     times_ns = []
     for line in unread.lines:

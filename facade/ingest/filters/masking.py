@@ -170,7 +170,7 @@ class Masker:
         return cut
 
     def _known_secrets(self, text: str) -> Sequence[str]:  # noqa: ARG002 (the built-in masks use the text)
-        """The parts of a record's text that only the records before it show to be secret."""
+        """The parts of a record's text that are known to be secret only from the records before it."""
         return ()
 
     def _masked_common(self, fields: Mapping[str, Any], known: Copies) -> tuple[Mapping[str, Any], Copies]:
@@ -182,7 +182,7 @@ class Masker:
 
 
 def pushed_columns(batch: DecodedBatch) -> Iterator[list[str]]:
-    """For a batch that came through Loki's API, the pushed lines and their metadata, in which a value may stand too."""
+    """For a batch that came through Loki's API, the pushed lines and their metadata, which may hold secrets too."""
     if isinstance(batch, DecodedStream | ParsedStream):
         yield [push.line for push in batch.pushes]
         yield [json_of(dict(push.metadata)) if push.metadata else "" for push in batch.pushes]

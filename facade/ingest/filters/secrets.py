@@ -121,7 +121,7 @@ class Masks:
         return False
 
     def applied(self, text: str, edits: Sequence[Edit]) -> str:
-        """The text after some `merged` edits."""
+        """Apply edits, which must already be `merged`, to a text."""
         return edited(text, edits)
 
     def match_member(self, path: str, value: object) -> bool:
@@ -295,7 +295,7 @@ def merged(edits: Iterable[Edit]) -> list[Edit]:
 
 
 def edited(text: str, edits: Iterable[Edit]) -> str:
-    """The text after some `merged` edits."""
+    """Apply edits, which must already be `merged`, to a text."""
     pieces: list[str] = []
     position = 0
     for edit in edits:

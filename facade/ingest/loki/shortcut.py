@@ -84,7 +84,8 @@ class PushShortcut(PushReader):
     """A reader that also encodes, so nothing may change its records afterwards. It applies no default fields.
 
     Attributes:
-        may_need_masks: is asked with a record's line and encoded fields. If it returns True, the record is only parsed.
+        may_need_masks: is called with a record's line and encoded fields. If it returns True, the record is parsed but
+            not encoded, so that it can still be masked.
     """
 
     may_need_masks: Callable[[str], bool] | None = None
@@ -140,12 +141,12 @@ class PushShortcut(PushReader):
         time_ns = ns_of(self.read(record).time)
         if time_ns in self._storable_ns:
             text, fields = stream.encoder.encode_one(record.text, record.fields)
-            if not self._is_for_masks(record, text, fields):
+            if not self._may_have_secret(record, text, fields):
                 self._final.add(time_ns, *stream.labels.noted(record.push, text, fields, time_ns))
                 return
         yield from self._after_final(record)
 
-    def _is_for_masks(self, record: PushedRecord, text: str, fields: str) -> bool:
+    def _may_have_secret(self, record: PushedRecord, text: str, fields: str) -> bool:
         if not self.may_need_masks:
             return False
         line = record.push.line
@@ -225,7 +226,7 @@ class PushShortcut(PushReader):
         else:
             notes_end = '$t"}' if line == text else f'$t{escaped(line[len(text) :])}"}}'
         encoded = f"{members}{layout_start}{notes_end}"
-        if len(encoded) > stream.fields_characters or self._is_for_masks(record, text, members):
+        if len(encoded) > stream.fields_characters or self._may_have_secret(record, text, members):
             return False
         self._final.add(time_ns, text, "{" + encoded[1:])
         return True

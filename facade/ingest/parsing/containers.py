@@ -1,8 +1,8 @@
 """What counts as the failure of a container, and under which name it is reported.
 
 A failed container is stored as the failed unit `container NAME`. So each container is a kind of error, and the rules
-for failed units report it. `unit_failures` reads the lines that need no neighbours, and `protocols.container_exits` the
-others.
+for failed units report it. `unit_failures` handles failures that a single line reveals, and
+`protocols.container_exits` those that take several journal entries.
 """
 
 from collections.abc import Mapping
@@ -16,21 +16,21 @@ COLLECTED_NAME = "collector.container.name"  # The collector adds it to the entr
 SHORT_ID_CHARACTERS = 12  # as `docker ps` shows it
 NAME_CHARACTERS = 200
 
-_KILLED = 137  # SIGKILL, with which a stop ends after its timeout
+_KILLED = 137  # SIGKILL, which is also sent when a stop times out
 _ASKED_TO_END = (130, 143)  # SIGINT and SIGTERM
 
 # The control group of a container, under systemd or under the driver `cgroupfs`
 _CGROUP = lazy_regex(r"(?:^|/)(?:docker[-/]|libpod-)([0-9a-f]{64})(?:\.scope)?(?:/|$)")
-# The end of a name that is new for each run: the id of a task of Swarm, or of `docker compose run`
+# The end of a name that is new for each run: the id of a Swarm task, or of a `docker compose run`
 _GENERATED = lazy_regex(r"(?<=\.)[0-9a-z]{25}$|(?<=[-_]run[-_])[0-9a-f]{12}$")
 
 
 def failure_fields(
     container_id: str, known: Mapping[str, Any], status: int | None, *, is_restarted: bool, is_out_of_memory: bool
 ) -> dict[str, Any]:
-    """The fields for the record of an exit that nobody is known to have asked for; none if it is no failure.
+    """The fields to add to the record of an exit that was not requested, as far as we know; empty unless it failed.
 
-    A stop does not always leave a trace, so the statuses with which it usually ends count only with further evidence.
+    A stop does not always leave a trace, so 130 and 143 never count, and 137 counts only with further evidence.
     `status` is None if the container was running again before anybody could look.
     """
     if status is None or status == _KILLED:
@@ -62,6 +62,6 @@ def id_in(cgroup: str) -> str:
 
 
 def status_in(value: object) -> int | None:
-    """An exit status that is a number or its text; None for any other value."""
+    """Parse an exit status from a number or a string; None for any other value."""
     text = str(value)
     return int(text) if text.isascii() and text.isdecimal() and len(text) <= len("255") else None

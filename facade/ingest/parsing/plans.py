@@ -138,7 +138,7 @@ class Planner:
         layer, *_ = layers(line, json_in)
         if layer.syntax is not PLAIN or layer.source.lstrip().startswith("{") or not _is_plain(line):
             return None
-        if crash_reports.has_mark(line):  # Whether it is raised depends on the level in its text.
+        if crash_reports.has_mark(line):  # Whether its level is raised depends on each line's text.
             return None
 
         # Find where the groups are in all formats that the joiner or the reader may try.

@@ -13,12 +13,12 @@ _SEVERE = (levels.ERROR, levels.FATAL)
 
 
 def is_error(fields: Mapping[str, Any]) -> bool:
-    """True if some fields state the level `error` or `fatal`."""
+    """True if the fields state the level `error` or `fatal`."""
     return stated_by(fields).level in _SEVERE
 
 
 def error_level(known: Mapping[str, Any]) -> dict[str, Any]:
-    """The field that makes an error of a record with the `known` fields; none if they already say so."""
+    """The field to add so that a record with the `known` fields becomes an error; empty if it already is one."""
     if is_error(known):
         return {}
     for name in _LEVEL_NAMES:
@@ -28,7 +28,7 @@ def error_level(known: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def crash_level(stored_text: str, logged_text: str, known: Mapping[str, Any]) -> dict[str, Any]:
-    """The same, but only if the text that a program has logged is its runtime's report of a crash."""
+    """Like `error_level`, but empty unless the logged text is a runtime's crash report."""
     if not crash_reports.is_report(without_colours(logged_text)) or levels.level_of(stored_text, known) in _SEVERE:
         return {}
     return error_level(known)

@@ -119,7 +119,7 @@ class FailureReader:
 
 
 def _of_docker_restart(values: Mapping[str, str], known: Mapping[str, Any]) -> dict[str, Any]:
-    """Docker restarts a container by its policy. It does not log this line after `docker stop`."""
+    """The fields for Docker's line about a restart by policy, which it does not log after `docker stop`."""
     if known.get(STOP_REQUESTED) or known.get("manualRestart") in (True, "true"):
         return {}
     status = containers.status_in(values["exit_status"])

@@ -1,13 +1,13 @@
 """Finds the failures of containers in a collected journal. `parsing.containers` says what counts as one.
 
-Docker logs that a container's task was deleted, but neither its name nor how it has ended. The collector adds those
+Docker logs that a container's task was deleted, but not the container's name or exit status. The collector adds those
 from Docker's files, as fields `collector.container.*`.
 
-Podman logs the event `died` with the name and the status, whether the container has crashed or was stopped. Its event
+Podman logs the event `died` with the name and the status, whether the container crashed or was stopped. Its event
 `stop` is usually missing, because the process that cleans up sees the exit first. So a stop is recognised like this:
 
 - Where Podman keeps its state in SQLite, as it does since 4.8, the collector looks it up.
-- Otherwise the neighbouring events tell. After a crash, one process cleans up. After `podman stop`, `rm` or `restart`,
+- Otherwise the adjacent events decide. After a crash, one process cleans up. After `podman stop`, `rm` or `restart`,
   that command logs an event too. So an event waits briefly for the next ones, as the failure of a unit does.
 
 A container that is removed as it exits (`run --rm`) leaves neither sign, so its exit is not reported.
@@ -33,9 +33,9 @@ _EVENTS_OF_EXIT = (*_STOPS, "died", "restart", "cleanup", "remove", "start")
 
 
 def mark_exits(entries: Sequence[Any], time_ns: Callable[[Any], int]) -> list[list[int]]:
-    """Make an error of each entry that reports the failure of a container.
+    """Mark each entry that reports a container's failure as an error.
 
-    Returns the indexes of the events of each exit whose sequel may still come.
+    Returns the indexes of the events of each exit for which more events may still arrive.
     """
     events_by_container: dict[str, list[int]] = {}
     for index, entry in enumerate(entries):
@@ -58,7 +58,7 @@ def mark_exits(entries: Sequence[Any], time_ns: Callable[[Any], int]) -> list[li
 
 
 def _episodes(indexes: list[int], entries: Sequence[Entry], time_ns: Callable[[Any], int]) -> Iterator[list[int]]:
-    """Divide the events of a container into those of each exit. These end with its next start, or with a pause."""
+    """Group a container's events by exit. A group ends with the container's next start, or with a pause."""
     episode: list[int] = []
     for index in indexes:
         if episode:

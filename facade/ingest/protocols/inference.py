@@ -44,7 +44,7 @@ BATCH_NAMES = ("logs", "records", "Records", "events", "logEvents", "entries", "
 ENVELOPE_NAMES = ("data", "payload", "body", "result", "response")  # of an object that may wrap a batch
 DETAIL_NAMES = ("errors", "warnings", "details", "causes", "exceptions", "violations")  # never those of a batch
 ENVELOPES = 3  # limit on the objects around a batch, such as the two of {"data":{"logs":[]}}
-# One of these members shows that rsyslog has written an object, by its default template or by a usual one.
+# One of these members shows that an object comes from rsyslog's default template or a common custom one.
 RSYSLOG_NAMES = frozenset(("facility", "fromhost", "programname", "syslogtag", "syslogfacility-text"))
 
 Inferred = LogRecord | RequestError | None
@@ -285,8 +285,8 @@ class Inference:
     def _has_syslog_separator(self, text: object, members: Mapping[str, object]) -> bool:
         """True if a text starts with the space after `program[pid]:`, which rsyslog leaves in its property `msg`.
 
-        The program has not logged that space, and no line format fits behind it. Several spaces are left alone,
-        because they are an indentation, from which the sender may have removed the separator already.
+        The program did not log that space, and it keeps line formats from matching. Several spaces are left alone,
+        because they are indentation, and the sender may already have removed the separator.
         """
         return (
             type(text) is str

@@ -227,7 +227,7 @@ class LogFile:
                 yield part
 
     def _must_be_read_singly(self, lines: list[str]) -> bool:
-        """True if `detect_formats` may find more in some lines than `in_batches` has."""
+        """True if `detect_formats` may find something in these lines that `in_batches` has missed."""
         return CRASH_REPORT in self._inference.formats.catalog.marks("\n".join(lines)) or self._has_detected(lines)
 
     def _has_detected(self, lines: list[str]) -> bool:

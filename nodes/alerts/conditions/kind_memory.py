@@ -62,7 +62,7 @@ class KindMemory(KnownKinds):
         return False
 
     def knows_unmasked(self, group: Group, example: Message, time_ms: int, rule: Rule) -> bool:
-        """True if a masked message was known at this time with its secret, because `mask_secrets` was still off.
+        """True if a masked message was already known with its secret unmasked, from before `mask_secrets` was on.
 
         Most secrets have the same form as the mask. But one without a digit, such as `letmein`, is a part of its form.
         """

@@ -1,8 +1,9 @@
-"""Adds to the journal's entries about containers what only this machine knows, so that a server can report failures.
+"""Adds local facts about containers to their journal entries, so that a server can report their failures.
 
-The kernel, systemd and Docker know a container only by its id. Docker does not log how a container has ended, unless it
-is at least version 29.3 and restarts it. Podman does not say whether somebody has stopped it. All of that is in their
-files, so their sockets are not needed. The files describe only the last exit, so an older entry gets just the name.
+The kernel, systemd and Docker know a container only by its id. Docker logs an exit status only since version 29.3,
+and only when it restarts the container. Podman does not log whether somebody stopped the container. All of this is in
+their state files, so their sockets are not needed. The files describe only the last exit, so an older entry gets just
+the name.
 
 The fields are named `collector.container.*`. They are facts, and only a server with `detect_formats` judges them.
 """
@@ -24,9 +25,9 @@ from .options import DOCKER_FOLDER
 
 PODMAN_FOLDER = "/var/lib/containers/storage"
 ROOTLESS_PODMAN_FOLDER = ".local/share/containers/storage"  # in the user's home
-SAVE_S = 3.0  # Docker logs an exit before it saves it. An entry waits for that until it is so old.
+SAVE_S = 3.0  # Docker logs an exit before it saves it. We wait for the save until the entry is this old.
 POLL_S = 0.02  # Docker restarts a container after 0.1 s, and then forgets its status.
-LOGGED_WITHIN_S = 60  # Docker's time of an exit is at most so long before or after its line.
+LOGGED_WITHIN_S = 60  # The exit time that Docker saves is within this many seconds of its log line.
 DATABASE_WAIT_S = 1.0  # for Podman's lock on its database
 DATABASE_STEPS = 100_000  # A user owns that database, so the work of a query is limited.
 REMEMBERED = 1_000  # limit on the names of containers, and on the stops, that are kept in memory
@@ -46,7 +47,7 @@ class ContainerFacts:
 
     Args:
         docker_folders: the folders with Docker's data, apart from the usual one.
-        podman_name: finds the name of a container of Podman by its id; "" if there is none.
+        podman_name: finds the name of a Podman container by its id; "" if there is none.
         podman_folder: the storage of the containers that root runs.
     """
 
@@ -65,7 +66,7 @@ class ContainerFacts:
         self._sleep = sleep
         # When the machine or Docker shuts down, the engines' files do not say that the containers were stopped.
         self._stopping: set[str] = set()  # the containers whose scopes systemd is stopping
-        self._ending_daemon: object = None  # the boot and the process of a dockerd that was told to end
+        self._stopping_daemon: object = None  # the boot and the process of a dockerd that is shutting down
 
     def added_to(self, entry: bytes) -> bytes:
         """An entry of journalctl with the facts about its container. Any other entry is unchanged."""
@@ -108,7 +109,7 @@ class ContainerFacts:
         text = fields["MESSAGE"]
         daemon = (fields.get("_BOOT_ID"), fields.get("_PID"))
         if "Processing signal 'terminated'" in text or "Processing signal 'interrupt'" in text:
-            self._ending_daemon = daemon
+            self._stopping_daemon = daemon
         is_exit = " topic=/tasks/delete" in text
         match = _IN_DOCKERS_LINE.search(text)
         if not match or not (is_exit or 'msg="restarting container"' in text):
@@ -117,7 +118,7 @@ class ContainerFacts:
         container_id = match[1]
         settings = self._settings(container_id)
         facts: Facts = {"name": _name_in(settings)}
-        if daemon == self._ending_daemon or container_id in self._stopping:
+        if daemon == self._stopping_daemon or container_id in self._stopping:
             return facts | {"stopped": True}
         # With `run --rm`, it would be a matter of luck whether the files are still there.
         if not is_exit or self._settings(container_id, "hostconfig.json").get("AutoRemove"):
@@ -129,7 +130,7 @@ class ContainerFacts:
             self._sleep(POLL_S)
             settings = self._settings(container_id)
         exit_facts = _docker_exit(settings, logged_s)
-        # Since 29.3, Docker has this wording, and the line about a restart has the status that the file has lost.
+        # Only Docker 29.3 and later use this wording. They log the missing status in their line about the restart.
         if "exit_status" not in exit_facts and "received task-delete event" in text:
             return facts
         return facts | exit_facts
@@ -163,7 +164,7 @@ def _has_saved_exit(state: dict[str, Any], logged_s: float) -> bool:
 
 
 def _docker_exit(settings: dict[str, Any], logged_s: float) -> Facts:
-    """How a container has ended; nothing if its file describes another exit than the logged one."""
+    """How a container exited; empty if its file describes a different exit from the logged one."""
     state = settings["State"]
     if abs(logged_s - _seconds(state["FinishedAt"])) > LOGGED_WITHIN_S:
         return {}

@@ -280,7 +280,7 @@ class Sender:
         except UnavailableError:
             raise
         except Exception as error:  # the thread must survive any response
-            if isinstance(error.__cause__, NoServerError):  # A proxy may answer so while its server restarts.
+            if isinstance(error.__cause__, NoServerError):  # A proxy may return 404 while its server restarts.
                 raise error.__cause__ from None
             status = error.status if isinstance(error, RefusedError) else 0
             if status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE and len(lines) > 1:

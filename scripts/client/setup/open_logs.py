@@ -81,7 +81,7 @@ def _written_files(machine: Machine, process: str) -> Iterator[tuple[str, str, i
 
 
 def _is_log(machine: Machine, path: str, descriptors: list[tuple[str, int]]) -> bool:
-    """True for lines of text that have the name of a log, or are a program's stderr, or are appended with times."""
+    """True for a text file that is named like a log, is a program's stderr, or has timestamped lines appended."""
     if _DATA_PATH.search(path):
         return False
     try:

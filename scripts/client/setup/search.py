@@ -33,10 +33,10 @@ OTHER_PLACES = (
     "/var/lib/*/*.log",
     "/var/lib/mysql/*.err",
 )
-# Sites and applications are deployed to these folders, or at most so many levels below them.
+# Sites and applications are deployed to these folders, or at most this many levels below them.
 SITE_DEPTHS = {"/var/www": 3, "/srv": 3, "/home": 3, "/opt": 2, "/root": 1, "/var/lib": 1, "/usr/share/nginx": 2}
-MAX_FOLDERS = 2_000  # limit on the entries of one folder, and on the folders of one level, that are examined for sites
-# By a folder that a framework makes in a site, the logs in that folder
+MAX_FOLDERS = 2_000  # The search for sites examines at most this many entries per folder, and folders per level.
+# For each folder that a framework creates in a site, the patterns of the logs inside it
 FRAMEWORK_LOGS = {
     ".pm2": ("logs/*.log", "pm2.log"),
     "shared": ("log/*.log", "storage/logs/*.log", "var/log/*.log"),  # Capistrano and Deployer

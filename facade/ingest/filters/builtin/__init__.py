@@ -1,7 +1,7 @@
 """The built-in masks, which `[storage] mask_secrets` turns on for every topic.
 
-A user who lists a name in `mask_keys` wants its value gone, so those masks hide too much when in doubt. Nobody has
-chosen the built-in masks for a particular log, and a mask destroys data. So these leave a doubtful value alone.
+A user who lists a name in `mask_keys` wants its value gone, so those masks err on the side of hiding. The built-in
+masks were not chosen for any particular log, and masking destroys data, so they leave a doubtful value alone.
 
 | module        | finds or decides                                                         |
 | ------------- | ------------------------------------------------------------------------ |
@@ -10,9 +10,9 @@ chosen the built-in masks for a particular log, and a mask destroys data. So the
 | `assignments` | the secrets that follow their name in a text                             |
 | `patterns`    | the secrets that have no name, such as those in URLs and command lines   |
 | `cards`       | the numbers of payment cards                                             |
-| `masks`       | all of these in one text, without the names that the user has exempted   |
+| `masks`       | all of these in one text, except under names that the user has exempted  |
 | `masker`      | the records of an upload that need a closer look                         |
 
-Every search has a *clue*: a simple RE2 expression that a text must match if the search can find anything in it. One
+Every search has a *clue*: a simple RE2 expression that matches every text in which the search could succeed. One
 pass with all clues rules out nearly every record. A clue runs on the text as it arrives, so it must tolerate escapes.
 """

@@ -2,7 +2,7 @@
 
 The syntaxes are those of users' own masks (`pairs`), but any name is matched, and `names` and `values` then decide.
 An unquoted value is one word. After a colon, it may also be the start of a sentence, as in `cannot reset password:
-user not found`, and in a stack trace it may be source code. Both stay.
+user not found`, and in a stack trace it may be source code. Neither is masked.
 """
 
 import re
@@ -16,7 +16,7 @@ from facade.ingest.filters.secrets import Edit
 from facade.ingest.turns import checkpoint
 
 NAMES_PER_CHECKPOINT = 32
-WORDS_CHARACTERS = 32  # The last two words before a name are searched in this much of the line.
+WORDS_CHARACTERS = 32  # How far before a name to look for the two words that precede it.
 BEFORE_CHARACTERS = 160  # This much of the line before a name is examined.
 TOKEN_CHARACTERS = 16  # The name of a user or a resource is usually shorter than this, and a token is not.
 
@@ -50,7 +50,7 @@ _LIST_START = lazy_regex(r"""\[(?=b?["'])|\[(?=[^\n\[\]]++\])|\{(?=[^\s{}:="']++
 _SOURCE_CODE = lazy_regex(
     r"""[A-Za-z_$][A-Za-z_.>:$-]*+[(\[](?!.*[)\]]\w)(?:[A-Za-z_$)"']|\Z)  # a call or an index
     | (?:self|this|cls|settings|config|conf|request|req|os|process|env|args|options|form|data|user)
-        \.[A-Za-z_.]++[,;)]*+\Z                               # an attribute of a usual object
+        \.[A-Za-z_.]++[,;)]*+\Z                               # an attribute of a commonly used object
     """,
     re.VERBOSE,
 )
@@ -112,7 +112,7 @@ def _after_names(expression: re.Pattern[str], text: str) -> Iterator[tuple[str, 
         origin = match.start() - 1 if text[match.start() - 1 : match.start()] in ('"', "'", "<") else match.start()
         edits = list(_edits(kind, text, (start, end), origin))
         yield from ((name, edit) for edit in edits)
-        # A harmless value may contain another name. But to search each long one again would take quadratic time.
+        # A harmless value may contain another name. Rescanning long values would take quadratic time.
         if edits or end - start > EXAMINED_CHARACTERS:
             position = max(position, end)
 
@@ -135,14 +135,14 @@ def _whole_name(match: re.Match[str]) -> str:
 
 
 def _value_after(name: re.Match[str], kind: SecretKind) -> Span:
-    """The range of the value after a name. It is empty if there is no value, or if that is no data."""
+    """The range of the value after a name. It is empty if there is none, or if code or prose follows instead."""
     text, start = name.string, name.end()
     syntax = name.groupdict()
     if syntax.get("dump"):
         return pairs.dumped_value(text, start)
     if syntax.get("element") or syntax.get("form_part"):
         start, end = pairs.value_after(name, text)
-        is_closed = not syntax["element"] or text.startswith("</", end)  # Other text has angle brackets, too.
+        is_closed = not syntax["element"] or text.startswith("</", end)  # `<token>` alone need not be XML.
         return start, end if is_closed else start
     sign = syntax.get("sign") or ""
     if sign.strip() in ("==", "===", "!=", "!==") or (sign and pairs.has_no_value(name, text)):
@@ -152,7 +152,7 @@ def _value_after(name: re.Match[str], kind: SecretKind) -> Span:
     start = pairs.end_of(_LIST_START, text, start)  # `Authorization:[Bearer x]` of Go, `'password': ['x']` of Django
     if quoted := pairs.QUOTED.match(text, start):
         return quoted.span("value")
-    if text.startswith(("{", "[", "<", "\\"), start):  # Its members and escapes are searched by themselves.
+    if text.startswith(("{", "[", "<", "\\"), start):  # Its members and escapes are searched separately.
         return start, start
     return _unquoted_value(name, kind, start)
 
@@ -198,9 +198,8 @@ def _is_message(name: re.Match[str], value: str, end: int, before: str) -> bool:
     if key == "pass":  # also the result of a test
         return "user" not in before.lower()
     last_words = max(len(before) - WORDS_CHARACTERS, 0)
-    if _ACTION_ON_SECRET.search(
-        before, last_words
-    ):  # The value names a user or a resource, unless it is as long as a token.
+    if _ACTION_ON_SECRET.search(before, last_words):
+        # After `reset password:`, the value names a user or a resource, unless it is as long as a token.
         return len(value) < TOKEN_CHARACTERS
     if _NOT_ONLY_LETTERS.search(value) or looks_random(value):
         return False

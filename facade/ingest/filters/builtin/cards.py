@@ -1,7 +1,7 @@
 """Finds the numbers of payment cards.
 
 One number in ten has a valid check digit by chance, and many order numbers and ids have sixteen digits. So a number
-must also be written in a card's groups, or stand near a word such as "card". A name such as `order` always protects it.
+must also be grouped as on a card, or appear near a word such as "card". After a name such as `order`, it is kept.
 """
 
 from collections.abc import Iterator
@@ -14,7 +14,7 @@ CONTEXT_CHARACTERS = 60  # A word about cards counts within this distance from t
 
 _GAP = "(?:[ +-]|%20)"
 CLUE = (
-    r"(?:^|[^\w.-]|\\[nt]|%[0-9A-Fa-f]{2}|\dm)"  # It may follow an escape or the code of a colour.
+    r"(?:^|[^\w.-]|\\[nt]|%[0-9A-Fa-f]{2}|\dm)"  # It may follow an escape or a colour code.
     rf"(?:[2-6]\d{{15}}|3\d{{13,14}}|[2-6]\d{{3}}{_GAP}(?:\d{{4}}{_GAP}\d{{4}}|\d{{6}}){_GAP}\d{{4,5}})\b"
 )
 
@@ -31,7 +31,7 @@ _CARD_NAME = lazy_regex(
 _ABOUT_CARDS = lazy_regex(
     r"(?i)card|visa\b|amex|\bcc\b|\bpan\b|cv[vc]|\bexp|payment|charg|declin|checkout|billing|paid"
 )
-# The words that may stand between a word about cards and the number. Any other word says what the number is instead.
+# The words that may come between a word about cards and the number. Any other word labels it as something else.
 _LINKING_WORD = lazy_regex(r"(?i)(?:for|with|using|on|of|from|is|was|declined|rejected|invalid|charging|charged)?\Z")
 _OTHER_NUMBER = lazy_regex(
     r"(?i)(?:order|invoice|tracking|account|serial|ticket|ref\w*|transaction|loyalty|gift|sim)[ _.-]?\w*\W*\Z"
@@ -51,7 +51,7 @@ def cards_in(text: str, path: str) -> Iterator[Edit]:
 
 
 def _is_card(before: str, after: str, *, is_grouped: bool) -> bool:
-    """Judge a valid number by the text around it."""
+    """Decide from the surrounding text whether a number with a valid check digit is a card number."""
     if _OTHER_NUMBER.search(before):
         return False
     name = name_before(before, len(before))

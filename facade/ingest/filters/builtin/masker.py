@@ -1,6 +1,6 @@
 """Applies the built-in masks to the records of an upload.
 
-These masks are on by default and few records have a secret, so a whole batch is searched for clues at once. Only the
+New hosts have these masks on, and few records have a secret, so a whole batch is searched for clues at once. Only the
 records with a clue are masked one by one.
 """
 
@@ -71,7 +71,7 @@ class BuiltInMasker(Masker):
 
 
 def _columns(batch: DecodedBatch, *, has_random_keys: bool) -> Iterator[Sequence[str]]:
-    """The parts of the records in which a secret may stand, each as one text for each record."""
+    """The parts of the records that may contain a secret, as columns with one string per record."""
     yield batch.texts
     if isinstance(batch, ParsedBatch) and batch.encoded:
         yield batch.encoded

@@ -1,4 +1,4 @@
-"""Applies all built-in searches to one text, and leaves out the names that the user has exempted."""
+"""Applies all built-in searches to one text, skipping the names that the user has exempted."""
 
 import re
 from collections.abc import Iterator, Sequence
@@ -17,7 +17,7 @@ from facade.ingest.filters.pairs import Names
 from facade.ingest.filters.secrets import MASK, Edit, Masks, edited
 from facade.ingest.turns import SLICE_ITEMS, checkpoint
 
-RE2_BYTES = 16 << 20  # With much less memory, RE2 gives up its automaton for the clues, and is many times slower.
+RE2_BYTES = 16 << 20  # With much less memory, RE2 cannot use its DFA for the clues, and is many times slower.
 
 _CLUES = (*(pattern.clue for pattern in PATTERNS), names.CLUE, cards.CLUE)
 _NAMES_CLUE, _CARDS_CLUE = len(PATTERNS), len(PATTERNS) + 1  # their indexes
@@ -80,7 +80,7 @@ class BuiltInMasks(Masks):
 
 
 def clue_end(data: bytes, position: int) -> int:
-    """Where the first clue from a position on ends, or -1. Each line that may have a secret has a clue."""
+    """The end of the first clue at or after a position, or -1. Every line that may have a secret has a clue."""
     while clue := _any_clue().search(data, position):
         position = clue.end()
         if not _EMPTY_MEMBER.match(data, position - 1):
@@ -121,7 +121,7 @@ def _matches(index: int, text: str) -> Iterator[Edit]:
 
 
 def _without_padding(text: str, edit: Edit) -> Edit:
-    """Leave the `=` at the end of Base64. They reveal nothing, and are a part of the record's pattern."""
+    """Keep Base64's trailing `=` padding. It reveals nothing, and is part of the record's pattern."""
     last = text[max(edit.end - 2, edit.start + 1) : edit.end]
     return edit._replace(end=edit.end - (len(last) - len(last.rstrip("="))))
 

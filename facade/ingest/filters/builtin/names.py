@@ -4,7 +4,7 @@
     kind_of("csrfToken")                   # SecretKind.TOKEN
     kind_of("max_tokens")                  # None
 
-The end of a name decides, so `password_file` and `token_type` name no secret.
+The end of a name decides, so `password_file` and `token_type` do not imply a secret.
 """
 
 # ruff: noqa: S105 (The constants list the names of secrets, not secrets.)
@@ -24,9 +24,9 @@ class SecretKind(enum.Enum):
     PASSWORD = enum.auto()  # The name leaves no doubt, so even an ordinary word is masked.
     TOKEN = enum.auto()  # Programs also use the name for other things, so the value must look random.
     PIN = enum.auto()  # The value must be a few digits.
-    AUTHORIZATION = enum.auto()  # The value is that of the HTTP header, whose scheme stays.
-    COOKIES = enum.auto()  # The value is a list of cookies, whose names stay.
-    COOKIE = enum.auto()  # The name is that of one cookie, as in the field `cookies.sid`.
+    AUTHORIZATION = enum.auto()  # The value is an Authorization header, whose scheme is kept.
+    COOKIES = enum.auto()  # The value is a list of cookies, whose names are kept.
+    COOKIE = enum.auto()  # The value is a single cookie, as in the field `cookies.sid`.
 
 
 # These expressions match names in snake_case. An underscore in them is optional, so `api_key` also matches `apikey`.
@@ -66,7 +66,7 @@ _KINDS = (
     (_at_end("cookies?", "cookie_header"), SecretKind.COOKIES),
     (_at_end("card_cv[vc]", _PIN), SecretKind.PIN),
 )
-# These tokens are positions, ids or the units of a text, and `proxy_pass` and `first_pass` are no passwords.
+# These tokens are cursors, ids or pieces of text, and `proxy_pass` and `first_pass` are not passwords.
 _HARMLESS = lazy_regex(
     r"(?<![a-z])(?:"
     r"(?:page|paging|pagination|next|prev|previous|continuation|cursor|sync|resume|delta|scroll|cancel|cancellation"
@@ -83,7 +83,7 @@ _BETWEEN_WORDS = lazy_regex(r"[^A-Za-z\d]+|(?<=[a-z\d])(?=[A-Z])")
 _ANY_SEPARATOR = "(?:[-_. +]|%20)"
 _LONG_NAMES = _relaxed(f"{_PASSWORD}|{_CERTAIN}|{_TOKEN}|authori[sz]ation|cookies?|cookie_header", _ANY_SEPARATOR)
 _SHORT_NAMES = _relaxed(f"{_SHORT_PASSWORD}|{_SHORT_TOKEN}|{_PIN}", _ANY_SEPARATOR)
-_WORD_START = r"(?:^|[^a-z]|\\[nt]|%[0-9a-f]{2}|\dm)"  # also after an escape or the code of a colour
+_WORD_START = r"(?:^|[^a-z]|\\[nt]|%[0-9a-f]{2}|\dm)"  # also after an escape or a colour code
 _IN_CAMEL_CASE = "(?-i:[a-z](?:Pass|Pwd|PWD|Pw|Psk|Auth|Cv[vc]|CV[VC]|Otp|Pin))|cardcv[vc]"
 _ANY_NAME = f"{_LONG_NAMES}|{_WORD_START}(?:{_SHORT_NAMES})|{_IN_CAMEL_CASE}"
 _NAME_WITH_SUFFIXES = rf"(?:{_ANY_NAME}){_relaxed(_SUFFIX, _ANY_SEPARATOR)}*"

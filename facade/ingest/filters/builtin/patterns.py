@@ -18,9 +18,9 @@ class SecretPattern(NamedTuple):
     """One form of secret.
 
     Attributes:
-        clue: an RE2 expression that each text with such a secret matches, also if it has escapes.
-        expression: finds a candidate, which is its group `value`.
-        is_secret: judges that candidate.
+        clue: an RE2 expression that matches every text with such a secret, even if the text has escapes.
+        expression: finds a candidate, and captures it in the group `value`.
+        is_secret: decides whether that candidate is a secret.
     """
 
     clue: str
@@ -47,12 +47,12 @@ def _is_encoded_key(encoded: str) -> bool:
 
 
 def _is_generated(value: str) -> bool:
-    """True for a random value with both cases, unlike a hash or a UUID."""
+    """True for a random value in mixed case, unlike a hash or a UUID."""
     return looks_random(value) and value != value.lower() and value != value.upper()
 
 
 def _is_no_word(value: str) -> bool:
-    """True for a value that has a letter and a digit, and is neither a pair, a path nor an address."""
+    """True for a value that has a letter and a digit, and is not a `name=value` pair, a path or an address."""
     is_mixed = any(map(str.isdigit, value)) and any(map(str.isalpha, value))
     return is_mixed and not is_placeholder(value) and not _NO_PASSWORD.match(value)
 
@@ -88,7 +88,7 @@ _URL_PATTERNS = (
         r"(?:[?&;]|u0026|%26|%3[Ff])(?i:sig|signature|hmac)(?:=|%3[Dd]|\\)",
         r"(?:[?&]|&amp;)(?i:sig|signature|hmac)=(?P<value>[\w%+/=~-]{16,}+)",
     ),
-    _pattern(  # The code of an OAuth callback, and a key of an API or of a link that resets a password.
+    _pattern(  # The code of an OAuth callback, an API key, or the key in a password reset link.
         r"(?:[?&;]|u0026|%26|%3[Ff])(?:code|key)(?:=|%3[Dd]|\\)[\w%./~-]{16}",
         r"(?:[?&]|&amp;)(?:code=|key=(?![\w%-]*+[./]))(?P<value>[\w%./~-]{16,}+)",
         _is_generated,
@@ -110,7 +110,7 @@ _ARGUMENT = r"""(?P<value>(?<=['"])[^'"\\\n]{1,256}+(?=['"])|[^\s'"\\-][^\s'"\\]
 def _option(programs: str, option: str) -> SecretPattern:
     """The pattern for a password that follows an option of some programs.
 
-    A match includes the quote before the program, so that it does not count as a part of that one string of JSON.
+    A match includes the quote before the program, so that it is not attributed to that one JSON string.
     """
     other_arguments = rf"""(?:(?![ ](?:&&|\||(?:{programs})[ ]-))[^\n]){{0,400}}?"""
     return _pattern(
@@ -191,10 +191,10 @@ _TOKEN_PATTERNS = (
         "|".join(rf"(?:{prefix})[\w-]{{8}}" for prefix, _ in _SERVICE_TOKENS),
         rf"(?<![\w-])(?P<value>{'|'.join(f'(?:{prefix}){rest}' for prefix, rest in _SERVICE_TOKENS)})(?![A-Za-z\d])",
     ),
-    _pattern(rf"\d{_COLON}AA[\w-]{{8}}", r"(?<!\d)\d{8,12}+:(?P<value>AA[\w-]{30,}+)"),  # a bot of Telegram
+    _pattern(rf"\d{_COLON}AA[\w-]{{8}}", r"(?<!\d)\d{8,12}+:(?P<value>AA[\w-]{30,}+)"),  # a Telegram bot
 )
 
-# The lines between BEGIN and END of a private key. A log may cut it off, or have blanks in place of its line breaks.
+# The lines between BEGIN and END of a private key. A log may truncate it, or have spaces in place of its line breaks.
 KEY_START = lazy_regex(r"-----BEGIN [A-Z\d ]{0,20}PRIVATE KEY(?: BLOCK)?-----")
 _PRIVATE_KEY = _pattern(
     "PRIVATE(?:[ +]|%20)KEY",

@@ -29,17 +29,17 @@ _STATUS_WORDS = (
 _PLACEHOLDER = lazy_regex(
     rf"""[\W_]*+ (?: (?-x:{_STATUS_WORDS}) | x{{3,}}+ | \d? ) [\W_]*+\Z
     | .*?(?:\*\*\*|\*masked|\[masked\]|redacted)                        # Somebody has masked it already.
-    | \$[{{(] | \$(?-i:[A-Z_]++|[a-z_]++)\Z                             # a variable of a shell
-    | \{{\{{ | \{{\w*+\}}\Z | %(?:\(\w++\))?[sdvq]\Z | <.*>\Z | (?-i:\[[A-Z_ ]++\])\Z  # the gap of a template
-    | \$\d\d?\Z | [:@](?:p\d++|[a-z_]++)\Z                              # a parameter of SQL
-    | \$(?:2[aby]|[156y]|argon2\w++|scrypt|pbkdf2[\w-]*+)\$             # a hash of crypt
-    | (?:pbkdf2_\w++|argon2|bcrypt\w*+|scram-sha-256)\$                 # a hash of Django or PostgreSQL
-    | (?:~|\.\.?)?/(?-i:[a-z._][\w.-]*+)(?:/|\Z) | [a-z]:\\ | [a-z]++:// | arn:  # the place that has the secret
+    | \$[{{(] | \$(?-i:[A-Z_]++|[a-z_]++)\Z                             # a shell variable
+    | \{{\{{ | \{{\w*+\}}\Z | %(?:\(\w++\))?[sdvq]\Z | <.*>\Z | (?-i:\[[A-Z_ ]++\])\Z  # a template placeholder
+    | \$\d\d?\Z | [:@](?:p\d++|[a-z_]++)\Z                              # an SQL parameter
+    | \$(?:2[aby]|[156y]|argon2\w++|scrypt|pbkdf2[\w-]*+)\$             # a crypt hash
+    | (?:pbkdf2_\w++|argon2|bcrypt\w*+|scram-sha-256)\$                 # a Django or PostgreSQL hash
+    | (?:~|\.\.?)?/(?-i:[a-z._][\w.-]*+)(?:/|\Z) | [a-z]:\\ | [a-z]++:// | arn:  # where the secret is kept
     """,
     re.VERBOSE | re.IGNORECASE | re.DOTALL,
 )
 _PATH = lazy_regex(r"/(?:[\w.@-]++/)+[\w.@ -]*+\Z")
-# Validators give their message the name of the field, as in {"password": ["This field is required."]}.
+# Validators put their message under the field's name, as in {"password": ["This field is required."]}.
 _MESSAGE = lazy_regex(
     r"(?i)(?=\S++ \S).*?\b(?:must|required|should|cannot|can't|too (?:short|long|common|weak)|at least|invalid"
     r"|incorrect|(?:is|are|do|does|may|was) not|doesn't|has expired)\b"
@@ -49,7 +49,7 @@ _TOKEN_CHARACTERS = lazy_regex(r"[\w+/=.~%:|$!@#*^&-]++\Z")
 _NOT_RANDOM = lazy_regex(
     r"""0x[\da-fA-F]++\Z                                 # an address in memory
     | \d{4}-\d\d-\d\d | (?:[\d.]++[a-zµ]{1,2})+\Z        # a date; a duration
-    | (?:[a-z]\w*+\.)+[A-Z][\w$]*+(?:@[\da-f]++|:)?\Z    # a class or an object of Java
+    | (?:[a-z]\w*+\.)+[A-Z][\w$]*+(?:@[\da-f]++|:)?\Z    # a Java class or object
     | [^@]++@[\w-]++(?:\.[\w-]++)+\Z                     # an e-mail address
     | sha\d++:
     """,
@@ -63,7 +63,7 @@ _PIN = lazy_regex(r"\d{3,8}\Z")
 
 _SCHEME = lazy_regex(r"(?i:bearer|basic|token|negotiate|ntlm|api-?key|key|bot|jwt|splunk|ssws|client-id|oauth)[ +]++")
 _PLAIN_WORD = lazy_regex(r"[A-Za-z][a-z]{0,14}[.:]?\Z")
-# Digest, OAuth 1 and AWS put parameters into the header. Only these ones prove who the sender is.
+# Digest, OAuth 1 and AWS put parameters into the header. Only these prove who the sender is.
 _PROOF = lazy_regex(r"""(?i:response|signature|token)=\\?"?(?P<value>[^\s,"\\]{8,}+)""")
 
 _COOKIE = lazy_regex(r"""(?:\A|; ?|, )(?P<name>[^\s=;,"']{1,128}+)=(?P<quote>"?)(?P<value>[^\s;,"'\\]++)""")
@@ -93,7 +93,7 @@ def is_placeholder(value: str) -> bool:
 
 
 def looks_random(value: str) -> bool:
-    """True for a value that a generator or a careful person may have made, unlike a word, a number or a name."""
+    """True for a value that looks like a generated token or a strong password, unlike a word, a number or a name."""
     value = value[:EXAMINED_CHARACTERS]
     if len(value) < SHORTEST_TOKEN or not _TOKEN_CHARACTERS.match(value) or _NOT_RANDOM.match(value):
         return False
