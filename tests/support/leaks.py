@@ -52,6 +52,8 @@ LEAKS = [
     "charge with cvv=«123» otp: «481516»",
     "tried password=«Pa(ss)word» and DB_PASSWORD=«x»",
     '{"token":null,"Cookie":["REDACTED"],"password":["","«hunter2»"],"api":{"key":"«abcdef»"}}',
+    f"AWS_SECRET_ACCESS_KEY=«/{RANDOM}» DB_PASSWORD=«p(ssW0rd9» password=«[abc123» pwd=«<abc123»",
+    f'{{"signing":{{"id":7,"key":"«{RANDOM}»"}}}}',
     # URLs
     "cannot connect to postgresql://shop:«Tr0ub4dor9x»@db:5432/shop?sslmode=require",
     "no cache at redis://:«letmein»@cache:6379/0",
@@ -112,6 +114,7 @@ LEAKS = [
     # Cards
     "declined card «4111111111111111» for order 4532015112830366",
     "customer typed «5555 5555 5555 4444» into the search",
+    "refused card=«4111111111111111», refund card «4111 1111 1111 1111» 1227 of account card=«4242424242424242»",
     "charge failed for «378282246310005»",
     '{"card":{"number":"«4242424242424242»","exp_month":12}}',
 ]
@@ -144,6 +147,9 @@ HARMLESS = [
     "450 4.7.1 <mail.example.pw>: Helo command rejected; helo=<a.pw> from mx.example.pw: refused; use <password> here",
     "CREATE TABLE users (name VARCHAR(64) NOT NULL, password VARCHAR(64) NOT NULL)",
     "[TRACE] vertex \"var.secret_key\": visit complete; management_user_pass = '[UNDEF]'",
+    "docker login reg; docker run -p 8080:80 nginx; mysql -u root shop --port 3306; mkdir -pv /x",
+    "tests: pass=1500 fail=2 MAX_TOKEN=4096 PWD=/Users pwd=C:/work token=<nil> password=<not set>",
+    "gift card 4111111111111111, sim 4111 1111 1111 1111 1111",
     "--- PASS: TestLogin2 (0.00s)",
     "tests pass=12 fail=0 bypass=always proxy_pass=backend1 pin=13",
     "trace_id=4bf92f3577b34da6a3ce929d0e0e4736 commit=9fceb02d0ae598e95dc970b74767f19372d61af8",

@@ -47,8 +47,10 @@ _COOKIES = lazy_regex(
 )
 _LIST_START = lazy_regex(r"""\[(?=b?["'])|\[(?=[^\n\[\]]++\])|\{(?=[^\s{}:="']++\};)""")
 
+# An object, a list, a placeholder or an escape. In `password=[a1 user=b`, the bracket is only a part of the password.
+_STRUCTURE = lazy_regex(r"""\\|[{\[<](?![A-Za-z\d!#$%&*+?@^_~-]{4,}+(?:\Z|\s++(?![^\n\]}>]{0,64}+[\]}>])))""")
 _SOURCE_CODE = lazy_regex(
-    r"""[A-Za-z_$][A-Za-z_.>:$-]*+[(\[](?!.*[)\]]\w)(?:[A-Za-z_$)"']|\Z)  # a call or an index
+    r"""[A-Za-z_$][A-Za-z_.>:$-]{2,}+[(\[](?!.*[)\]]\w)(?:[A-Za-z_$)"']|\Z)  # a call or an index
     | (?:self|this|cls|settings|config|conf|request|req|os|process|env|args|options|form|data|user)
         \.[A-Za-z_.]++[,;)]*+\Z                               # an attribute of a commonly used object
     """,
@@ -152,7 +154,7 @@ def _value_after(name: re.Match[str], kind: SecretKind) -> Span:
     start = pairs.end_of(_LIST_START, text, start)  # `Authorization:[Bearer x]` of Go, `'password': ['x']` of Django
     if quoted := pairs.QUOTED.match(text, start):
         return quoted.span("value")
-    if text.startswith(("{", "[", "<", "\\"), start):  # Its members and escapes are searched separately.
+    if _STRUCTURE.match(text, start):  # Its members and escapes are searched separately.
         return start, start
     return _unquoted_value(name, kind, start)
 
@@ -174,6 +176,8 @@ def _unquoted_value(name: re.Match[str], kind: SecretKind, start: int) -> Span:
         return start, start
     end = start + len(value)
     before = text[max(name.start() - BEFORE_CHARACTERS, 0) : name.start()]
+    if name[0].lower() == "pass=" and value.isdigit():  # the number of tests that have passed
+        return start, start
     is_data = not _is_source_code(name, word, before) and not _is_message(name, value, end, before)
     return start, end if is_data else start
 

@@ -21,20 +21,25 @@ CLUE = (
 _NUMBER = lazy_regex(
     r"(?<![\w.+/-])(?<!\d )"
     r"(?:[2-6]\d{13,15}|[2-6]\d{3}(?P<gap>[ -])(?:\d{4}(?P=gap)\d{4}(?P=gap)\d{4}|\d{6}(?P=gap)\d{4,5}))"
-    r"(?![\w-]|\.\d| \d{4}\b)"
+    r"(?![\w-]|\.\d)"
 )
 # Visa, Mastercard, Discover, UnionPay and JCB have 16 digits, American Express 15, and Diners Club 14.
 _ISSUED = lazy_regex(r"(?:4\d|5[1-5]|2[2-7]|6[0245]|35)\d{14}\Z|3[47]\d{13}\Z|3[068]\d{12}\Z")
 _CARD_NAME = lazy_regex(
-    r"(?i)(?:card|(?<![a-z])(?:cc|pan|visa|amex))[ _.-]?(?:number|num|no|nr)?(?:_\d++|_extracted)?\Z|\A(?:number|num)\Z"
+    r"(?i)(?:(?<!gift.)(?<!gift)(?<!loyalty.)(?<!sim.)card|(?<![a-z])(?:cc|pan|visa|amex))"
+    r"[ _.-]?(?:number|num|no|nr)?(?:_\d++|_extracted)?\W++\Z"
 )
+_FURTHER_GROUP = lazy_regex(r" \d{4}\b")  # It makes the number a part of a longer one, or is the card's expiry date.
 _ABOUT_CARDS = lazy_regex(
     r"(?i)card|visa\b|amex|\bcc\b|\bpan\b|cv[vc]|\bexp|payment|charg|declin|checkout|billing|paid"
 )
 # The words that may come between a word about cards and the number. Any other word labels it as something else.
-_LINKING_WORD = lazy_regex(r"(?i)(?:for|with|using|on|of|from|is|was|declined|rejected|invalid|charging|charged)?\Z")
+_LINKING_WORD = lazy_regex(
+    r"(?i)(?:number|num|for|with|using|on|of|from|is|was|declined|rejected|invalid|charging|charged)?\Z"
+)
 _OTHER_NUMBER = lazy_regex(
-    r"(?i)(?:order|invoice|tracking|account|serial|ticket|ref\w*|transaction|loyalty|gift|sim)[ _.-]?\w*\W*\Z"
+    r"(?i)(?<![a-z])(?:order|invoice|tracking|account|serial|ticket|ref|reference|transaction|loyalty|gift|sim)"
+    r"[ _.-]?(?:number|num|no|nr|id|card)?\W*+\Z"
 )
 
 
@@ -52,12 +57,14 @@ def cards_in(text: str, path: str) -> Iterator[Edit]:
 
 def _is_card(before: str, after: str, *, is_grouped: bool) -> bool:
     """Decide from the surrounding text whether a number with a valid check digit is a card number."""
-    if _OTHER_NUMBER.search(before):
+    if _CARD_NAME.search(before):
+        return True
+    if _OTHER_NUMBER.search(before) or _FURTHER_GROUP.match(after):
         return False
     name = name_before(before, len(before))
     is_about_cards = bool(_ABOUT_CARDS.search(before) or _ABOUT_CARDS.search(after))
-    if _CARD_NAME.search(name) or _LINKING_WORD.match(name):
-        return is_grouped or is_about_cards or name.lower().startswith(("cc", "pan"))
+    if _LINKING_WORD.match(name):
+        return is_grouped or is_about_cards
     return is_grouped and not name.lower().endswith("id")
 
 

@@ -15,10 +15,14 @@ from facade.ingest.filters.masking import Masker, pushed_columns
 from facade.ingest.records import DecodedBatch, LogRecord, ParsedBatch
 from facade.ingest.turns import checkpoint
 
-KEY_LINES = 200  # A private key has no more lines than this. An RSA key of 4,096 bits has 50.
+KEY_GAP = 20  # A private key has ended if this many other records follow one of its lines.
 
 _KEY_END = "-----END "
-_LINE_OF_KEY = lazy_regex(r"(?<![^\s:])(?:[A-Za-z\d+/]{40,76}+={0,2}|[A-Za-z\d+/]{2,76}+={1,2})\s*+\Z")
+# A key is open if its BEGIN, or any lines of Base64 after that, end the record.
+_OPEN_KEY = lazy_regex(rf"{KEY_START.pattern}(?>(?:\s++[A-Za-z\d+/]{{40,}}+)*)\s*+\Z")
+_LINE_OF_KEY = lazy_regex(
+    r"(?<![^\s:])(?![a-f\d]++\s*+\Z)(?:[A-Za-z\d+/]{40,76}+={0,2}|[A-Za-z\d+/]{2,76}+={1,2})\s*+\Z"
+)
 _LAST_WORD = lazy_regex(r"(?<![^\s:])[A-Za-z\d+/]{4,76}+\s*+\Z")
 
 
@@ -51,9 +55,9 @@ class BuiltInMasker(Masker):
         return records if is_changed else None
 
     def _known_secrets(self, text: str) -> Sequence[str]:
-        if "-----" in text:
-            is_open = bool(KEY_START.search(text)) and text.rfind(_KEY_END) < text.rfind("-----BEGIN ")
-            self._key_lines_left = KEY_LINES if is_open else 0
+        is_open = "-----BEGIN " in text and bool(_OPEN_KEY.search(text))
+        if is_open or _KEY_END in text:
+            self._key_lines_left = KEY_GAP if is_open else 0
             self._key_column = -1
             return ()
         if not self._key_lines_left:
@@ -64,9 +68,9 @@ class BuiltInMasker(Masker):
         if not line:  # The last line of a key is shorter, but begins where the others do.
             line = _LAST_WORD.search(text, end)
             if not line or line.start() != self._key_column:
-                self._key_column = -1
                 return ()
         self._key_column = line.start()
+        self._key_lines_left = KEY_GAP
         return (line[0].strip(),)
 
 

@@ -35,10 +35,13 @@ _CERTAIN = (
     "(?:client|consumer|app|api|jwt|session|cookie|webhook|signing|shared|oauth|auth|hmac|totp|otp)_secret"
     "|(?:api|secret|secret_access)_key|secret_key_base|(?:access|refresh|auth|api|bearer|private|session)_token"
 )
+_KINDS_OF_KEYS = (
+    "access|private|priv|signing|encryption|master|license|auth|account|subscription|app|application|consumer"
+    "|client|session|hmac|jwt|service|role|admin|webhook|deploy|write|shared|stripe|sendgrid|mailgun|openai"
+)
 _TOKEN = (
     "token|secret|credentials?|jwt|x_(?:amz|goog)_signature|shared_access_signature|phpsessid|jsessionid|secret_id"
-    "|(?:access|private|priv|signing|encryption|master|license|auth|account|subscription|app|application|consumer"
-    "|client|session|hmac|jwt|service|role|admin|webhook|deploy|write|shared|stripe|sendgrid|mailgun|openai)_key"
+    f"|(?:{_KINDS_OF_KEYS})_key"
 )
 # These are too short to be recognised at the end of a longer word, as in `bypass` and `oauth`.
 _SHORT_PASSWORD = "pass|pwd|pw|psk"
@@ -71,7 +74,7 @@ _HARMLESS = lazy_regex(
     r"(?<![a-z])(?:"
     r"(?:page|paging|pagination|next|prev|previous|continuation|cursor|sync|resume|delta|scroll|cancel|cancellation"
     r"|idempotency|request|correlation|trace|lock|fencing|lease|sequence|start|end|first|last|stop|[eb]os|pad|unk"
-    r"|unexpected|window|app_window|activity|task|client|per|from|to|base|quote|postman)_?token"
+    r"|unexpected|window|app_window|activity|task|client|per|from|to|base|quote|postman|max|min|total)_?token"
     r"|(?:proxy|fastcgi|uwsgi|grpc|first|second|last|single|multi|two|render|boarding|by|tests?|gc|spf|dkim)_pass"
     r"|old_?pwd|(?:tls|pull|existing|kube|k8s)_?secret|(?:gpio|led|input|output|data|clock)_pin"
     r")\Z"
@@ -91,7 +94,8 @@ _NAME_WITH_SUFFIXES = rf"(?:{_ANY_NAME}){_relaxed(_SUFFIX, _ANY_SEPARATOR)}*"
 _AFTER_NAME = r"""(?:[ \t]*(?:[=:>%\x1b"'`\]\[]|\\+["'nrtux]|-> |[EN]'|\)=)| [\w:-]+=")"""
 _OPTION = rf"-[\w.-]*{_NAME_WITH_SUFFIXES}[ \t+]|-(?:pass|pwd?)[ \t]"
 _SINGLE_COOKIE = r"""cookies?\.[\w.-]+\\*["=]"""
-_NESTED_KEY = r"""\b(?:api|secret|access|private)\\*" ?: ?\{"""  # {"api": {"key": "x"}} has the field `api.key`
+# {"api": {"key": "x"}} has the field `api.key`.
+_NESTED_KEY = rf"""(?:api|secret|{_KINDS_OF_KEYS})\\*" ?: ?\{{[^{{}}\n]*"key\\*" ?:"""
 CLUE = f"(?i:{_NAME_WITH_SUFFIXES}{_AFTER_NAME}|{_OPTION}|{_SINGLE_COOKIE}|{_NESTED_KEY})"
 
 

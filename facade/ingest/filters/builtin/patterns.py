@@ -112,7 +112,7 @@ def _option(programs: str, option: str) -> SecretPattern:
 
     A match includes the quote before the program, so that it is not attributed to that one JSON string.
     """
-    other_arguments = rf"""(?:(?![ ](?:&&|\||(?:{programs})[ ]-))[^\n]){{0,400}}?"""
+    other_arguments = rf"""(?:(?!;[ ]|[ ](?:&&|\||(?:{programs})[ ]))[^\n]){{0,400}}?"""
     return _pattern(
         rf"(?:{programs})[ \"'\\+%].*-",
         rf"""["']?(?<![\w.-])(?:{programs})(?=[ "']){other_arguments}[ "']{option}{_ARGUMENT}""",

@@ -34,7 +34,8 @@ _PLACEHOLDER = lazy_regex(
     | \$\d\d?\Z | [:@](?:p\d++|[a-z_]++)\Z                              # an SQL parameter
     | \$(?:2[aby]|[156y]|argon2\w++|scrypt|pbkdf2[\w-]*+)\$             # a crypt hash
     | (?:pbkdf2_\w++|argon2|bcrypt\w*+|scram-sha-256)\$                 # a Django or PostgreSQL hash
-    | (?:~|\.\.?)?/(?-i:[a-z._][\w.-]*+)(?:/|\Z) | [a-z]:\\ | [a-z]++:// | arn:  # where the secret is kept
+    | (?:~|\.\.?)?/(?-i:[A-Za-z._][a-z_.-]{{2,}}+\d?)(?:/|\Z) | [a-z]:[\\/]   # the file that holds the secret
+    | [a-z]++:// | arn:                                                 # the service that holds it
     """,
     re.VERBOSE | re.IGNORECASE | re.DOTALL,
 )

@@ -131,8 +131,12 @@ test_masking_keeps_the_level_and_the_service = table(
 )
 
 
-def test_an_error_keeps_its_kind_if_its_secret_had_a_digit_or_was_in_a_url():
-    leaks = [leak for leak in LEAKS if "://" in leak or all(re.search(r"\d", part) for part in SECRET.findall(leak))]
+def test_an_error_keeps_its_kind_if_its_secret_had_a_digit_and_no_bracket_or_was_in_a_url():
+    leaks = [
+        leak
+        for leak in LEAKS
+        if "://" in leak or all(re.fullmatch(r"[^(\[<]*\d[^(\[<]*", part) for part in SECRET.findall(leak))
+    ]
 
     assert len(leaks) > len(LEAKS) / 2
     for leak in leaks:
@@ -152,6 +156,32 @@ test_a_private_key_is_masked_although_each_line_is_a_record = table(
         for lines, stored in [key_in(f"{STAMP} web deploy[7]: ")]
         for door in (upload, collect, push)
         for before in (0, MANY)
+    }
+)
+
+HASH = "9fceb02d0ae598e95dc970b74767f19372d61af8"
+
+
+def in_file(*lines):
+    return [f"{STAMP} web deploy[7]: {line}" for line in lines]
+
+
+test_only_the_lines_of_a_private_key_are_masked_with_it = table(
+    {
+        "a sentence about keys opens none": (
+            on(upload(*in_file(f"expected {BEGIN} header", KEY_LINES[0]))),
+            *in_file(f"expected {BEGIN} header", KEY_LINES[0]),
+        ),
+        "other records may come between its lines": (
+            on(upload(*in_file(BEGIN, KEY_LINES[0], "----- done -----", f"commit {HASH}", KEY_LINES[1]))),
+            *in_file(BEGIN, MASK, "----- done -----", f"commit {HASH}", MASK),
+        ),
+        "one that is cut off ends soon": (
+            on(upload(*in_file(BEGIN), *FILLER, *in_file(KEY_LINES[0]))),
+            *in_file(BEGIN),
+            *FILLER,
+            *in_file(KEY_LINES[0]),
+        ),
     }
 )
 
