@@ -4,7 +4,7 @@
     kind_of("csrfToken")                   # SecretKind.TOKEN
     kind_of("max_tokens")                  # None
 
-The end of a name decides, so `password_file` and `token_type` name no secret.
+The end of a name decides, so `password_file` and `token_type` do not imply a secret.
 """
 
 # ruff: noqa: S105 (The constants list the names of secrets, not secrets.)
@@ -24,9 +24,9 @@ class SecretKind(enum.Enum):
     PASSWORD = enum.auto()  # The name leaves no doubt, so even an ordinary word is masked.
     TOKEN = enum.auto()  # Programs also use the name for other things, so the value must look random.
     PIN = enum.auto()  # The value must be a few digits.
-    AUTHORIZATION = enum.auto()  # The value is that of the HTTP header, whose scheme stays.
-    COOKIES = enum.auto()  # The value is a list of cookies, whose names stay.
-    COOKIE = enum.auto()  # The name is that of one cookie, as in the field `cookies.sid`.
+    AUTHORIZATION = enum.auto()  # The value is an Authorization header, whose scheme is kept.
+    COOKIES = enum.auto()  # The value is a list of cookies, whose names are kept.
+    COOKIE = enum.auto()  # The value is a single cookie, as in the field `cookies.sid`.
 
 
 # These expressions match names in snake_case. An underscore in them is optional, so `api_key` also matches `apikey`.
@@ -35,10 +35,13 @@ _CERTAIN = (
     "(?:client|consumer|app|api|jwt|session|cookie|webhook|signing|shared|oauth|auth|hmac|totp|otp)_secret"
     "|(?:api|secret|secret_access)_key|secret_key_base|(?:access|refresh|auth|api|bearer|private|session)_token"
 )
+_KINDS_OF_KEYS = (
+    "access|private|priv|signing|encryption|master|license|auth|account|subscription|app|application|consumer"
+    "|client|session|hmac|jwt|service|role|admin|webhook|deploy|write|shared|stripe|sendgrid|mailgun|openai"
+)
 _TOKEN = (
     "token|secret|credentials?|jwt|x_(?:amz|goog)_signature|shared_access_signature|phpsessid|jsessionid|secret_id"
-    "|(?:access|private|priv|signing|encryption|master|license|auth|account|subscription|app|application|consumer"
-    "|client|session|hmac|jwt|service|role|admin|webhook|deploy|write|shared|stripe|sendgrid|mailgun|openai)_key"
+    f"|(?:{_KINDS_OF_KEYS})_key"
 )
 # These are too short to be recognised at the end of a longer word, as in `bypass` and `oauth`.
 _SHORT_PASSWORD = "pass|pwd|pw|psk"
@@ -66,12 +69,12 @@ _KINDS = (
     (_at_end("cookies?", "cookie_header"), SecretKind.COOKIES),
     (_at_end("card_cv[vc]", _PIN), SecretKind.PIN),
 )
-# These tokens are positions, ids or the units of a text, and `proxy_pass` and `first_pass` are no passwords.
+# These tokens are cursors, ids or pieces of text, and `proxy_pass` and `first_pass` are not passwords.
 _HARMLESS = lazy_regex(
     r"(?<![a-z])(?:"
     r"(?:page|paging|pagination|next|prev|previous|continuation|cursor|sync|resume|delta|scroll|cancel|cancellation"
     r"|idempotency|request|correlation|trace|lock|fencing|lease|sequence|start|end|first|last|stop|[eb]os|pad|unk"
-    r"|unexpected|window|app_window|activity|task|client|per|from|to|base|quote)_?token"
+    r"|unexpected|window|app_window|activity|task|client|per|from|to|base|quote|postman|max|min|total)_?token"
     r"|(?:proxy|fastcgi|uwsgi|grpc|first|second|last|single|multi|two|render|boarding|by|tests?|gc|spf|dkim)_pass"
     r"|old_?pwd|(?:tls|pull|existing|kube|k8s)_?secret|(?:gpio|led|input|output|data|clock)_pin"
     r")\Z"
@@ -83,15 +86,17 @@ _BETWEEN_WORDS = lazy_regex(r"[^A-Za-z\d]+|(?<=[a-z\d])(?=[A-Z])")
 _ANY_SEPARATOR = "(?:[-_. +]|%20)"
 _LONG_NAMES = _relaxed(f"{_PASSWORD}|{_CERTAIN}|{_TOKEN}|authori[sz]ation|cookies?|cookie_header", _ANY_SEPARATOR)
 _SHORT_NAMES = _relaxed(f"{_SHORT_PASSWORD}|{_SHORT_TOKEN}|{_PIN}", _ANY_SEPARATOR)
-_WORD_START = r"(?:^|[^a-z]|\\[nt]|%[0-9a-f]{2}|\dm)"  # also after an escape or the code of a colour
+_WORD_START = r"(?:^|[^a-z]|\\[nt]|%[0-9a-f]{2}|\dm)"  # also after an escape or a colour code
 _IN_CAMEL_CASE = "(?-i:[a-z](?:Pass|Pwd|PWD|Pw|Psk|Auth|Cv[vc]|CV[VC]|Otp|Pin))|cardcv[vc]"
 _ANY_NAME = f"{_LONG_NAMES}|{_WORD_START}(?:{_SHORT_NAMES})|{_IN_CAMEL_CASE}"
 _NAME_WITH_SUFFIXES = rf"(?:{_ANY_NAME}){_relaxed(_SUFFIX, _ANY_SEPARATOR)}*"
-# A name before a sign, a quote or an escape; a name as an option; a single cookie; and `key` nested in JSON.
-CLUE = (
-    rf"""(?i:{_NAME_WITH_SUFFIXES}(?:[ \t]*(?:[=:>%\\\x1b"'`\]\[]|->|[EN]'|\)=)| [\w:-]+=")"""
-    rf"""|-[\w.-]*{_NAME_WITH_SUFFIXES}[ \t+]|-(?:pass|pwd?)[ \t]|cookies?\.[\w.-]+\\*["=]|"key\\*" ?:)"""
-)
+# What follows a name that has a value: a sign, a quote, a bracket, an escape, or the attribute of an XML element.
+_AFTER_NAME = r"""(?:[ \t]*(?:[=:>%\x1b"'`\]\[]|\\+["'nrtux]|-> |[EN]'|\)=)| [\w:-]+=")"""
+_OPTION = rf"-[\w.-]*{_NAME_WITH_SUFFIXES}[ \t+]|-(?:pass|pwd?)[ \t]"
+_SINGLE_COOKIE = r"""cookies?\.[\w.-]+\\*["=]"""
+# {"api": {"key": "x"}} has the field `api.key`.
+_NESTED_KEY = rf"""(?:api|secret|{_KINDS_OF_KEYS})\\*" ?: ?\{{[^{{}}\n]*"key\\*" ?:"""
+CLUE = f"(?i:{_NAME_WITH_SUFFIXES}{_AFTER_NAME}|{_OPTION}|{_SINGLE_COOKIE}|{_NESTED_KEY})"
 
 
 @lru_cache(maxsize=4_096)
@@ -99,7 +104,7 @@ def _kind_of(name: str) -> SecretKind | None:
     if _IN_COOKIES.search(name):
         return SecretKind.COOKIE
     words = _BETWEEN_WORDS.sub("_", name).lower().strip("_")
-    if _HARMLESS.search(words):
+    if _HARMLESS.search(words) or name.endswith(".pw"):  # The latter is a domain.
         return None
     if _ENVIRONMENT_VARIABLE.search(name):
         return SecretKind.PASSWORD
