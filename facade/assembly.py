@@ -20,22 +20,24 @@ from common.formats.lines.catalog import FormatCatalog
 from common.rpc.client import PooledTransport, WaitingTransport
 from common.security import keyring
 from common.security.tokens import Tokens
+from facade.api.application import create_app
 from facade.api.documents import client_limits, facade_documents
 from facade.api.page import page_documents
 from facade.api.responses import StreamSemaphore
 from facade.api.running import RunningQueries
 from facade.api.services import ClusterHttps
-from facade.app import create_app
 from facade.auth.access import Access
 from facade.auth.cluster_tokens import POLL_S, ClusterTokens
 from facade.auth.origins import Origins
 from facade.auth.sso import SingleSignOn
 from facade.client.client import Client
-from facade.features import status_parts
+from facade.features import ROUTES, AllServices, status_parts
+from facade.ingest.api.upload import SinkIntake
 from facade.ingest.encoding.maker import MessageMaker
 from facade.ingest.filters.topic import Filters
 from facade.ingest.metrics import dropped_records, unmatched_records
 from facade.ingest.sink import Sink
+from facade.openapi import OPENAPI_DOCUMENTS
 from facade.query.client.subscriptions import Subscriptions
 from facade.query.saved.owners import OwnerBinder
 from facade.scheduler import Event, Scheduler
@@ -144,26 +146,28 @@ class Assembly:
 
         # The application itself.
         sso = SingleSignOn(settings.sso, settings.roles.values()) if settings.sso.secret_sha256 else None
-        self.app = create_app(
-            client,
-            subscriptions,
-            streams,
-            documents | page_documents(),
+        services = AllServices(
+            client=client,
+            intake=SinkIntake(self.sink, settings.all_topics),
+            subscriptions=subscriptions,
+            streams=streams,
+            documents=documents | page_documents() | OPENAPI_DOCUMENTS,
             metrics=metrics,
             queries=queries,
             cluster_tokens=cluster_tokens,
             access=Access(tokens, settings.limits.client_rate, sso),
-            origins=_origins(settings, own),
             maker=maker,
             sink=self.sink,
+            formats=formats,
             topics=settings.all_topics,
             destinations=DestinationKinds(LiveConfig(settings, path, os.environ)),
-            loki_labels=settings.facade.loki_labels,
+            loki_labels=tuple(sorted(set(settings.facade.loki_labels))),
             loki_prefer_collector=settings.facade.loki_prefer_collector,
             doubt=home.doubt_about(path.parent / settings.storage.directory, settings) if path else "",
             cluster_https=ClusterHttps(ca_pem, hosts) if ca_pem and hosts else None,
             has_peers=lambda: bool(hosts and len(hosts.roster.active) > 1),
         )
+        self.app = create_app(ROUTES, services, _origins(settings, own))
         metrics.add(partial(_open_streams, streams))
         metrics.add(partial(dropped_records, filters))
         metrics.add(partial(unmatched_records, self.sink.formats))

@@ -14,6 +14,8 @@ from msgspec import UNSET, Meta, UnsetType
 from common import VERSION
 from common.security.tokens import Scope
 from facade import problem
+from facade.api.documents import REVALIDATE
+from facade.api.responses import Document
 from facade.api.route import Named, Operation
 from facade.coding import JSON
 from facade.features import ROUTES
@@ -52,6 +54,9 @@ class Problem(Advised, frozen=True):
     position: Annotated[int, Meta(description="Number of characters in `q` before the mistake")] | UnsetType = UNSET
     draining: Annotated[bool, Meta(description="From `/readyz?verbose`")] | UnsetType = UNSET
     logging_nodes: Annotated[dict[str, str], Meta(description="From `/readyz?verbose`")] | UnsetType = UNSET
+
+
+OPENAPI_DOCUMENTS = {"/openapi.json": lambda _: Document(description(), headers=REVALIDATE)}
 
 
 @cache

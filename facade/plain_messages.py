@@ -1,8 +1,7 @@
 """`POST /facade` stores one text, and `GET /facade` returns all texts. Their route is at the end of this file.
 
-A post becomes a message in `facade.ingest.sink`, and is sent by `facade.client.posts`. A read fetches its pages with
-`facade.client.client`. For both, `common.client.log` asks a registry for the logging nodes, chooses one at random, and
-tries the next one after a timeout.
+Both ask a registry for the logging nodes, choose one at random, and try the next one after a timeout. That happens in
+`common.client.log`, which a post reaches through `facade.client.posts`, and a read through `facade.client.client`.
 """
 
 from collections.abc import Generator, Iterator
@@ -22,16 +21,20 @@ from facade.api import responses
 from facade.api.route import NODE_HEADER, TOPICS, Operation, Route
 from facade.api.schema import Id
 from facade.api.services import Services
+from facade.api.writes import (
+    INTO_TOPIC,
+    KEY_HEADER,
+    REPLAYED_HEADER,
+    TENANT,
+    WRITE_FAILS,
+    WRITE_HEADERS,
+    IsDropped,
+    NewMessage,
+    acknowledge,
+)
 from facade.client.client import Client
+from facade.client.outcomes import Acknowledgement, Dropped, KeyTakenError, acknowledged
 from facade.coding import JSON
-from facade.ingest.api.messages import acknowledge
-from facade.ingest.api.routes import INTO_TOPIC, KEY_HEADER, REPLAYED_HEADER, TENANT, WRITE_FAILS, WRITE_HEADERS
-from facade.ingest.api.schema import IsDropped, NewMessage
-from facade.ingest.api.services import IngestServices
-from facade.ingest.api.upload import open_upload
-from facade.ingest.protocols import native, table
-from facade.ingest.protocols.table import FormatOptions
-from facade.ingest.sending import retries
 
 log = structlog.get_logger()
 
@@ -55,24 +58,34 @@ class LogsReply(Struct, frozen=True):
     message: Annotated[str, Meta(description="Description of the log from the messages node")]
 
 
-def post_facade(services: IngestServices, request: falcon.Request, response: falcon.Response) -> None:
+def post_facade(services: Services, request: falcon.Request, response: falcon.Response) -> None:
     """Store one message; the response is sent when it is stored."""
-    options = FormatOptions(request.content_type, reads_lines=False)
-    with open_upload(services, request, table.MESSAGE, options) as (upload, record):
-        record.key = native.key_of(request.get_header("Idempotency-Key"), record.key, services.maker.limits)
-        stored = upload.store_one(record, retries.same_text)
-    acknowledge(response, stored, StoredReply("success", stored.id))
+    message = services.intake.message_of(request)
+    outcome = message if isinstance(message, Dropped) else _store(services.client, message, request.context.timing)
+    acknowledge(response, outcome, StoredReply("success", outcome.id))
+
+
+def _store(client: Client, message: Message, timing: Timing) -> Acknowledgement:
+    outcome = client.posts.outcome_of(message, timing)
+    if isinstance(outcome, KeyTakenError):
+        # This route compares only the text of a retry, but nodes also compare fields. So try with the stored ones.
+        stored, _node = client.find(outcome.message_id, timing)
+        outcome = client.posts.outcome_of(message._replace(fields=stored.fields if stored else ""), timing)
+    return acknowledged(outcome)
 
 
 def get_facade(services: Services, request: falcon.Request, response: falcon.Response) -> None:
-    """Stream all texts in the order of their ids."""
+    """Return all texts in the order of their ids. A log of several pages is streamed."""
     client = services.client
     timing = request.context.timing
     first = client.page("", timing=timing)  # It is read before the status is sent, so a failure here is a 503.
     response.content_type = falcon.MEDIA_JSON
     response.set_header("X-Logging-Node", first.node)
-    streams = services.streams if first.next else None  # A single page does not count towards the limit on streams.
-    responses.stream(request, response, _body(client, _messages(client, first, timing)), streams)
+    body = _body(client, _messages(client, first, timing))
+    if first.next is None:
+        responses.send_whole(request, response, body)
+    else:
+        responses.stream(request, response, body, services.streams)
 
 
 def _messages(client: Client, page: Page, timing: Timing) -> Iterator[Message]:

@@ -128,8 +128,10 @@ def _readiness(client: Client, draining: Callable[[], bool]) -> MakeDocument:
                 else "no logging node can store a message"
             )
             return failure(503, reason, **details)
-        if client.posts.refusal:
-            return failure(503, f"the logging nodes refuse messages of this server: {client.posts.refusal}", **details)
+        if client.posts.clock_skew.refusal:
+            return failure(
+                503, f"the logging nodes refuse messages of this server: {client.posts.clock_skew.refusal}", **details
+            )
         return Document(msgspec.json.encode({"status": "ready", **details}), headers=NO_STORE)
 
     return make

@@ -139,6 +139,17 @@ def joined(parts: Iterable[bytes]) -> Iterator[bytes]:
         yield b"".join(chunk)
 
 
+def send_whole(request: falcon.Request, response: falcon.Response, chunks: Generator[bytes, None, None]) -> None:
+    """Like `stream` for a body that fits into memory. It is sent with its length, so the connection stays open."""
+    if request.method == "HEAD":
+        response.stream = iter(())
+    elif coding.accepts(request.get_header("Accept-Encoding"), coding.GZIP):
+        response.data = b"".join(coding.compressed(chunks))
+        response.set_header("Content-Encoding", coding.GZIP)
+    else:
+        response.data = b"".join(chunks)
+
+
 def stream(
     request: falcon.Request,
     response: falcon.Response,

@@ -128,6 +128,11 @@ class Route:
         self.errors = errors
         self.operations = operations
 
+    @property
+    def is_documented(self) -> bool:
+        """True if the OpenAPI document describes this path."""
+        return any(operation.id for operation in self.operations.values())
+
     def serves_shipper(self, query: str) -> bool:
         """True if a request with this query gets a 503 instead of a 408, and its repeat is recognised."""
         return f"&{self.for_shippers}=" in f"&{query}" if isinstance(self.for_shippers, str) else self.for_shippers

@@ -2,17 +2,20 @@
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
-from typing import NamedTuple, Self
+from typing import NamedTuple, Protocol, Self
 
+import falcon
 from msgspec import UNSET, UnsetType
 
 from common.cluster.roster import RosterFile
+from common.protocol.content import Message
 from common.topics import DEFAULT, Topics, TopicSettings
-from facade.api.responses import MakeDocument, StreamSemaphore
+from facade.api.responses import CHECK_INTERVAL_S, KEEP_ALIVE_S, MakeDocument, StreamSemaphore
 from facade.api.running import RunningQueries
 from facade.auth.access import Access
 from facade.auth.cluster_tokens import ClusterTokens
 from facade.client.client import Client
+from facade.client.outcomes import Dropped
 from facade.status.metrics import FacadeMetrics
 
 
@@ -23,6 +26,13 @@ class ClusterHttps(NamedTuple):
     hosts: RosterFile
 
 
+class Intake(Protocol):
+    """Turns the body of a single post into a message. Ingestion provides this, with its formats, masks and drops."""
+
+    def message_of(self, request: falcon.Request) -> Message | Dropped:
+        """The message with a new id, its topic and its key; raises RequestError if the request is not valid."""
+
+
 @dataclass(frozen=True, kw_only=True)
 class Services:
     """The first argument of every handler. Its client reaches only the topics of the request.
@@ -30,17 +40,25 @@ class Services:
     A feature adds what it needs in a subclass.
 
     Attributes:
-        client, streams, documents, metrics, queries, access, cluster_tokens: see `facade.app.create_app`.
-        cluster_https, doubt, has_peers: see `facade.app.create_app`.
-        check_interval_s: how often an idle event stream checks whether it must end.
+        client: sends requests to the other services.
+        intake: makes the messages of `POST /facade`.
+        streams: limits how many streamed responses are open.
+        documents: functions that make complete (not streamed) responses, by path.
+        metrics: counts requests; served at `/metrics`.
+        queries: tracks the read requests, for the status.
+        access: decides which requests are allowed. By default, all are.
+        cluster_tokens: keeps the tokens of `access` up to date; None if there are no tokens.
+        cluster_https: what clients may learn under `[facade] cluster_https`; None if that is off.
+        doubt: why this host must not write to its archive; see `common.home.doubt_about`.
+        has_peers: returns whether the cluster has other hosts.
         topics: the settings of the declared topics by their stored names, beginning with "" for `default`.
     """
 
     client: Client
+    intake: Intake
     streams: StreamSemaphore
     documents: Mapping[str, MakeDocument]
     metrics: FacadeMetrics
-    check_interval_s: float
     topics: Mapping[str, TopicSettings]
     queries: RunningQueries = field(default_factory=RunningQueries)
     access: Access = field(default_factory=Access)
@@ -48,6 +66,11 @@ class Services:
     cluster_https: ClusterHttps | None = None
     doubt: str = ""
     has_peers: Callable[[], bool] = field(default=lambda: False)
+
+    @property
+    def check_interval_s(self) -> float:
+        """How often an idle event stream wakes up. With tokens, it must notice soon that its own was revoked."""
+        return CHECK_INTERVAL_S if self.access.may_be_revoked else KEEP_ALIVE_S
 
     @property
     def default_topic(self) -> str | UnsetType:

@@ -1,7 +1,7 @@
 """What a facade adds to `common.client`: blocking calls and batching.
 
 All requests of a facade share one `client.Client`. Its calls block only the calling greenlet, and because they are
-shared, they can combine work: concurrent posts travel as one request (`posts`, `batcher`), and large batches queue
+shared, they can combine work: concurrent posts travel as one request (`posts`, `batcher`), and large `batches` queue
 behind a congestion window (`throttle`).
 
 A *position* marks how far a reader has come in the order of arrival. It is a version vector: for each *origin*, which

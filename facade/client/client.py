@@ -37,8 +37,9 @@ from common.protocol.search import Search
 from common.rpc.client import Transport
 from common.telemetry.metrics import Timing
 from common.topics import Topics, intersection
+from facade.client.batches import BATCH_SHARE, Batches
 from facade.client.connection import ClusterConnection
-from facade.client.posts import BATCH_SHARE, Posts
+from facade.client.posts import Posts
 from facade.memory import MemoryPool, ServerMemory
 from facade.scheduler import Scheduler, Semaphore
 
@@ -93,8 +94,8 @@ class Client:
         memory: the limits on the memory for uploads and answers.
         answers: the memory that large answers hold now.
         logql_queries, label_lists: have one unit for each LogQL query, and each list of labels, that may run.
-        posts: stores messages.
-        append, append_all: see `Posts`.
+        posts, batches: store messages.
+        append, append_all: see `Posts` and `Batches`.
         topics: the only topics that its reads and erasures cover; see `within`.
     """
 
@@ -138,8 +139,9 @@ class Client:
         self._feed_reads = Semaphore(scheduler, FEED_READS)
         self.comparisons = Semaphore(scheduler, COMPARISONS, queue=WAITING_COMPARISONS)
         self.posts = Posts(scheduler, connection.ask, policy, clock, now_ms)
+        self.batches = Batches(scheduler, self.posts, policy, clock)
         self.append = self.posts.append
-        self.append_all = self.posts.append_all
+        self.append_all = self.batches.append_all
 
     @property
     def transport(self) -> Transport:

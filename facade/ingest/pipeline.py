@@ -20,12 +20,13 @@ from typing import NamedTuple
 from common import ids
 from common.errors import RequestError
 from common.protocol.content import Message
+from facade.client.outcomes import Dropped
 from facade.ingest.encoding.fields import FieldEncoder
 from facade.ingest.encoding.maker import EncodedBatch, MessageMaker, StorableTimes
 from facade.ingest.encoding.notes import NoteWriter
 from facade.ingest.encoding.parts import Divider
 from facade.ingest.filters.builtin.masker import BuiltInMasker
-from facade.ingest.filters.dropping import Dropped, Offload
+from facade.ingest.filters.dropping import Offload
 from facade.ingest.filters.masking import stored_record
 from facade.ingest.filters.topic import Filters
 from facade.ingest.loki.layouts import LayoutWriter

@@ -22,14 +22,14 @@ from msgspec import Struct, field
 from common import ids
 from common.errors import OutcomeUnknownError, ServiceError, TooLargeError
 from common.formats.lines.catalog import FormatCatalog
+from common.protocol.content import Message
 from common.protocol.messages import PAGE_MESSAGES
 from common.telemetry import request_context
 from common.telemetry.metrics import Timing
 from facade import coding
 from facade.client.client import Client
-from facade.client.posts import Acknowledgement
+from facade.client.outcomes import Acknowledgement, Dropped
 from facade.ingest.encoding.maker import MessageMaker, UndatedBatch
-from facade.ingest.filters.dropping import Dropped
 from facade.ingest.filters.topic import Filters
 from facade.ingest.memory import MEDIUM_BYTES, SMALL_BYTES, Reservation, UploadSlots
 from facade.ingest.pipeline import Encoded, IngestPipeline
@@ -88,6 +88,7 @@ class Sink:
         self, client: Client, maker: MessageMaker, filters: Filters | None = None, formats: FormatCatalog | None = None
     ) -> None:
         self.formats = formats or FormatCatalog()
+        self.limits = maker.limits
         self._client = client
         self._maker = maker
         self._filters = filters or Filters()
@@ -188,10 +189,15 @@ class Upload:
         self, record: LogRecord | ExactRecord, reconcile: retries.Reconcile | None = None
     ) -> Acknowledgement | Dropped:
         """Store a single message verbatim; `reconcile` is tried if its key is taken. Raises as `Posts.append`."""
+        message = self.message_of(record)
+        if isinstance(message, Dropped):
+            return message
+        return UploadSender(self._client, self._producer.timing, reconcile).send_one(message)
+
+    def message_of(self, record: LogRecord | ExactRecord) -> Message | Dropped:
+        """The message of a single record, whose text is not parsed. Nothing is sent."""
         single = self.pipeline.message(record)
-        if single.is_dropped:
-            return Dropped(single.message.id)
-        return UploadSender(self._client, self._producer.timing, reconcile).send_one(single.message)
+        return Dropped(single.message.id) if single.is_dropped else single.message
 
     def store(self, items: Iterable[Item]) -> BatchOutcome:
         """Store the valid records, and report the others.

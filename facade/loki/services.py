@@ -12,8 +12,12 @@ class LokiServices(QueryServices):
 
     Attributes:
         loki_labels: the fields that are shown as labels of records from other routes.
-        loki_origin: how LogQL ranks what the collector knows against the fields of a line.
+        loki_prefer_collector: what the collector knows wins over a field of the line itself.
     """
 
     loki_labels: tuple[str, ...]
-    loki_origin: Origin
+    loki_prefer_collector: bool
+
+    @property
+    def loki_origin(self) -> Origin:
+        return Origin.PREFERRED if self.loki_prefer_collector else Origin.FALLBACK

@@ -9,7 +9,7 @@ from common.cluster.settings import MAP_ON_LOOPBACK, Difference
 from common.durations import rough_duration
 from common.protocol.admin import ArchiveReport, Report, Sealing
 from common.protocol.messages import State
-from facade.client.posts import CLOCKS_MS
+from facade.client.clock_skew import CLOCKS_MS
 from facade.status.schema import ClusterStatus, MemberStatus, NodeStatus, StatusEvent
 
 MAY_DIE = 2  # In a safe cluster, this many nodes may die at once without loss.

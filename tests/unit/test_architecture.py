@@ -50,6 +50,7 @@ CORE = (  # `registry/__main__.py` is no part of it: it validates the whole conf
     *("nodes/handlers/", "nodes/hazelcast/", "nodes/replication/"),
     *("common/client/", "common/cluster/", "common/protocol/", "common/rpc/", "common/process.py"),
     *("facade/api/", "facade/auth/", "facade/client/", "facade/server/", "facade/status/"),
+    "facade/plain_messages.py",
 )
 FEATURES = {"alerts", "analysis", "formats", "ingest", "invitations", "loki", "query"}
 
@@ -57,7 +58,7 @@ STORAGE = "nodes/storage/"
 EARLIER_NAMES = {  # for other programs; they import upwards
     f"{CLIENT}api.py",
     *("common/changes.py", "common/destinations.py", "common/protocol/notifications.py"),
-    *("facade/api/messages.py", "facade/client/subscriptions.py"),
+    *("facade/app.py", "facade/api/messages.py", "facade/client/subscriptions.py"),
     *(f"{STORAGE}{name}.py" for name in ("sqlite", "backups", "repair", "maintenance/backup")),
 }
 READ_INTERFACE = {"nodes.storage.snapshot", "nodes.storage.batch", "nodes.storage.index"}

@@ -9,10 +9,11 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from common.durations import NS_PER_MS
 from common.errors import KeyConflictError
 from facade.api import query_string
+from facade.api.writes import set_dropped_header
 from facade.ingest.api.ingest import added_fields, timestamps_of
 from facade.ingest.api.schema import DroppedCount
 from facade.ingest.api.services import IngestServices
-from facade.ingest.api.upload import drop_conditions, open_upload_with_random_keys, other_parameters, set_dropped_header
+from facade.ingest.api.upload import drop_conditions, open_upload_with_random_keys, other_parameters
 from facade.ingest.protocols.chunks import ChunkReader, ChunkResult
 from facade.ingest.protocols.table import Format, FormatOptions
 

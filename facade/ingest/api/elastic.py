@@ -24,11 +24,10 @@ from msgspec import Meta, Struct
 
 from common.errors import KeyConflictError, MissingError, RequestError, ServiceError
 from facade.api import middleware
-from facade.client.posts import Acknowledgement, Outcome
+from facade.client.outcomes import Acknowledgement, Dropped, Outcome
 from facade.coding import JSON
 from facade.ingest.api.services import IngestServices
 from facade.ingest.api.upload import open_upload, reads_lines, set_headers
-from facade.ingest.filters.dropping import Dropped
 from facade.ingest.protocols import table
 from facade.ingest.protocols.elastic import BulkAction, action_of
 from facade.ingest.protocols.table import FormatOptions

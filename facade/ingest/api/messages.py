@@ -11,11 +11,11 @@ from common import ids
 from common.errors import RequestError
 from common.protocol.content import NAME_CHARACTERS
 from facade.api import middleware, query_string
-from facade.client.posts import Acknowledgement
+from facade.api.writes import acknowledge
+from facade.client.outcomes import Acknowledgement, Dropped
 from facade.ingest.api.schema import StoredMessage
 from facade.ingest.api.services import IngestServices
-from facade.ingest.api.upload import open_upload, other_parameters, set_dropped_header, set_headers
-from facade.ingest.filters.dropping import Dropped
+from facade.ingest.api.upload import open_upload, other_parameters, set_headers
 from facade.ingest.protocols import native, table
 from facade.ingest.protocols.table import FormatOptions
 from facade.ingest.records import ExactRecord, LogRecord, MemberNames
@@ -81,18 +81,6 @@ def _member_names(params: Mapping[str, str]) -> MemberNames | None:
     if any(len(name) > NAME_CHARACTERS for name in names):
         raise RequestError(f"msg_field, time_field and key_field have at most {NAME_CHARACTERS} characters")
     return MemberNames(msg_field, time_field, key_field) if msg_field else None
-
-
-def acknowledge(response: falcon.Response, stored: Acknowledgement | Dropped, body: msgspec.Struct) -> None:
-    """Respond to the post of one message with `body`, and say whether it was stored, replayed or dropped."""
-    if isinstance(stored, Dropped):
-        set_dropped_header(response, 1)
-        body = msgspec.structs.replace(body, dropped=True)
-    else:
-        response.set_header("X-Logging-Node", stored.node)
-        if stored.replayed:
-            response.set_header("Idempotent-Replayed", "true")
-    response.data = msgspec.json.encode(body)
 
 
 def _summary(batch: BatchOutcome) -> dict[str, Any]:

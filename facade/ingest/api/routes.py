@@ -9,9 +9,19 @@ from msgspec import Meta
 from common.config import Limits
 from common.query.syntax.conditions import QUERY_CHARACTERS
 from common.security.tokens import Scope
-from facade.api.route import NODE_HEADER, ErrorFormat, Named, NameParameter, Operation, Route, TimeParameter
+from facade.api.route import ErrorFormat, Named, NameParameter, Operation, Route, TimeParameter
+from facade.api.writes import (
+    DROPPED_COUNT,
+    INTO_TOPIC,
+    KEY_HEADER,
+    REPLAYED_HEADER,
+    TENANT,
+    WRITE_FAILS,
+    WRITE_HEADERS,
+    Text,
+)
 from facade.coding import JSON, NDJSON, PROTOBUF, TEXT
-from facade.ingest.api import collect, elastic, formats, ingest, messages, otlp, upload
+from facade.ingest.api import collect, elastic, formats, ingest, messages, otlp
 from facade.ingest.api.schema import (
     BatchResults,
     FieldName,
@@ -20,37 +30,20 @@ from facade.ingest.api.schema import (
     OtlpResponse,
     OtlpStatus,
     StoredMessage,
-    Text,
 )
 from facade.ingest.protocols.chunks import CollectRequest
 
-_Key = Annotated[
-    str,
-    Meta(
-        pattern='^("[!-~]{1,255}"|[!#-~][!-~]{0,254}|"[!-~]{0,253}[!#-~]|")$',
-        description="1 to 255 visible ASCII characters; a pair of quotes around them is not part of the key",
-    ),
-]
 MULTILINE = {"multiline": (bool, "Join the lines of a stack trace, which a shipper sends one by one")}
 _LineFormat = Annotated[str, Meta(examples=["auto", "haproxy"])]
 PARSE = {"parse": (_LineFormat, "`auto`, the name of a line format, or `none` to store each line verbatim")}
 _Batch = Annotated[list[NewRecord], Meta(min_length=1, max_length=Limits().batch_messages)]
 _NewLines = Annotated[NewRecord, Meta(description="One such object in each line")]
-_DROPPED: Named = {upload.DROPPED_HEADER: (int, "Number of records that a drop query has found, if any")}
-WRITE_HEADERS = NODE_HEADER | _DROPPED
 _DROP: Named = {
     "drop": (
         Annotated[str, Meta(max_length=QUERY_CHARACTERS, examples=["path=/healthz"])],
         "Do not store the records that this query finds; if repeated, any of them",
     )
 }
-KEY_HEADER: Named = {"Idempotency-Key": (_Key, "Repeating a post with the same key does not store the message again")}
-REPLAYED_HEADER: Named = {"Idempotent-Replayed": (Literal["true"], "The message was already stored under its key")}
-INTO_TOPIC: Named = {
-    "topic": (Annotated[str, Meta(examples=["default"])], "Store in this topic, which must be declared"),
-}
-TENANT: Named = {upload.TENANT_HEADER: (str, "Without `topic`: store in this topic if it is declared")}
-WRITE_FAILS = (400, 413, 415, 422, 503)
 
 POST_MESSAGES = Operation(
     messages.post,
@@ -142,7 +135,7 @@ INGEST_ROUTES = {
                 **INTO_TOPIC,
             },
             headers=TENANT,
-            response_headers=_DROPPED,
+            response_headers=DROPPED_COUNT,
         ),
     ),
 }

@@ -5,14 +5,11 @@ from typing import Annotated, Any, Literal
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from common.config import Limits
-from common.protocol.content import MESSAGE_BYTES, NAME_CHARACTERS
+from common.protocol.content import NAME_CHARACTERS
 from facade.api.schema import Id, Time
+from facade.api.writes import IsDropped, NewMessage
 
 _LIMITS = Limits()
-Text = Annotated[
-    str,
-    Meta(description=f"The text: at most {MESSAGE_BYTES:,} bytes of UTF-8", min_length=1, max_length=MESSAGE_BYTES),
-]
 FieldName = Annotated[str, Meta(min_length=1, max_length=NAME_CHARACTERS)]
 NewFields = Annotated[
     dict[FieldName, str | float | bool | None],
@@ -28,12 +25,6 @@ Key = Annotated[
 ]
 
 
-class NewMessage(Struct, frozen=True):
-    """A message to store."""
-
-    msg: Text
-
-
 class NewRecord(NewMessage, frozen=True):
     """A message to store, with optional fields and idempotency key; other members become fields, too."""
 
@@ -42,7 +33,6 @@ class NewRecord(NewMessage, frozen=True):
 
 
 DroppedCount = Annotated[int, Meta(description="Number of records that a drop query has found, if any")]
-IsDropped = Annotated[Literal[True], Meta(description="A drop query has found it, so nothing is stored under this id")]
 
 
 class StoredMessage(Struct, frozen=True):

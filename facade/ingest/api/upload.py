@@ -2,27 +2,30 @@
 
 from collections.abc import Collection, Iterable
 from contextlib import AbstractContextManager
+from dataclasses import dataclass
 from typing import TypeVar
 
 import falcon
 from msgspec.structs import replace
 
 from common.errors import CostlyQueryError, OverrunError, RequestError, UnavailableError
+from common.protocol.content import Message
 from common.query.cost import TimeBudget
 from common.query.dropping import parse_drop
 from common.query.tree import Condition
 from common.topics import MOST_DROP_QUERIES, shown_name
 from facade.api import query_string, topics
+from facade.api.writes import TENANT_HEADER, set_dropped_header
+from facade.client.outcomes import Dropped
 from facade.ingest.api.services import IngestServices
 from facade.ingest.parsing.choice import FormatChoice
-from facade.ingest.protocols.table import Format, FormatOptions
+from facade.ingest.protocols import native
+from facade.ingest.protocols.table import MESSAGE, Format, FormatOptions
 from facade.ingest.records import Item
 from facade.ingest.sending.batch import BatchOutcome
-from facade.ingest.sink import Body, Producer, Upload
+from facade.ingest.sink import Body, Producer, Sink, Upload
 from facade.peer import PEER
 
-TENANT_HEADER = "X-Scope-OrgID"  # the tenant of Loki, which its shippers have a setting for
-DROPPED_HEADER = "X-Dropped-Records"
 SYSLOG_NG = ("host", "program", "facility", "level")  # by default it sends these as headers, such as X-Syslog-Level
 # The WSGI keys that are equal in a request and its retry. Request ids and traces differ between attempts.
 _RETRY_IDENTITY_KEYS = (
@@ -44,7 +47,7 @@ def store_batch(
     """`Sink.store` for a request. The default options are its Content-Type and its `parse` parameter."""
     options = options or FormatOptions(request.content_type, reads_lines(request))
     batch = services.sink.store(
-        body_format, _body(request), _producer(services, request), _with_formats(services, request, options)
+        body_format, _body(request), _producer(services.topics, request), _with_formats(services, request, options)
     )
     set_headers(response, batch)
     return batch
@@ -63,19 +66,27 @@ def open_upload(
 ) -> AbstractContextManager[tuple[Upload, T]]:
     """`Sink.open` for a request."""
     return services.sink.open(
-        body_format, _body(request), _producer(services, request), _with_formats(services, request, options)
+        body_format, _body(request), _producer(services.topics, request), _with_formats(services, request, options)
     )
+
+
+@dataclass(frozen=True)
+class SinkIntake:
+    """Makes the messages of `POST /facade`; see `facade.api.services.Intake`. `topics` are the declared ones."""
+
+    sink: Sink
+    topics: Collection[str]
+
+    def message_of(self, request: falcon.Request) -> Message | Dropped:
+        options = FormatOptions(request.content_type, reads_lines=False)
+        with self.sink.open(MESSAGE, _body(request), _producer(self.topics, request), options) as (upload, record):
+            record.key = native.key_of(request.get_header("Idempotency-Key"), record.key, self.sink.limits)
+            return upload.message_of(record)
 
 
 def set_headers(response: falcon.Response, batch: BatchOutcome) -> None:
     response.set_header("X-Logging-Node", ", ".join(batch.nodes))
     set_dropped_header(response, batch.dropped)
-
-
-def set_dropped_header(response: falcon.Response, dropped: int) -> None:
-    """Count dropped records in a header, because the bodies of other protocols could count them only as failures."""
-    if dropped:
-        response.set_header(DROPPED_HEADER, str(dropped))
 
 
 def drop_conditions(services: IngestServices, request: falcon.Request) -> tuple[Condition, ...]:
@@ -141,10 +152,10 @@ def _body(request: falcon.Request) -> Body:
     return Body(request.bounded_stream.read, request.content_length or 0, request.env.get("HTTP_CONTENT_ENCODING"))
 
 
-def _producer(services: IngestServices, request: falcon.Request) -> Producer:
+def _producer(declared: Collection[str], request: falcon.Request) -> Producer:
     """The sender of a request. For a shipper, it also has what is needed to recognise a repeat of the request."""
     context = request.context
-    topic_of = _TopicChoice(services.topics, request).topic
+    topic_of = _TopicChoice(declared, request).topic
     if not context.route.serves_shipper(request.query_string):
         return Producer(context.client, topic_of, context.timing)
     source = (context.topics, *map(request.env.get, _RETRY_IDENTITY_KEYS))

@@ -5,8 +5,6 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from itertools import dropwhile, groupby
 
-from msgspec import Struct
-
 from common.errors import CostlyQueryError, OverrunError
 from common.formats.lines.description import FORMAT_FIELD
 from common.formats.traces import EntryJoiner, doubtful_parts
@@ -16,6 +14,7 @@ from common.query.levels import level_of
 from common.query.message import DecodedMessage
 from common.query.text import BY_NAME, GUESS_END
 from common.query.tree import Builtin, Condition, Or, subjects
+from facade.client.outcomes import Dropped
 from facade.ingest.encoding.fields import json_of
 from facade.ingest.encoding.maker import EncodedBatch
 from facade.ingest.encoding.parts import PART
@@ -29,12 +28,6 @@ SMALL_WORK = INLINE_WORK // 50  # less is neither timed nor followed by a checkp
 PART_MEMBER = f'"{PART}":'  # in the encoded fields of a part
 
 Offload = Callable[[int, Callable[[], bool]], bool]  # see `facade.offload.offloaded`
-
-
-class Dropped(Struct, frozen=True, gc=False):
-    """The outcome of a dropped record. It has the id that it would have had, because clients expect one."""
-
-    id: str
 
 
 class Dropper:

@@ -10,11 +10,12 @@ from common.formats.wrappers import as_unicode
 from common.query.dropping import parse_drop
 from common.query.tree import Condition
 from common.topics import FilterSettings
+from facade.client.outcomes import Dropped
 from facade.ingest.encoding.fields import FieldEncoder
 from facade.ingest.encoding.maker import EncodedBatch
 from facade.ingest.filters.builtin.masker import BuiltInMasker
 from facade.ingest.filters.builtin.masks import BuiltInMasks
-from facade.ingest.filters.dropping import Dropped, Dropper, Offload
+from facade.ingest.filters.dropping import Dropper, Offload
 from facade.ingest.filters.masking import Masker
 from facade.ingest.filters.secrets import Masks
 from facade.ingest.protocols.table import FormatOptions

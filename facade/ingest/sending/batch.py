@@ -13,9 +13,8 @@ from common.protocol.messages import LIST_BYTES, PAGE_MESSAGES
 from common.protocol.packed import WORTH_PACKING, Packed
 from common.query.loki.notes import CLOCK_MARK
 from common.query.text import LAYOUT
-from facade.client.posts import Acknowledgement, Acknowledgements, Outcome
+from facade.client.outcomes import Acknowledgement, Acknowledgements, Dropped, Outcome
 from facade.ingest.encoding.maker import EncodedBatch
-from facade.ingest.filters.dropping import Dropped
 from facade.ingest.turns import checkpoint
 
 CHUNK_MESSAGES, CHUNK_BYTES = 2_500, 800_000  # with its ids, a packed chunk stays below PACKED_BYTES

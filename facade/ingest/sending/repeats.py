@@ -19,7 +19,7 @@ from msgspec import Struct
 
 from common import ids
 from common.errors import OverloadError
-from facade.client.posts import Acknowledgement
+from facade.client.outcomes import Acknowledgement
 from facade.ingest.sending.batch import BatchOutcome, PreparedBatch
 from facade.peer import HttpPeer
 from facade.scheduler import Scheduler, Semaphore

@@ -1,7 +1,7 @@
 """Recognises the retry of a record that is stored with other bytes, which nodes take for a conflict of keys.
 
-Nodes compare bytes. But `/facade` compares only the text, and a record may have been stored under other limits, or by
-an earlier release that parsed less. Such a retry is sent again with the stored content, so that the node replays it.
+Nodes compare bytes. But a record may have been stored under other limits, or by an earlier release that parsed less.
+Such a retry is sent again with the stored content, so that the node replays it.
 
 Each function `same_*` takes the retry and the stored message that has its idempotency key. If both stem from the same
 record, it returns the retry with the stored content, and otherwise None. In a truncated message, the field CUT names
@@ -123,11 +123,6 @@ def same_lines(retry: Message, stored: Message | None, limits: Limits) -> Messag
     if not same and stored and stored.msg != retry.msg:
         return retry._replace(key=f"{retry.key}~2")
     return same
-
-
-def same_text(retry: Message, stored: Message | None) -> Message:
-    """Give a retry the stored fields, so that only texts are compared. In 0.0.2, `/facade` stored no fields."""
-    return retry._replace(fields=stored.fields if stored else "")
 
 
 def _without_notes(fields: str) -> dict[str, Any]:

@@ -10,7 +10,7 @@ from common.protocol.packed import Packed
 from common.telemetry import request_context
 from common.telemetry.metrics import Timing
 from facade.client.client import Client
-from facade.client.posts import Acknowledgement, Acknowledgements, KeyTakenError, Outcome, acknowledged
+from facade.client.outcomes import Acknowledgement, Acknowledgements, KeyTakenError, Outcome, acknowledged
 from facade.ingest.memory import MEDIUM_BYTES
 from facade.ingest.sending import retries
 from facade.ingest.sending.batch import NOT_SENT, BatchOutcome, PreparedBatch
@@ -100,12 +100,12 @@ class UploadSender:
 
     def _send_chunk(self, chunk: Sequence[Message], batch: PreparedBatch) -> Iterable[Outcome]:
         """The final outcomes of a chunk. If no node confirms any of it, the upload has failed."""
-        posts = self._client.posts
+        batches = self._client.batches
         timing = self._timing
         if batch.is_small and isinstance(chunk, Packed):
-            outcomes = posts.outcomes_of_small(chunk, batch.size_bytes, timing)
+            outcomes = batches.outcomes_of_small(chunk, batch.size_bytes, timing)
         else:
-            outcomes = posts.outcomes_of(chunk, timing, fresh=batch.is_fresh)
+            outcomes = batches.outcomes_of(chunk, timing, fresh=batch.is_fresh)
         if isinstance(outcomes, Acknowledgements):  # all are stored
             return outcomes
         if all(isinstance(outcome, ServiceError) for outcome in outcomes):

@@ -77,7 +77,7 @@ def record_by_ids(client: Client, token: str, message_ids: Sequence[str]) -> Non
     topics = [*map(shown_name, client.topics or ())]
     texts = [msgspec.json.encode(_ErasureById(token, topics, message_id)).decode() for message_id in message_ids]
     for batch in batched(texts, len, max_bytes=LIST_BYTES, max_items=PAGE_MESSAGES):
-        client.posts.append_all_urgent(ERASED_IDS_TOPIC, batch)
+        client.batches.append_all_urgent(ERASED_IDS_TOPIC, batch)
 
 
 def read_by_id(client: Client, before: str, limit: int, timing: Timing) -> list[ErasureRecord]:

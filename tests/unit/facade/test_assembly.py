@@ -208,8 +208,8 @@ def test_the_settings_reach_the_client_and_the_maker_of_messages(assemble, spy):
     assert maker.call_args.kwargs["retention_days"] == 9
     assert maker.call_args.kwargs["topics"] == settings.topics
     assert maker.call_args.kwargs["days_in_force"].__name__ == "retention_days"
-    assert application.call_args.args[2].limit == 7
-    assert [*application.call_args.kwargs["loki_labels"]] == ["zone"]
+    assert application.call_args.args[1].streams.limit == 7
+    assert [*application.call_args.args[1].loki_labels] == ["zone"]
 
 
 def test_the_status_is_watched_and_knows_this_facade_and_its_configuration(assemble, tmp_path, monkeypatch):
@@ -241,7 +241,7 @@ def test_the_metrics_count_dropped_records_and_open_streams(assemble, spy):
     application = spy("create_app")
     http = assemble(None, tables={"topics": {"web": {"drop": ["healthz"]}}}).http
     http.simulate_post("/facade?topic=web", json={"msg": "GET /healthz"})
-    application.call_args.args[2].admit()
+    application.call_args.args[1].streams.admit()
     values = metric_values(http.simulate_get("/metrics").text)
     assert values['threefold_dropped_records_total{topic="web"}'] == 1
     assert values["threefold_streams_open"] == 1

@@ -65,6 +65,19 @@ def dying_system(*addresses):
     return dying
 
 
+@pytest.mark.parametrize("encoding", ["identity", "gzip"])
+def test_a_log_of_one_page_is_sent_with_its_length_and_a_longer_one_is_streamed(http, encoding):
+    headers = {"Accept-Encoding": encoding}
+    http.simulate_post("/v1/messages", json=[{"msg": "a"}] * 10)
+    short = http.simulate_get("/facade", headers=headers)
+    http.simulate_post("/v1/messages", json=[{"msg": "a"}] * 1_000)
+    long = http.simulate_get("/facade", headers=headers)
+
+    assert str(len(short.content)) == short.headers["Content-Length"]
+    assert (encoding == "gzip") == ("Content-Encoding" in short.headers)
+    assert "Content-Length" not in long.headers
+
+
 def test_the_responses_of_facade_are_those_that_older_clients_parse(http):
     """A POST and a GET have exactly the JSON that they have had from the first version on."""
     posted = http.simulate_post("/facade", json={"msg": "hi"})
@@ -93,6 +106,16 @@ def test_a_post_with_the_same_key_is_stored_once(system, http):
     assert first.json == repeated.json
     assert first.json["uuid"] != other.json["uuid"]
     assert ["once", "once"] == http.simulate_get("/facade").json["logs"]
+
+
+def test_a_retry_with_other_fields_is_a_replay(http):
+    first, retry = (
+        http.simulate_post("/facade", json={"msg": "a", "user": user}, headers={"Idempotency-Key": "k"})
+        for user in ("ada", "bob")
+    )
+
+    assert first.json == retry.json
+    assert "true" == retry.headers["idempotent-replayed"]
 
 
 def test_a_key_that_was_used_for_another_text_is_refused(http):

@@ -51,7 +51,7 @@ def test_a_document_keeps_its_id_and_fluentd_gets_a_409_for_another_one_that_it_
 
 def test_the_503_for_rsyslog_has_both_the_error_and_the_items(system, http):
     error = UnavailableError("logging-service", "no node")
-    system.client.posts.outcomes_of_small = lambda messages, *_: [error] * len(messages)
+    system.client.batches.outcomes_of_small = lambda messages, *_: [error] * len(messages)
 
     response = bulk(http, {"index": {}}, A, agent="")
 

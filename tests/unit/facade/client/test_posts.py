@@ -13,7 +13,10 @@ from common.protocol.content import Message
 from common.protocol.messages import LIST_BYTES, Appended
 from common.protocol.packed import WORTH_PACKING, Packed, ids_of
 from common.telemetry.metrics import Timing
-from facade.client.posts import CLOCKS_MS, FLOOD_S, RECENT_S, SINGLE_POSTS, Acknowledgement, Posts
+from facade.client.batches import FLOOD_S, Batches
+from facade.client.clock_skew import CLOCKS_MS
+from facade.client.outcomes import Acknowledgement
+from facade.client.posts import RECENT_S, SINGLE_POSTS, Posts
 from tests.support.facade import NODES, ManualScheduler
 
 
@@ -174,7 +177,7 @@ def test_a_node_with_a_wrong_clock_refuses_for_itself_alone(system):
 
     assert [NODES[2]] * 2 == [outcome.node for outcome in outcomes if isinstance(outcome, Acknowledgement)]
     assert 0.0 == system.now_s
-    assert "" == system.client.posts.refusal
+    assert "" == system.client.posts.clock_skew.refusal
     assert [*NODES, *[NODES[2]] * 3] == system.attempts()  # for a while the others are the last to be asked
 
 
@@ -185,17 +188,17 @@ def test_a_message_that_is_ahead_of_all_clocks_is_refused_at_once(system):
     with pytest.raises(UnavailableError, match=clocks):
         system.client.append(Message(ids.new_id(), "a"))
     assert 0.0 == system.now_s
-    assert clocks in system.client.posts.refusal
+    assert clocks in system.client.posts.clock_skew.refusal
     system.advance(REFUSAL_S)
-    assert "" == system.client.posts.refusal
+    assert "" == system.client.posts.clock_skew.refusal
 
     with pytest.raises(UnavailableError):
         system.client.append(Message(ids.new_id(), "a"))
     system.client.append(dated("an old record says nothing about the clock", -400))
-    assert clocks in system.client.posts.refusal
+    assert clocks in system.client.posts.clock_skew.refusal
     set_clocks_behind(system, 300, 0, 0)
     system.client.append(Message(ids.new_id(), "a"))
-    assert "" == system.client.posts.refusal
+    assert "" == system.client.posts.clock_skew.refusal
 
 
 def test_a_record_from_the_future_is_refused_alone(system):
@@ -215,7 +218,7 @@ def test_a_record_from_the_future_is_refused_alone(system):
 
     assert "is over 60 s ahead of the clocks of 127.0.0.1:5002" in refused
     assert [entry.id for entry in entries if entry.msg != "future"] == found
-    assert "" == system.client.posts.refusal
+    assert "" == system.client.posts.clock_skew.refusal
 
 
 @pytest.mark.sampled
@@ -264,7 +267,7 @@ def test_batches_of_several_topics_lose_only_what_is_ahead_of_the_nodes(system):
     for topic in ("a", "", "b"):
         entries = [dated(f"{topic}{row}", 0 if (topic, row) == ("", 7) else -400 - row) for row in range(150)]
         batches[topic] = Packed.of(ids_of(entries), [entry.msg for entry in entries], [""] * 150, topic=topic)
-    store = partial(system.client.posts.outcomes_of_small, size_bytes=1_000, timing=Timing())
+    store = partial(system.client.batches.outcomes_of_small, size_bytes=1_000, timing=Timing())
     outcomes = system.scheduler.all(partial(store, batch) for batch in batches.values())
 
     assert isinstance(outcomes[1].pop(7), UnavailableError)
@@ -281,6 +284,7 @@ class PromptNode:
         self.requests = []
         self._reply = Appended(node="n:1", **reply)
         self.posts = Posts(system.scheduler, self._ask, RetryPolicy(1.0, 10.0), lambda: system.now_s, lambda: 10**6)
+        self.batches = Batches(system.scheduler, self.posts, RetryPolicy(1.0, 10.0), lambda: system.now_s)
 
     def _ask(self, request, _expect, **_):
         self.requests.append(request)
@@ -288,18 +292,19 @@ class PromptNode:
 
 
 def test_a_topic_counts_as_flooded_for_a_minute_after_a_node_has_said_so(system):
-    posts = PromptNode(system, flooded=("web",)).posts
-    posts.append_all([Message(ids.first_id(1), "a", topic="web")])
+    batches = PromptNode(system, flooded=("web",)).batches
+    batches.append_all([Message(ids.first_id(1), "a", topic="web")])
     system.advance(FLOOD_S - 1)
-    assert posts.is_flooded("web")
-    assert not posts.is_flooded("db")
+    assert batches.is_flooded("web")
+    assert not batches.is_flooded("db")
     system.advance(1)
-    assert not posts.is_flooded("web")
+    assert not batches.is_flooded("web")
 
 
 def test_batches_leave_room_only_for_a_moment_after_a_single_post(system):
-    posts = PromptNode(system).posts
-    posts.append_all([Message(ids.first_id(1), "batch")])
+    node = PromptNode(system)
+    posts = node.posts
+    node.batches.append_all([Message(ids.first_id(1), "batch")])
     assert not posts.has_single_posts()
     posts.append(Message(ids.first_id(2), "single", key="k"))
     assert posts.has_single_posts()
@@ -312,7 +317,7 @@ def test_batches_leave_room_only_for_a_moment_after_a_single_post(system):
 )
 def test_nodes_are_told_when_an_old_message_with_a_key_has_arrived(system, key, age_ms, arrived_ms):
     node = PromptNode(system)
-    node.posts.append_all(
+    node.batches.append_all(
         [Message(ids.first_id(10**6), "a", key="new"), Message(ids.first_id(10**6 - age_ms), "b", key=key)]
     )
     assert arrived_ms == node.requests[0].arrived_ms
@@ -322,7 +327,7 @@ def test_nodes_are_told_when_a_packed_batch_of_old_messages_with_keys_has_arrive
     node = PromptNode(system)
     texts = list(map(str, range(WORTH_PACKING)))
 
-    node.posts.append_all(Packed.of([ids.first_id(1)] * len(texts), texts, [""] * len(texts), keys=texts))
+    node.batches.append_all(Packed.of([ids.first_id(1)] * len(texts), texts, [""] * len(texts), keys=texts))
 
     assert node.requests[0].arrived_ms == 10**6
 
@@ -331,12 +336,16 @@ def posts_to(system, ask):
     return Posts(system.scheduler, ask, RetryPolicy(1.0, 10.0), lambda: system.now_s, ids.now_ms)
 
 
+def batches_of(system, posts):
+    return Batches(system.scheduler, posts, RetryPolicy(1.0, 10.0), lambda: system.now_s)
+
+
 def test_what_was_stored_stays_acknowledged_if_the_nodes_fail_while_a_batch_is_divided(system):
     """The rest is not blamed on the client, so it is sent again."""
     ask = Mock(side_effect=[AheadError("logging", NODES), Appended(node="n:1"), UnavailableError("logging", "down")])
     entries = [dated("future", 600), dated("oldest", -3), dated("new", 0), dated("old", -2)]
 
-    outcomes = posts_to(system, ask).append_all(entries)
+    outcomes = batches_of(system, posts_to(system, ask)).append_all(entries)
 
     assert list(map(type, outcomes)) == [UnavailableError, Acknowledgement, UnavailableError, Acknowledgement]
 
@@ -352,12 +361,12 @@ def test_a_record_from_the_future_that_a_silent_node_may_have_stored_has_an_unkn
 
 def test_one_current_message_among_old_ones_shows_that_the_clocks_agree_again(system):
     posts = posts_to(system, Mock(side_effect=[AheadError("logging", NODES), Appended(node="n:1")]))
-    posts.append_all([dated("refused", 0)])
-    assert posts.refusal
+    batches_of(system, posts).append_all([dated("refused", 0)])
+    assert posts.clock_skew.refusal
 
-    posts.append_all([dated("old", -400), dated("current", 0)])
+    batches_of(system, posts).append_all([dated("old", -400), dated("current", 0)])
 
-    assert not posts.refusal
+    assert not posts.clock_skew.refusal
 
 
 def test_urgent_messages_that_are_not_stored_raise_their_error(system):
@@ -366,7 +375,7 @@ def test_urgent_messages_that_are_not_stored_raise_their_error(system):
     with pytest.raises(UnavailableError):
         posts.append_urgent("_alerts", "a")
     with pytest.raises(UnavailableError):
-        posts.append_all_urgent("_alerts", ["a", "b"])
+        batches_of(system, posts).append_all_urgent("_alerts", ["a", "b"])
 
 
 def test_a_shared_request_has_the_time_that_is_left_for_its_youngest_post(system):
@@ -386,11 +395,11 @@ def test_a_shared_request_has_the_time_that_is_left_for_its_youngest_post(system
 def test_while_the_nodes_refuse_this_facade_each_batch_goes_alone(system):
     ask = Mock(side_effect=AheadError("logging", NODES))
     posts = posts_to(system, ask)
-    posts.append_all([dated("refused", 0)])
+    batches_of(system, posts).append_all([dated("refused", 0)])
     ask.reset_mock(side_effect=True)
     ask.return_value = Appended(node="n:1")
     old = Packed.of([ids.first_id(1)], ["old"], [""])
 
-    system.scheduler.all([partial(posts.outcomes_of_small, old, 1, Timing())] * 2)
+    system.scheduler.all([partial(batches_of(system, posts).outcomes_of_small, old, 1, Timing())] * 2)
 
     assert ask.call_count == 2

@@ -29,8 +29,8 @@ from common.query.protocol.tables import Tabulate, Tabulated
 from common.telemetry.metrics import Timing
 from facade.alerts import evaluator as alerts
 from facade.client import connection, objects
+from facade.client.batches import BATCH_SHARE
 from facade.client.client import COMPARISONS, FEED_READS, WAITING_COMPARISONS, Client
-from facade.client.posts import BATCH_SHARE
 from facade.query.client.tables import fetch_table
 from tests.support.facade import MESSAGES, NODES, REGISTRY
 from tests.unit.facade.client.test_client import POLICY

@@ -1,4 +1,4 @@
-"""Tests of facade.client.posts: which small batches travel together, and what each client learns."""
+"""Tests of facade.client.batches: which small batches travel together, and what each client learns."""
 
 from contextlib import closing
 from functools import partial
@@ -12,7 +12,9 @@ from common.protocol.messages import LIST_BYTES, PAGE_MESSAGES, Appended
 from common.protocol.packed import Packed
 from common.telemetry.metrics import Timing
 from facade.client import throttle
-from facade.client.posts import SMALL_BATCHES, Acknowledgement, KeyTakenError, Posts
+from facade.client.batches import SMALL_BATCHES, Batches
+from facade.client.outcomes import Acknowledgement, KeyTakenError
+from facade.client.posts import Posts
 from tests.support.facade import ManualScheduler
 from tests.support.virtual_time import VirtualLoop
 
@@ -44,7 +46,9 @@ class Node:
     def __init__(self, scheduler, reply=lambda _request, _failures: Appended(node="n:1")):
         self.scheduler, self.requests, self._reply = scheduler, [], reply
         self.answered = self.scheduler.event()
-        self.posts = Posts(self.scheduler, self._send, RetryPolicy(1.0, 10.0), self.scheduler.time, ids.now_ms)
+        policy = RetryPolicy(1.0, 10.0)
+        self.posts = Posts(scheduler, self._send, policy, scheduler.time, ids.now_ms)
+        self.batches = Batches(scheduler, self.posts, policy, scheduler.time)
 
     @property
     def sizes(self):
@@ -53,7 +57,7 @@ class Node:
 
     def post(self, *batches, size_bytes=1):
         """Post batches in one turn of the loop; returns futures of their outcomes."""
-        calls = [partial(self.posts.outcomes_of_small, messages, size_bytes, Timing()) for messages in batches]
+        calls = [partial(self.batches.outcomes_of_small, messages, size_bytes, Timing()) for messages in batches]
         futures = list(map(self.scheduler.started, calls))
         self.turn()
         return futures
@@ -216,7 +220,7 @@ def test_a_flood_that_fills_the_window_delays_no_other_topic(scheduler):
     node.answered.clear()
     flood = batch(PAGE_MESSAGES).in_topic("flood")
     for _ in range(5):
-        scheduler.started(partial(node.posts.outcomes_of, flood, Timing(), fresh=True))
+        scheduler.started(partial(node.batches.outcomes_of, flood, Timing(), fresh=True))
     node.turn()
 
     node.post(batch(7))

@@ -11,7 +11,7 @@ from common.protocol.content import Message
 from common.protocol.messages import LIST_BYTES, PAGE_MESSAGES, Appended, Lookup, LookupResult
 from common.protocol.packed import WORTH_PACKING, Packed
 from facade.client.client import Client
-from facade.client.posts import Acknowledgement
+from facade.client.outcomes import Acknowledgement
 from facade.client.throttle import LARGEST_WINDOW, Throttle
 from tests.support.facade import NODES, REGISTRY
 

@@ -9,9 +9,8 @@ from common.protocol.messages import LIST_BYTES, PAGE_MESSAGES
 from common.protocol.packed import Packed
 from common.query.loki.notes import CLOCK_MARK
 from common.query.text import LAYOUT
-from facade.client.posts import Acknowledgement
+from facade.client.outcomes import Acknowledgement, Dropped
 from facade.ingest.encoding.maker import EncodedBatch
-from facade.ingest.filters.dropping import Dropped
 from facade.ingest.sending.batch import CHUNK_MESSAGES, NOT_SENT, BatchOutcome, PreparedBatch
 
 

@@ -11,7 +11,7 @@ from common.protocol.content import fields_of
 from common.query.loki import notes
 from common.query.text import LAYOUT
 from common.topics import FilterSettings
-from facade.client.posts import Acknowledgement
+from facade.client.outcomes import Acknowledgement
 from facade.ingest.encoding.maker import MessageMaker
 from facade.ingest.filters.topic import Filters
 from facade.ingest.loki import layouts
@@ -45,7 +45,7 @@ def sent_messages(system):
         sent.extend(messages)
         return [Acknowledgement(message.id, "node") for message in messages]
 
-    system.client.posts.outcomes_of = system.client.posts.outcomes_of_small = store
+    system.client.batches.outcomes_of = system.client.batches.outcomes_of_small = store
     return sent
 
 

@@ -4,8 +4,8 @@ import pytest
 
 from common.config import Limits
 from common.topics import FilterSettings
+from facade.client.outcomes import Dropped
 from facade.ingest.encoding.maker import UndatedBatch
-from facade.ingest.filters.dropping import Dropped
 from facade.ingest.filters.topic import Filters
 from facade.ingest.protocols.table import FormatOptions
 from facade.ingest.records import LogRecord

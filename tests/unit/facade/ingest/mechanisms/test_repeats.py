@@ -7,7 +7,7 @@ import pytest
 
 from common import ids
 from common.errors import OverloadError, RequestError, ServiceError
-from facade.client.posts import Acknowledgement
+from facade.client.outcomes import Acknowledgement
 from facade.ingest.encoding.maker import EncodedBatch
 from facade.ingest.sending import repeats
 from facade.ingest.sending.batch import BatchOutcome, PreparedBatch

@@ -8,7 +8,7 @@ from common import ids
 from common.config import Limits
 from common.protocol.content import MESSAGE_BYTES, Message, canonical
 from facade.ingest.encoding.fields import CUT, DROPPED, GAP, REST
-from facade.ingest.sending.retries import may_be_stored_differently, same_document, same_line, same_record, same_text
+from facade.ingest.sending.retries import may_be_stored_differently, same_document, same_line, same_record
 
 RECORDS = "/v1/messages?msg_field=msg&key_field=key"
 LABELS = {f"label-{number}": number for number in range(40)}
@@ -105,11 +105,6 @@ def test_a_truncated_message_is_that_of_a_retry_only_if_all_that_is_left_agrees(
 def test_a_stored_line_may_differ_by_its_final_newline_alone():
     assert "a\n" == same_line(message_of("a", {}), message_of("a\n", {})).msg
     assert same_line(message_of("a", {}), message_of("b\n", {})) is None
-
-
-def test_the_first_interface_compares_only_the_text_of_a_retry():
-    reconciled = same_text(message_of("a", {"user": "ada"}), message_of("b", {"user": "bob"}))
-    assert message_of("a", {"user": "bob"}) == reconciled
 
 
 @pytest.mark.parametrize(

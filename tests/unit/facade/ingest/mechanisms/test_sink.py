@@ -4,7 +4,7 @@ import gzip
 import itertools
 
 from common.errors import UnavailableError
-from facade.client.posts import Posts
+from facade.client.batches import Batches
 from facade.ingest import sink as sink_module
 from facade.ingest.encoding.maker import MessageMaker
 from facade.ingest.protocols import table
@@ -26,14 +26,14 @@ def test_a_listener_stores_without_http(system):
 
 def test_the_collector_learns_that_a_failed_request_may_be_partly_stored(http, monkeypatch):
     calls = itertools.count()
-    outcomes_of = Posts.outcomes_of
+    outcomes_of = Batches.outcomes_of
 
     def failing_second(posts, entries, *arguments, **options):
         if next(calls):
             return [UnavailableError("logging-service", "no node")] * len(entries)
         return outcomes_of(posts, entries, *arguments, **options)
 
-    monkeypatch.setattr(Posts, "outcomes_of", failing_second)
+    monkeypatch.setattr(Batches, "outcomes_of", failing_second)
     monkeypatch.setattr(sink_module, "PAGE_MESSAGES", 1)  # each chunk is then a part
     monkeypatch.setattr(sink_module, "CHUNKS_AT_ONCE", 1)
     body = collect_body(b"disk full\n")

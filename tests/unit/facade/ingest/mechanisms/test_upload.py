@@ -7,7 +7,7 @@ from common.errors import OutcomeUnknownError, RequestError, TooLargeError, Unav
 from common.protocol.content import Message
 from common.protocol.messages import PAGE_MESSAGES
 from common.topics import FilterSettings
-from facade.client.posts import Acknowledgement, KeyTakenError
+from facade.client.outcomes import Acknowledgement, KeyTakenError
 from facade.ingest import sink as sink_module
 from facade.ingest.encoding.maker import DAY_MS, MessageMaker
 from facade.ingest.filters.topic import Filters
@@ -38,7 +38,7 @@ class Uploads:
         self.sent = []
         self.errors = {}
         self.are_fresh = []
-        client.posts.outcomes_of = client.posts.outcomes_of_small = self.send
+        client.batches.outcomes_of = client.batches.outcomes_of_small = self.send
         client.posts.outcome_of = lambda message, _: self.send([message])[0]
 
     def send(self, messages, *_, fresh=True):
@@ -111,7 +111,7 @@ def test_a_keyed_upload_is_partly_stored_if_a_later_part_overtakes_the_one_that_
         last_is_sent.set()
         return uploads.send(messages)
 
-    client.posts.outcomes_of_small = send
+    client.batches.outcomes_of_small = send
     uploads.errors = {"first": UNAVAILABLE}
 
     with pytest.raises(OutcomeUnknownError):
@@ -262,7 +262,7 @@ def test_the_outcomes_of_concurrent_chunks_keep_the_order_of_their_records(clien
             client.scheduler.sleep(0.0)
         return uploads.send(messages)
 
-    client.posts.outcomes_of = slow_start
+    client.batches.outcomes_of = slow_start
     uploads.errors = {"last": UNAVAILABLE}
 
     outcome = uploads.store(part("first"), part("last", 1))

@@ -1,0 +1,68 @@
+"""Builds the Falcon application of a facade from a table of routes: its router, middleware and error handlers."""
+
+from contextlib import nullcontext
+from dataclasses import dataclass
+from functools import partial
+from types import SimpleNamespace
+
+import falcon
+from falcon.routing import CompiledRouter
+
+from common.errors import ThreefoldError
+from common.security.tokens import Scope
+from facade.api import middleware
+from facade.api import topics as request_topics
+from facade.api.route import Routes
+from facade.api.services import Services
+from facade.auth.origins import Origins
+
+_routers: dict[tuple[str, ...], CompiledRouter] = {}  # by their paths; a router is slow to compile
+
+
+def create_app(routes: Routes, services: Services, origins: Origins) -> "falcon.App[falcon.Request, falcon.Response]":
+    """The WSGI application of a facade. It reads no configuration and opens no sockets.
+
+    Args:
+        routes: the handlers by path.
+        services: the first argument of each handler. If the routes include features, it must have what they need.
+        origins: decides which pages of other sites may use this facade.
+    """
+    checks = middleware.Middleware(routes, services.metrics, services.access, origins, services.cluster_tokens)
+    app = falcon.App(middleware=[checks, _ProvideServices(services)], router=_router(routes))
+    app.req_options.keep_blank_qs_values = True
+    suggested_paths = [path for path, route in routes.items() if "{" not in path and route.is_documented]
+    app.set_error_serializer(partial(middleware.on_http_error, suggested_paths))
+    app.add_error_handler(Exception, middleware.on_defect)
+    app.add_error_handler(ThreefoldError, middleware.on_error)
+    return app
+
+
+@dataclass(frozen=True)
+class _ProvideServices:
+    """Middleware that gives each request the services of its application."""
+
+    services: Services
+
+    def process_request(self, request: falcon.Request, _response: falcon.Response, /) -> None:
+        request.context.services = self.services
+
+
+def _router(routes: Routes) -> CompiledRouter:
+    """The router that all applications with these paths share. It finds each operation in the request's own route."""
+    paths = tuple(routes)
+    if paths not in _routers:
+        _routers[paths] = CompiledRouter()
+        for path, route in routes.items():
+            responders = {f"on_{method}": _respond for method in route.operations}
+            _routers[paths].add_route(path, SimpleNamespace(**responders, on_head=responders.get("on_get")))
+    return _routers[paths]
+
+
+def _respond(request: falcon.Request, response: falcon.Response, /, **path_params: str) -> None:
+    """Call a handler with services that reach only the topics of the request, so that no handler can forget them."""
+    services: Services = request.context.services
+    operation = request.context.route.operation(request.method)
+    selects = operation.selects_topics and (services.has_topics or not operation.ignores_topic)
+    topics = request_topics.selected(services.topics, request) if selects else request.context.topics
+    with services.queries.tracking(request) if operation.scope is Scope.READ else nullcontext():
+        operation.handler(services.within(topics), request, response, **path_params)

@@ -1,0 +1,170 @@
+"""Stores batches of messages: those of uploads, of imports, and the cluster's own records.
+
+Small batches of concurrent uploads share a request, also if their topics differ. Large ones wait for their turn in a
+`throttle`, so that they cannot crowd out single posts. Every request finally goes through `Posts`.
+"""
+
+from collections import Counter
+from collections.abc import Callable, Iterable, Sequence
+from itertools import chain, islice
+
+import structlog
+from msgspec import structs
+
+from common import ids
+from common.client.discovery import LOGGING
+from common.client.log import RetryPolicy
+from common.errors import PeerError, UnavailableError
+from common.protocol.content import Message
+from common.protocol.messages import LIST_BYTES, PAGE_MESSAGES, Append, Appended
+from common.protocol.packed import WORTH_PACKING, Packed, wire_fields
+from common.telemetry import logs
+from common.telemetry.metrics import Timing
+from facade.client.batcher import Batcher, BatchLimits, Submission
+from facade.client.outcomes import Acknowledgements, Outcome, acknowledged
+from facade.client.posts import Posts, log_fields
+from facade.client.throttle import Throttle
+from facade.scheduler import Scheduler
+
+log = structlog.get_logger()
+
+# With their ids, 2,500 messages stay far below PACKED_BYTES, and a facade parses them in about 25 ms.
+SMALL_BATCHES = BatchLimits(messages=2_500, in_flight=1, idle_s=0.025, hold_s=0.1)
+KEYED_BATCHES = SMALL_BATCHES._replace(messages=PAGE_MESSAGES)  # A request has at most PAGE_MESSAGES keys.
+BATCH_SHARE = 0.8  # One attempt with a batch may take this share of the deadline.
+# Batches reuse a lookup for this long, because it costs as much as five lines. A node that is not in sync refuses them.
+LOOKUP_AGE_S = 1.0
+FLOOD_S = 60.0  # how long a topic counts as flooded after a node has said so
+
+
+class Batches:
+    """Stores batches for all requests of a facade. It has the arguments of `posts`, which sends its requests."""
+
+    def __init__(self, scheduler: Scheduler, posts: Posts, policy: RetryPolicy, clock: Callable[[], float]) -> None:
+        self._scheduler = scheduler
+        self._posts = posts
+        self._clock = clock
+        # A slow node keeps a batch, because the next node would repeat the same work. A node that hangs or is cut
+        # off loses it long before this timeout: its connection breaks, or it is no longer listed.
+        batch_timeout_s = max(policy.attempt_timeout_s, BATCH_SHARE * policy.deadline_s)
+        self._policy = structs.replace(policy, attempt_timeout_s=batch_timeout_s, lookup_age_s=LOOKUP_AGE_S)
+        # The key of a queue is a topic and whether its batches have keys. None is the queue that topics share.
+        self._small_batches: dict[tuple[str, bool] | None, Batcher[Packed, Iterable[Outcome]]] = {}
+        self._throttle = Throttle(scheduler, policy.deadline_s, clock)
+        self._flood_throttle = Throttle(scheduler, policy.deadline_s, clock)
+        self._flood_ends_s: dict[str, float] = {}  # by topic
+
+    def is_flooded(self, topic: str) -> bool:
+        """True if nodes may hold back the batches of a topic for retention, so other topics must not queue behind."""
+        return topic in self._flood_ends_s and self._clock() < self._flood_ends_s[topic]
+
+    def append_all_urgent(self, topic: str, texts: Sequence[str]) -> None:
+        """Like `Posts.append_urgent`, for up to PAGE_MESSAGES short texts in one request."""
+        entries = [Message(ids.new_id(), text, topic=topic) for text in texts]
+        for outcome in self.outcomes_of(entries, Timing(), fresh=True):
+            acknowledged(outcome)
+
+    def append_all(self, entries: Sequence[Message], timing: Timing | None = None) -> list[Outcome]:
+        """Import messages at any logging node as one request; a message whose id is already stored is ignored.
+
+        At most PAGE_MESSAGES messages, with at most LIST_BYTES of texts and fields. Returns the outcome of each: an
+        acknowledgement, or the error that `Posts.append` would raise for it. After an OutcomeUnknownError all may be
+        sent again.
+        """
+        return list(self.outcomes_of(entries, timing or Timing(), fresh=False))
+
+    def outcomes_of(self, entries: Sequence[Message], timing: Timing, *, fresh: bool) -> Iterable[Outcome]:
+        """Like `append_all`, but accepts a packed batch, and returns `Acknowledgements` if one node has stored all.
+
+        `fresh` says that this process has just made all ids, whatever their times are. A packed batch of fewer than
+        WORTH_PACKING messages is sent as a list, and must fit one.
+        """
+        if type(entries) is Packed and len(entries) >= WORTH_PACKING:
+            arrived_ms = self._posts.arrived_ms(entries.columns.ids if entries.keys else ())
+            request = Append(entries=(), arrived_ms=arrived_ms, fresh=fresh, **wire_fields(entries))
+        else:
+            entries = tuple(entries)
+            arrived_ms = self._posts.arrived_ms([entry.id for entry in entries if entry.key])
+            request = Append(entries=entries, arrived_ms=arrived_ms, fresh=fresh)
+        return self._posts.store(request, self._clock(), timing, self._send)
+
+    def outcomes_of_small(self, batch: Packed, size_bytes: int, timing: Timing) -> Iterable[Outcome]:
+        """Like `outcomes_of` for fresh messages that fit a list, but together with those of concurrent requests.
+
+        A batch that nodes may refuse for its times goes alone, because they refuse a request as a whole.
+        """
+        if self._posts.clock_skew.may_be_refused(max(batch.columns.ids)):  # Ids sort by time.
+            return self.outcomes_of(batch, timing, fresh=True)
+        # Batches that may wait, for the owners of their keys or in a flood, go topic by topic and delay no others.
+        queue = (batch.topic, bool(batch.keys)) if batch.keys or self.is_flooded(batch.topic) else None
+        if queue not in self._small_batches:
+            limits = KEYED_BATCHES if batch.keys else SMALL_BATCHES
+            self._small_batches[queue] = Batcher(self._scheduler, self._store_small_batches, limits, self._clock)
+        return self._small_batches[queue].submit(batch, len(batch), size_bytes, timing)
+
+    def _store_small_batches(self, posts: Sequence[Submission[Packed]], timing: Timing) -> list[Iterable[Outcome]]:
+        """Send batches as one, in which those of a topic are neighbours. Returns the outcomes of each batch."""
+        if len(posts) == 1:
+            return [self.outcomes_of(posts[0].item, timing, fresh=True)]
+        topics = [*dict.fromkeys(post.item.topic for post in posts)]
+        ordered = sorted(posts, key=lambda post: topics.index(post.item.topic))
+        joined = _joined([post.item for post in ordered])
+        outcomes = self.outcomes_of(joined, timing, fresh=True)
+        if logs.shows_writes():  # the node knows only the first request
+            log.info("sent together", messages=len(joined), **log_fields([post.context for post in posts]))
+
+        starts = {}  # the index of each post's first message in the joined batch
+        start = 0
+        for post in ordered:
+            starts[post] = start
+            start += len(post.item)
+        return [_outcomes_from(starts[post], post.item, outcomes) for post in posts]
+
+    def _send(self, request: Append, began_s: float, failures: list[PeerError], timing: Timing) -> Appended:
+        """Like `Posts.send`, but a batch first waits for its turn, and has more time at each node."""
+        if request.is_batch:
+            throttle = self._flood_throttle if any(map(self.is_flooded, request.topics_written)) else self._throttle
+            try:
+                with throttle.turn(_fullness(request)):
+                    appended = self._posts.send(
+                        request, began_s, failures, timing, policy=self._policy, progress=throttle.progress
+                    )
+            except TimeoutError as error:
+                raise UnavailableError(LOGGING, "earlier batches still wait for a logging node") from error
+        else:
+            appended = self._posts.send(request, began_s, failures, timing)
+        for topic in appended.flooded:
+            self._flood_ends_s[topic] = self._clock() + FLOOD_S
+        return appended
+
+
+def _outcomes_from(start: int, batch: Packed, outcomes: Iterable[Outcome]) -> Iterable[Outcome]:
+    """The outcomes of a batch that begins at the index `start` of a request."""
+    if isinstance(outcomes, Acknowledgements):
+        stored_as = outcomes.appended.stored_as[start : start + len(batch)]
+        return Acknowledgements(batch, structs.replace(outcomes.appended, stored_as=stored_as))
+    return list(islice(outcomes, start, start + len(batch)))
+
+
+def _joined(batches: Sequence[Packed]) -> Packed:
+    """The messages of batches that are sorted by topic. None has keys, or all have keys and the same topic."""
+    # Concatenate the batches column by column, with their keys as the last column.
+    columns = zip(*((*batch.columns, batch.keys) for batch in batches), strict=True)
+    joined = Packed.of(*(list(chain.from_iterable(column)) for column in columns))
+
+    topic_counts: Counter[str] = Counter()  # the number of consecutive messages in each topic
+    for batch in batches:
+        topic_counts[batch.topic] += len(batch)
+    if len(topic_counts) == 1:
+        return joined.in_topic(batches[0].topic)
+    return joined.in_topic("", tuple(topic_counts.items()))
+
+
+def _fullness(request: Append) -> float:
+    """The size of a request as a multiple of the largest list, by messages or by text."""
+    if request.packed:
+        return max(len(request.packed) / PAGE_MESSAGES, request.packed.content_bytes / LIST_BYTES)
+    if len(request.entries) == PAGE_MESSAGES:
+        return 1.0
+    characters = sum(len(entry.msg) + len(entry.fields) for entry in request.entries)
+    return max(len(request.entries) / PAGE_MESSAGES, characters / LIST_BYTES)

@@ -1,0 +1,89 @@
+"""The outcome of each message that a facade sends to a logging node: an acknowledgement, or an error."""
+
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import repeat
+from operator import ne
+
+from msgspec import Struct
+
+from common.errors import (
+    AttemptUnknownError,
+    KeyConflictError,
+    OutcomeUnknownError,
+    PeerError,
+    RequestError,
+    ServiceError,
+    UnavailableError,
+)
+from common.protocol.content import Message
+from common.protocol.messages import Appended
+from common.protocol.packed import ids_of
+
+KEY_CONFLICT = "the idempotency key was sent with another message before"
+
+
+class KeyTakenError(KeyConflictError):
+    """The outcome when an idempotency key belongs to the message `message_id`, which has another content."""
+
+    def __init__(self, message_id: str) -> None:
+        super().__init__(KEY_CONFLICT)
+        self.message_id = message_id
+
+
+class Acknowledgement(Struct, frozen=True, gc=False):
+    """A message is stored under `id`; `node` (host:port) accepted it, or found it under its key.
+
+    Attributes:
+        replayed: the message was already stored under its idempotency key.
+    """
+
+    id: str
+    node: str
+    replayed: bool = False
+
+
+class Dropped(Struct, frozen=True, gc=False):
+    """The outcome of a dropped record. It has the id that it would have had, because clients expect one."""
+
+    id: str
+
+
+Outcome = Acknowledgement | RequestError | ServiceError  # of one message; the errors are those of Posts.append
+
+
+class Acknowledgements(Struct, frozen=True):
+    """All `entries` of a request are stored. Most responses need only a count, so the items are made lazily."""
+
+    entries: Sequence[Message]
+    appended: Appended
+
+    def __iter__(self) -> Iterator[Acknowledgement]:
+        sent_as = ids_of(self.entries)
+        stored_as = self.appended.stored_as or sent_as
+        return map(Acknowledgement, stored_as, repeat(self.appended.node), map(ne, stored_as, sent_as))
+
+
+def acknowledged(outcome: Outcome) -> Acknowledgement:
+    """Return an acknowledgement, and raise any other outcome as the error that clients know."""
+    if isinstance(outcome, Acknowledgement):
+        return outcome
+    if isinstance(outcome, KeyTakenError):
+        raise KeyConflictError(KEY_CONFLICT)
+    raise outcome
+
+
+def outcomes_in(entries: Sequence[Message], appended: Appended) -> Iterable[Outcome]:
+    """What a node answered about each message of a request."""
+    if not appended.conflicts:
+        return Acknowledgements(entries, appended)
+    outcomes: list[Outcome] = list(Acknowledgements(entries, appended))
+    for index in appended.conflicts:
+        outcomes[index] = KeyTakenError(appended.stored_as[index] if appended.stored_as else entries[index].id)
+    return outcomes
+
+
+def write_error(message_id: str, failures: Sequence[PeerError], error: UnavailableError) -> ServiceError:
+    """The error for a message that no node confirmed; the outcome is unknown if an attempt got no answer."""
+    if any(isinstance(failure, AttemptUnknownError) for failure in failures):
+        return OutcomeUnknownError(message_id, str(failures[-1]))
+    return UnavailableError(error.service, error.reason)
