@@ -33,6 +33,7 @@ from facade.ingest.encoding.maker import MessageMaker, UndatedBatch
 from facade.ingest.filters.topic import Filters
 from facade.ingest.memory import MEDIUM_BYTES, SMALL_BYTES, Reservation, UploadSlots
 from facade.ingest.pipeline import Encoded, IngestPipeline
+from facade.ingest.protocols import native
 from facade.ingest.protocols.table import Format, FormatOptions
 from facade.ingest.records import RECORDS, TOO_MANY_RECORDS, ExactRecord, Item, LogRecord, ParsedBatch
 from facade.ingest.sending import retries
@@ -44,6 +45,8 @@ from facade.offload import offloaded
 from facade.peer import HttpPeer
 
 T = TypeVar("T")
+
+_VERBATIM = FormatOptions(reads_lines=False)
 
 
 class Body(Struct, frozen=True):
@@ -88,7 +91,6 @@ class Sink:
         self, client: Client, maker: MessageMaker, filters: Filters | None = None, formats: FormatCatalog | None = None
     ) -> None:
         self.formats = formats or FormatCatalog()
-        self.limits = maker.limits
         self._client = client
         self._maker = maker
         self._filters = filters or Filters()
@@ -101,6 +103,34 @@ class Sink:
         """Store the valid records of a body, and report the others. Raises as `open` and `Upload.store`."""
         with self.open(body_format, body, producer, options) as (upload, items):
             return upload.store(items)
+
+    def message_of(
+        self, body: Body, content_type: str | None, key: str | None, producer: Producer
+    ) -> Message | Dropped:
+        """The message in a body of `POST /facade`, which the caller stores. `key` is its Idempotency-Key header.
+
+        Raises as `open`.
+        """
+        limits = self._maker.limits
+        scheduler = self._client.scheduler
+        memory = Reservation(self._budget)
+        try:
+            data = _read(body, memory, limits.body_bytes, is_snappy=False)
+            with Turns(scheduler, self._client.posts.has_single_posts):
+                record = native.parse_legacy(content_type, data, limits)
+                record.key = native.key_of(key, record.key, limits)
+                topic = producer.topic_of("")
+                offload = partial(offloaded, scheduler)
+                pipeline = IngestPipeline(
+                    self._maker, self._filters, _VERBATIM, topic=topic, token=producer.token, offload=offload
+                )
+                message, _is_masked, is_dropped = pipeline.message(record)
+        finally:
+            memory.release()
+        if is_dropped:
+            self._filters.dropped[topic] += 1
+            return Dropped(message.id)
+        return message
 
     @contextmanager
     def open(
@@ -115,11 +145,10 @@ class Sink:
         client = self._client
         limits = self._maker.limits
         memory = Reservation(self._budget)
-        limit_bytes = limits.body_bytes if body_format.is_single else limits.batch_bytes
         if producer.peer:  # its repeat may overtake this request while it waits for memory
             self._repeats.preparing.add(producer.peer)
         try:
-            data = _read(body, memory, limit_bytes, is_snappy=body_format.is_snappy)
+            data = _read(body, memory, limits.batch_bytes, is_snappy=body_format.is_snappy)
             deliver = None
             if producer.peer:  # the request may be a shipper's repeat, which must not be stored twice
                 attempt = Attempt((producer.token, *producer.source), data, producer.peer, ids.now_ms())
@@ -189,15 +218,10 @@ class Upload:
         self, record: LogRecord | ExactRecord, reconcile: retries.Reconcile | None = None
     ) -> Acknowledgement | Dropped:
         """Store a single message verbatim; `reconcile` is tried if its key is taken. Raises as `Posts.append`."""
-        message = self.message_of(record)
-        if isinstance(message, Dropped):
-            return message
-        return UploadSender(self._client, self._producer.timing, reconcile).send_one(message)
-
-    def message_of(self, record: LogRecord | ExactRecord) -> Message | Dropped:
-        """The message of a single record, whose text is not parsed. Nothing is sent."""
         single = self.pipeline.message(record)
-        return Dropped(single.message.id) if single.is_dropped else single.message
+        if single.is_dropped:
+            return Dropped(single.message.id)
+        return UploadSender(self._client, self._producer.timing, reconcile).send_one(single.message)
 
     def store(self, items: Iterable[Item]) -> BatchOutcome:
         """Store the valid records, and report the others.

@@ -1,8 +1,8 @@
-"""The HTTP server: waitress' tasks as greenlets on an asyncio loop, with request validation and load shedding.
+"""The HTTP server: requests as greenlets on an asyncio loop, with request validation and load shedding.
 
 `server` accepts connections and decides which requests run, wait or are refused. A `connection` is an asyncio protocol
-that feeds its bytes to a `parser`. Each complete request then runs the WSGI application in a greenlet of its own, so
-handlers are plain synchronous code although the whole server has one thread.
+that feeds its bytes to a `parser`. Each complete request then runs the WSGI application in a greenlet of its own
+(`response`), so handlers are plain synchronous code although the whole server has one thread.
 
 When another WSGI server hosts the facade, `bridge` and `waitress_host` take the place of these: they hand each request
 from that server's threads to the loop. `waitress_server` starts waitress' own server in that way.

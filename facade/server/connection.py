@@ -5,7 +5,6 @@ import contextlib
 import fcntl
 import functools
 import struct
-import sys
 import termios
 import threading
 import time
@@ -15,19 +14,15 @@ from http import HTTPStatus
 from typing import Any, Protocol, cast
 
 import structlog
-from waitress.channel import ClientDisconnected
-from waitress.task import WSGITask
-from waitress.utilities import build_http_date
 
 from common.settings import Limits
-from common.telemetry import logs, request_context
+from common.telemetry import logs
 from facade import problem
-from facade.api.responses import Stream
-from facade.api.route import Routes, error_response, route_of
-from facade.api.websocket import UPGRADE
-from facade.peer import PEER, HttpPeer
-from facade.scheduler import CONNECTION_CLOSED, Scheduler
+from facade.api.route import Routes
+from facade.peer import HttpPeer
+from facade.scheduler import Scheduler
 from facade.server.parser import Parser, Rejection
+from facade.server.response import ClientLeftError, ResponseTask
 
 log = structlog.get_logger()
 
@@ -38,166 +33,16 @@ SPARE_S = 1.0  # A spare connection must deliver its request within this time, s
 AHEAD = 1
 READ_BYTES = 16_384  # One read takes this much, which bounds the number of requests in it.
 
-_ENVIRONMENT = {
-    "SCRIPT_NAME": "",
-    "SERVER_NAME": "threefold",
-    "SERVER_PORT": "80",
-    "wsgi.errors": sys.stderr,
-    "wsgi.input_terminated": True,
-    "wsgi.multiprocess": False,
-    "wsgi.multithread": False,
-    "wsgi.run_once": False,
-    "wsgi.version": (1, 0),
-}
-_PLAIN_HEADERS = ("CONTENT_LENGTH", "CONTENT_TYPE")  # those without HTTP_ before their names
-
-
-@functools.lru_cache(maxsize=256)
-def _title(name: str) -> str:
-    """The name of a header in title case: Content-Type for content-type."""
-    return "-".join(part.capitalize() for part in name.split("-"))
-
-
-@functools.lru_cache(maxsize=2)
-def _date(second: int) -> str:
-    return str(build_http_date(second))
-
 
 def _fileno(transport: asyncio.BaseTransport) -> int:
     return -1 if transport.is_closing() else int(transport.get_extra_info("socket").fileno())
-
-
-class ResponseTask(WSGITask):  # type: ignore[misc]  # waitress ships no types
-    """Runs the application and sends its response."""
-
-    wrote_header: bool
-    _messages: Stream | None = None  # of the WebSocket that the application has accepted
-
-    def service(self) -> None:
-        """Answer the request; if that breaks off, close the connection, so that the response does not look complete."""
-        self.start_time = time.time()
-        try:
-            self.execute()
-            if self._messages:
-                self._serve_websocket(self._messages)
-            else:
-                self.finish()
-        except OSError:  # the client has left, or a stream cannot go on
-            self.close_on_finish = True
-
-    def _upgrade(self, messages: Stream) -> None:
-        self._messages = messages
-
-    def _serve_websocket(self, messages: Stream) -> None:
-        from facade.server.websocket import WebSocket  # noqa: PLC0415 (most facades never need wsproto)
-
-        self.response_headers += [("Upgrade", "websocket"), ("Connection", "Upgrade")]  # WSGI forbids them to others
-        self.close_on_finish = True
-        with contextlib.closing(messages):
-            self.write(b"")
-            websocket = WebSocket(self.channel)
-            self.channel.upgraded = websocket.received
-            websocket.send_all(messages)
-
-    def get_environment(self) -> dict[str, Any]:
-        """The WSGI environment, with an event that is set when the client has left."""
-        request = self.request
-        connection = self.channel
-        client_host, client_port = connection.client
-        path = request.path
-        if path.startswith("/"):
-            path = f"/{path.lstrip('/')}"  # Several leading slashes count as one.
-        environ = {
-            **_ENVIRONMENT,
-            "PATH_INFO": path,
-            "QUERY_STRING": request.query,
-            "REMOTE_ADDR": client_host,
-            "REMOTE_PORT": str(client_port),
-            "REQUEST_METHOD": request.command,
-            "REQUEST_URI": request.request_uri,
-            "SERVER_PROTOCOL": f"HTTP/{self.version}",
-            "wsgi.input": request.get_body_stream(),
-            "wsgi.url_scheme": connection.scheme,
-            CONNECTION_CLOSED: connection.closed,
-            PEER: connection.peer,
-            UPGRADE: self._upgrade,
-        }
-        for name, value in request.headers.items():
-            environ[name if name in _PLAIN_HEADERS else f"HTTP_{name}"] = value
-        return environ
-
-    def build_response_header(self) -> bytes:
-        """The head of the response.
-
-        It also decides to close the connection afterwards: if the response has a body of unknown length, if it is the
-        last one that the server allows, or if the client asks for that.
-        """
-        has_length = self.content_length is not None
-        has_body = self.has_body  # False for a status such as 204 or 304.
-        is_http_1_0 = self.version == "1.0"
-        is_head = self.request.command == "HEAD"  # Its response ends with its head.
-        is_delimited = is_head or has_length or not has_body
-        if not is_delimited or self.channel.is_last or self.request.connection_close:
-            self.set_close_on_finish()
-
-        lines = [f"HTTP/{self.version} {self.status}", f"Date: {_date(int(self.start_time))}"]
-        lines += [
-            f"{_title(name)}: {value}" for name, value in self.response_headers if name.lower() != "content-length"
-        ]
-        if has_body and has_length:
-            lines.append(f"Content-Length: {self.content_length}")
-        elif has_body and not is_http_1_0:
-            lines.append("Transfer-Encoding: chunked")
-            self.chunked_response = not is_head
-        if is_http_1_0 and not self.close_on_finish:
-            lines.append("Connection: Keep-Alive")
-        return "\r\n".join((*lines, "", "")).encode("latin-1")
-
-    def write(self, data: bytes) -> None:
-        """Send a part of the body, the first one together with the head."""
-        head = b"" if self.wrote_header else self.build_response_header()
-        self.wrote_header = True
-        if not self.has_body:
-            data = b""
-        elif data and self.chunked_response:
-            data = b"%X\r\n%b\r\n" % (len(data), data)
-        self.content_bytes_written += len(data)
-        if head or data:
-            self.channel.write_soon(head + data)
-
-
-class ProblemTask(ResponseTask):
-    """Answers a rejected request in the error format of its route, as the application does."""
-
-    def execute(self) -> None:
-        """Write the error and close the connection."""
-        error = self.request.error
-        headers = self.request.headers
-        source = request_context.from_headers(
-            headers.get("X_REQUEST_ID"), headers.get("TRACEPARENT"), headers.get("TRACESTATE")
-        )
-        request_context.set_current(source)
-        # Under overload these lines would flood the log.
-        if error.code != HTTPStatus.SERVICE_UNAVAILABLE and logs.shows_failure("status", error.code):
-            log.info("request refused", status=error.code, reason=error.body)
-        path, query = self.request.target
-        routes = self.channel.server.routes
-        error = error.for_route(route_of(routes, path), query, self.request.limits)
-        message = error.message(self.request.limits)
-        body_headers, body = error_response(routes, self.request.path, headers.get("CONTENT_TYPE"), error.code, message)
-        self.status = f"{error.code} {error.reason}"
-        self.response_headers.extend(body_headers)
-        self.response_headers += [("X-Request-ID", source.request_id), *problem.SECURITY, *error.headers]
-        self.set_close_on_finish()
-        self.content_length = len(body)
-        self.write(b"" if self.request.command == "HEAD" else body)
 
 
 class ConnectionOwner(Protocol):
     """What a connection needs of the server that accepted it; `HttpServer` describes the members."""
 
     scheduler: Scheduler
-    application: Callable[..., Any]  # waitress' task calls it
+    application: Callable[..., Any]
     routes: Routes
     accepting: bool
     crowded: bool
@@ -211,7 +56,7 @@ class ConnectionOwner(Protocol):
 
 
 class Connection(asyncio.BufferedProtocol):
-    """The connection of a client; its tasks use it as waitress' tasks use their channel.
+    """The connection of a client. A `ResponseTask` answers each of its requests.
 
     Args:
         server: starts the requests.
@@ -330,10 +175,10 @@ class Connection(asyncio.BufferedProtocol):
         self._room.set()
 
     def write_soon(self, data: bytes) -> None:
-        """Send bytes, when the client has read those before; raises ClientDisconnected if it has left."""
+        """Send bytes, when the client has read those before; raises ClientLeftError if it has left."""
         self._room.wait()
         if self._transport.is_closing():
-            raise ClientDisconnected
+            raise ClientLeftError
         self._send(self.peer.unsent(data))
 
     def _send(self, data: bytes) -> None:
@@ -357,13 +202,16 @@ class Connection(asyncio.BufferedProtocol):
         if self._transport.is_closing():  # the client has left meanwhile
             self.close()
             return
-        task = (ProblemTask if request.error else ResponseTask)(self, request)
+        task = ResponseTask(self, request)
         try:
-            task.service()
+            if request.error:
+                task.refuse(request.error, self.server.routes)
+            else:
+                task.service(self.server.application)
             # If many responses wait in memory for their clients, this request keeps its place until its own is sent.
             if self.unread and self.server.unread_is_large():
                 self._room.wait()
-        except ClientDisconnected:
+        except ClientLeftError:
             if logs.shows_failure("client left"):
                 log.info("the client has left", path=request.path)
             task.close_on_finish = True

@@ -10,13 +10,13 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from http import HTTPStatus
 from io import BytesIO
+from tempfile import TemporaryFile
 from threading import Semaphore
 from typing import Any
 from urllib.parse import quote, unquote_to_bytes
 
 import httptools
 from msgspec.structs import replace
-from waitress.buffers import OverflowableBuffer
 
 from common.settings import Limits
 from facade.api.route import Route
@@ -153,7 +153,7 @@ class Parser:
         self._llhttp: Any = new_llhttp(self)
         self._head = self._url = b""
         self._hosts = 0
-        self._body: Any = None
+        self._body: Any = BytesIO()
         self._slots = slots
         self._has_slot = False
         self._head_received = 0  # bytes, including blank lines before the request
@@ -197,13 +197,13 @@ class Parser:
         return self.path or path, query
 
     def get_body_stream(self) -> Any:
-        return self._body.getfile() if self._body else BytesIO()
+        self._body.seek(0)
+        return self._body
 
     def close(self) -> None:
         """Delete the body, which may be in a file."""
         self._llhttp = None
-        if self._body:
-            self._body.close()
+        self._body.close()
         if self._slots and self._has_slot:
             self._has_slot = False
             self._slots.release()
@@ -261,8 +261,6 @@ class Parser:
         elif self._chunked or self._length:
             if self._slots and BODY_BYTES <= self._length <= SLOT_BYTES:
                 self._has_slot = self._slots.acquire(blocking=False)
-            # The buffer moves to a temporary file when it reaches this size.
-            self._body = OverflowableBuffer(SLOT_BYTES + 1 if self._has_slot else BODY_BYTES)
         else:
             self.completed = True
 
@@ -357,7 +355,10 @@ class Parser:
 
     def on_body(self, part: bytes) -> None:
         self._received += len(part)
-        self._body.append(part)
+        if self._received >= BODY_BYTES and not self._has_slot and type(self._body) is BytesIO:
+            part = self._body.getvalue() + part
+            self._body = TemporaryFile()  # noqa: SIM115 (see `close`)
+        self._body.write(part)
 
     def on_message_complete(self) -> None:
         """Note the end of the request; the end of a body with a Content-Length is counted in `_take_body`."""

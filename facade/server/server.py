@@ -9,12 +9,10 @@ from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from importlib.metadata import version
 from typing import Any
 
 import structlog
 
-from common.errors import FatalError
 from common.security.tokens import Scope
 from common.settings import Limits
 from facade.api.route import Routes, unqueued_paths
@@ -25,7 +23,6 @@ from facade.server.tls import HandshakeQueue, TlsConnection
 
 log = structlog.get_logger()
 
-WAITRESS = "3.0."  # versions whose private parts `facade.server.connection` relies on
 BACKLOG = 2_048  # The kernel holds this many connections until they are accepted.
 SPARE = 32  # This many connections are accepted above the limit, only for health and status requests.
 UNREAD_BYTES = 67_108_864  # If unread responses take more memory than this, their requests count as still running.
@@ -57,9 +54,6 @@ class HttpServer:
         received: the buffer into which all connections read, because each takes its bytes out at once.
         body_slots: see `Parser`.
         handshakes: the TLS handshakes that wait for their turn.
-
-    Raises:
-        FatalError: waitress has a version whose private parts were not tested.
     """
 
     def __init__(
@@ -74,7 +68,6 @@ class HttpServer:
         tls: Callable[[], ssl.SSLContext] | None = None,
         on_lone_post: Callable[[], object] = lambda: None,
     ) -> None:
-        refuse_untested(version("waitress"))
         self.scheduler = scheduler
         self.application = application
         self.routes = routes
@@ -289,9 +282,3 @@ def _is_plain_post(connection: Connection) -> bool:
     request = connection.requests[0]
     has_id = "X_REQUEST_ID" in request.headers or "TRACEPARENT" in request.headers
     return request.path in POST_PATHS and not has_id
-
-
-def refuse_untested(installed: str) -> None:
-    """Raise FatalError unless waitress has a version whose tasks may be subclassed as here."""
-    if not installed.startswith(WAITRESS):
-        raise FatalError(f"waitress {installed} is installed, and only {WAITRESS}x was tested: run `make install`")

@@ -20,14 +20,16 @@ from waitress.parser import HTTPRequestParser, ParsingError
 from waitress.server import create_server
 from waitress.task import ErrorTask, ThreadedTaskDispatcher, WSGITask
 
+from common.errors import FatalError
 from common.settings import Limits
 from facade.api.route import Routes, route_of, unqueued_paths
 from facade.scheduler import Event, Scheduler
 from facade.server.bridge import Bridge, reject
 from facade.server.parser import Rejection, limits_for
-from facade.server.server import BACKLOG, CHECK_S, QUIET_S, TOO_MANY_REQUESTS, refuse_untested
+from facade.server.server import BACKLOG, CHECK_S, QUIET_S, TOO_MANY_REQUESTS
 from facade.server.waitress_host import WaitressHost
 
+WAITRESS = "3.0."  # versions whose private parts `facade.server.connection` relies on
 EXEMPT_THREADS = 8  # They answer errors, health and status, which must not wait behind other requests.
 OWN_DESCRIPTORS = 2  # Waitress counts its listening socket and its wake-up pipe as connections.
 IDLE_CHECK_S = 5.0  # A server without clients wakes up only this often.
@@ -173,10 +175,22 @@ class _Request(HTTPRequestParser):  # type: ignore[misc]  # waitress ships no ty
 class _ResponseTask(WSGITask):  # type: ignore[misc]
     """Closes its connection if the server drains, so that a busy client cannot keep the server running."""
 
+    wrote_header: bool
+
     def build_response_header(self) -> Any:
         if not self.channel.server.accepting:
             self.request.headers["CONNECTION"] = "close"
         return super().build_response_header()
+
+    def write(self, data: bytes) -> None:
+        """Send a whole body together with the head. Waitress would send each by itself, and wake the client twice."""
+        if self.wrote_header or len(data) != self.content_length or not self.has_body:
+            super().write(data)
+            return
+        head = self.build_response_header()
+        self.wrote_header = True
+        self.content_bytes_written = len(data)
+        self.channel.write_soon(head + data)
 
 
 class _ProblemTask(ErrorTask):  # type: ignore[misc]
@@ -230,3 +244,9 @@ class _Channel(HTTPChannel):  # type: ignore[misc]
                 self.request = None
                 self.requests.append(request)
                 self.server.add_task(self)
+
+
+def refuse_untested(installed: str) -> None:
+    """Raise FatalError unless waitress has a version whose tasks may be subclassed as here."""
+    if not installed.startswith(WAITRESS):
+        raise FatalError(f"waitress {installed} is installed, and only {WAITRESS}x was tested: run `make install`")

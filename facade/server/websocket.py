@@ -37,7 +37,7 @@ class WebSocket:
         """Send each message, a ping for an empty one, and a close frame. It has the text of a ConnectionAbortedError.
 
         Raises:
-            ClientDisconnected: the connection is broken.
+            ClientLeftError: the connection is broken.
         """
         try:
             for message in messages:

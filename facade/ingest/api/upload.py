@@ -15,17 +15,17 @@ from common.query.dropping import parse_drop
 from common.query.tree import Condition
 from common.topics import MOST_DROP_QUERIES, shown_name
 from facade.api import query_string, topics
-from facade.api.writes import TENANT_HEADER, set_dropped_header
+from facade.api.writes import set_dropped_header
 from facade.client.outcomes import Dropped
 from facade.ingest.api.services import IngestServices
 from facade.ingest.parsing.choice import FormatChoice
-from facade.ingest.protocols import native
-from facade.ingest.protocols.table import MESSAGE, Format, FormatOptions
+from facade.ingest.protocols.table import Format, FormatOptions
 from facade.ingest.records import Item
 from facade.ingest.sending.batch import BatchOutcome
 from facade.ingest.sink import Body, Producer, Sink, Upload
 from facade.peer import PEER
 
+_TENANT_KEY = "HTTP_X_SCOPE_ORGID"  # of TENANT_HEADER in WSGI
 SYSLOG_NG = ("host", "program", "facility", "level")  # by default it sends these as headers, such as X-Syslog-Level
 # The WSGI keys that are equal in a request and its retry. Request ids and traces differ between attempts.
 _RETRY_IDENTITY_KEYS = (
@@ -78,10 +78,8 @@ class SinkIntake:
     topics: Collection[str]
 
     def message_of(self, request: falcon.Request) -> Message | Dropped:
-        options = FormatOptions(request.content_type, reads_lines=False)
-        with self.sink.open(MESSAGE, _body(request), _producer(self.topics, request), options) as (upload, record):
-            record.key = native.key_of(request.get_header("Idempotency-Key"), record.key, self.sink.limits)
-            return upload.message_of(record)
+        key = request.env.get("HTTP_IDEMPOTENCY_KEY")
+        return self.sink.message_of(_body(request), request.content_type, key, _producer(self.topics, request))
 
 
 def set_headers(response: falcon.Response, batch: BatchOutcome) -> None:
@@ -188,7 +186,7 @@ class _TopicChoice:
         if given is not None:
             self._named: str | None = topics.resolve(declared, request, given)
         else:
-            header = request.get_header(TENANT_HEADER)
+            header = request.env.get(_TENANT_KEY)
             self._named = topics.find(declared, request, header) if header else None
 
     def topic(self, index: str) -> str:

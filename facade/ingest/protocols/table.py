@@ -59,13 +59,11 @@ class Format(Generic[T_co]):
 
     Attributes:
         parse: takes the decompressed body. It returns the items of a batch, unless its row says otherwise.
-        is_single: a body has one message, so its limit is `[limits] body_bytes` instead of `batch_bytes`.
         is_snappy: a body is compressed with snappy, whether or not its content encoding says so.
     """
 
     parse: Callable[[bytes, FormatOptions, Limits], T_co]
     _: KW_ONLY
-    is_single: bool = False
     is_snappy: bool = False
 
 
@@ -99,8 +97,7 @@ DETECTED = Format(_detect)  # a log file, CSV, JSON of any structure, or a form
 OTLP = Format(_otlp)
 LOKI_JSON = Format(lambda body, options, _: _pushed(loki.parse_json(body), options))
 LOKI_PROTOBUF = Format(lambda body, options, _: _pushed(loki.parse_protobuf(body), options), is_snappy=True)
-# Our own API: one record for `Upload.store_one`. MESSAGES may also be a batch.
-MESSAGE = Format(lambda body, options, limits: native.parse_legacy(options.content_type, body, limits), is_single=True)
+# Our own API: one record for `Upload.store_one`, or a batch.
 MESSAGES = Format(lambda body, options, limits: native.parse(options.content_type, body, limits, options.member_names))
 # Items with their indexes, for `Upload.store_indexed`.
 ELASTIC_BULK = Format(

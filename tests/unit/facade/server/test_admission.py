@@ -49,8 +49,7 @@ class Admission:
 
 
 @pytest.fixture
-def admission(monkeypatch):
-    monkeypatch.setattr(server_module, "version", lambda _: server_module.WAITRESS)  # the lookup reads many files
+def admission():
     return Admission()
 
 

@@ -5,7 +5,6 @@ import threading
 from unittest.mock import Mock
 
 import pytest
-from waitress.channel import ClientDisconnected
 
 from common.config import Limits
 from facade.api.websocket import UPGRADE
@@ -15,6 +14,7 @@ from facade.scheduler import Scheduler
 from facade.server import websocket
 from facade.server.connection import IDLE_S, READ_BYTES, SPARE_S, Connection
 from facade.server.parser import BODY_BYTES
+from facade.server.response import ClientLeftError
 from tests.support.servers import hello
 from tests.support.waiting import ManualClock
 
@@ -264,7 +264,7 @@ def test_a_lost_connection_is_forgotten_and_wakes_its_writer(client):
     assert client.connection.closed.is_set()
     assert client.connection.peer.is_gone()
     assert not client.connection.busy
-    with pytest.raises(ClientDisconnected):
+    with pytest.raises(ClientLeftError):
         client.connection.write_soon(b"late")
 
 
@@ -324,7 +324,7 @@ def test_a_half_closed_connection_ends_after_its_last_response(client):
     client.transport.close.assert_called_once()
 
 
-@pytest.mark.parametrize("error", [ConnectionAbortedError, ClientDisconnected, ZeroDivisionError])
+@pytest.mark.parametrize("error", [ConnectionAbortedError, ClientLeftError, ZeroDivisionError])
 def test_a_response_of_known_length_that_breaks_off_closes_the_connection(client, error):
     def application(_environ, start_response):
         start_response("200 OK", [("Content-Length", "9")])

@@ -12,7 +12,7 @@ from common.config import Limits
 from common.errors import FatalError
 from common.hostport import split
 from facade.scheduler import Scheduler
-from facade.server import server
+from facade.server import waitress_server
 from tests.support.facade import ManualScheduler
 from tests.support.servers import get, hello, raw_response, respond, serving_http
 from tests.support.waiting import eventually
@@ -195,6 +195,6 @@ def test_idle_connections_make_room_while_there_are_too_many():
 
 def test_an_untested_version_of_waitress_is_refused():
     """Its private parts are used, and may differ in another version."""
-    server.refuse_untested("3.0.2")
+    waitress_server.refuse_untested("3.0.2")
     with pytest.raises(FatalError, match=r"waitress 3.1.0 is installed, and only 3.0.x was tested: run `make install`"):
-        server.refuse_untested("3.1.0")
+        waitress_server.refuse_untested("3.1.0")

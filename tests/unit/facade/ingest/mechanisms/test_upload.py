@@ -211,11 +211,11 @@ def test_an_upload_may_have_exactly_the_limit_of_records(uploads, monkeypatch):
 
 def test_the_body_of_a_single_message_has_its_own_limit(client):
     sink = Sink(client, MessageMaker(Limits(body_bytes=1_024)))
-    single = Format(lambda *_: [], is_single=True)
+    body = b'{"msg":"a"}'.ljust(1_024)
 
-    assert 0 == sink.store(single, Body.of(b"a" * 1_024), Producer(), FormatOptions()).count
+    assert "a" == sink.message_of(Body.of(body), "application/json", None, Producer()).msg
     with pytest.raises(TooLargeError):
-        sink.store(single, Body.of(b"a" * 1_025), Producer(), FormatOptions())
+        sink.message_of(Body.of(body + b" "), "application/json", None, Producer())
 
 
 def test_each_topic_drops_by_its_own_queries_and_counts_only_requests_that_succeed(client):

@@ -1,0 +1,229 @@
+"""Answers one request of a connection: calls the WSGI application, and writes its response as HTTP/1.1."""
+
+import contextlib
+import functools
+import sys
+import time
+from collections.abc import Callable
+from email.utils import formatdate
+from http import HTTPStatus
+from typing import Any, Protocol
+
+import structlog
+
+from common.telemetry import logs, request_context
+from facade import problem
+from facade.api.responses import Stream
+from facade.api.route import Routes, error_response, route_of
+from facade.api.websocket import UPGRADE
+from facade.peer import PEER, HttpPeer
+from facade.scheduler import CONNECTION_CLOSED, Event
+from facade.server.parser import Parser, Rejection
+
+log = structlog.get_logger()
+
+_ENVIRONMENT = {
+    "SCRIPT_NAME": "",
+    "SERVER_NAME": "threefold",
+    "SERVER_PORT": "80",
+    "wsgi.errors": sys.stderr,
+    "wsgi.input_terminated": True,
+    "wsgi.multiprocess": False,
+    "wsgi.multithread": False,
+    "wsgi.run_once": False,
+    "wsgi.version": (1, 0),
+}
+_WITHOUT_BODY = ("1", "204", "304")  # Statuses that begin like this have no body.
+_PLAIN_HEADERS = ("CONTENT_LENGTH", "CONTENT_TYPE")  # those without HTTP_ before their names
+
+
+@functools.lru_cache(maxsize=256)
+def _title(name: str) -> str:
+    """The name of a header in title case: Content-Type for content-type."""
+    return "-".join(part.capitalize() for part in name.split("-"))
+
+
+@functools.lru_cache(maxsize=2)
+def _date(second: int) -> str:
+    return formatdate(second, usegmt=True)
+
+
+class ClientLeftError(Exception):
+    """The client has closed the connection, so the response cannot be sent."""
+
+
+class ResponseChannel(Protocol):
+    """What a task needs of its connection; `Connection` describes the members."""
+
+    client: tuple[str, int]
+    scheme: str
+    closed: Event
+    peer: HttpPeer
+    upgraded: Callable[[bytes], None] | None
+
+    @property
+    def is_last(self) -> bool: ...
+    @property
+    def unread(self) -> bool: ...
+    def write_soon(self, data: bytes) -> None: ...
+
+
+class ResponseTask:
+    """Runs the application for one request, and sends its response.
+
+    Attributes:
+        close_on_finish: the connection must be closed after this response.
+    """
+
+    close_on_finish = False
+    _status = ""
+    _length: int | None = None  # of the body; None if it is not known in advance
+    _has_body = True
+    _has_sent_head = _is_chunked = False
+    _messages: Stream | None = None  # of the WebSocket that the application has accepted
+
+    def __init__(self, channel: ResponseChannel, request: Parser) -> None:
+        self._channel = channel
+        self._request = request
+        self._headers: list[tuple[str, str]] = []
+
+    def service(self, application: Callable[..., Any]) -> None:
+        """Answer the request; if that breaks off, close the connection, so that the response does not look complete."""
+        try:
+            self._send_body(application(self._environment(), self._start_response))
+            if self._messages:
+                self._serve_websocket(self._messages)
+                return
+            if not self._has_sent_head:
+                self._write(b"")
+            if self._is_chunked:
+                self._channel.write_soon(b"0\r\n\r\n")
+        except OSError:  # a stream cannot go on
+            self.close_on_finish = True
+
+    def refuse(self, error: Rejection, routes: Routes) -> None:
+        """Answer a rejected request in the error format of its route, and have the connection closed."""
+        self.close_on_finish = True
+        request = self._request
+        headers = request.headers
+        source = request_context.from_headers(
+            headers.get("X_REQUEST_ID"), headers.get("TRACEPARENT"), headers.get("TRACESTATE")
+        )
+        request_context.set_current(source)
+        # Under overload these lines would flood the log.
+        if error.code != HTTPStatus.SERVICE_UNAVAILABLE and logs.shows_failure("status", error.code):
+            log.info("request refused", status=error.code, reason=error.body)
+        path, query = request.target
+        error = error.for_route(route_of(routes, path), query, request.limits)
+        message = error.message(request.limits)
+        body_headers, body = error_response(routes, request.path, headers.get("CONTENT_TYPE"), error.code, message)
+        further_headers = [("X-Request-ID", source.request_id), *problem.SECURITY, *error.headers]
+        self._start_response(f"{error.code} {error.reason}", [*body_headers, *further_headers])
+        self._length = len(body)
+        self._write(b"" if request.command == "HEAD" else body)
+
+    def _start_response(self, status: str, headers: list[tuple[str, str]]) -> None:
+        self._status = status
+        self._has_body = not status.startswith(_WITHOUT_BODY)
+        for name, value in headers:
+            title = _title(name)
+            if title == "Content-Length":
+                self._length = int(value)
+            else:
+                self._headers.append((title, value))
+
+    def _send_body(self, chunks: Any) -> None:
+        sent_bytes = 0
+        try:
+            if self._length is None and type(chunks) is list and len(chunks) == 1:
+                self._length = len(chunks[0])
+            for chunk in filter(None, chunks):
+                self._write(chunk)
+                sent_bytes += len(chunk)
+        finally:
+            if hasattr(chunks, "close"):
+                chunks.close()
+        if self._length not in (None, sent_bytes) and self._request.command != "HEAD":
+            self.close_on_finish = True  # Otherwise the client would take the next response for a part of this one.
+
+    def _upgrade(self, messages: Stream) -> None:
+        self._messages = messages
+
+    def _serve_websocket(self, messages: Stream) -> None:
+        from facade.server.websocket import WebSocket  # noqa: PLC0415 (most facades never need wsproto)
+
+        self._headers += [("Upgrade", "websocket"), ("Connection", "Upgrade")]  # WSGI forbids them to others
+        with contextlib.closing(messages):
+            self._write(b"")
+            self.close_on_finish = True
+            websocket = WebSocket(self._channel)
+            self._channel.upgraded = websocket.received
+            websocket.send_all(messages)
+
+    def _environment(self) -> dict[str, Any]:
+        """The WSGI environment, with an event that is set when the client has left."""
+        request = self._request
+        connection = self._channel
+        client_host, client_port = connection.client
+        path = request.path
+        if path.startswith("/"):
+            path = f"/{path.lstrip('/')}"  # Several leading slashes count as one.
+        environ = {
+            **_ENVIRONMENT,
+            "PATH_INFO": path,
+            "QUERY_STRING": request.query,
+            "REMOTE_ADDR": client_host,
+            "REMOTE_PORT": str(client_port),
+            "REQUEST_METHOD": request.command,
+            "REQUEST_URI": request.request_uri,
+            "SERVER_PROTOCOL": f"HTTP/{request.version}",
+            "wsgi.input": request.get_body_stream(),
+            "wsgi.url_scheme": connection.scheme,
+            CONNECTION_CLOSED: connection.closed,
+            PEER: connection.peer,
+            UPGRADE: self._upgrade,
+        }
+        for name, value in request.headers.items():
+            environ[name if name in _PLAIN_HEADERS else f"HTTP_{name}"] = value
+        return environ
+
+    def _head(self) -> bytes:
+        """The status line and the headers.
+
+        It also decides to close the connection afterwards: if the response has a body of unknown length, if it is the
+        last one that the server allows, or if the client asks for that.
+        """
+        request = self._request
+        headers = self._headers
+        is_http_1_1 = request.version == "1.1"
+        is_head = request.command == "HEAD"  # Its response ends with its head.
+        is_delimited = is_head or self._length is not None or not self._has_body
+        if not is_delimited or self._channel.is_last or request.connection_close:
+            self.close_on_finish = True
+        if self.close_on_finish and not self._messages:
+            headers.append(("Connection", "close"))
+        if self._has_body and self._length is not None:
+            headers.append(("Content-Length", str(self._length)))
+        elif self._has_body and is_http_1_1:
+            headers.append(("Transfer-Encoding", "chunked"))
+            self._is_chunked = not is_head
+        if not is_http_1_1 and not self.close_on_finish:
+            headers.append(("Connection", "Keep-Alive"))
+
+        status_line = f"HTTP/{'1.1' if is_http_1_1 else '1.0'} {self._status}"
+        lines = [status_line, f"Date: {_date(int(time.time()))}", *map(": ".join, headers)]
+        all_text = "".join(lines)
+        if "\n" in all_text or "\r" in all_text:  # It would let a value add headers or a response of its own.
+            raise ValueError("a header of the response has a line break")
+        return "\r\n".join((*lines, "", "")).encode("latin-1")
+
+    def _write(self, data: bytes) -> None:
+        """Send a part of the body, the first one together with the head."""
+        head = b"" if self._has_sent_head else self._head()
+        self._has_sent_head = True
+        if not self._has_body:
+            data = b""
+        elif data and self._is_chunked:
+            data = b"%X\r\n%b\r\n" % (len(data), data)
+        if head or data:
+            self._channel.write_soon(head + data)
