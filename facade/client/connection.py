@@ -27,7 +27,14 @@ T = TypeVar("T")
 
 
 def run(coroutine: Coroutine[Any, Any, T]) -> T:
-    """Run a coroutine of a ClusterConnection's `log`. It never suspends, because its waits block the greenlet."""
+    """Run a coroutine of `LogClient` or `Discovery` as an ordinary blocking call.
+
+    These classes are written with `async`, because the messages node and the simulator run them on asyncio. A facade's
+    handlers are synchronous, as Falcon's WSGI requires. So a facade gives these classes a transport and a sleep that
+    never suspend the coroutine: they block the calling greenlet, while the event loop serves other requests. The
+    coroutine thus runs to its end in one step. `send(None)` is Python's way to take that step, and StopIteration
+    carries the result. Without this, the failover would have to be written twice.
+    """
     try:
         coroutine.send(None)
     except StopIteration as ended:

@@ -208,6 +208,15 @@ def test_the_core_imports_no_feature():
     assert "common.errors" in imported_by
 
 
+def test_the_path_of_the_two_requests_is_short():
+    """A newcomer reads these files first."""
+    page = (ROOT / "docs/internals/requests.md").read_text()
+    files = set(re.findall(r"\]\(\.\./\.\./(\S+\.py)\)", page))
+
+    assert 0 < len(files) <= 12
+    assert sum((ROOT / file).read_text().count("\n") for file in files) <= 2_500
+
+
 def test_features_of_the_facade_build_only_on_queries_and_ingestion():
     """The one exception is the preview of a digest, which shows Changes."""
     features = {f"facade.{name}" for name in FEATURES}

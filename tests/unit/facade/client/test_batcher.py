@@ -54,9 +54,10 @@ def test_a_batch_whose_items_were_all_withdrawn_is_not_sent(sender):
     assert [["sent"]] == sender.sent
 
 
-def test_lone_items_leave_at_once_until_two_meet(sender):
+@pytest.mark.parametrize("timeout_s", [None, 10.0])
+def test_lone_items_leave_at_once_until_two_meet(sender, timeout_s):
     def submit_together(items):
-        return sender.scheduler.all(partial(sender.batcher.submit, item, 1, 1, Timing()) for item in items)
+        return sender.scheduler.all(partial(sender.batcher.submit, item, 1, 1, Timing(), timeout_s) for item in items)
 
     for _ in range(LONE_ITEMS):
         submit_together("x")

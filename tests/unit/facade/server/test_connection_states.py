@@ -338,6 +338,31 @@ def test_a_response_of_known_length_that_breaks_off_closes_the_connection(client
     assert not client.connection.requests
 
 
+@pytest.mark.parametrize("header", [("X-Name", "a\r\nSet-Cookie: b"), ("X-Name", "a\nb"), ("X\rName", "a")])
+def test_a_header_with_a_line_break_is_not_sent(client, header):
+    def application(_environ, start_response):
+        start_response("200 OK", [header])
+        return [b"body"]
+
+    client.server.application = application
+    client.send(GET)
+    client.connection.answer()
+    assert b"" == client.received
+    client.transport.close.assert_called_once()
+
+
+@pytest.mark.parametrize("body", [b"short", b"far too long"])
+def test_a_body_that_differs_from_its_length_closes_the_connection(client, body):
+    def application(_environ, start_response):
+        start_response("200 OK", [("Content-Length", "9")])
+        return [body]
+
+    client.server.application = application
+    client.send(GET * 2)
+    client.connection.answer()
+    client.transport.close.assert_called_once()
+
+
 def test_a_response_without_a_body_has_no_framing(client):
     def application(_environ, start_response):
         start_response("304 Not Modified", [("Content-Length", "4")])
