@@ -15,7 +15,7 @@ from common import VERSION
 from common.security.tokens import Scope
 from facade import problem
 from facade.api.documents import REVALIDATE
-from facade.api.responses import Document
+from facade.api.responses import Document, MakeDocument
 from facade.api.route import Named, Operation
 from facade.coding import JSON
 from facade.features import ROUTES
@@ -54,9 +54,6 @@ class Problem(Advised, frozen=True):
     position: Annotated[int, Meta(description="Number of characters in `q` before the mistake")] | UnsetType = UNSET
     draining: Annotated[bool, Meta(description="From `/readyz?verbose`")] | UnsetType = UNSET
     logging_nodes: Annotated[dict[str, str], Meta(description="From `/readyz?verbose`")] | UnsetType = UNSET
-
-
-OPENAPI_DOCUMENTS = {"/openapi.json": lambda _: Document(description(), headers=REVALIDATE)}
 
 
 @cache
@@ -192,3 +189,6 @@ def _failures(path: str, operation: Operation, schemas: _Schemas) -> dict[str, A
         }
         for status in sorted({*operation.fails, *guarded, *OF_EVERY_PATH})
     }
+
+
+OPENAPI_DOCUMENTS: dict[str, MakeDocument] = {"/openapi.json": lambda _: Document(description(), headers=REVALIDATE)}

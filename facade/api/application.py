@@ -28,7 +28,8 @@ def create_app(routes: Routes, services: Services, origins: Origins) -> "falcon.
         origins: decides which pages of other sites may use this facade.
     """
     checks = middleware.Middleware(routes, services.metrics, services.access, origins, services.cluster_tokens)
-    app = falcon.App(middleware=[checks, _ProvideServices(services)], router=_router(routes))
+    app = falcon.App(middleware=checks, router=_router(routes))
+    app.add_middleware(_ProvideServices(services))
     app.req_options.keep_blank_qs_values = True
     suggested_paths = [path for path, route in routes.items() if "{" not in path and route.is_documented]
     app.set_error_serializer(partial(middleware.on_http_error, suggested_paths))

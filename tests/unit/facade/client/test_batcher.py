@@ -54,7 +54,7 @@ def test_a_batch_whose_items_were_all_withdrawn_is_not_sent(sender):
     assert [["sent"]] == sender.sent
 
 
-@pytest.mark.parametrize("timeout_s", [None, 10.0])
+@pytest.mark.parametrize("timeout_s", [None, 60.0])
 def test_lone_items_leave_at_once_until_two_meet(sender, timeout_s):
     def submit_together(items):
         return sender.scheduler.all(partial(sender.batcher.submit, item, 1, 1, Timing(), timeout_s) for item in items)
