@@ -265,7 +265,10 @@ class Server:
             self._send(envelope, codec.for_sender(request, message))
 
         async def answer() -> None:
-            reply(await answer_request(self._handler, request, source))
+            try:
+                reply(await answer_request(self._handler, request, source))
+            finally:
+                self._tasks.discard(task)  # A callback of the task would take another turn of the loop.
 
         if isinstance(request, self._direct.kinds):
             try:
@@ -275,7 +278,6 @@ class Server:
         else:
             task = asyncio.get_running_loop().create_task(answer())
             self._tasks.add(task)
-            task.add_done_callback(self._tasks.discard)
 
     def _overload(self, peer: bytes) -> Failure | None:
         """The refusal of one more request, None if it is accepted."""

@@ -5,18 +5,18 @@ import contextlib
 import errno
 import fcntl
 import os
-import queue
 import sqlite3
 import struct
 import threading
 import weakref
 from collections.abc import Callable, Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar, cast
 
 from common.errors import FatalError, StoreError
 from nodes.storage.db.pages import NEW_PAGE_BYTES
+from nodes.storage.db.workers import WorkerThreads
 
 BUSY_MS = 900  # wait for a lock that another program, such as a backup, holds; below the facade's attempt timeout
 READERS_MS = 50  # wait for readers when the log must be emptied; commits wait meanwhile
@@ -86,13 +86,13 @@ class Database:
             self.connection.close()
             raise
         self._file = path.stat()
-        self._thread = ThreadPoolExecutor(1, thread_name_prefix="journal")
+        self._thread = WorkerThreads(1)
         self._in_use = threading.Lock()
         self._waits = True  # whether statements wait BUSY_MS for a lock
 
     def start(self, work: Callable[[sqlite3.Connection], T]) -> "asyncio.Future[T]":
         """Run `work` in the thread, after all work started before; it runs even if nobody awaits the future."""
-        return asyncio.get_running_loop().run_in_executor(self._thread, self._run, work)
+        return self._thread.start(partial(self._run, work))
 
     def _run(self, work: Callable[[sqlite3.Connection], T]) -> T:
         with self._in_use:
@@ -140,7 +140,7 @@ class Database:
 
     def close(self) -> None:
         """Finish the work that was started, and close the file."""
-        self._thread.shutdown()
+        self._thread.close()
         self._in_use.acquire()  # never released, so that `run_here` does nothing after this
         self.connection.close()
 
@@ -154,25 +154,23 @@ class ConnectionPool:
 
     def __init__(self, databases: Sequence[Database]) -> None:
         self.connection = databases[0].connection  # for the opening, while no thread runs
-        self._idle = queue.LifoQueue[sqlite3.Connection]()  # the last one that was used has the warmest cache
-        for database in databases:
-            self._idle.put(database.connection)
-        self._threads = ThreadPoolExecutor(len(databases), thread_name_prefix="journal")
+        self._idle = [database.connection for database in databases]  # the last one has the warmest cache
+        self._threads = WorkerThreads(len(databases))
 
     def start(self, work: Callable[[sqlite3.Connection], T]) -> "asyncio.Future[T]":
         """Run `work` in a thread, as soon as a connection is idle."""
-        return asyncio.get_running_loop().run_in_executor(self._threads, self._run, work)
+        return self._threads.start(partial(self._run, work))
 
     def _run(self, work: Callable[[sqlite3.Connection], T]) -> T:
-        connection = self._idle.get()
+        connection = self._idle.pop()  # There is one for each thread.
         try:
             return work(connection)
         finally:
-            self._idle.put(connection)
+            self._idle.append(connection)
 
     def close(self) -> None:
         """Finish the work that was started."""
-        self._threads.shutdown()
+        self._threads.close()
 
 
 class WriteAheadLog:
@@ -297,11 +295,11 @@ class _TrackingConnection:
 
     def __init__(self, connection: sqlite3.Connection) -> None:
         self._connection = connection
-        self.cursors: weakref.WeakSet[sqlite3.Cursor] = weakref.WeakSet()
+        self.cursors: list[weakref.ref[sqlite3.Cursor]] = []
 
     def execute(self, statement: str, values: Any = ()) -> sqlite3.Cursor:
         cursor = self._connection.execute(statement, values)
-        self.cursors.add(cursor)
+        self.cursors.append(weakref.ref(cursor))
         return cursor
 
     def __getattr__(self, name: str) -> Any:
@@ -320,8 +318,9 @@ def snapshot(connection: sqlite3.Connection) -> Iterator[sqlite3.Connection]:
     try:
         yield cast("sqlite3.Connection", tracked)
     finally:
-        for cursor in list(tracked.cursors):
-            cursor.close()
+        for reference in tracked.cursors:
+            if cursor := reference():
+                cursor.close()
         connection.rollback()
 
 
