@@ -47,6 +47,16 @@ def test_the_registry_is_asked_before_every_access(system):
     assert ["logging-service", "logging-service", "messages-service"] == lookups
 
 
+def test_get_facade_looks_up_each_service_once_and_sends_it_one_request(system):
+    system.store_message("a")
+    http = system.http()
+    system.transport.called.clear()
+
+    assert http.simulate_get("/facade").json["logs"] == ["a"]
+
+    assert [address for address, _ in system.transport.called] == [REGISTRY, NODES[0], REGISTRY, MESSAGES]
+
+
 def test_a_registry_that_does_not_answer_is_replaced_by_the_next_one(system):
     """A hung registry costs one timeout; then the other one is asked, also for other names."""
     system.transport.hang(REGISTRY)
