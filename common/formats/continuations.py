@@ -6,24 +6,33 @@ text alone, because their files and containers are usually named after the appli
 
 The collector's chunks may be parsed from any line with a timestamp. So a rule must also join the rest of an error whose
 first lines it has not seen.
+
+Syslog makes an entry of each line of a message, so the usual rules join none of them. There, `continues_message` also
+takes the lines that those rules would have joined. It needs the error's first line.
 """
 
 from collections.abc import Callable, Sequence
+from typing import NamedTuple
 
 from common.formats import notices
 from common.formats.blocks import DETECTING_GRAMMAR
 from common.formats.colours import without_colours
-from common.formats.prefixes import is_unmistakable, program_lines
+from common.formats.prefixes import PREFIX, is_unmistakable, program_lines
 from common.regex import lazy_regex
 
 HEAD_CHARACTERS = 400  # The rules see only this much of a line, which bounds their running time.
+MESSAGE_S = 1  # The timestamps of two consecutive lines of one message differ by at most this.
 
 # Who wrote a line: the process in a syslog, Apache or PHP-FPM prefix, or the container in a Docker Compose prefix
 _WRITER = lazy_regex(r"^[\w.-]++ ++\| |\S++ \S+?\[\d++\]: |\[pid [^\]]++\]|\] child \d++ said")
+_CLOCK = lazy_regex(r"\d\d:(\d\d):(\d\d)")
 
 # PHP's error_log() writes these after a timestamp or a web server's prefix.
 _XDEBUG_TRACE = lazy_regex(r"(?:^|[\]:|] \"?)PHP (?:Stack trace:|(?: {2}\d| \d\d|\d{3,})\. \S)")
 _PHP_ERROR = lazy_regex(r"\bPHP [A-Z][A-Za-z ]{4,24}: ")
+# However many lines the message of an error has, the last one names its place.
+_PHP_MESSAGE = lazy_regex(r"\bPHP (?:Fatal error|Parse error|Warning|Notice|Deprecated): |^Fatal error: ++Uncaught ")
+_PHP_MESSAGE_END = lazy_regex(r" on line \d")
 # With display_errors, Xdebug prints a table of frames instead.
 _DISPLAYED_ERROR = lazy_regex(r"(?:Fatal error|Warning|Notice|Deprecated): ")
 _DISPLAYED_TRACE = lazy_regex(r"Call Stack:$| ++\d++\.\d{4} [ \d]++\. \S|[\w\\]++: .* in \S++ on line \d++$")
@@ -43,6 +52,12 @@ _RAILS_FRAME = lazy_regex(r"(?:\S++ \([^)]++\) )?\S+:\d++(?::in [`']|$)")
 IsHeader = Callable[[str], bool]  # True for a line that has a timestamp, or is JSON, logfmt or an access line
 
 
+class _SyslogPrefix(NamedTuple):
+    sender: str  # the host, the program and its process id
+    second: int  # within the hour
+    end: int  # the index at which the program's line starts
+
+
 def may_be_continued(text: str) -> bool:
     """False if no line of a text begins an entry that `continues` would extend. It is quick enough for each line."""
     return any(map(text.__contains__, _MARKS))
@@ -51,10 +66,39 @@ def may_be_continued(text: str) -> bool:
 def continues(entry: Sequence[str], line: str, is_header: IsHeader) -> bool:
     """True if a line that is not blank certainly belongs to the error whose lines so far are `entry`."""
     head = entry[0][:HEAD_CHARACTERS]
+    is_marked = _UNCAUGHT_MARK in head
     for mark, rule in _RULES:
-        if mark in head and rule(entry, _logged(line), is_header) and _writer(head) == _writer(line):
-            return True
-    return False
+        if mark in head:
+            is_marked = True
+            if rule(entry, _logged(line), is_header) and _writer(head) == _writer(line):
+                return True
+    if not is_marked or not (prefix := _syslog_prefix(line)):
+        return False
+    above = _syslog_prefix(entry[-1])
+    if not above or above.sender != prefix.sender or (prefix.second - above.second) % 3_600 > MESSAGE_S:
+        return False
+    return continues_message(entry, line, is_header)
+
+
+def continues_message(entry: Sequence[str], line: str, is_header: IsHeader) -> bool:
+    """True if a line is the next one of an error's message, given that the same process has just logged it."""
+    first = _logged(entry[0])
+    text = _logged(line)
+    if odoo := _ODOO.match(first):
+        is_open = odoo["level"] in ("WARNING", "ERROR", "CRITICAL")
+    elif _CODEIGNITER.match(first):
+        is_open = ("CRITICAL " in first or "ERROR " in first) and not _CODEIGNITER.match(text)
+    elif _RAILS.match(first):
+        is_open = not text.startswith("[")  # These are the tags of another request.
+    elif _DISPLAYED_ERROR.match(first) and _PHP_MESSAGE_END.search(first):
+        return not text.strip()  # Xdebug prints blank lines above its table.
+    else:
+        is_open = bool(_PHP_MESSAGE.search(first)) and not _PHP_MESSAGE.search(text) and _is_in_php_message(entry)
+    return is_open and (text[:1].isspace() or _is_free_text(text, is_header))
+
+
+def _is_in_php_message(entry: Sequence[str]) -> bool:
+    return not (_PHP_MESSAGE_END.search(entry[-1]) or _XDEBUG_TRACE.search(_logged(entry[-1])))
 
 
 def _in_xdebug_log(entry: Sequence[str], line: str, _is_header: IsHeader) -> bool:
@@ -134,14 +178,33 @@ def _is_free_text(line: str, is_header: IsHeader) -> bool:
 def _logged(line: str) -> str:
     """The start of what the program has written, without colours and without the prefix of syslog or Compose."""
     head = without_colours(line[:HEAD_CHARACTERS])
+    if prefix := _syslog_prefix(head):
+        return head[prefix.end :]  # `program_lines` would remove the indentation too.
     return program_lines(head)[0] if is_unmistakable(head) else head
 
 
 def _writer(line: str) -> str:
     """The part of a line's prefix that tells the processes of one log apart; "" if it has none."""
+    if prefix := _syslog_prefix(line):
+        return prefix.sender
     head, is_php, _ = without_colours(line[:HEAD_CHARACTERS]).partition("PHP ")
     writer = _WRITER.search(head) if is_php or is_unmistakable(head) else None
     return writer[0] if writer else ""
+
+
+def _syslog_prefix(line: str) -> _SyslogPrefix | None:
+    """The prefix of a line such as `Nov  4 08:00:00 web php[7]: text`; None if it has no such prefix."""
+    head = line[:HEAD_CHARACTERS]
+    match = PREFIX.match(head)
+    clock = _CLOCK.search(match["stamp"]) if match and match["program"] else None
+    if not match or not clock or not is_unmistakable(head):
+        return None
+    tag_end = match.end("pid" if match["pid"] else "program")
+    return _SyslogPrefix(
+        sender=head[match.end("stamp") : tag_end],
+        second=60 * int(clock[1]) + int(clock[2]),
+        end=tag_end + (2 if head.startswith(": ", tag_end) else 1),
+    )
 
 
 # Each rule applies only if the first line of the entry has its mark.
@@ -153,4 +216,5 @@ _RULES: tuple[tuple[str, Callable[[Sequence[str], str, IsHeader], bool]], ...] =
     (" openerp.", _in_odoo),
     ("FATAL -- ", _in_rails),
 )
-_MARKS = tuple(mark for mark, _ in _RULES)
+_UNCAUGHT_MARK = "Fatal error: "  # Only `continues_message` needs it.
+_MARKS = (*(mark for mark, _ in _RULES), _UNCAUGHT_MARK)

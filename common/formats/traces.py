@@ -649,6 +649,12 @@ def shows_time(line: str) -> bool:
     return bool(_ANY_DIGITS_TIME.match(start)) or (not start[:1].isspace() and starts_with_timestamp(start))
 
 
+def continues_logged_error(entry: Sequence[str], line: str) -> bool:
+    """True if a line that a process has just passed to syslog is the next one of the error in `entry`."""
+    is_part = continuations.continues(entry, line, _is_dated_or_record)
+    return is_part or continuations.continues_message(entry, line, _is_dated_or_record)
+
+
 def from_logged_line(text: str) -> str:
     """The line that the program has logged, if the text is an entry of .NET's console logger; else the text itself.
 

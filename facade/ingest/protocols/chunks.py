@@ -25,10 +25,12 @@ import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from common.errors import RequestError, TooLargeError
+from common.formats.continuations import may_be_continued
 from common.formats.decoding import lines_within, text_lines
 from common.formats.lines.builtin import iis
 from common.formats.lines.matching import CompiledFormat, has_start
 from common.formats.prefixes import Hosts, certain_host
+from common.formats.prefixes import names_in as names_in_prefix
 from common.formats.timestamps import Timestamps
 from common.formats.traces import DOTNET_INDENT, ENTRY_BYTES, FLAT_LINES, LogEntry, is_header_by_format
 from common.security.tokens import mask_printed
@@ -452,7 +454,7 @@ class _GrowingFile:
             return offsets[-1]
 
         line_count = len(offsets) - 1
-        start = self._context_start(offsets)
+        start = self._above_split_error(offsets, self._context_start(offsets))
         cut = self._last_entry(offsets, start)
         if start and cut == offsets[start]:  # the entry may begin above the lines that were parsed
             cut = self._last_entry(offsets, 0)
@@ -593,6 +595,16 @@ class _GrowingFile:
         around = data[max(0, offsets[near_end] - ENTRY_BYTES) : offsets[near_end] + ENTRY_BYTES]
         may_be_in_trace = any(indent in around for indent in (b"\n ", b"\n\t", b"\n#", DOTNET_INDENT.encode()))
         return 0 if may_be_in_trace else near_end
+
+    def _above_split_error(self, offsets: list[int], start: int) -> int:
+        """Move the index of a line up if it may be inside an error whose lines each have a prefix of syslog."""
+        if not start or not self._inference.formats.catalog.detects:
+            return start
+        data = self._chunk.data
+        if not names_in_prefix(data[offsets[start] : offsets[start] + 1_024].decode(errors="replace"))[0]:
+            return start
+        earlier = bisect_left(offsets, offsets[start] - ENTRY_BYTES)
+        return earlier if may_be_continued(data[offsets[earlier] : offsets[start]].decode(errors="replace")) else start
 
     def _late_header(self, offsets: list[int]) -> int:
         """The index of a line just before the last ones that begins an entry by the file's format; 0 if none does."""

@@ -1,13 +1,17 @@
 """Reads the entries of systemd's journal, of which each line that a service has printed is one.
 
 `streams` joins them. A *stream* is the lines of one process with one priority.
+
+An entry that came through syslog is a whole message, except that PHP sends each line of an error by itself. With
+`detect_formats`, the lines of such an error are a stream too.
 """
 
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
 
-from common.formats.traces import ENTRY_BYTES
+from common.formats.continuations import may_be_continued
+from common.formats.traces import ENTRY_BYTES, continues_logged_error
 from facade.ingest.parsing.choice import AUTOMATIC, FormatChoice
 from facade.ingest.protocols.container_exits import mark_exits
 from facade.ingest.protocols.streams import PAUSE_NS, StreamJoiner
@@ -35,13 +39,7 @@ def join_entries(
     joiner = StreamJoiner[int](
         lambda index: _time_ns(values[index]), entry_bytes, formats_of=lambda index: formats.within(values[index])
     )
-    for index, value in enumerate(values):
-        checkpoint()
-        if text := _printed_line(value):
-            is_piece = value.get("_LINE_BREAK") == "line-max" or value.get("CONTAINER_PARTIAL_MESSAGE") == "true"
-            joiner.add(index, repr([*map(value.get, _STREAM)]), text, is_piece=is_piece)
-        else:
-            joiner.add_other(index)
+    _add_to_streams(joiner, values, detects=formats.catalog.detects)
 
     undecided = _mark_failures(values) if formats.catalog.detects else []
     left = set[int]()
@@ -65,6 +63,46 @@ def join_entries(
             if joined.text is not None:
                 entry["MESSAGE"] = joined.text
     return JoinedEntries(complete, sorted(left))
+
+
+def _add_to_streams(joiner: StreamJoiner[int], values: Sequence[Any], *, detects: bool) -> None:
+    errors = _SyslogErrors()
+    for index, value in enumerate(values):
+        checkpoint()
+        if text := _printed_line(value):
+            is_piece = value.get("_LINE_BREAK") == "line-max" or value.get("CONTAINER_PARTIAL_MESSAGE") == "true"
+            joiner.add(index, repr([*map(value.get, _STREAM)]), text, is_piece=is_piece)
+        elif detects and (stream := errors.stream_of(index, value)):
+            joiner.add(index, stream, value["MESSAGE"], is_piece=False)
+        else:
+            joiner.add_other(index)
+
+
+class _SyslogErrors:
+    """Finds the errors whose lines a process has passed to syslog one by one."""
+
+    def __init__(self) -> None:
+        self._latest: dict[str, tuple[str, list[str]]] = {}  # by host and process, the stream and its lines so far
+
+    def stream_of(self, index: int, value: Any) -> str:
+        """The name of the stream for the error that a value may begin or continues; "" for any other value."""
+        if not isinstance(value, dict) or value.get("_TRANSPORT") != "syslog":
+            return ""
+        text = value.get("MESSAGE")
+        if not isinstance(text, str) or not text.strip() or "\n" in text:
+            return ""
+        may_begin = may_be_continued(text)
+        if not (may_begin or self._latest) or not _time_ns(value):
+            return ""
+        process = repr([value.get("_HOSTNAME"), value.get("SYSLOG_PID") or value.get("_PID")])
+        stream, lines = self._latest.pop(process, ("", []))
+        if not lines or not continues_logged_error(lines, text):
+            if not may_begin:
+                return ""
+            stream, lines = f"syslog {index}", []
+        lines.append(text)
+        self._latest[process] = (stream, lines)
+        return stream
 
 
 def _mark_failures(values: Sequence[Any]) -> list[list[int]]:

@@ -1,10 +1,12 @@
 """With `detect_formats`, one error of CodeIgniter, Odoo, Rails 5 or Xdebug is one record, from a source of any name."""
 
+import json
+
 import pytest
 
 from tests.support.filtering import collect_body
 
-from .test_formats import BATCH, DETECT, Doors
+from .test_formats import BATCH, DETECT, SENT_NS, Doors, entries_of
 
 TIME = "2025-11-04T08:00:00"
 CODEIGNITER = "CRITICAL - 2025-11-04 08:00:00 --> "
@@ -192,7 +194,74 @@ def test_the_records_do_not_depend_on_where_the_chunks_end(system, service):
             assert texts == texts_of(doors.news()), (name, step)
 
 
+UNCAUGHT = [
+    *("PHP Fatal error:  Uncaught Error: no", "cart in /srv/pay.php:2", "Stack trace:", "#0 {main}", ""),
+    *("Next Gone: no order in /srv/pay.php:3", "Stack trace:", "#0 /srv/pay.php(4): pay()", "#1 {main}"),
+    "  thrown in /srv/pay.php on line 3",
+]
+MESSAGES = {
+    **{name: lines for name, (_, lines) in ERRORS.items() if "syslog" not in name},
+    **UNDATED_ERRORS,
+    "PHP": UNCAUGHT,
+    "PHP's display": [UNCAUGHT[0].removeprefix("PHP "), *UNCAUGHT[1:]],
+}
+
+
+def in_syslog(lines, tag="shop[812]", clock="08:00:00"):
+    return [f"Nov  4 {clock} sy {tag}: {line}" for line in lines]
+
+
+@pytest.mark.parametrize("name", MESSAGES)
+def test_an_error_is_one_record_behind_a_prefix_of_syslog(system, name):
+    text = "\n".join(in_syslog(MESSAGES[name]))
+
+    assert [text, text] == texts_of(Doors(system, DETECT).store("file", [text, text]))
+
+
+@pytest.mark.parametrize(("name", "level"), [("PHP", "fatal"), ("Odoo's traceback", "error")])
+def test_many_errors_in_a_syslog_file_keep_their_level(system, name, level):
+    text = "\n".join(in_syslog(MESSAGES[name], "odoo[812]"))
+
+    messages = Doors(system, DETECT).store("file", [text] * BATCH)
+
+    assert [(text, level)] * BATCH == [(message["msg"], message["level"]) for message in messages]
+
+
+@pytest.mark.parametrize("name", ["PHP", "Odoo's traceback"])
+def test_a_chunk_does_not_end_inside_an_error_in_a_syslog_file(system, name):
+    lines = MESSAGES[name]
+    text = "\n".join(in_syslog([*lines[:3], *[lines[3]] * 20, *lines[3:]]))
+    data = f"{text}\n{text}\n".encode()
+
+    result = Doors(system, DETECT).post("/v1/collect", collect_body(data[:-10], end="open"))
+
+    assert len(text) + 1 == result["chunks"][0]["taken"]
+
+
+def through_syslog(doors, lines):
+    usual = {"__REALTIME_TIMESTAMP": str(SENT_NS // 1_000), "_TRANSPORT": "syslog", "_PID": "7"}
+    doors.post("/v1/collect", entries_of(json.dumps({"MESSAGE": line, **usual}) for line in lines))
+    return texts_of(doors.news())
+
+
+@pytest.mark.parametrize("name", ["PHP", "stderr", "Odoo's traceback", "CodeIgniter 4.3", "Rails 5"])
+def test_an_error_is_one_record_if_its_lines_reach_the_journal_through_syslog(system, name):
+    lines = list(filter(None, MESSAGES[name]))
+    assert ["\n".join(lines)] * 2 == through_syslog(Doors(system, DETECT), lines * 2)
+    assert lines == through_syslog(Doors(system), lines)
+
+
+def test_other_messages_of_syslog_stay_apart_in_the_journal(system):
+    lines = [WARNING, "paid", "  by card"]
+    assert lines == through_syslog(Doors(system, DETECT), lines)
+
+
+ODOO_ERROR = f"{ODOO}odoo.http: failed"
 SEPARATE = {
+    "another process in syslog": in_syslog([ODOO_ERROR]) + in_syslog(["paid"], "shop[813]"),
+    "another program in syslog": in_syslog([ODOO_ERROR], "shop") + in_syslog(["eth0 is up"], "kernel"),
+    "a later line in syslog": in_syslog([ODOO_ERROR]) + in_syslog(["paid"], clock="08:00:02"),
+    "a line below PHP's whole message in syslog": in_syslog([WARNING, "paid"]),
     "two lines of CodeIgniter": [f"{CODEIGNITER}no cart", "INFO - 2025-11-04 08:00:00 --> paid"],
     "a crash below CodeIgniter": [f"{CODEIGNITER}no cart", "PHP Fatal error:  no memory in /srv/a.php on line 3"],
     "an access line below CodeIgniter": [
