@@ -187,6 +187,12 @@ def test_the_manuals_rsyslog_sends_each_text_as_it_was_logged(url, text, tmp_pat
         eventually(lambda: len(api.page({"contains": text})) == len(logged))
         assert set(logged) == {message["msg"] for message in api.page({"contains": text})}
 
+        host = uuid.uuid4().hex
+        with eventually(connect) as connection:
+            connection.sendall(f"<11>{TIME} {host} api[4]: \n<11>1 {TIME} {host} api 4 - - \n".encode())
+        eventually(lambda: len(api.page({"q": f'host="{host}"'})) == 2)
+        assert {" "} == {message["msg"] for message in api.page({"q": f'host="{host}"'})}
+
 
 @pytest.mark.needs("shippers/usr/sbin/syslog-ng")
 @pytest.mark.parametrize(
