@@ -25,8 +25,10 @@ _SYSTEM_FOLDERS = ("/dev/", "/proc/", "/sys/")
 _LOG_PATH = re.compile(r"(?i)/logs?/|(?:[/._-]|main|panic|error|access)logs?(?:[._-][^/]*)?$|\.(?:out|err)$")
 # Redis's append-only file is text, and so are some write-ahead logs.
 _DATA_PATH = re.compile(r"(?i)[/._-](?:wal|xlog|binlog|redo|aof)(?:[/._-]|$)|\.(?:pid|lock|index|sql)$")
+_TABLE_PATH = re.compile(r"(?i)\.[ct]sv$")
 _CONTROL_BYTE = re.compile(rb"[\x00-\x06\x0e-\x1a\x1c-\x1f]")
-_CLOCK = re.compile(rb"\d\d:\d\d:\d\d")
+# A time of day, or a Unix timestamp in JSON or logfmt, as pino and zap write it
+_TIME = re.compile(rb'\d\d:\d\d:\d\d|\b(?:time|timestamp|timeMillis|ts)(?:": ?"?|=)1\d{9}')
 
 
 def find_open_logs(machine: Machine) -> list[str]:
@@ -97,5 +99,7 @@ def _is_log(machine: Machine, path: str, descriptors: list[tuple[str, int]]) -> 
         return False
     if _LOG_PATH.search(path) or any(number == STDERR for number, _ in descriptors):
         return True
+    if _TABLE_PATH.search(path):  # The rows of an export have times too.
+        return False
     is_appended = any(flags & (os.O_APPEND | os.O_WRONLY) for _, flags in descriptors)
-    return is_appended and bool(_CLOCK.search(tail))
+    return is_appended and bool(_TIME.search(tail))

@@ -34,13 +34,15 @@ OTHER_PLACES = (
     "/var/lib/mysql/*.err",
 )
 # Sites and applications are deployed to these folders, or at most this many levels below them.
-SITE_DEPTHS = {"/var/www": 3, "/srv": 3, "/home": 3, "/opt": 2, "/root": 1, "/var/lib": 1, "/usr/share/nginx": 2}
+# Hosting panels use paths such as /home/USER/domains/DOMAIN/public_html.
+SITE_DEPTHS = {"/var/www": 3, "/srv": 3, "/home": 4, "/opt": 2, "/root": 1, "/var/lib": 1, "/usr/share/nginx": 2}
 MAX_FOLDERS = 2_000  # The search for sites examines at most this many entries per folder, and folders per level.
 # For each folder that a framework creates in a site, the patterns of the logs inside it
 FRAMEWORK_LOGS = {
     ".pm2": ("logs/*.log", "pm2.log"),
     "shared": ("log/*.log", "storage/logs/*.log", "var/log/*.log"),  # Capistrano and Deployer
     "wp-content": ("debug.log", "uploads/wc-logs/*.log"),  # WordPress and WooCommerce
+    "web": ("app/debug.log", "app/uploads/wc-logs/*.log"),  # the same in Bedrock
     "writable": ("logs/log-*",),  # CodeIgniter 4
     "application": ("logs/log-*",),  # CodeIgniter 3
     "storage": ("logs/*.log",),  # Laravel

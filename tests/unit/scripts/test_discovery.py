@@ -113,6 +113,8 @@ def test_a_log_of_any_name_is_collected_with_its_successors(machine, today, tomo
         "/var/www/html/wp-content/debug.log",
         "/var/www/vhosts/blog.example/httpdocs/wp-content/debug.log",
         "/home/ann/public_html/wp-content/debug.log",
+        "/home/ann/domains/blog.example/public_html/wp-content/debug.log",
+        "/srv/www/blog/current/web/app/debug.log",
         "/var/www/crm/writable/logs/log-2027-01-02.log",
         "/srv/www/crm/application/logs/log-2027-01-02.php",
         "/var/www/till/shared/log/production.log",
