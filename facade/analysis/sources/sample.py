@@ -99,7 +99,10 @@ def sampled_lines(messages: Sequence[Message], catalog: FormatCatalog) -> list[S
         is_shared_and_precise = times_ns[time_ns] >= GUESSED_TIME_LINES and time_ns != time_ms * NS_PER_MS
         has_time_of_file = COLLECTOR_HOST in fields and is_shared_and_precise
         is_dated_by_data = (is_structured and not has_time_of_file) or times_ms[time_ms] == 1
-        was_dated = JOURNAL_FIELD in fields or (message.id in dated_ids and (is_dated_by_text or is_dated_by_data))
+        # A few ids cannot show that they have a record's time, but no arrival matches a text to the microsecond.
+        is_exact = is_dated_by_text and time_ns % NS_PER_MS and _is_same_but_for_zone(reading.time_ns, time_ns, 1_000)
+        has_record_time = message.id in dated_ids and (is_dated_by_text or is_dated_by_data)
+        was_dated = JOURNAL_FIELD in fields or bool(is_exact) or has_record_time
         level = stored_level or reading.level
         has_time = reading.has_time or was_dated
         line = SampledLine(text, time_ms, fields, source_fields, reading, level, has_time, was_dated, None)
@@ -123,10 +126,10 @@ def _future_shift(line: SampledLine, formats: FormatChoice) -> ZoneShift | None:
     return ZoneShift(ahead_minutes, offset_minutes) if depends_on_zone(line.text, line.source_fields, formats) else None
 
 
-def _is_same_but_for_zone(first_ns: int, second_ns: int) -> bool:
+def _is_same_but_for_zone(first_ns: int, second_ns: int, tolerance_ns: int = SAME_TIME_NS) -> bool:
     """True if two times are equal, or differ only because they were read in different zones."""
     rest_ns = (first_ns - second_ns) % ZONE_STEP_NS
-    return min(rest_ns, ZONE_STEP_NS - rest_ns) < SAME_TIME_NS
+    return min(rest_ns, ZONE_STEP_NS - rest_ns) < tolerance_ns
 
 
 def _named_format(

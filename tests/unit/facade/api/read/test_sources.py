@@ -2,6 +2,7 @@
 
 import json
 import shlex
+from datetime import UTC, datetime, timedelta
 
 import pytest
 
@@ -210,3 +211,13 @@ def test_newer_formats_and_those_for_several_lines_are_found_too(system, http, n
 
     assert (name, None) == (source["remedy"]["format"], mended["remedy"])
     assert (source["lines"] > 1) == bool(source["remedy"]["command"])
+
+
+def test_times_that_were_read_count_although_they_lie_within_one_millisecond(system):
+    http = restarted(system, SETTING)
+    second = datetime.now(UTC) - timedelta(minutes=2)  # The ids of such late records can pass for those of arrivals.
+    collect(http, "shop", [f"I, [{second:%Y-%m-%dT%H:%M:%S}.123{n}17 #7]  INFO -- : paid" for n in range(4)])
+
+    (source,) = listed(http)
+
+    assert 1 == source["time_share"]
