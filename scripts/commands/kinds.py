@@ -1,6 +1,7 @@
 """What the commands that show kinds of messages share: their request, and the cells of their tables."""
 
 import math
+import re
 import sys
 from collections.abc import Callable, Sequence
 from datetime import datetime
@@ -43,11 +44,16 @@ def description(services: Sequence[str], title: str, details: Sequence[str]) -> 
     text = Text()
     if services:
         more = f" +{len(services) - SERVICES}" if len(services) > SERVICES else ""
-        text.append(printable(f"{', '.join(services[:SERVICES])}{more}  ", sys.stdout), "cyan")
+        text.append(printable(f"{', '.join(map(_short_name, services[:SERVICES]))}{more}  ", sys.stdout), "cyan")
     text.append(printable(title, sys.stdout))
     for detail in filter(None, details):
         text.append(f"\n{printable(detail, sys.stdout)}", "dim")
     return text
+
+
+def _short_name(service: str) -> str:
+    """A line of dockerd has a container's id as its service. Such an id is shortened as by `docker ps`."""
+    return service[:12] if re.fullmatch(r"[0-9a-f]{64}", service) else service
 
 
 def mark_text(mark: Json) -> str:

@@ -313,6 +313,8 @@ def _sources(content: NotificationContent, dimension: str) -> str:
 
 def _telling_fields(message: Message, line: str, content: NotificationContent) -> str:
     """The application's fields, except those that only repeat the start of the line, its service or its host."""
+    if crashes.failed_unit(content.notification) and not crashes.has_unit_lines(content.notification):
+        return ""  # The heading has already put the fields of a failed container into words.
     visible = line[: LINE_BYTES // 2]
     places = (_sources(content, "@service"), _sources(content, "@host"))
     fields = []

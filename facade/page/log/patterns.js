@@ -34,9 +34,12 @@ export function Title({ title }) {
   return html`<bdi>${parts.map((part, at) => [at > 0 && html`<i>${VARIABLE}</i>`, part])}</bdi>`;
 }
 
+/** A line of dockerd has a container's id as its service. Such an id is shortened as by `docker ps`. */
+const shortName = (name) => (/^[0-9a-f]{64}$/.test(name) ? name.slice(0, 12) : name);
+
 export function Services({ names = [] }) {
   const more = names.length > SERVICES ? ` +${number(names.length - SERVICES)}` : "";
-  const text = visible(names.slice(0, SERVICES).join(", ")) + more;
+  const text = visible(names.slice(0, SERVICES).map(shortName).join(", ")) + more;
   return text && html`<span class="services" title=${visible(names.join(", ").slice(0, 500))}>${text}</span>`;
 }
 

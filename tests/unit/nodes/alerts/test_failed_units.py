@@ -143,4 +143,5 @@ async def test_each_container_is_reported_once_by_its_name_and_without_the_wait_
 
     _, kill = world.receivers.received["ops"]
     assert "container web failed (exit status 1); its restart policy" in heading([loop])
+    assert "exit_status" not in NoticeLayout().body([loop])
     assert "container db failed (out of memory)" in heading([kill])

@@ -11,6 +11,7 @@ from datetime import UTC, datetime
 import pytest
 
 from scripts.client.collector.containers import SAVE_S, ContainerFacts
+from scripts.commands.kinds import description
 from tests.unit.facade.ingest.doors.test_formats import DETECT, SENT, SENT_NS, Doors
 from tests.unit.facade.ingest.mechanisms.test_unit_failures import NO_MEMORY, collect_singly, entry, failed_units
 
@@ -108,6 +109,17 @@ def test_the_files_of_docker_tell_how_a_container_has_ended(machine, saved, expe
     machine.save_docker(**saved)
 
     assert expected == machine.failures([entry(DELETED, 6, "dockerd")])
+
+
+def test_the_row_of_a_failure_has_the_containers_name_and_only_a_short_id(machine, system):
+    machine.save_docker()
+    machine.failures([entry(DELETED, 6, "dockerd")])
+    params = {"q": "level>=error", "by": "kind", "with": "services", "from": "2025-11-01T00:00:00Z"}
+
+    (kind,) = Doors(system, DETECT).http.simulate_get("/v1/patterns", params=params).json["patterns"]
+
+    row = description(kind["services"], kind.get("headline") or kind["title"], [])
+    assert f"{ID[:12]}  container web failed" == row.plain
 
 
 @pytest.mark.parametrize("content", [None, "{", "[]", '{"Name": "/web", "State": 7}'])
