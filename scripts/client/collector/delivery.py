@@ -72,6 +72,10 @@ class Delivery:
     def is_drained(self) -> bool:
         return not self.is_sending and all(source.is_drained() for source in self._sources.values())
 
+    def backlog_bytes(self) -> int:
+        """How much of the input that the sources have seen is not stored yet."""
+        return sum(source.backlog_bytes() for source in self._sources.values())
+
     def step(self, post: Post) -> bool:
         """Make one attempt to store the next batch; False if none is due. Raises StateError, and as `post`."""
         # A refused request that is certainly not stored gives way to another one. Its source offers it again later.

@@ -31,6 +31,9 @@ from .syslog import Syslog
 from .uncollected import Discovery
 
 POLL_S = 0.5
+# A server flushes about 10 KB to its disk for each request, however few lines it has. So the poll after a request sends
+# nothing unless this much is waiting, and a slow log causes one request a second.
+WORTH_SENDING_BYTES = 65_536
 STOP_S = 5.0  # after a signal, for the request under way and the queue of syslog
 ONCE_S = 30.0  # --once gives up when requests have failed for this long.
 RETRY_AFTER_S = 60.0  # limit on a pause that a server asks for
@@ -152,7 +155,8 @@ class _Loop:
         """
         pauses = BACKOFF.pauses()
         succeeded_s = time.monotonic()
-        poll_at_s = retry_at_s = 0.0
+        poll_at_s = retry_at_s = gather_until_s = 0.0
+        has_sent = False
         # `_ends_s` is infinite until a signal arrives. From then on, only what syslog has received must still be sent.
         while (now_s := time.monotonic()) < self._ends_s:
             if self._ends_s < math.inf and self._stop_listeners():
@@ -165,12 +169,15 @@ class _Loop:
                 self._discovery.send_if_due(self._post)
                 self._hosts.refresh_if_due(self._wait_for)
             try:
-                if now_s >= retry_at_s:
+                # Once it has begun to send, it goes on until no source has a batch.
+                is_gathering = not (has_sent or once) and now_s < gather_until_s and self._may_gather()
+                if now_s >= retry_at_s and not is_gathering:
                     has_sent = self._step()
                     pauses = BACKOFF.pauses()
                     succeeded_s = time.monotonic()
                     if has_sent:
                         self._reports.resolved(STORED_AGAIN, "delivery")
+                        gather_until_s = poll_at_s + POLL_S  # the time of the poll after the next
                         continue  # there may be more, so it does not sleep
                     if once and self._delivery.is_drained():
                         self._heartbeat.send_if_due(self._post)
@@ -182,6 +189,10 @@ class _Loop:
                 retry_after_s = min(getattr(error, "retry_after_s", 0.0), RETRY_AFTER_S)
                 retry_at_s = time.monotonic() + max(retry_after_s, next(pauses))
             time.sleep(max(0.0, poll_at_s - time.monotonic()))
+
+    def _may_gather(self) -> bool:
+        """True if the waiting lines may go with those of the next poll: they are few, and no signal has arrived."""
+        return self._ends_s == math.inf and self._delivery.backlog_bytes() < WORTH_SENDING_BYTES
 
     def _step(self) -> bool:
         """Make a step of the delivery, and tell the heartbeat. While a source is refused, the collector is behind."""

@@ -36,8 +36,10 @@ def loop_of(
     is_drained=lambda: True,
     poll=list,
     beat=id,
+    backlog_bytes=0,
 ):
     delivery = SimpleNamespace(poll=poll, step=lambda _post: step(), is_drained=is_drained, has_refusals=has_refusals)
+    delivery.backlog_bytes = lambda: backlog_bytes
     heartbeat = SimpleNamespace(send_if_due=beat, note_step=lambda has_sent: noted is None or noted.append(has_sent))
     discovery = SimpleNamespace(send_if_due=id)
     hosts = SimpleNamespace(refresh_if_due=id)
@@ -97,6 +99,42 @@ def test_a_collector_with_a_refused_source_does_not_count_as_keeping_up(has_refu
     noted = []
     loop_of(lambda: False, has_refusals=has_refusals, noted=noted).run(once=True)
     assert has_refusals != bool(noted)
+
+
+def request_times(clock, written_s, *, backlog_bytes=100, stop_s=4.0, once=False):
+    """When a collector sends, if its polls at the times `written_s` find new lines."""
+
+    def poll():
+        if clock.now_s in written_s:
+            unsent.append("line")
+        if clock.now_s == stop_s:
+            loop.stop()
+
+    def step():
+        if not unsent:
+            return False
+        unsent.clear()
+        sent_s.append(clock.now_s)
+        return True
+
+    unsent, sent_s = [], []
+    syslog = SimpleNamespace(stop=list, is_drained=lambda: not unsent)
+    loop = loop_of(step, poll=poll, backlog_bytes=backlog_bytes, listeners=[syslog], is_drained=lambda: False)
+    loop.run(once=once)
+    return sent_s
+
+
+def test_a_slow_log_causes_one_request_a_second(clock):
+    assert [0, 1, 2, 3] == request_times(clock, [0, 0.5, 1, 1.5, 2, 2.5])
+
+
+def test_a_line_after_a_pause_is_sent_at_once(clock):
+    assert [0, 1.5, 3] == request_times(clock, [0, 1.5, 3])
+
+
+@pytest.mark.parametrize("options", [{"backlog_bytes": run.WORTH_SENDING_BYTES}, {"once": True}, {"stop_s": 0.5}])
+def test_many_lines_and_the_last_lines_of_a_run_do_not_wait_for_more(clock, options):
+    assert [0, 0.5] == request_times(clock, [0, 0.5], **options)
 
 
 def two_servers(*statuses, may_be_stored=False):
