@@ -38,6 +38,9 @@ from nodes.storage.values import (
 from nodes.storage.write import aliases
 
 FORGOTTEN = 1_000  # One transaction removes at most this many keys, so that commits get in between.
+# The stored horizon advances in steps of this size. Each step costs a commit two more pages, and an expired claim does
+# no harm, because the replication core checks the age of each.
+HORIZON_STEP_MS = 600_000
 
 _HORIZON = "key_horizon_ms"  # in `meta`
 _FORGET = "DELETE FROM keys WHERE key IN (SELECT key FROM keys WHERE made_s < ? LIMIT ?)"
@@ -55,7 +58,7 @@ class ErasedKey(NamedTuple):
 
 
 def find(log: Log, keys: Collection[str]) -> dict[str, Claim]:
-    """Return the claim that owns each of the keys; unknown keys are left out. A written claim may have expired.
+    """Return the claim that owns each of the keys; unknown keys are left out. A claim may have expired.
 
     It reads no segment, except those whose claims are still being indexed after an upgrade or a restore.
     """
@@ -219,7 +222,7 @@ def uses(log: LogWriter, key: str, made_ms: int) -> list[list[Numbered]]:
 def forget(connection: sqlite3.Connection, now_s: float) -> int:
     """Expire implied claims, and remove some stored ones that have expired; returns 0 if none was left."""
     since_ms = 1_000 * int(now_s - KEY_S)
-    if since_ms != horizon_ms(connection):
+    if not 0 <= since_ms - horizon_ms(connection) < HORIZON_STEP_MS:
         set_meta(connection, {_HORIZON: str(since_ms)})
     return connection.execute(_FORGET, (now_s - KEY_S, FORGOTTEN)).rowcount + claims.forget(connection, since_ms)
 
