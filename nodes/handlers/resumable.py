@@ -7,9 +7,9 @@ because a client waits without a deadline only while it does.
 
 import asyncio
 from collections.abc import Awaitable, Callable, Hashable
-from dataclasses import dataclass
 
 from common.errors import Cause, StoreError
+from common.notifier import Notifier
 from common.protocol.codec import Reply
 from common.protocol.messages import PENDING_S, Code, failure
 from nodes.replication.runtime import Replicator
@@ -21,11 +21,31 @@ ABANDONED_S, LONGEST_ABANDONED_S = 2.0, 10.0
 PENDING_READS = 64  # limit on pending reads, so that their clients leave most of a node's requests in flight to others
 
 
-@dataclass(slots=True)
 class _Work:
-    task: "asyncio.Future[Reply]"
-    began_s: float
-    expiry: asyncio.TimerHandle | None = None
+    """The task that answers a request, and the timer that ends it if its client does not ask again."""
+
+    def __init__(self, start: Callable[[], Awaitable[Reply]]) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._wakeups = Notifier()
+        self.task = self._loop.create_task(self._run(start))
+        self.began_s = self._loop.time()
+        self.expiry: asyncio.TimerHandle | None = None
+
+    async def wait(self) -> None:
+        """Return when the task has ended, or after PENDING_S. Attempts that wait side by side return together."""
+        if self.task.done():
+            return
+        timer = self._loop.call_later(PENDING_S, self._wakeups.notify)
+        try:
+            await self._wakeups.wait()
+        finally:
+            timer.cancel()
+
+    async def _run(self, start: Callable[[], Awaitable[Reply]]) -> Reply:
+        try:
+            return await start()
+        finally:
+            self._wakeups.notify()  # A done callback would delay each reply by a turn of the event loop.
 
 
 class ResumableRequests:
@@ -44,15 +64,13 @@ class ResumableRequests:
             StoreError: another node should be asked, because this one is stuck. The work goes on nevertheless.
             ThreefoldError: the work has raised it.
         """
-        loop = asyncio.get_running_loop()
         work = self._running.get(ticket)
         if work is None:
-            work = self._running[ticket] = _Work(asyncio.ensure_future(start()), loop.time())
-            work.task.add_done_callback(_silence)
+            work = self._running[ticket] = _Work(start)
         elif work.expiry:
             work.expiry.cancel()
         try:
-            await _wait_for_end(work.task, PENDING_S)
+            await work.wait()
         except asyncio.CancelledError:  # the server stops, and the journal is closed next
             self._end(ticket)
             raise
@@ -101,25 +119,10 @@ class ResumableRequests:
             return
         if work.expiry:
             work.expiry.cancel()
-        work.task.cancel()
-
-
-async def _wait_for_end(task: "asyncio.Future[Reply]", timeout_s: float) -> None:
-    """Return when a task has ended, or after a timeout. Each post calls this, so it avoids the work of asyncio.wait."""
-    loop = asyncio.get_running_loop()
-    waiting: asyncio.Future[None] = loop.create_future()
-
-    def resume(_task: object = None) -> None:
-        if not waiting.done():
-            waiting.set_result(None)
-
-    timer = loop.call_later(timeout_s, resume)
-    task.add_done_callback(resume)
-    try:
-        await waiting
-    finally:
-        timer.cancel()
-        task.remove_done_callback(resume)
+        if work.task.cancel():  # It may still fail while it cleans up.
+            work.task.add_done_callback(_silence)
+        else:
+            _silence(work.task)
 
 
 def _silence(task: "asyncio.Future[Reply]") -> None:

@@ -32,6 +32,17 @@ class Node:
 
 
 @in_virtual_time
+async def test_a_reply_follows_the_end_of_its_work_in_the_next_turn_of_the_loop():
+    node = Node()
+    asking = create_task(node.ask(work_s=0))
+    while not node.ends:
+        await sleep(0)
+    await sleep(0)
+
+    assert asking.done()
+
+
+@in_virtual_time
 async def test_a_repeated_request_gets_the_result_of_the_same_work():
     node = Node()
     assert Code.PENDING is (await node.ask(work_s=1)).code
