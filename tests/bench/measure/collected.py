@@ -24,7 +24,8 @@ from tests.support.waiting import eventually
 BACKLOG_LINES = 200_000
 WARM_S = 10
 # The seconds for each rate of lines. A minute has one heartbeat, and one evaluation of each window.
-STEADY_S = {0: 20, 5: 60, 50: 60}
+STEADY_S = {0: 120, 5: 60, 50: 60}
+SEALED_S = 40  # The lines of the warm-up are sealed within this time, which must not count as the cost of idling.
 POLL_S = 1.0  # between two counts of the stored lines, whose cost is measured too
 
 
@@ -47,6 +48,7 @@ def measure(run):
         with _collecting(run, host, logs) as processes:
             _write(logs, 5, WARM_S * run.scale)
             _wait_until_stored(host, logs)
+            time.sleep(SEALED_S * run.scale)
             steady = {str(rate): _steady(processes, logs, rate, run.scale * STEADY_S[rate]) for rate in STEADY_S}
             _wait_until_stored(host, logs)
         _check_rules(host, receiver)

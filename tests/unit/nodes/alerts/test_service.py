@@ -327,6 +327,20 @@ async def test_an_idle_cluster_is_neither_written_nor_searched():
 
 @pytest.mark.slow
 @in_virtual_time
+async def test_a_cluster_that_gets_only_heartbeats_stores_all_its_rules_once_a_minute():
+    async with AlertWorld() as world:
+        world.put("errors")
+        await sleep(20)
+        world.put("collectors", "alive", absent_ms=180_000)
+        await world.beat(["a"], 120, every_s=60)
+        commits = world.requests[Append]
+        await world.beat(["a"], 300, every_s=60)
+
+        assert 5 == world.requests[Append] - commits
+
+
+@pytest.mark.slow
+@in_virtual_time
 async def test_the_topic_stays_small_and_keeps_every_rule(monkeypatch):
     """A change between the copy and the Forget survives, and so does a tombstone. A removed rule is silent."""
     monkeypatch.setattr(objects, "SPARE_BYTES", 2_000)
