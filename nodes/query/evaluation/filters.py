@@ -28,6 +28,7 @@ from common.query.text import LAYOUT, NOTES, composed
 from common.query.tree import Builtin
 from nodes.query.evaluation import errors, json_lines, masking, parsing_terms, record_kinds, sources
 from nodes.query.evaluation.pushed import subjects as pushed_subjects
+from nodes.query.evaluation.staged import spread
 from nodes.query.hooks import hook
 from nodes.storage.batch import Batch, spellings_of
 from nodes.storage.index import FIELD, OVERFLOW_COLUMN, TEXT_COLUMN, PartIndex
@@ -130,7 +131,7 @@ class Evaluator:
         if isinstance(term, tree.Regex) and term.subject is Builtin.JSON_LINE:
             return self._test_json_lines(term, wanted)
         if term.subject is Builtin.RECORD_KIND:
-            return spread_results(self._test_column(term, record_kinds.of_batch(self.batch, wanted)), wanted)
+            return spread_results(self._test_column(term, self._kinds_where(wanted)), wanted)
         if term.subject in tree.ERROR_DIMENSIONS:
             values = errors.part(self.batch, tree.ERROR_DIMENSIONS[term.subject], wanted)
             return spread_results(self._test_column(term, values), wanted)
@@ -254,6 +255,16 @@ class Evaluator:
     @cached_property
     def _forms(self) -> pa.Array:
         return masking.of_batch(self.batch)
+
+    def _kinds_where(self, wanted: pa.Array) -> pa.Array:
+        """The kinds of the wanted messages. A condition may name many kinds, but each message's is derived once."""
+        known = self._derived.get(Builtin.RECORD_KIND)
+        missing = wanted if known is None else pc.and_(wanted, known.is_null())
+        if missing.true_count:
+            further = spread(record_kinds.of_batch(self.batch, missing), missing)
+            known = further if known is None else record_kinds.coalesced([known, further])
+            self._derived[Builtin.RECORD_KIND] = known
+        return self._derived[Builtin.RECORD_KIND].filter(wanted)
 
     def _derived_column(self, subject: Builtin) -> pa.Array:
         if subject is Builtin.TOPIC:

@@ -47,7 +47,7 @@ def keys_of(batch: Batch, mask: pa.Array, limit: float = math.inf) -> pa.Array:
 
     def first_of(fields: Sequence[str], convert: Callable[[pa.Array], pa.Array]) -> pa.Array | None:
         columns = (batch.field_where(name, selection) for name in fields)
-        return _coalesced([_converted(column, convert) for column in columns if _has_values(column)])
+        return coalesced([_converted(column, convert) for column in columns if _has_values(column)])
 
     def of_role(role: Role) -> pa.Array | None:
         return first_of(role.fields_among(names), lambda values: _valid_parts(values, role))
@@ -116,7 +116,7 @@ def _taken(encoded: pa.Array, indices: pa.Array) -> pa.Array:
     return pa.DictionaryArray.from_arrays(indices.cast(pa.int32(), safe=False), encoded.dictionary_decode(), safe=False)
 
 
-def _coalesced(columns: Sequence[pa.Array]) -> pa.Array | None:
+def coalesced(columns: Sequence[pa.Array]) -> pa.Array | None:
     """The first value of each row in some dictionary arrays; None if they have no value."""
     columns = list(filter(_has_values, columns))
     if len(columns) <= 1:
