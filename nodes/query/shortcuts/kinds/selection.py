@@ -62,7 +62,7 @@ class GroupReader:
         if name in stored:
             return stored[name]
         if name == RECORD_KIND:
-            return list(map(self._tests.spelled, stored[RECORD_KEY]))
+            return self._kinds
         if name == TOPIC:
             return [shown_name(self._part.topic)] * self._size
         if is_stored_name(name) and self._part.lacks(name):
@@ -88,15 +88,9 @@ class GroupReader:
                 return self._combined(operands, operator.and_, neutral=True)
             case tree.Or(operands):
                 return self._combined(operands, operator.or_, neutral=False)
-        name = _name_of(condition.subject)
-        values = self.values(name)
+        values = self.values(_name_of(condition.subject))
         distinct = set(values)
-        if isinstance(condition, tree.Contains) and not condition.text:
-            passing = distinct - {None}
-        elif True in distinct:
-            raise NotStoredError
-        else:
-            passing = set(filter(self._tests.of_term(condition), distinct))
+        passing = self._passing(condition, distinct)
         if len(passing) in (0, len(distinct)):  # This is usual, because most parts have one service.
             return [bool(passing)] * self._size
         return [value in passing for value in values]
@@ -119,10 +113,30 @@ class GroupReader:
             return united
         if isinstance(condition, tree.Compare | tree.CompareQuantity) and condition.subject in self.groups.durations:
             return self._compared(selection, condition)
-        results = self.meeting(condition)
-        if all(results):
+        if isinstance(condition, tree.Not):
+            results = self.meeting(condition)
+            return {group: threshold for group, threshold in selection.items() if results[group]}
+        return self._tested(selection, condition)
+
+    def _tested(self, selection: Selection, term: tree.Term) -> Selection:
+        """`narrowed` for any other term. It tests only the selected groups, because earlier terms often leave few."""
+        values = self.values(_name_of(term.subject))
+        distinct = set(map(values.__getitem__, selection))
+        passing = self._passing(term, distinct)
+        if len(passing) == len(distinct):
             return selection
-        return {group: threshold for group, threshold in selection.items() if results[group]} if any(results) else {}
+        return {group: threshold for group, threshold in selection.items() if values[group] in passing}
+
+    def _passing(self, term: tree.Term, values: set[GroupValue]) -> set[GroupValue]:
+        if isinstance(term, tree.Contains) and not term.text:
+            return values - {None}
+        if True in values:
+            raise NotStoredError
+        return set(filter(self._tests.of_term(term), values))
+
+    @functools.cached_property
+    def _kinds(self) -> list[GroupValue]:
+        return list(map(self._tests.spelled, self.groups.values[RECORD_KEY]))
 
     def _compared(self, selection: Selection, term: tree.Compare | tree.CompareQuantity) -> Selection:
         """`narrowed` for a comparison of a duration."""
