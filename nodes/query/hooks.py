@@ -34,9 +34,9 @@ ORDER = (
     "cubes",  # before `listed_values` and `ranking`
     "listed_values",
     "ranking",
-    "kind_cells",  # before `remembered_parts`
     "joined_parts",  # before `remembered_parts`
-    "remembered_parts",
+    "remembered_parts",  # before `kind_cells`
+    "kind_cells",
     "shared_matches",  # before `pruning`
     "pruning",
     "stored_kinds",  # before `extract_shapes`

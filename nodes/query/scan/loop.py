@@ -161,6 +161,11 @@ class Scan:
     @hook
     def prepare(self, batch: Batch, limits: ScanLimits) -> list[ScannedBatch]:
         """All the work of a ParallelReducer on a batch, in any thread. The result may come in several pieces."""
+        return self.compute(batch, limits)
+
+    @hook
+    def compute(self, batch: Batch, limits: ScanLimits) -> list[ScannedBatch]:
+        """The work of `prepare` on rows for which no earlier scan has left a result."""
         unmatched: list[pa.Array] = []
         reducer = cast("ParallelReducer[Any, object]", self.reducer)
         return [ScannedBatch(reducer.prepare(self._after_stages(batch, limits, unmatched), limits), unmatched)]

@@ -3,6 +3,9 @@
 It serves lists of kinds, and a `stats` of counts, first and last times, and durations. The search must be decided by
 the groups, except for thresholds on durations. If the range or a step cuts an interval, cells are made from the rows'
 codes and times.
+
+The cells of a count are reduced together with those of the other parts in the window. Durations take more work, and
+often need rows, so each part is reduced at once to a result that `remembered_parts` keeps for the next scan.
 """
 
 import bisect
@@ -30,6 +33,7 @@ from nodes.query.evaluation.steps import PhasedSteps, Steps
 from nodes.query.hooks import once_per_object, shortcut_for
 from nodes.query.reducers.base import ParallelReducer
 from nodes.query.reducers.patterns import PatternReducer
+from nodes.query.reducers.table.aggregation import MAIN
 from nodes.query.reducers.table.reducer import ReducedBatch, TableReducer
 from nodes.query.resources.limits import ScanLimits
 from nodes.query.scan.loop import Scan, ScannedBatch
@@ -99,8 +103,8 @@ def _needs_no_rows(scan: Scan, part: PartIndex) -> bool | None:
     return True if answer.is_empty or (not answer.limits and _fits_steps(answer.groups, steps)) else None
 
 
-@shortcut_for(Scan.prepare)
-def _prepare(scan: Scan, batch: Batch, limits: ScanLimits) -> list[ScannedBatch] | None:
+@shortcut_for(Scan.compute)
+def _compute(scan: Scan, batch: Batch, limits: ScanLimits) -> list[ScannedBatch] | None:
     part, rows, reducer = batch.index, batch.file_rows, scan.reducer
     if not (part and rows and (answer := _answer_for(scan, part))):
         return None
@@ -120,12 +124,12 @@ def _prepare(scan: Scan, batch: Batch, limits: ScanLimits) -> list[ScannedBatch]
     reducer = cast("TableReducer", reducer)
     if not (answer.durations or answer.limits):
         return _scanned(reducer, answer, _cells_in(batch, part, answer.groups, _table_steps(reducer)))
-    return _with_durations(reducer, batch, part, answer, limits)
+    return [_as_one_result(reducer, _with_durations(reducer, batch, part, answer, limits))]
 
 
 @shortcut_for(ParallelReducer.condensed)
 def _reduce_cells(reducer: TableReducer | PatternReducer, prepared: list[object]) -> list[object] | None:
-    """Replace the cells that `_prepare` has left for a window with their partials."""
+    """Replace the cells that `_compute` has left for a window with their partials."""
     parts = [result for result in prepared if isinstance(result, PartCells)]
     if not parts:
         return None
@@ -383,6 +387,21 @@ def _cells_for_trends(
     if batch.is_whole_part and _fits_steps(groups, steps):
         return cells
     return _in_groups(_cells_in(batch, part, groups, steps), answer.selected)
+
+
+def _as_one_result(reducer: TableReducer, pieces: list[ScannedBatch]) -> ScannedBatch:
+    """Reduce the cells and the caveats of some pieces of a part to the result that the plain engine would give."""
+    messages = 0
+    caveats = Caveats()
+    tables = []
+    for reduced in reducer.condensed([piece.result for piece in pieces]):
+        messages += reduced.messages
+        caveats.add(reduced.caveats)
+        if reduced.partials:
+            tables.append(reduced.partials[MAIN])
+    joined = {MAIN: pa.concat_tables(tables, promote_options="default")} if tables else None
+    unmatched = [array for piece in pieces for array in piece.unmatched]
+    return ScannedBatch(ReducedBatch(messages, caveats, joined), unmatched)
 
 
 def _scanned(reducer: TableReducer, answer: GroupAnswer, cells: pa.RecordBatch) -> list[ScannedBatch]:

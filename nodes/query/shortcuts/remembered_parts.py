@@ -34,8 +34,10 @@ from nodes.query.resources.limits import ScanLimits
 from nodes.query.resources.packing import PackedResult, packed
 from nodes.query.scan.loop import Scan, ScannedBatch
 from nodes.query.shortcuts.joined_parts import prepare_together
+from nodes.query.shortcuts.kinds.partials import PartCells
 from nodes.storage.batch import Batch, JoinedBatch
 from nodes.storage.index import PartIndex
+from nodes.storage.values import ABOVE_ALL
 
 MOST_PIECES = 64  # of one part
 MOST_BYTES = 2_000_000  # A larger result takes about as long to merge as to compute.
@@ -118,6 +120,14 @@ def _has_whole_part(scan: Scan, part: PartIndex) -> bool | None:
     return True
 
 
+@shortcut_for(Scan.is_quick)
+def _is_quick(scan: Scan, part: PartIndex) -> bool | None:
+    """A cached part counts as summarised instead. That spares `kind_cells` the evaluation of its groups."""
+    request = scan.reducer.request
+    is_within_range = part.is_between(request.after, request.before or ABOVE_ALL)
+    return False if is_within_range and _has_whole_part(scan, part) else None
+
+
 @shortcut_for(Scan.prepare)
 def _prepare(scan: Scan, batch: Batch, limits: ScanLimits) -> list[ScannedBatch] | None:
     """Takes the pieces that lie within a batch, and computes the gaps between them."""
@@ -132,9 +142,11 @@ def _prepare(scan: Scan, batch: Batch, limits: ScanLimits) -> list[ScannedBatch]
     def compute(gap: range) -> list[ScannedBatch]:
         if not gap:
             return []
-        [computed] = without_shortcuts(Scan.prepare)(scan, batch.of_rows(gap), limits)
-        _add_piece(part, question, gap, computed, scan.reducer)
-        return [computed]
+        computed = scan.compute(batch.of_rows(gap), limits)
+        # Cells that are not reduced yet come straight from the index, which is as quick as the cache.
+        if len(computed) == 1 and not isinstance(computed[0].result, PartCells):
+            _add_piece(part, question, gap, computed[0], scan.reducer)
+        return computed
 
     prepared = []
     start = rows.start

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import itertools
 import os
 from unittest.mock import patch
 
@@ -20,6 +21,7 @@ from common.query.kinds import series
 from common.query.kinds.durations import AFTER_AGENT, IN_TEXT
 from common.query.protocol.tables import decoded_plan
 from nodes.query import hooks
+from nodes.query.evaluation import record_kinds
 from nodes.query.reducers.patterns import PatternReducer
 from nodes.query.reducers.table.reducer import TableReducer
 from nodes.query.shortcuts import kind_cells, kinds
@@ -29,7 +31,7 @@ from nodes.storage.segments.catalog import Tier
 from nodes.storage.values import ABOVE_ALL, KindIndexer, SegmentLimits
 from tests.support.selection.cases import quick_only
 from tests.unit.nodes.query.small_logs import message
-from tests.unit.nodes.query.test_shortcuts import HOUR_S, START_S, compare, random_log
+from tests.unit.nodes.query.test_shortcuts import HOUR_S, START_S, compare, random_log, switched_off
 
 SEEDS = range(int(os.environ.get("SHORTCUT_SEEDS", "4")))
 ERRORS = "level>=error OR status>=500 status<600 -level=*"
@@ -45,6 +47,7 @@ TEXTS = [
     "ERROR pay\nTypeError: bad order {n}\n    at charge{n} (/app/bank.js:9:11)",
     "",
 ]
+WORDS = ("saved", "paid", "sent", "lost", "read", "kept")
 BY_KIND = "by @service, @record(kind)"
 STAGES = IN_TEXT.stage + AFTER_AGENT.stage
 COUNTS = f"| stats count(), min(@time), max(@time) {BY_KIND}, level, @time"
@@ -150,8 +153,8 @@ def test_stored_kinds_change_no_answer(seed, monkeypatch):
         hooks.taken.clear()
         for question in QUESTIONS + (FURTHER_QUESTIONS if seed else []):
             compare(log.ask, *question, (log.chance.randint(1, 60), log.chance.choice([150, 163, 240])))
-            if seed:
-                compare(log.ask, *question)
+            if seed:  # The second request finds pieces of the first in the cache, and the third finds whole parts.
+                assert compare(log.ask, *question) == log.ask(*question), f"{question} is wrong when it is asked again"
         assert {"kind_cells", "stored_kinds"} <= set(hooks.taken)
 
         log.erase(messages[0])
@@ -175,6 +178,94 @@ def test_edges_short_steps_and_thresholds_need_no_plain_scan(monkeypatch):
                 assert log.ask("/v1/table", {"q": query, "step": step}, (7, 163))["rows"]
             with patch.object(single_rows, "_read", None):
                 assert not log.ask("/v1/table", {"q": f"rt>2 {COUNTS}", "step": "30m"})["rows"]
+
+
+def add_hour(log, hour):
+    """Seal a file with a slow and a quick line for each of six kinds in one hour."""
+    start_ms = 1_000 * (START_S + hour * HOUR_S)
+    messages = [
+        message(f"{word} in {took} ms", ms=start_ms + 1 + 290_000 * number, service="cart")
+        for number, (took, word) in enumerate(itertools.product((1, 7), WORDS))
+    ]
+    log.system.store(messages)
+    log.seal()
+    return messages
+
+
+@contextlib.contextmanager
+def evaluated_parts():
+    """Yield a list that gets the hour of each part whose groups are evaluated."""
+    hours = []
+    evaluate = kind_cells._evaluate
+
+    def noting(scan, part, reader):
+        hours.append((ids.time_ms(part.entry.first_id) // 1_000 - START_S) // HOUR_S)
+        return evaluate(scan, part, reader)
+
+    with patch.object(kind_cells, "_evaluate", noting):
+        yield hours
+
+
+def plain_answer(log, *question):
+    with switched_off("all"):
+        return log.ask(*question)
+
+
+@pytest.mark.parametrize(
+    "query", [pytest.param(DURATIONS, marks=pytest.mark.slow), SLOW], ids=["durations", "slow lines"]
+)
+def test_a_refresh_computes_only_the_new_parts_and_the_one_at_the_moving_edge(query):
+    question = "/v1/table", {"q": query, "step": "30m"}
+    with empty_log() as log:
+        for hour in range(3):
+            add_hour(log, hour)
+        first = log.ask(*question, (7, 240))
+        assert first["rows"]
+        with patch.object(single_rows, "cells_of", None):
+            assert log.ask(*question, (7, 240)) == first
+
+        add_hour(log, 3)
+        with evaluated_parts() as hours:
+            moved = log.ask(*question, (33, 266))
+
+        assert set(hours) == {0, 3}
+        assert moved == plain_answer(log, *question, (33, 266))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("query", [DURATIONS, SLOW], ids=["durations", "slow lines"])
+def test_remembered_durations_follow_an_erasure_and_a_cut_off(query):
+    question = "/v1/table", {"q": query, "step": "30m"}
+    with empty_log() as log:
+        add_hour(log, 0)
+        messages = add_hour(log, 1)
+        answers = [log.ask(*question)]
+        results = log.journal.engine.segments.results
+        assert any(key.last_id == messages[-1].id for key in results._values)
+
+        log.erase(messages[-1])
+        assert not any(key.last_id == messages[-1].id for key in results._values)
+        answers.append(log.ask(*question))
+        assert answers[-1] == plain_answer(log, *question)
+        log.expire(minutes=40)
+        answers.append(log.ask(*question))
+        assert answers[-1] == plain_answer(log, *question)
+
+    assert answers[0]["rows"] != answers[1]["rows"] != answers[2]["rows"]
+
+
+def test_a_search_for_several_kinds_derives_the_kind_of_each_line_once():
+    terms = [("cart", "saved"), ("cart", "paid"), ("shop", "saved"), ("*", "sent"), ("shop", "lost")]
+    query = " OR ".join(f'@service={service} @record(kind) = "{word}"' for service, word in terms)
+    lines = list(itertools.product(("cart", "shop", "web"), WORDS))
+    with empty_log() as log, patch.object(record_kinds, "keys_of", side_effect=record_kinds.keys_of) as derived:
+        log.system.store([message(word, ms=1_000 * START_S, service=service) for service, word in lines])
+        rows = log.ask("/v1/table", {"q": f"{query} | stats count() by service, msg"})["rows"]
+
+    assert sum(call.args[1].true_count for call in derived.call_args_list) == len(lines)
+    assert {tuple(row[:2]) for row in rows} == {*terms, ("cart", "sent"), ("shop", "sent"), ("web", "sent")} - {
+        terms[3]
+    }
 
 
 @pytest.mark.parametrize(
@@ -238,7 +329,7 @@ def test_parts_with_different_groups_are_reduced_together():
         add(log, 30, TEXTS[:3])
         add(log, 30, TEXTS[1:])
         with patch.object(partials, "reduced", side_effect=partials.reduced) as reduced:
-            compare(log.ask, "/v1/table", {"q": DURATIONS, "step": "1h"})
+            compare(log.ask, "/v1/table", {"q": COUNTS, "step": "1h"})
 
     assert len(reduced.call_args_list[0].args[1]) == 2
 
