@@ -1,4 +1,4 @@
-"""The earlier form of `facade.api.application.create_app`, which takes the parts of all features one by one."""
+"""The `create_app` of 0.8.0 and earlier, for programs that call it. Ours use `facade.api.application`."""
 
 from collections.abc import Callable, Mapping, Sequence
 

@@ -103,7 +103,7 @@ class Batcher(Generic[Item, Result]):
         context = request_context.current() or request_context.from_headers(None, None)
         submission = Submission(item, context, self._clock())
         self._lone_items = 0 if self._queue or self._in_flight else self._lone_items + 1
-        if self._lone_items > LONE_ITEMS:  # It has not waited in the queue, so the deadline of `send` is its own.
+        if self._lone_items > LONE_ITEMS:  # A lone item never queues, so `send` enforces its deadline.
             return self._send_alone(submission, timing)
 
         batch = self._batch_with_room(messages, size_bytes)

@@ -38,7 +38,7 @@ FLOOD_S = 60.0  # how long a topic counts as flooded after a node has said so
 
 
 class Batches:
-    """Stores batches for all requests of a facade. It has the arguments of `posts`, which sends its requests."""
+    """Stores batches for all requests of a facade. `posts` sends them; `policy` and `clock` are as in `Posts`."""
 
     def __init__(self, scheduler: Scheduler, posts: Posts, policy: RetryPolicy, clock: Callable[[], float]) -> None:
         self._scheduler = scheduler

@@ -55,7 +55,7 @@ class ClockSkew:
     ) -> list[Outcome]:
         """Store the rest of a refused request with `send`, which adds its failed attempts to `failures`.
 
-        A node does not say which message that is, so this is a binary search: the older half is sent alone, and so on.
+        A node does not say which message is ahead, so this is a binary search: the older half is sent alone, and so on.
         """
         entries = request.messages
         by_time = sorted(range(len(entries)), key=ids_of(entries).__getitem__)

@@ -7,6 +7,7 @@ llhttp accepts some requests that other servers and proxies interpret differentl
 
 import re
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from http import HTTPStatus
 from io import BytesIO
@@ -203,7 +204,8 @@ class Parser:
     def close(self) -> None:
         """Delete the body, which may be in a file."""
         self._llhttp = None
-        self._body.close()
+        with suppress(OSError):  # A full disk may refuse the last buffered bytes, which are not needed any more.
+            self._body.close()
         if self._slots and self._has_slot:
             self._has_slot = False
             self._slots.release()

@@ -29,7 +29,7 @@ from facade.server.parser import Rejection, limits_for
 from facade.server.server import BACKLOG, CHECK_S, QUIET_S, TOO_MANY_REQUESTS
 from facade.server.waitress_host import WaitressHost
 
-WAITRESS = "3.0."  # versions whose private parts `facade.server.connection` relies on
+WAITRESS = "3.0."  # the versions whose private parts this module relies on
 EXEMPT_THREADS = 8  # They answer errors, health and status, which must not wait behind other requests.
 OWN_DESCRIPTORS = 2  # Waitress counts its listening socket and its wake-up pipe as connections.
 IDLE_CHECK_S = 5.0  # A server without clients wakes up only this often.

@@ -32,7 +32,7 @@ class _Work:
         self.expiry: asyncio.TimerHandle | None = None
 
     async def wait(self) -> None:
-        """Return when the task has ended, or after PENDING_S. Attempts that wait side by side return together."""
+        """Return when the task has ended, or after PENDING_S. Concurrent attempts all wake at the first timeout."""
         if self.task.done():
             return
         timer = self._loop.call_later(PENDING_S, self._wakeups.notify)

@@ -38,8 +38,8 @@ from nodes.storage.values import (
 from nodes.storage.write import aliases
 
 FORGOTTEN = 1_000  # One transaction removes at most this many keys, so that commits get in between.
-# The stored horizon advances in steps of this size. Each step costs a commit two more pages, and an expired claim does
-# no harm, because the replication core checks the age of each.
+# Storing the horizon dirties two pages, so it advances only in steps of this size. That is safe, because the
+# replication core ignores expired claims.
 HORIZON_STEP_MS = 600_000
 
 _HORIZON = "key_horizon_ms"  # in `meta`
