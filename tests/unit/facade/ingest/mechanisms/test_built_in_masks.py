@@ -46,6 +46,15 @@ def test_a_batch_is_masked_as_its_records_are():
     assert singly == list(BuiltInMasker(MASKS, {}).masked_items([DecodedBatch.of(records)]))
 
 
+@pytest.mark.parametrize("odd", ["\ud800", 10**30, float("nan"), "a\nb\u2028"])
+def test_an_odd_value_hides_no_secret_of_its_batch(odd):
+    batch = DecodedBatch.of([LogRecord("a", {"odd": odd}), LogRecord("b", {"password": "hunter2"})])
+
+    _, record = BuiltInMasker(MASKS, {}).masked_items([batch])
+
+    assert "hunter2" not in record.fields["password"]
+
+
 def test_a_batch_without_secrets_is_passed_on_as_it_is():
     batch = DecodedBatch.of([LogRecord(line, {"n": 1}) for line in HARMLESS])
 
