@@ -149,5 +149,5 @@ def check(frame):
 
 def survives(before, after):
     """Raise ValueError if a message differs after encode and decode."""
-    if before != after:
+    if before != after and repr(before) != repr(after):  # NaN does not equal itself.
         raise ValueError(f"{before!r} decoded again as {after!r}"[:1_000])
