@@ -16,6 +16,7 @@ from facade.api.services import ClusterHttps
 from facade.auth.access import Access
 from facade.auth.cluster_tokens import ClusterTokens
 from facade.auth.cross_site_protection import Origins
+from facade.auth.dsn_keys import DsnKeys
 from facade.client.client import Client
 from facade.features import ROUTES, AllServices
 from facade.ingest.api.upload import SinkIntake
@@ -36,6 +37,7 @@ def create_app(
     queries: RunningQueries | None = None,
     access: Access | None = None,
     cluster_tokens: ClusterTokens | None = None,
+    dsn_keys: DsnKeys | None = None,
     origins: Origins | None = None,
     maker: MessageMaker | None = None,
     sink: Sink | None = None,
@@ -67,6 +69,7 @@ def create_app(
         formats=sink.formats,
         destinations={} if destinations is None else destinations,
         cluster_tokens=cluster_tokens,
+        dsn_keys=dsn_keys or DsnKeys(client, None),
         access=access or Access(),
         queries=queries or RunningQueries(),
         loki_labels=tuple(sorted(set(loki_labels))),

@@ -34,6 +34,7 @@ from facade.api.web_ui_files import page_documents
 from facade.auth.access import Access
 from facade.auth.cluster_tokens import POLL_S, ClusterTokens
 from facade.auth.cross_site_protection import Origins
+from facade.auth.dsn_keys import DsnKeys
 from facade.auth.sso import SingleSignOn
 from facade.client.client import Client
 from facade.features import ROUTES, AllServices, status_parts
@@ -113,13 +114,11 @@ class Assembly:
         self.subscriptions = subscriptions = Subscriptions(client, max_store_ms=int(2_000 * policy.deadline_s))
         streams = StreamSemaphore(settings.facade.streams)
 
-        # The tokens that were added or revoked for the whole cluster.
-        cluster_tokens = None
-        if tokens:
-            copy = path.parent / settings.storage.directory / token_cache_file.FILE if path else None
-            cluster_tokens = ClusterTokens(client, tokens, copy)
-            scheduler.repeat(POLL_S, cluster_tokens.poll, stop)
-            scheduler.repeat(POLL_S, OwnerBinder(client, cluster_tokens).poll, stop)
+        # The DSN keys and the tokens that were added or revoked for the whole cluster.
+        folder = path.parent / settings.storage.directory if path else None
+        dsn_keys = DsnKeys(client, folder / token_cache_file.DSN_KEYS_FILE if folder else None)
+        scheduler.repeat(POLL_S, dsn_keys.poll, stop)
+        cluster_tokens = _follow_cluster_tokens(client, tokens, folder, stop) if tokens else None
 
         # The status of the cluster, and the metrics and documents that show it.
         listed_address = own or ""  # The registries list this facade under this address.
@@ -131,7 +130,7 @@ class Assembly:
             own=listed_address,
             settings=settings.shared(),
             warnings=warnings,
-            auth_warnings=cluster_tokens.warnings if cluster_tokens else list,
+            auth_warnings=partial(_credential_warnings, cluster_tokens, dsn_keys),
             command_of=partial(cluster_command, settings, path) if path else plain_command,
             is_single_host=lambda: bool(hosts and len(hosts.roster.hosts) == 1),
         )
@@ -166,6 +165,7 @@ class Assembly:
             metrics=metrics,
             queries=queries,
             cluster_tokens=cluster_tokens,
+            dsn_keys=dsn_keys,
             access=Access(tokens, settings.limits.client_rate, sso),
             maker=maker,
             sink=self.sink,
@@ -175,9 +175,7 @@ class Assembly:
             loki_labels=tuple(sorted(set(settings.facade.loki_labels))),
             loki_prefer_collector=settings.facade.loki_prefer_collector,
             # This is the reason why the data folder may be a copy, or "" if there is none.
-            doubt=copy_detection.why_archive_is_read_only(path.parent / settings.storage.directory, settings)
-            if path
-            else "",
+            doubt=copy_detection.why_archive_is_read_only(folder, settings) if folder else "",
             cluster_https=ClusterHttps(ca_pem, hosts) if ca_pem and hosts else None,
             has_peers=lambda: bool(hosts and len(hosts.roster.active) > 1),
         )
@@ -225,6 +223,20 @@ def _origins(settings: config.Config, own: str | None) -> Origins:
         any_address=own is None or host in hostport.EVERYWHERE or hostport.is_name(host),
         allowed=settings.facade.cors_origins,
     )
+
+
+def _follow_cluster_tokens(client: Client, tokens: Tokens, folder: Path | None, stop: Event) -> ClusterTokens:
+    """Apply the cluster's additions and revocations to `tokens` until `stop` is set. `folder` keeps a copy of them."""
+    cluster_tokens = ClusterTokens(client, tokens, folder / token_cache_file.FILE if folder else None)
+    client.scheduler.repeat(POLL_S, cluster_tokens.poll, stop)
+    client.scheduler.repeat(POLL_S, OwnerBinder(client, cluster_tokens).poll, stop)
+    return cluster_tokens
+
+
+def _credential_warnings(cluster_tokens: ClusterTokens | None, dsn_keys: DsnKeys) -> list[str]:
+    """Return the warnings for the status if this facade might accept a revoked token or DSN key."""
+    token_warnings = cluster_tokens.warnings() if cluster_tokens else []
+    return token_warnings + dsn_keys.log.warnings()
 
 
 def _open_streams(streams: StreamSemaphore) -> Iterator[Metric]:

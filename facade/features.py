@@ -11,6 +11,7 @@ from facade.alerts.services import AlertServices
 from facade.alerts.status import AlertStatusPart
 from facade.analysis.marks.routes import MARK_ROUTES
 from facade.analysis.routes import ANALYSIS_ROUTES
+from facade.api.dsn_keys import DSN_KEY_ROUTES
 from facade.api.route import Route, Routes
 from facade.api.routes import SERVER_ROUTES
 from facade.api.tokens import TOKEN_ROUTES
@@ -44,6 +45,7 @@ ROUTES: Routes = {
     **LOKI_ROUTES,
     **TOKEN_ROUTES,
     **HAND_OVER_ROUTES,
+    **DSN_KEY_ROUTES,
     **INVITATION_ROUTES,
     **ELASTIC_ROUTES,
     **SERVER_ROUTES,

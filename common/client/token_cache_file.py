@@ -1,11 +1,14 @@
-"""Loads and saves a facade's local copy of the tokens that were added or revoked for the whole cluster."""
+"""Loads and saves a facade's local copies of the tokens and DSN keys that were added or revoked in the cluster."""
 
 import os
 from collections.abc import Iterable
 from pathlib import Path
 
-from common.client.replicated_objects import ObjectKind, ObjectTable
+import msgspec
+
+from common.client.replicated_objects import EntryType, ObjectKind, ObjectTable, VersionedEntry
 from common.files import write_flushed
+from common.security.dsn_keys import DsnKeyEntry
 from common.security.tokens import TokenEntry
 from common.topics import TOKENS_TOPIC
 
@@ -13,18 +16,27 @@ FILE = "cluster-tokens.jsonl"
 # A revocation never expires, because a token file may still have its token.
 TOKENS = ObjectKind(TOKENS_TOPIC, TokenEntry, is_tombstone=lambda _: False)
 
+DSN_KEYS_FILE = "dsn-keys.jsonl"
+# Keys share the topic of tokens, because no release compacts it, and it takes a revocation even on a full disk.
+DSN_KEYS = ObjectKind(TOKENS_TOPIC, DsnKeyEntry, is_tombstone=lambda _: False, writers_compact=False)
+
 
 def load(file: Path) -> dict[str, TokenEntry]:
+    """Return the entries in a copy of the tokens; see `load_entries`."""
+    return load_entries(TOKENS, file)
+
+
+def load_entries(kind: ObjectKind[EntryType], file: Path) -> dict[str, EntryType]:
     """Return the entries in a file by their names, or {} if it is missing. Raises OSError or ValueError."""
     try:
-        return ObjectTable(TOKENS, file.read_text(encoding="utf-8").splitlines()).entries
+        return ObjectTable(kind, file.read_text(encoding="utf-8").splitlines()).entries
     except FileNotFoundError:
         return {}
 
 
-def save(file: Path, entries: Iterable[TokenEntry]) -> None:
+def save(file: Path, entries: Iterable[VersionedEntry]) -> None:
     """Replace the file atomically; raises OSError."""
     draft = file.with_suffix(f".{os.getpid()}")  # the workers of a facade share the copy
     draft.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-    write_flushed(draft, "".join(f"{TOKENS.encode(entry)}\n" for entry in entries).encode())
+    write_flushed(draft, b"".join(msgspec.json.encode(entry) + b"\n" for entry in entries))
     draft.replace(file)

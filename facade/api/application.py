@@ -27,7 +27,7 @@ def create_app(routes: Routes, services: Services, origins: Origins) -> "falcon.
         services: the first argument of each handler. If the routes include features, it must have what they need.
         origins: decides which pages of other sites may use this facade.
     """
-    checks = middleware.Middleware(routes, services.metrics, services.access, origins, services.cluster_tokens)
+    checks = middleware.Middleware(routes, services, origins)
     app = falcon.App(middleware=checks, router=_router(routes))
     app.add_middleware(_ProvideServices(services))
     app.req_options.keep_blank_qs_values = True

@@ -31,11 +31,19 @@ from common.telemetry import logs, request_context, tracing
 from common.telemetry.metrics import Timing
 from facade import problem_details
 from facade.api.route import Route
-from facade.auth.access import Access, has_credentials
-from facade.auth.cluster_tokens import ClusterTokens
-from facade.auth.cross_site_protection import Origins, cors_headers, is_cross_site, is_of_browser, preflight_headers
+from facade.api.services import Services
+from facade.auth.access import has_credentials
+from facade.auth.cross_site_protection import (
+    Origins,
+    cors_headers,
+    is_cross_site,
+    is_of_browser,
+    preflight_headers,
+    sdk_cors_headers,
+    sdk_project,
+)
+from facade.auth.event_quotas import QuotaError
 from facade.scheduler import CONNECTION_CLOSED, connection_closed, is_abandoned
-from facade.status.metrics import FacadeMetrics
 
 log = structlog.get_logger()
 
@@ -49,25 +57,17 @@ class Middleware:
     """Counts requests, checks their permission, and adds the headers that every response has.
 
     Args:
-        metrics: counts requests.
-        access: decides which requests are allowed.
+        services: has the metrics, and the credentials that decide which requests are allowed.
         origins: decides which pages of other sites may use this facade.
-        cluster_tokens: keeps the tokens of `access` up to date; None if there are no tokens.
     """
 
-    def __init__(
-        self,
-        routes: Mapping[str, Route],
-        metrics: FacadeMetrics,
-        access: Access,
-        origins: Origins,
-        cluster_tokens: ClusterTokens | None,
-    ) -> None:
-        self._cluster_tokens = cluster_tokens
+    def __init__(self, routes: Mapping[str, Route], services: Services, origins: Origins) -> None:
         self._routes = routes
         self._origins = origins
-        self._metrics = metrics
-        self._access = access
+        self._metrics = services.metrics
+        self._access = services.access
+        self._cluster_tokens = services.cluster_tokens
+        self._dsn_keys = services.dsn_keys
 
     def process_request(self, request: falcon.Request, response: falcon.Response) -> None:
         """Before routing: start the request's trace and timer, add common headers, and apply the cross-origin rules.
@@ -93,6 +93,11 @@ class Middleware:
         request.context.began_s = time.perf_counter()
         self._metrics.request_began()
 
+        # On the paths of Sentry's SDKs, the DSN key decides which pages may send; see `event_senders`.
+        if project := sdk_project(request.path):
+            self._add_sdk_cors_headers(request, response, project)
+            return
+
         # Apply the cross-origin rules. If other sites are allowed, the response depends on Origin, which caches must
         # know.
         origin = header("HTTP_ORIGIN")
@@ -103,6 +108,21 @@ class Middleware:
         self._origins.check(request.method, request.get_header, any_host=route.any_host)
         if route is _NO_ROUTE and request.path.endswith("/"):
             raise MissingError(f"there is nothing at {request.path[:100]}: remove the trailing slash")
+
+    def _add_sdk_cors_headers(self, request: falcon.Request, response: falcon.Response, project: str) -> None:
+        """Let a page read the response if a key of the project lists its origin, and answer a preflight completely.
+
+        Raises CrossSiteError for the preflight of any other page.
+        """
+        response.append_header("Vary", "Origin")
+        origin = request.get_header("Origin")
+        if origin and self._dsn_keys.allows_origin(project, origin):
+            response.set_headers(sdk_cors_headers(origin))
+            if _is_preflight(request):
+                response.status = falcon.HTTP_204
+                response.complete = True
+        elif origin and _is_preflight(request):
+            raise CrossSiteError(f"this project has no DSN for pages of {origin[:100]}; see `threefold dsn add --web`")
 
     def process_resource(self, request: falcon.Request, _response: Any, _resource: object, _params: Any) -> None:
         """Check the permission, and describe it in the context of the request.
@@ -167,10 +187,14 @@ class Middleware:
 def _allow_origin(request: falcon.Request, response: falcon.Response, origin: str) -> None:
     """Add the CORS headers for an allowed origin. If the request is a preflight, answer it completely."""
     response.set_headers(cors_headers(origin))
-    if request.method == "OPTIONS" and request.get_header("Access-Control-Request-Method"):
+    if _is_preflight(request):
         response.set_headers(preflight_headers())
         response.status = falcon.HTTP_204
         response.complete = True
+
+
+def _is_preflight(request: falcon.Request) -> bool:
+    return request.method == "OPTIONS" and bool(request.get_header("Access-Control-Request-Method"))
 
 
 def on_error(request: falcon.Request, response: falcon.Response, error: ThreefoldError, _params: Any) -> None:
@@ -197,6 +221,9 @@ def on_error(request: falcon.Request, response: falcon.Response, error: Threefol
     # Write the body, and add the headers that tell the client how to recover.
     set_error(request, response, error, **extra_members)
     match error:
+        case QuotaError():
+            response.set_header("Retry-After", str(error.retry_after_s))
+            response.append_header("X-Sentry-Rate-Limits", error.rate_limits)
         case RateError():
             response.set_header("Retry-After", str(error.retry_after_s))
         case UnauthenticatedError() if request.context.route.offers_basic and not is_of_browser(request.get_header):
@@ -224,7 +251,7 @@ def _is_logged(request: falcon.Request, error: Exception) -> bool:
     decides, and suppresses most errors.
     """
     route = request.context.route
-    may_be_write = route is _NO_ROUTE or route.scope(request.method) is Scope.WRITE
+    may_be_write = route is _NO_ROUTE or route.scope(request.method) is Scope.WRITE or sdk_project(request.path)
     return not may_be_write or logs.should_log_failure(type(error))
 
 

@@ -14,6 +14,7 @@ from facade.api.responses import CHECK_INTERVAL_S, KEEP_ALIVE_S, MakeDocument, S
 from facade.api.running_queries import RunningQueries
 from facade.auth.access import Access
 from facade.auth.cluster_tokens import ClusterTokens
+from facade.auth.dsn_keys import DsnKeys
 from facade.client.client import Client
 from facade.client.write_outcomes import Dropped
 from facade.status.metrics import FacadeMetrics
@@ -48,6 +49,7 @@ class Services:
         queries: tracks the read requests, for the status.
         access: decides which requests are allowed. By default, all are.
         cluster_tokens: keeps the tokens of `access` up to date; None if there are no tokens.
+        dsn_keys: the keys with which Sentry's SDKs send events.
         cluster_https: what clients may learn under `[facade] cluster_https`; None if that is off.
         doubt: why this host must not write to its archive; see `common.data_folder.copy_detection`.
         has_peers: returns whether the cluster has other hosts.
@@ -60,6 +62,7 @@ class Services:
     documents: Mapping[str, MakeDocument]
     metrics: FacadeMetrics
     topics: Mapping[str, TopicSettings]
+    dsn_keys: DsnKeys
     queries: RunningQueries = field(default_factory=RunningQueries)
     access: Access = field(default_factory=Access)
     cluster_tokens: ClusterTokens | None = None

@@ -63,7 +63,7 @@ def list_all(services: Services, request: falcon.Request, response: falcon.Respo
         json_body.answer(response, TokenList([], _NO_TOKENS))
     else:
         tokens = _token_listing(refreshed_tokens(services, request))
-        absent = _absent_nodes(services.client)
+        absent = absent_nodes(services.client)
         json_body.answer(response, TokenList(tokens, missed_revocations(absent) if absent else UNSET))
 
 
@@ -146,7 +146,7 @@ def _respond_when_effective(services: Services, cluster: ClusterTokens, response
 
 def _warnings(client: Client, cluster: ClusterTokens, name: str) -> Iterator[str]:
     """Yield warnings about what the operator may still have to do after the token `name` was added or revoked."""
-    absent = ", ".join(_absent_nodes(client))
+    absent = ", ".join(absent_nodes(client))
     if absent:
         yield f"the change has not reached {absent}: until such a host is in sync again, it uses its earlier tokens"
 
@@ -163,7 +163,7 @@ def _warnings(client: Client, cluster: ClusterTokens, name: str) -> Iterator[str
         yield "no admin token is left: run `threefold tokens add NAME --scope admin` on a host, with a new name"
 
 
-def _absent_nodes(client: Client) -> list[str]:
+def absent_nodes(client: Client) -> list[str]:
     """The configured logging nodes that no registry lists now."""
     configured = client.connection.addresses("configured-logging-service")
     return sorted({*configured} - {*client.connection.listed_nodes()})

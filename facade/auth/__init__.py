@@ -5,4 +5,6 @@ a user whom a proxy has signed in (`sso`). A principal has *scopes*, such as rea
 topics. The valid tokens are those of the token file, plus those added to the cluster, minus those revoked there
 (`cluster_tokens`). Independently of credentials, `cross_site_protection` keeps the pages of other sites from using the
 facade.
+
+Sentry's SDKs have no token. They send one of the `dsn_keys`, which can only store events, within its `event_quotas`.
 """

@@ -4,6 +4,7 @@ Everything here is decided from request headers. This module does no I/O.
 """
 
 import ipaddress
+import re
 from collections.abc import Callable, Collection
 from urllib.parse import urlsplit
 
@@ -24,6 +25,7 @@ _ALLOWED_HEADERS = (
     "Accept, Authorization, Content-Encoding, Content-Type, Idempotency-Key, Last-Event-ID, traceparent, tracestate, "
     "X-Request-ID, X-Scope-OrgID"
 )
+_SDK_PATH = re.compile(r"/api/(?P<project>[^/]+)/[^/]+/?")  # Sentry's SDKs derive such paths from their DSN.
 # These values of Sec-Fetch-Site mean a page of this facade, or the person's own request.
 _SAME_SITE = ("same-origin", "none")
 
@@ -117,6 +119,23 @@ def preflight_headers() -> dict[str, str]:
     return {
         "Access-Control-Allow-Methods": "GET, HEAD, POST",
         "Access-Control-Allow-Headers": _ALLOWED_HEADERS,
+        "Access-Control-Max-Age": str(PREFLIGHT_S),
+    }
+
+
+def sdk_project(path: str) -> str:
+    """Return the project in a path of Sentry's SDKs, such as `/api/123456/envelope/`, or "" for any other path."""
+    match = _SDK_PATH.fullmatch(path)
+    return match["project"] if match else ""
+
+
+def sdk_cors_headers(origin: str) -> dict[str, str]:
+    """Return the CORS headers for a page that may use a DSN key. They suit a preflight as well as the POST itself."""
+    return {
+        "Access-Control-Allow-Origin": origin,
+        "Access-Control-Allow-Methods": "POST",
+        "Access-Control-Allow-Headers": "baggage, Content-Encoding, Content-Type, sentry-trace, X-Sentry-Auth",
+        "Access-Control-Expose-Headers": "Retry-After, X-Sentry-Error, X-Sentry-Rate-Limits",
         "Access-Control-Max-Age": str(PREFLIGHT_S),
     }
 

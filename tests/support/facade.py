@@ -16,6 +16,7 @@ from facade.api.health_and_status import client_limits, facade_documents
 from facade.api.responses import StreamSemaphore
 from facade.api.running_queries import RunningQueries
 from facade.app import create_app
+from facade.auth.dsn_keys import DsnKeys
 from facade.client.client import Client
 from facade.features import status_parts
 from facade.ingest.encoding.message_maker import MessageMaker
@@ -132,6 +133,7 @@ class MemorySystem:
         draining=lambda: False,
         access=None,
         cluster_tokens=None,
+        dsn_keys=None,
         origins=None,
         topics=(),
         subscriptions=None,
@@ -160,6 +162,7 @@ class MemorySystem:
                 queries=queries,
                 access=access,
                 cluster_tokens=cluster_tokens,
+                dsn_keys=dsn_keys or DsnKeys(self.client, None, clock=lambda: self.now_s),
                 origins=origins,
                 maker=maker,
                 sink=Sink(self.client, maker or MessageMaker(), filters, formats),

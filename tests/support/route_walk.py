@@ -57,6 +57,7 @@ _IN_PATHS = {
     "search_name": ["own", "foreign", "missing"],
     "label": ["user", "salary"],
     "token_name": ["missing"],
+    "key_name": ["missing"],
     "index": ["payroll"],
     "rest:path": ["_doc"],
 }
@@ -165,6 +166,7 @@ _BODIES = {
     "/v1/collect": [json.dumps({"key": "0" * 32, "chunks": [{"data": "aGkK"}]})],
     "/v1/tokens/{token_name}": [json.dumps({"scopes": ["admin"], "sha256": "0" * 64})],
     "/v1/tokens/{token_name}/searches": ['{"previous":"root"}'],
+    "/v1/dsn-keys/{key_name}": [json.dumps({"service": "shop", "sha256": "0" * 64})],
     "/v1/ingest": ["new"],
     "/loki/api/v1/push": ['{"streams":[{"values":[["0","new"]]}]}'],
     "/elastic/_bulk": [_BULK],

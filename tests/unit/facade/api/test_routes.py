@@ -24,7 +24,7 @@ OPEN_PATHS = (
     "/openapi.json",
 )
 WRITE_PATHS = ("/v1/hosts", "/v1/logs", "/v1/ingest", "/v1/collect", "/v1/formats", "/loki/api/v1/push", "/elastic")
-ADMIN_PATHS = ("/v1/erasures", "/v1/tokens", "/v1/cluster", "/v1/history", "/metrics")
+ADMIN_PATHS = ("/v1/erasures", "/v1/tokens", "/v1/dsn-keys", "/v1/cluster", "/v1/history", "/metrics")
 BODIES = {
     "POST /v1/messages": '{"msg":"a"}',
     "POST /v1/logs": '{"resourceLogs":[{"scopeLogs":[{"logRecords":[{"body":{"stringValue":"a"}}]}]}]}',
