@@ -95,7 +95,7 @@ def delete(services: Services, request: falcon.Request, response: falcon.Respons
     if not named:
         raise MissingError(
             f"there is no token {token_name[:64]} in the cluster or in the token file of this server; "
-            "if the file of another host has it, ask that host"
+            "if the file of another host has it, ask that host; for the key of a DSN, use `threefold dsn revoke`"
         )
     for token in named:
         revocation = TokenEntry(token, ids.new_id(), request.context.client, is_revoked=True)
@@ -140,13 +140,13 @@ def _respond_when_effective(services: Services, cluster: ClusterTokens, response
     """
     cluster.refresh()
     services.client.scheduler.sleep(MAX_AGE_S)
-    warning = "; ".join(_warnings(services.client, cluster, name)) or UNSET
+    warning = "; ".join(_warnings(services, cluster, name)) or UNSET
     json_body.answer(response, TokenList(_token_listing(cluster, name), warning))
 
 
-def _warnings(client: Client, cluster: ClusterTokens, name: str) -> Iterator[str]:
+def _warnings(services: Services, cluster: ClusterTokens, name: str) -> Iterator[str]:
     """Yield warnings about what the operator may still have to do after the token `name` was added or revoked."""
-    absent = ", ".join(absent_nodes(client))
+    absent = ", ".join(absent_nodes(services.client))
     if absent:
         yield f"the change has not reached {absent}: until such a host is in sync again, it uses its earlier tokens"
 
@@ -154,11 +154,13 @@ def _warnings(client: Client, cluster: ClusterTokens, name: str) -> Iterator[str
     if any(token.name == name for token in valid):
         return  # The token was added. The remaining warnings are about a revocation.
 
-    # Revoking a token does not revoke the tokens that were added with it.
+    # Revoking a token does not revoke the tokens and DSN keys that were added with it.
     authored = {entry.token for entry in cluster.entries.values() if entry.author == name}
     added = ", ".join(token.name for token in valid if token in authored)
     if added:
         yield f"the tokens that {name} has added stay valid: {added}"
+    if added_keys := ", ".join(services.dsn_keys.names_added_by(name)):
+        yield f"the DSN keys that {name} has added stay valid: {added_keys}"
     if not any(Scope.ADMIN in token.scopes and token.topics is None for token in valid):
         yield "no admin token is left: run `threefold tokens add NAME --scope admin` on a host, with a new name"
 

@@ -44,6 +44,12 @@ class DsnKeys:
         """Return one entry for each known key: its revocation if there is one, and otherwise its addition."""
         return list(self._latest.values())
 
+    def names_added_by(self, author: str) -> list[str]:
+        """Return the names of the valid keys that a token has added. Raises ServiceError if no node answers."""
+        self.log.require_current()
+        valid = [entry for entry in self._latest.values() if not entry.is_revoked]
+        return sorted(entry.key.name for entry in valid if entry.author == author)
+
     def authenticate(self, sent_key: str, project: str) -> DsnKey:
         """Look up the key that an SDK has sent for a project.
 

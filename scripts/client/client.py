@@ -17,7 +17,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from typing import Any, SupportsIndex
 from urllib.parse import quote
 
-from . import alerts, erasures, marks, tokens
+from . import alerts, dsn_keys, erasures, marks, tokens
 from .alerts import Duration
 from .changes import CHANGES_TIMEOUT_S, Changes
 from .comparisons import COMPARISON_TIMEOUT_S, FINDINGS, Comparison
@@ -320,6 +320,37 @@ class Client:
     def tokens(self) -> dict[str, Any]:
         """The valid and the revoked `tokens`, and a `warning` if a revocation may be missing."""
         return tokens.list_all(self._connection)
+
+    def add_dsn(
+        self,
+        service: str,
+        *,
+        topic: str = "default",
+        origins: Sequence[str] = (),
+        rate: int | None = None,
+        name: str = "",
+        public_url: str = "",
+    ) -> dict[str, Any]:
+        """Make a key with which Sentry's SDKs send events. The result has its `dsn`; only the key's hash is sent.
+
+        Args:
+            service: the service of all its records.
+            topic: the topic of all its records.
+            origins: the sites whose pages may use it. Their topic needs a size limit of its own.
+            rate: events per minute that each server accepts; None for the server's default.
+            name: identifies the key; by default, it is named after the service.
+            public_url: where SDKs reach the cluster; by default, at the URL of this client.
+        """
+        settings = {"service": service, "topic": topic, "origins": origins, "rate": rate}
+        return dsn_keys.add(self._connection, name or dsn_keys.default_name(service), settings, public_url)
+
+    def revoke_dsn(self, name: str) -> dict[str, Any]:
+        """Revoke a DSN key in the whole cluster. The result has a `warning` if some server may still accept it."""
+        return dsn_keys.revoke(self._connection, name)
+
+    def dsn_keys(self) -> dict[str, Any]:
+        """Return the valid and the revoked DSN `keys`, and a `warning` if a host may have missed a change."""
+        return dsn_keys.list_all(self._connection)
 
     def read(
         self,

@@ -47,7 +47,7 @@ TASKS = {
         "mcp",
     ),
     "Run and watch a cluster": ("setup", "invite", "serve", "status", "top", "config", "cluster"),
-    "Control access": ("tokens", "keys"),
+    "Control access": ("tokens", "dsn", "keys"),
     "Back up, move and erase messages": ("backup", "restore", "repair", "export", "import", "erase"),
     "Try it out": ("demo", "bench"),
     "Get help": ("help", "completion"),

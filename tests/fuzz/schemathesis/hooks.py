@@ -166,6 +166,15 @@ def keep_tokens_and_searches_valid(_context, case, _kwargs):
 
 
 @schemathesis.hook("before_call")
+def keep_dsn_keys_valid(_context, case, _kwargs):
+    """The description has neither the declared topics nor the grammar of services and origins."""
+    is_positive = case.meta and case.meta.generation.mode.is_positive
+    if is_positive and case.operation.path.startswith("/v1/dsn-keys/") and isinstance(case.body, dict):
+        valid = {"service": "shop", "topic": "default", "origins": []}
+        case.body.update({name: valid[name] for name in valid.keys() & case.body.keys()})
+
+
+@schemathesis.hook("before_call")
 def keep_marks_valid(_context, case, _kwargs):
     """The description has neither the grammar of durations, nor the options that need each other."""
     if not (case.meta and case.meta.generation.mode.is_positive):

@@ -1,0 +1,121 @@
+"""`threefold dsn` adds, lists and revokes the keys with which Sentry's SDKs send events."""
+
+import ipaddress
+from urllib.parse import urlsplit
+
+import click
+
+from common.security.dsn_keys import MAX_RATE, SERVER_RATE, WEB_RATE
+from common.topics import DEFAULT
+from scripts.client.connection import checked_url
+from scripts.command_line.commands.query_command_base import notify
+from scripts.command_line.commands.shared_options import Terminal, form_option
+from scripts.shared import output
+from scripts.shared.command_group import CommandGroup
+
+COLUMNS = ("name", "project", "service", "topic", "origins", "rate", "state", "changed", "changed_by")
+
+
+@click.group(cls=CommandGroup)
+def dsn() -> None:
+    """Add, list and revoke the DSNs of Sentry's SDKs."""
+
+
+def _validate_url(_context: click.Context, _option: click.Parameter, url: str | None) -> str:
+    """Refuse an invalid URL as wrong usage."""
+    try:
+        return checked_url(url) if url else ""
+    except ValueError as error:
+        raise click.BadParameter(str(error)) from error
+
+
+def _validate_not_empty(_context: click.Context, _argument: click.Parameter, text: str) -> str:
+    """Refuse an empty argument, such as that of an unset shell variable."""
+    if not text:
+        raise click.BadParameter("it is empty; give a name such as shop")
+    return text
+
+
+@dsn.command()
+@click.argument("service", callback=_validate_not_empty)
+@click.option("--topic", default=DEFAULT, show_default=True, metavar="NAME", help="Topic of its events.")
+@click.option(
+    "--web",
+    "origins",
+    multiple=True,
+    metavar="ORIGIN",
+    help="Make a key for the pages of this site, such as https://shop.example; may be repeated. "
+    "Needs a --topic that has its own retention_gb.",
+)
+@click.option(
+    "--rate",
+    type=click.IntRange(1, MAX_RATE),
+    metavar="N",
+    help=f"Events per minute that each server accepts. Default: {SERVER_RATE}, or {WEB_RATE} with --web.",
+)
+@click.option("--name", default="", help="Name of the key, if a service has several. Default: SERVICE.")
+@click.option(
+    "--public-url",
+    metavar="URL",
+    callback=_validate_url,
+    help="URL at which the SDK reaches the cluster, such as a load balancer. Default: the URL of this command.",
+)
+@form_option
+@click.pass_obj
+def add(
+    terminal: Terminal,
+    service: str,
+    *,
+    topic: str,
+    origins: tuple[str, ...],
+    rate: int | None,
+    name: str,
+    public_url: str,
+) -> None:
+    """Make a key that can only send events of SERVICE, and print its DSN.
+
+    The DSN cannot be shown again, because only the hash of its key is stored. If the server has tokens, this needs an
+    admin token.
+
+    Example: threefold dsn add shop
+    """
+    client = terminal.client()
+    added = client.add_dsn(service, topic=topic, origins=origins, rate=rate, name=name, public_url=public_url)
+    if terminal.form == "table":
+        click.echo(added["dsn"])
+    else:
+        output.listing({"keys": [{**added["keys"][0], "dsn": added["dsn"]}]}, "keys", terminal.form)
+    notify("warning", added.get("warning", ""))
+    if not public_url and _is_loopback(added["dsn"]):
+        notify("note", "this DSN works only on this machine; elsewhere, replace its host with this server's address")
+
+
+@dsn.command("list")
+@form_option
+@click.pass_obj
+def list_keys(terminal: Terminal) -> None:
+    """List the valid and the revoked keys. A key's project is the number at the end of its DSN."""
+    response = terminal.client().dsn_keys()
+    notify("warning", response.get("warning", ""))
+    if terminal.form != "table":
+        output.listing({"keys": response["keys"]}, "keys", terminal.form)
+        return
+    keys = [{**key, "origins": ",".join(key["origins"])} for key in response["keys"]]
+    output.rows(COLUMNS, [[str(key[column] or "-") for column in COLUMNS] for key in keys])
+
+
+@dsn.command()
+@click.argument("name", callback=_validate_not_empty)
+@click.pass_obj
+def revoke(terminal: Terminal, name: str) -> None:
+    """Revoke the key NAME permanently, at all hosts. Its stored events stay."""
+    notify("warning", terminal.client().revoke_dsn(name).get("warning", ""))
+    click.echo(f"revoked {name}")
+
+
+def _is_loopback(url: str) -> bool:
+    host = urlsplit(url).hostname or ""
+    try:
+        return ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return host == "localhost"
