@@ -334,30 +334,40 @@ def _outline_series(pipeline: SplitQuery, *, has_topics: bool) -> OutlinedSeries
     if len(pipeline.schema.dimension_names()) < pipeline.schema.dimensions:
         return None
 
-    # Of the stages after `stats`, keep those that write columns or use the range. Leave out the others, and note
-    # whether one of them would have dropped rows.
-    after_stats = groupings[0] + 1
-    parts = pipeline.parts[:after_stats]
-    has_omitted_filter = False
-    for part in pipeline.parts[after_stats:]:
-        stage = part.stages[-1]
-        if has_omitted_filter and part.writes_columns and not part.has_only_row_stages:
-            # A column such as a total would now include the rows that the omitted filter drops.
-            return None
-        # A `fields` stage would drop the column with the time steps, so add that to it.
-        if isinstance(stage, SelectFields) and not pipeline.has_step:
-            columns = (f"{_quoted(str(subject))} as {_quoted(name)}" for name, subject in stage.columns)
-            parts.append(dataclasses.replace(part, text=f"fields {TIME}, {', '.join(columns)}"))
-        elif part.writes_columns or stage.uses_range():
-            parts.append(part)
-        elif not (isinstance(stage, TableStage) and stage.only_orders):
-            has_omitted_filter = True
+    parts = _parts_for_series(pipeline, stats_index=groupings[0])
+    if parts is None:
+        return None
     query = joined(parts)
     try:
         schema = parser.parse_table(query, step_ms=1, has_topics=has_topics).plan.schema()
     except QueryError:  # for example, the step makes a column too many
         return None
     return OutlinedSeries(query, schema.step_column) if schema.step_column else None
+
+
+def _parts_for_series(pipeline: SplitQuery, stats_index: int) -> list[Part] | None:
+    """Return the parts of a table query that a chart needs: all up to `stats`, then those that compute columns.
+
+    The result is None if leaving out a stage that drops rows would change the values of a later column.
+    """
+    parts = pipeline.parts[: stats_index + 1]
+    has_omitted_filter = False
+    for part in pipeline.parts[stats_index + 1 :]:
+        stage = part.stages[-1]
+        computes_across_rows = part.writes_columns and not part.has_only_row_stages
+        if has_omitted_filter and computes_across_rows:
+            # A column such as a total would now include the rows that the omitted filter drops.
+            return None
+
+        if isinstance(stage, SelectFields) and not pipeline.has_step:
+            # A `fields` stage would drop the column with the time steps, so add that to it.
+            columns = (f"{_quoted(str(subject))} as {_quoted(name)}" for name, subject in stage.columns)
+            parts.append(dataclasses.replace(part, text=f"fields {TIME}, {', '.join(columns)}"))
+        elif part.writes_columns or stage.uses_range():
+            parts.append(part)
+        elif not (isinstance(stage, TableStage) and stage.only_orders):
+            has_omitted_filter = True
+    return parts
 
 
 def _quoted(name: str) -> str:

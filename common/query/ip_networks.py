@@ -37,28 +37,46 @@ def expression(*networks: str) -> str:
 
 def _addresses(network: Network) -> str:
     """Build the pattern that matches every usual spelling of the addresses in a network, with or without a port."""
-    first = network.network_address
-    last = network.broadcast_address
     if network.version == 4:  # noqa: PLR2004
-        # An IPv4 address may also be written inside IPv6, as `::ffff:10.0.0.1` or `::ffff:a00:1`.
-        address = r"\.".join(map(_octet, first.packed, last.packed))
-        in_hex = ":".join(_group(first.packed[at : at + 2].hex(), last.packed[at : at + 2].hex()) for at in (0, 2))
-        return rf"(?:(?:{_MAPPED})?{address}|\[{_MAPPED}{address}\]){_PORT}|{_MAPPED}{in_hex}"
+        return _ipv4_addresses(network)
+    return _ipv6_addresses(network)
 
-    # IPv6 has one spelling with all eight groups, and one for each place at which `::` may replace groups of zeros.
-    lowest = first.exploded.split(":")
-    groups = list(map(_group, lowest, last.exploded.split(":")))
+
+def _ipv4_addresses(network: Network) -> str:
+    """Build the pattern for an IPv4 network. It also matches the IPv6 forms `::ffff:10.0.0.1` and `::ffff:a00:1`."""
+    first = network.network_address.packed
+    last = network.broadcast_address.packed
+    dotted = r"\.".join(map(_octet, first, last))
+    high_group = _group(first[:2].hex(), last[:2].hex())
+    low_group = _group(first[2:].hex(), last[2:].hex())
+    return rf"(?:(?:{_MAPPED})?{dotted}|\[{_MAPPED}{dotted}\]){_PORT}|{_MAPPED}{high_group}:{low_group}"
+
+
+def _ipv6_addresses(network: Network) -> str:
+    """Build the pattern for an IPv6 network: all eight groups, or `::` at any place where a group can be zero."""
+    lowest = network.network_address.exploded.split(":")
+    highest = network.broadcast_address.exploded.split(":")
+    groups = list(map(_group, lowest, highest))
+    can_be_zero = [group == "0000" for group in lowest]
+
     spellings = [":".join(groups)]
-    for gap in (index for index, group in enumerate(lowest) if group == "0000"):  # the first group that `::` replaces
-        tail = ""
-        may_omit = True  # The `::` may also cover the following groups, for as long as they can be zero.
-        for index in range(gap + 1, len(groups)):
-            tail += groups[index] + (":" if index < len(groups) - 1 else "")
-            may_omit = may_omit and lowest[index] == "0000"
-            if may_omit:
-                tail = f"(?:{tail})?"
-        spellings.append(f"{':'.join(groups[:gap])}::{tail}")
+    for gap in range(len(groups)):
+        if can_be_zero[gap]:
+            before = ":".join(groups[:gap])
+            after = _groups_after_gap(groups[gap + 1 :], can_be_zero[gap + 1 :])
+            spellings.append(f"{before}::{after}")
     return rf"\[?(?:{'|'.join(spellings)})(?:%[\w.-]+)?(?:\]{_PORT})?"
+
+
+def _groups_after_gap(groups: list[str], can_be_zero: list[bool]) -> str:
+    """Join the patterns of the groups after `::`. Leading ones that can be zero are optional: `::` covers them."""
+    pattern = ""
+    for index, group in enumerate(groups):
+        is_last = index == len(groups) - 1
+        pattern += group if is_last else f"{group}:"
+        if all(can_be_zero[: index + 1]):
+            pattern = f"(?:{pattern})?"
+    return pattern
 
 
 def _octet(lowest: int, highest: int) -> str:

@@ -92,16 +92,24 @@ def pairs_beside(text: str, known: dict[str, Any], pairs: dict[str, Any], room: 
     # Usually all pairs can be added. Go through them only if there are too many, or a name is taken or reserved.
     added = pairs
     if len(pairs) > room or not known.keys().isdisjoint(pairs) or OWN_PREFIX in "".join(pairs):
-        added = {}
-        taken = dict(known)
-        for name, value in pairs.items():
-            if len(added) < room and not name.startswith(OWN_PREFIX):
-                free = free_name(taken, name, value, spell)
-                if free not in taken:
-                    added[free] = taken[free] = value
+        added = _pairs_with_free_names(known, pairs, room, spell)
     if _has_level_names(tuple(added)) and _changes_level(text, known, added):  # as in "battery low level=3"
         added = {f"{name}_2" if is_read(name) else name: value for name, value in added.items()}
         added = {name: value for name, value in added.items() if name not in known}
+    return added
+
+
+def _pairs_with_free_names(known: dict[str, Any], pairs: dict[str, Any], room: int, spell: Spell) -> dict[str, Any]:
+    """Return at most `room` of the pairs, under names that are neither reserved nor those of `known` fields."""
+    added: dict[str, Any] = {}
+    taken = dict(known)
+    for name, value in pairs.items():
+        if len(added) >= room or name.startswith(OWN_PREFIX):
+            continue
+        new_name = free_name(taken, name, value, spell)
+        if new_name not in taken:  # Otherwise the pair repeats a field.
+            added[new_name] = value
+            taken[new_name] = value
     return added
 
 
@@ -121,7 +129,9 @@ def _level_in(line_format: CompiledFormat, fields: Mapping[str, Any]) -> str:
     level_field = line_format.description.level_field
     if not level_field and not line_format.description.levels:
         return ""
-    names = [level_field] if level_field else [name for name in fields if may_state(name) and not _is_of_carrier(name)]
+    names = [level_field]
+    if not level_field:
+        names = [name for name in fields if may_state(name) and not _is_of_carrier(name)]
     if line_format.reads_status:
         names.insert(0, "status")
     for name in filter(fields.__contains__, names):
@@ -129,7 +139,8 @@ def _level_in(line_format: CompiledFormat, fields: Mapping[str, Any]) -> str:
             return level
 
     # The value is not in `levels`, but it may be a usual name of a level, such as "WARNING".
-    return NAMES.get(spelling(str(fields.get(level_field, ""))[:40]), "")
+    logged_level = str(fields.get(level_field, ""))[:40]
+    return NAMES.get(spelling(logged_level), "")
 
 
 def _is_of_carrier(name: str) -> bool:

@@ -8,7 +8,7 @@ the text, a field, the level, and so on.
 import itertools
 import json
 import unicodedata
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import cached_property
 
 from common.formats import colours
@@ -79,7 +79,10 @@ class DecodedMessage:
         whether to do so, and which of the two values wins.
         """
         stored_value = self.labels.get(name, "")
-        if not origin or not (inputs := origin_labels.inputs(name, origin, self.fields)):
+        if not origin:
+            return stored_value
+        inputs = origin_labels.inputs(name, origin, self.fields)
+        if not inputs:
             return stored_value
         values: dict[Subject, str] = {}
         for subject in inputs:
@@ -196,11 +199,15 @@ class DecodedMessage:
             elif isinstance(term, Contains) and term.subject is Builtin.ANY_TEXT and term.text and is_colourless:
                 yield self._word_spans(term)  # This is a faster way for the usual search for a word.
             else:
-                by_subject = {}
-                for subject, value in values.items():
-                    if spans := self._spans(term, value):
-                        by_subject[subject] = self._spans_in_stored_value(term, subject, spans)
-                yield by_subject
+                yield self._spans_by_subject(term, values)
+
+    def _spans_by_subject(self, term: Term, values: Mapping[Subject, str]) -> dict[Subject, list[Span]]:
+        """Return the spans to highlight for a term in each of `values` that it matches."""
+        by_subject = {}
+        for subject, value in values.items():
+            if spans := self._spans(term, value):
+                by_subject[subject] = self._spans_in_stored_value(term, subject, spans)
+        return by_subject
 
     def _expression_spans(
         self, term: Regex | WildWord, subject: Subject, value: str
@@ -256,9 +263,10 @@ class DecodedMessage:
 
     def _spans(self, term: Term, value: str) -> list[Span]:
         """Return the spans of a value to highlight for a term: each occurrence of a word, or else the whole value."""
-        # Other terms highlight the whole value, except for `@pattern`, which highlights nothing.
-        if not (isinstance(term, Contains) and term.text):
-            return [(0, len(value))] if not isinstance(term, Pattern) and term.accepts(value) else []
+        if isinstance(term, Pattern):  # `@pattern` highlights nothing.
+            return []
+        if not isinstance(term, Contains) or not term.text:
+            return [(0, len(value))] if term.accepts(value) else []
         if term.text not in self._folded(value):
             return []
 
@@ -266,7 +274,10 @@ class DecodedMessage:
         normalised = self._normalised(value, folded)
         spans: list[Span] = []
         end = 0
-        while len(spans) < SPANS and (start := normalised.text.find(term.text, end)) >= 0:
+        while len(spans) < SPANS:
+            start = normalised.text.find(term.text, end)
+            if start < 0:
+                break
             end = start + len(term.text)
             spans.append(normalised.source(start, end))
         return spans

@@ -320,6 +320,15 @@ class _TableParser(PipelineParser):
             self.fail("a step groups the rows of stats, which this query lacks", EXAMPLE)
         if not self.schema.is_open:  # A stage has already fixed the columns.
             return
+        names = self._fields_named_by_stages()
+        shown = [name for name in names if self.schema.type_of(name).is_shown and not is_internal(name)]
+        columns: dict[str, Subject] = {name: name for name in (TIME, *shown)}
+        columns.setdefault("msg", Builtin.TEXT)
+        self._stage_start = self.position
+        self.add(SelectFields(tuple(columns.items())))
+
+    def _fields_named_by_stages(self) -> list[str]:
+        """Return the fields that the stages read or write and that still exist at the end, in order of first use."""
         named: dict[str, None] = {}  # This is an ordered set.
         for stage in (*self._search_stages, *self._plan_stages):
             if not stage.conditions():  # A field that is only tested by a filter gets no column.
@@ -329,11 +338,7 @@ class _TableParser(PipelineParser):
             for name in removed:
                 del named[name]
             named |= dict.fromkeys(stage.writes())
-        shown = [name for name in named if self.schema.type_of(name).is_shown and not is_internal(name)]
-        columns: dict[str, Subject] = {name: name for name in (TIME, *shown)}
-        columns.setdefault("msg", Builtin.TEXT)
-        self._stage_start = self.position
-        self.add(SelectFields(tuple(columns.items())))
+        return list(named)
 
     def _place(self, stage: Stage) -> None:
         """Assign a stage to the search, which selects the messages, or to the plan, which makes the table from them.
@@ -342,12 +347,7 @@ class _TableParser(PipelineParser):
         all go into the plan.
         """
         if isinstance(stage, Extract | ApplyFormat):
-            extractions = sum(
-                isinstance(other, Extract | ApplyFormat) for other in (*self._search_stages, *self._plan_stages)
-            )
-            if extractions == SEARCH_STAGES:
-                reason = f"a query has at most {SEARCH_STAGES} stages extract, regexp and format"
-                self.fail(reason, self.example, self._stage_start)
+            self._check_room_for_extraction()
         # Nodes of the previous release, and stored rules, expect exactly these stages in the search.
         if self._plan_stages or not isinstance(stage, Extract | ApplyFormat | Where):
             if len(self._plan_stages) == STAGES:
@@ -363,6 +363,14 @@ class _TableParser(PipelineParser):
             self._stage_texts.append(f"where {self._filters[-1]}")
         else:
             self._selection_texts.append(self._filters[-1])
+
+    def _check_room_for_extraction(self) -> None:
+        """Fail if the query already has as many `extract`, `regexp` and `format` stages as it may."""
+        stages = (*self._search_stages, *self._plan_stages)
+        extractions = sum(isinstance(stage, Extract | ApplyFormat) for stage in stages)
+        if extractions == SEARCH_STAGES:
+            reason = f"a query has at most {SEARCH_STAGES} stages extract, regexp and format"
+            self.fail(reason, self.example, self._stage_start)
 
     def _search_text(self) -> str:
         """Rebuild the text of the search from the filters and stages that were put into it."""

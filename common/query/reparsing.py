@@ -45,10 +45,7 @@ def given_fields(line_format: CompiledFormat, text: str, stored: Mapping[str, Fi
     all_layers = layers(text, _json_in, hosts, skips_colours=True)
     if not line_format.has_pattern:
         inner = next((layer.message for layer in reversed(all_layers) if layer.message), text)
-        given = _new_fields(stored, line_format_to_record.typed_fields(line_format.extras_in(without_colours(inner))))
-        return _as_stored(
-            given | line_format_to_record.level_correction(line_format, {**stored, **given}, has_level=False)
-        )
+        return _extras_and_level(line_format, inner, stored)
 
     # Match the format against the innermost message of a container's or a JSON wrapper, or else the whole text.
     wrappers = [layer for layer in all_layers if layer.syntax in (CRI, JSON) and layer.message]
@@ -57,24 +54,35 @@ def given_fields(line_format: CompiledFormat, text: str, stored: Mapping[str, Fi
     if not fit:
         return None
 
+    innermost = all_layers[-1]
     # Set aside the stored values that the format contradicts, if ingestion had only guessed them.
     named = line_format_to_record.named_fields(fit)
     pairs = line_format_to_record.inner_fields(fit, _json_in)
     contradicted = [name for name, value in (pairs | named).items() if stored.get(name, value) != value]
-    guesses = _guessed_fields(contradicted, line, all_layers[-1], stored) if contradicted else ()
+    guesses = _guessed_fields(contradicted, line, innermost, stored) if contradicted else ()
     known = {name: value for name, value in stored.items() if name not in guesses}
 
     # Build the result: the format's name, the displaced fields of the prefix, the named fields, and the pairs.
     given = {FORMAT_FIELD: line_format.name}
-    for name, value in all_layers[-1].prefix.items():
+    for name, value in innermost.prefix.items():
         # If a stored field came from a prefix such as syslog's, and the format finds another value in the line, the
         # stored one moves to `prefix.NAME`.
-        if name != "time" and stored.get(name) == value != named.get(name, value):
+        is_stored = stored.get(name) == value
+        is_contradicted = named.get(name, value) != value
+        if name != "time" and is_stored and is_contradicted:
             given[f"prefix.{name}"] = known.pop(name, value)
     given |= _new_fields(known, named)
     if pairs:
         given |= line_format_to_record.pairs_beside(text, known | given, pairs, MOST_PAIRS, _as_json_text)
     return _as_stored(given)
+
+
+def _extras_and_level(line_format: CompiledFormat, message: str, stored: Mapping[str, FieldValue]) -> Fields:
+    """Return the fields that a format without a pattern gives a message: its `extras`, and a corrected level."""
+    extras = line_format_to_record.typed_fields(line_format.extras_in(without_colours(message)))
+    given = _new_fields(stored, extras)
+    level = line_format_to_record.level_correction(line_format, {**stored, **given}, has_level=False)
+    return _as_stored(given | level)
 
 
 def _new_fields(known: Mapping[str, Any], fields: Mapping[str, Any]) -> dict[str, Any]:
@@ -99,21 +107,25 @@ def _guessed_fields(names: Sequence[str], line: str, innermost: Layer, stored: M
     if stored.get("PRIORITY") == "6":
         guessed["level"] = level_of(line, {})
 
-    # If another format was applied at ingestion, its fields are stored between FORMAT_FIELD and GUESS_END. Without
-    # GUESS_END the sender's fields may follow too, so only those whose values occur in the line count.
-    following = list(itertools.dropwhile(FORMAT_FIELD.__ne__, stored))
-    if GUESS_END in following:
-        of_format = following[: following.index(GUESS_END)]
-    else:
-        of_format = [name for name in following if name == "level" or as_text(stored[name]) in line]
+    of_earlier_format = _fields_of_ingestion_format(line, stored)
 
-    # A name counts if another format made it, or the default parsers give the stored value. If NAME_extracted exists,
-    # the parsed value went there, so NAME is the sender's.
-    return {
-        name
-        for name in names
-        if name + EXTRACTED not in stored and (name in of_format or guessed.get(name) == stored[name])
-    }
+    parsed_names = set()
+    for name in names:
+        if name + EXTRACTED in stored:  # The parsed value went there, so this field is the sender's.
+            continue
+        if name in of_earlier_format or guessed.get(name) == stored[name]:
+            parsed_names.add(name)
+    return parsed_names
+
+
+def _fields_of_ingestion_format(line: str, stored: Mapping[str, FieldValue]) -> list[str]:
+    """Return the names of the stored fields that a line format made at ingestion, if one was applied."""
+    # They are stored between FORMAT_FIELD and GUESS_END.
+    following = list(itertools.dropwhile(lambda name: name != FORMAT_FIELD, stored))
+    if GUESS_END in following:
+        return following[: following.index(GUESS_END)]
+    # Without GUESS_END the sender's fields may follow too, so only those whose values occur in the line count.
+    return [name for name in following if name == "level" or as_text(stored[name]) in line]
 
 
 def _as_stored(fields: Mapping[str, Any]) -> Fields:

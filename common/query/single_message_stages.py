@@ -119,10 +119,11 @@ class MessageRow(Rows):
                 return self.matched_by(operand, is_positive=not is_positive)
             case And(operands) | Or(operands):
                 # A branch that fails as a whole is not the reason for the match, even if one of its terms holds.
-                deciding = (operand for operand in operands if self.satisfies(operand) == is_positive)
-                return {
-                    subject for operand in deciding for subject in self.matched_by(operand, is_positive=is_positive)
-                }
+                places: set[Subject] = set()
+                for operand in operands:
+                    if self.satisfies(operand) == is_positive:
+                        places |= self.matched_by(operand, is_positive=is_positive)
+                return places
         if not is_positive:
             return set()
 

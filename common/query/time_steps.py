@@ -66,14 +66,27 @@ def step_at(time_ms: int, step_ms: StepLength, zone: tzinfo | None = None) -> tu
     if isinstance(step_ms, str):
         return _calendar_step_at(time_ms, step_ms, zone or UTC)
     if zone is None or step_ms <= HOUR_MS or step_ms >= ALL_MS:
-        # All steps are equally long. Short ones are shifted by the zone's offset on one fixed date.
-        offset_ms = 0
-        if zone and step_ms <= HOUR_MS and (offset := datetime(2025, 1, 1, tzinfo=zone).utcoffset()):
-            offset_ms = offset // timedelta(milliseconds=1)
-        begin_ms = time_ms - (time_ms + offset_ms) % step_ms
-        return max(begin_ms, 0), begin_ms + step_ms
+        return _even_step_at(time_ms, step_ms, zone)
+    return _wall_clock_step_at(time_ms, step_ms, zone)
 
-    # Longer steps follow the wall clock: adding to a datetime with a zone ignores daylight saving time.
+
+def _even_step_at(time_ms: int, step_ms: int, zone: tzinfo | None) -> tuple[int, int]:
+    """Return the start and the end of the step that contains a time, if all steps are equally long.
+
+    Steps of up to an hour are shifted by the zone's offset on one fixed date.
+    """
+    offset_ms = 0
+    if zone and step_ms <= HOUR_MS:
+        offset = datetime(2025, 1, 1, tzinfo=zone).utcoffset() or timedelta()
+        offset_ms = offset // timedelta(milliseconds=1)
+    begin_ms = time_ms - (time_ms + offset_ms) % step_ms
+    return max(begin_ms, 0), begin_ms + step_ms
+
+
+def _wall_clock_step_at(time_ms: int, step_ms: int, zone: tzinfo) -> tuple[int, int]:
+    """Return the start and the end of the step that contains a time, for steps that follow the clocks of a zone."""
+
+    # Adding to a datetime with a zone ignores daylight saving time.
     def start_of(number: int) -> int:
         return round((datetime(1970, 1, 1, tzinfo=zone) + timedelta(milliseconds=number * step_ms)).timestamp() * 1_000)
 

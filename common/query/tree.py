@@ -143,12 +143,19 @@ class Wildcard(Term, frozen=True):
 
     def accepts(self, value: str) -> bool:
         """Find the parts in the folded value, each as early as possible. Many parts would make RE2 slow."""
-        value, first, last = folded(value), self.parts[0], self.parts[-1]
-        start, end = len(first), len(value) - len(last)
-        if start > end or not (value.startswith(first) and value.endswith(last)):
+        value = folded(value)
+        prefix = self.parts[0]
+        suffix = self.parts[-1]
+        if not value.startswith(prefix) or not value.endswith(suffix):
             return False
+        start = len(prefix)
+        end = len(value) - len(suffix)
+        if start > end:  # The prefix and the suffix overlap.
+            return False
+
         for part in self.parts[1:-1]:
-            if (index := value.find(part, start, end)) < 0:
+            index = value.find(part, start, end)
+            if index < 0:
                 return False
             start = index + len(part)
         return True

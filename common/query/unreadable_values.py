@@ -30,11 +30,12 @@ def unreadable_tests(condition: Condition) -> dict[Unreadable, Condition]:
     # A value that the query names, as in `took>5 OR took=none`, is no surprise to its user.
     named = [term for term in used if isinstance(term, tree.Equals)]
 
-    # A value must be unreadable for every comparison of its field, and not be one of those named values.
-    return {
-        terms[0]: And((*terms, *(Not(term) for term in named if term.subject == subject)))
-        for subject, terms in unreadable.items()
-    }
+    tests: dict[Unreadable, Condition] = {}
+    for subject, terms in unreadable.items():
+        # A value must be unreadable for every comparison of its field, and not be one of those named values.
+        is_not_named = [Not(equality) for equality in named if equality.subject == subject]
+        tests[terms[0]] = And((*terms, *is_not_named))
+    return tests
 
 
 def lenient(condition: Condition, *, is_positive: bool = True) -> Condition:

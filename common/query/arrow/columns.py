@@ -153,16 +153,26 @@ def sortable(table: pa.Table, keys: Sequence[SortKey]) -> tuple[pa.Table, list[t
     all_columns = table.columns
     order = []
     for key in keys:
-        cells = table[key.column]
         direction = "descending" if key.descending else "ascending"
-        if cells.type == pa.string() and len(table):
-            numbers = pa.chunked_array([spelled_numbers(batch[0]) for batch in slices(table.select([key.column]))])
-            if numbers.null_count < len(numbers):
-                order.append((str(len(all_columns)), direction))
-                # Texts that are not numbers get infinity, so they rank above all numbers. Absent cells stay null.
-                all_columns.append(pc.if_else(cells.is_valid(), numbers.fill_null(float("inf")), numbers))
+        numbers = _numeric_sort_column(table, key.column)
+        if numbers is not None:
+            order.append((str(len(all_columns)), direction))
+            all_columns.append(numbers)
         order.append((str(table.column_names.index(key.column)), direction))
-    return pa.table(all_columns, names=list(map(str, range(len(all_columns))))), order
+    names = [str(index) for index in range(len(all_columns))]
+    return pa.table(all_columns, names=names), order
+
+
+def _numeric_sort_column(table: pa.Table, name: str) -> pa.ChunkedArray | None:
+    """Return the numbers that the texts of a column spell, for sorting. None if it has no text that is a number."""
+    cells = table[name]
+    if cells.type != pa.string() or not len(table):
+        return None
+    numbers = pa.chunked_array([spelled_numbers(batch[0]) for batch in slices(table.select([name]))])
+    if numbers.null_count == len(numbers):
+        return None
+    # Texts that are not numbers get infinity, so they rank above all numbers. Absent cells stay null.
+    return pc.if_else(cells.is_valid(), numbers.fill_null(float("inf")), numbers)
 
 
 def spelled_numbers(texts: pa.Array) -> pa.Array:
@@ -187,16 +197,20 @@ def without_nulls(column: pa.Array, rows: pa.Array) -> pa.Array:
 
     If these strings are adjacent and fill the data buffer, the result shares that buffer instead of copying it.
     """
-    if column.type == pa.string() and len(rows):
-        data = column.buffers()[2]
-        bounds = strings.bounds(column)
-        starts, ends = bounds.take(rows), bounds[1:].take(rows)
+    if column.type != pa.string() or not len(rows):
+        return column.take(rows)
 
-        # Each string must begin where the previous one ends, and together they must span the buffer.
-        if starts[1:] == ends[:-1] and ends[-1].as_py() - starts[0].as_py() == data.size:
-            offsets = pa.concat_arrays([starts, ends[-1:]]).buffers()[1]
-            return pa.Array.from_buffers(pa.string(), len(rows), [None, offsets, data])
-    return column.take(rows)
+    _validity, _offsets, data = column.buffers()
+    bounds = strings.bounds(column)
+    starts = bounds.take(rows)
+    ends = bounds[1:].take(rows)
+    are_adjacent = starts[1:] == ends[:-1]
+    fill_buffer = are_adjacent and ends[-1].as_py() - starts[0].as_py() == data.size
+    if not fill_buffer:
+        return column.take(rows)
+
+    _validity, offsets = pa.concat_arrays([starts, ends[-1:]]).buffers()
+    return pa.Array.from_buffers(pa.string(), len(rows), [None, offsets, data])
 
 
 def without_unused(column: pa.Array) -> pa.Array:

@@ -21,9 +21,7 @@ def inner_texts(lines: pa.Array) -> pa.Array:
     """
     inner = pa.nulls(len(lines), pa.string())
 
-    # Search all lines at once for the texts that wrappers contain. Testing a marker's last byte first is much faster.
-    joined = bytes(strings.content(lines)) if lines.null_count < len(lines) else b""
-    if not any(marker[-1:] in joined and marker in joined for marker in WRAPPER_MARKERS):
+    if not _has_wrapper_marker(lines):
         return inner
     may_wrap = pc.match_substring_regex(lines, MAY_WRAP).fill_null(fill_value=False)
     if not may_wrap.true_count:
@@ -33,6 +31,13 @@ def inner_texts(lines: pa.Array) -> pa.Array:
     lines = lines.filter(may_wrap)
     texts = _one_by_one(lines) if len(lines) < FEW_LINES else _by_column(lines)
     return pc.replace_with_mask(inner, may_wrap, pc.if_else(pc.equal(texts, lines), None, texts))
+
+
+def _has_wrapper_marker(lines: pa.Array) -> bool:
+    """Search the bytes of all lines at once for any of the texts that wrappers contain."""
+    content = bytes(strings.content(lines)) if lines.null_count < len(lines) else b""
+    # Testing a marker's last byte first is much faster.
+    return any(marker[-1:] in content and marker in content for marker in WRAPPER_MARKERS)
 
 
 def _one_by_one(lines: pa.Array) -> pa.Array:

@@ -45,15 +45,21 @@ def headline_of(pattern: str, example: str = "") -> str:
     half of the example's words, as in `Got error <*>`, the example is shown instead.
     """
     headline = _message_of(without_repeated_prefixes(pattern, example))
-    line = _message_of(without_colours(example[:READ_CHARACTERS]).strip().partition("\n")[0])
-    rest = headline.removeprefix("<*> ")
+    first_line, _, _ = without_colours(example[:READ_CHARACTERS]).strip().partition("\n")
+    message = _message_of(first_line)
+
     # If the example's message starts with the word after the leading `<*>`, that wildcard was part of the logger's
     # prefix.
-    if line.partition(" ")[0] == rest.partition(" ")[0]:
-        headline = rest
-    if 2 * len(_WORD.findall(headline)) >= len(_WORD.findall(line)):
+    after_wildcard = headline.removeprefix("<*> ")
+    if _first_word(message) == _first_word(after_wildcard):
+        headline = after_wildcard
+
+    shows_half_of_words = 2 * len(_WORD.findall(headline)) >= len(_WORD.findall(message))
+    if shows_half_of_words:
         return headline
-    return line if len(line) <= HEADLINE_CHARACTERS else f"{line[:HEADLINE_CHARACTERS]}…"
+    if len(message) > HEADLINE_CHARACTERS:
+        return f"{message[:HEADLINE_CHARACTERS]}…"
+    return message
 
 
 def without_preamble(line: str) -> str:
@@ -69,6 +75,10 @@ def without_preamble(line: str) -> str:
         if item["certain"] and not is_first_word:
             end = position
     return line[end:] if _WORD.search(line, end) else line
+
+
+def _first_word(text: str) -> str:
+    return text.partition(" ")[0]
 
 
 def _message_of(line: str) -> str:

@@ -62,13 +62,9 @@ def new_among(recent: Mapping[str, Seen], earlier: Mapping[str, Seen], paced: Pa
 
     # Of the other unseen keys, drop the requests that share a template with an earlier request.
     unseen = {key: recent[key].messages for key in paced(recent) if key not in earlier and key not in recent_patterns}
-    old_requests = set(filter(None, map(kind_keys.request_of, paced(earlier))))
-    for members in merging_url_paths.by_values(
-        [*old_requests, *filter(None, map(kind_keys.request_of, unseen))]
-    ).values():
-        if not old_requests.isdisjoint(members):
-            for member in members:
-                unseen.pop(kind_keys.exact(member.kind), None)
+    old_requests = set(_requests_among(paced(earlier)))
+    for key in _keys_merging_with(old_requests, _requests_among(unseen)):
+        unseen.pop(key, None)
 
     # Merge the rest into rows, and leave out a flood if its status had a flood's worth of paths before.
     old_paths = Counter(
@@ -77,6 +73,20 @@ def new_among(recent: Mapping[str, Seen], earlier: Mapping[str, Seen], paced: Pa
     for template, its_keys in merged(unseen, paced):
         if old_paths[_flood_status(template)] < merging_url_paths.FLOOD_PATHS:  # A further scanner is no news.
             yield template, its_keys
+
+
+def _requests_among(keys: Iterable[str]) -> Iterator[Request]:
+    """Yield the request of each key that identifies a kind of HTTP request."""
+    return filter(None, map(kind_keys.request_of, keys))
+
+
+def _keys_merging_with(old_requests: set[Request], new_requests: Iterable[Request]) -> Iterator[str]:
+    """Merge old and new requests into templates, and yield the keys of all that share a template with an old one."""
+    members_by_template = merging_url_paths.by_values([*old_requests, *new_requests])
+    for members in members_by_template.values():
+        if not old_requests.isdisjoint(members):
+            for member in members:
+                yield kind_keys.exact(member.kind)
 
 
 def family_of(key: str) -> str:
@@ -124,8 +134,9 @@ def excluded_from(template: str, rows: Mapping[str, Collection[str]], all_keys: 
         return sorted(others)
 
     # A flood may match very many keys. To keep the query short, name their rows instead where they have one.
-    covering = [other for other, its_keys in rows.items() if not others.isdisjoint(its_keys)]
-    return sorted([*covering, *others.difference(*(rows[other] for other in covering))])
+    covering_rows = [row for row, row_keys in rows.items() if not others.isdisjoint(row_keys)]
+    keys_without_row = others.difference(*(rows[row] for row in covering_rows))
+    return sorted([*covering_rows, *keys_without_row])
 
 
 def _flood_status(template: str) -> str:
@@ -146,22 +157,32 @@ def _merged_requests(counts: Mapping[Request, int]) -> dict[Request, list[Reques
     if not flood:
         return rows
 
-    # The flood's query must exclude each other row, and a query has limits. So only the most frequent rows stay
-    # outside.
-    characters = 0
-    for number, template in enumerate(sorted(rows.keys() - flood, key=lambda row: (-totals[row], row))):
-        characters += len(template.kind)
-        if number >= ROWS_BESIDE_FLOOD or characters > CHARACTERS_BESIDE_FLOOD:
-            flood.add(template)
+    flood.update(_rows_beyond_query_limits(rows.keys() - flood, totals))
     # Excluding `/products/<*>` from the flood's query also excludes `/products/search`, so that keeps its own row.
     for template in rows.keys() - flood:
         if ANY in template.path:
-            expression = compiled(expression_of(template.kind))
-            start = template.path.partition(ANY)[0]
-            flood -= {row for row in flood if row.path.startswith(start) and expression.search(row.kind)}
+            flood -= _rows_matching(template, flood)
 
     # Replace the flood's rows by a single one.
     if flood:
         members = [member for template in flood for member in rows.pop(template)]
         rows.setdefault(merging_url_paths.flood_template(flood), []).extend(members)
     return rows
+
+
+def _rows_beyond_query_limits(rows: set[Request], totals: Mapping[Request, int]) -> list[Request]:
+    """Return the least frequent `rows`, which must join a flood because its query cannot exclude so many rows."""
+    most_frequent_first = sorted(rows, key=lambda row: (-totals[row], row))
+    characters = 0
+    for index, row in enumerate(most_frequent_first):
+        characters += len(row.kind)
+        if index >= ROWS_BESIDE_FLOOD or characters > CHARACTERS_BESIDE_FLOOD:
+            return most_frequent_first[index:]
+    return []
+
+
+def _rows_matching(template: Request, rows: Iterable[Request]) -> set[Request]:
+    """Return those of `rows` that a template with a wildcard matches."""
+    expression = compiled(expression_of(template.kind))
+    fixed_prefix, _, _ = template.path.partition(ANY)
+    return {row for row in rows if row.path.startswith(fixed_prefix) and expression.search(row.kind)}

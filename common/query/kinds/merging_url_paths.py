@@ -61,20 +61,28 @@ def by_values(requests: Iterable[Request]) -> dict[Request, list[Request]]:
     """
     members = _by_tokens(requests)
     for place in range(2, DEEPEST_NAME + 1):  # A path begins with a slash, so place 1 is its first segment.
-        # Collect the requests that become equal when the segment at `place` is a wildcard, keyed by that segment.
-        siblings = defaultdict[Request, dict[str, Request]](dict)
-        for request in members:
-            segments = request.path.split("/")
-            if place < len(segments) and _may_be_name(segments[place:], request.status):
-                path = "/".join([*segments[:place], ANY, *segments[place + 1 :]])
-                siblings[request._replace(path=path)][segments[place]] = request
-        for template, by_name in siblings.items():
+        for template, by_name in _siblings(members, place).items():
             if _are_names(by_name, template, place):
                 merged = [member for request in by_name.values() for member in members.pop(request)]
                 members.setdefault(template, []).extend(merged)
 
     # A template with a single request is replaced by that request, so that nothing is masked needlessly.
     return {template if len(merged) > 1 else merged[0]: merged for template, merged in members.items()}
+
+
+def _siblings(requests: Iterable[Request], place: int) -> dict[Request, dict[str, Request]]:
+    """Group the requests that differ only in the path's segment at the index `place`, if that may be a name.
+
+    The result maps each template, which has a wildcard there, to its requests by their segment.
+    """
+    siblings = defaultdict[Request, dict[str, Request]](dict)
+    for request in requests:
+        segments = request.path.split("/")
+        if place < len(segments) and _may_be_name(segments[place:], request.status):
+            masked_path = "/".join([*segments[:place], ANY, *segments[place + 1 :]])
+            template = request._replace(path=masked_path)
+            siblings[template][segments[place]] = request
+    return siblings
 
 
 def flood_among(counts: Mapping[Request, int]) -> set[Request]:
@@ -174,8 +182,11 @@ def _are_names(segments: Collection[str], template: Request, place: int) -> bool
         return True
     if template.status in SCANNER_STATUSES or _API_ROOT.fullmatch(parent):
         return False
-    if any(segment and "*" not in segment for segment in following):  # The route is named later: `/sso/<*>/login`.
-        return len(segments) >= (2 if parent.endswith(("s", "auth", "sso")) else FEWEST_INNER_NAMES)
+    names_route_later = any(segment and "*" not in segment for segment in following)  # as in `/sso/<*>/login`
+    if names_route_later:
+        parent_suggests_names = parent.endswith(("s", "auth", "sso"))
+        return len(segments) >= (2 if parent_suggests_names else FEWEST_INNER_NAMES)
 
     # After a plural such as `products`, every word is evidence. Elsewhere only slugs are.
-    return (len(words) if parent.endswith("s") else slugs) >= FEWEST_NAMES
+    likely_names = len(words) if parent.endswith("s") else slugs
+    return likely_names >= FEWEST_NAMES

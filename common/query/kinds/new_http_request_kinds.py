@@ -39,17 +39,24 @@ class NewRequests:
 
         It first evicts the counts that have been idle for RECENT_MS, or the oldest ones if there are too many.
         """
-        if not (request := _request_of(key)):
+        request = _request_of(key)
+        if not request:
             return
-        while self._recent:
-            oldest = next(iter(self._recent))
-            if len(self._recent) < COUNTED_REQUESTS and time_ms - self._recent[oldest].last_ms < RECENT_MS:
-                break
-            del self._recent[oldest]
+        self._evict_counts(time_ms)
 
         # Removing and inserting the key moves it to the end, so the dict stays ordered from oldest to newest.
         earlier = self._recent.pop(key, None)
         self._recent[key] = _Recent(request, messages + (earlier.messages if earlier else 0), time_ms)
+
+    def _evict_counts(self, now_ms: int) -> None:
+        """Drop the oldest counts until there is room for another one, and none has been idle for RECENT_MS."""
+        while self._recent:
+            oldest = next(iter(self._recent))
+            has_room = len(self._recent) < COUNTED_REQUESTS
+            is_fresh = now_ms - self._recent[oldest].last_ms < RECENT_MS
+            if has_room and is_fresh:
+                break
+            del self._recent[oldest]
 
     def new_kinds(self, first_ms: Mapping[GroupForm, int]) -> list[MessageKind]:
         """Return the kinds of messages that are new among some keys, oldest first.
@@ -99,30 +106,36 @@ class NewRequests:
             forms = [_key(group, request) for request in unseen]
             began_ms = first_ms[unseen[0]]
 
-            # The row is either the flood, which one stand-in represents, or an ordinary template.
             if template.path == ANY_PATH:
                 stand_in = _flood_key(group, status)
-                self._stand_ins |= {key: [stand_in] for key in forms}
-                self._known.recognise(stand_in)
-                if self._known.has(stand_in, began_ms):
-                    continue
-                # A proxy's status means an outage of real pages. Also remember some of those, or they would be
-                # reported again, one by one.
-                if status in merging_url_paths.PROXY_STATUSES:
-                    self._stand_ins |= {key: [stand_in, key] for key in forms[:TEMPLATE_FORMS]}
-                shown = merging_url_paths.flood_template(unseen)
+                is_new = self._judge_flood(stand_in, forms, status, began_ms)
             else:
-                known = [key for member in members if self._known.has(key := _key(group, member), began_ms)]
-                # Enough paths of this template are known to recognise further ones, so the new ones need not be stored.
-                if len(known) >= TEMPLATE_FORMS:
-                    self._stand_ins |= dict.fromkeys(forms, known[:TEMPLATE_FORMS])
-                if known:
-                    continue
                 stand_in = forms[0]
-                shown = template
+                is_new = self._judge_template([_key(group, member) for member in members], forms, began_ms)
+            if is_new:
+                yield stand_in, MessageKind(kind_keys.exact(_shown_request(template, unseen).kind), forms)
 
-            # A single request is shown as itself, and several by their template.
-            yield stand_in, MessageKind(kind_keys.exact((shown if len(unseen) > 1 else unseen[0]).kind), forms)
+    def _judge_flood(self, stand_in: GroupForm, unseen: list[GroupForm], status: str, began_ms: int) -> bool:
+        """Record `stand_in` as the key to remember for the `unseen` requests of a flood. Return whether it is new."""
+        self._stand_ins |= {key: [stand_in] for key in unseen}
+        self._known.recognise(stand_in)
+        if self._known.has(stand_in, began_ms):
+            return False
+        # A proxy's status means an outage of real pages. Also remember some of those, or they would be reported again,
+        # one by one.
+        if status in merging_url_paths.PROXY_STATUSES:
+            self._stand_ins |= {key: [stand_in, key] for key in unseen[:TEMPLATE_FORMS]}
+        return True
+
+    def _judge_template(self, members: list[GroupForm], unseen: list[GroupForm], began_ms: int) -> bool:
+        """Return whether a template is new, which it is if none of its `members` is known.
+
+        If enough are known to recognise further paths, they are recorded as the keys to remember for the `unseen` ones.
+        """
+        known = [key for key in members if self._known.has(key, began_ms)]
+        if len(known) >= TEMPLATE_FORMS:
+            self._stand_ins |= dict.fromkeys(unseen, known[:TEMPLATE_FORMS])
+        return not known
 
     def _rows(self, group: _Group, status: str, unseen: Mapping[Request, int]) -> dict[Request, list[Request]]:
         """Merge the unseen, recent and known requests with one status into templates, and return the requests of each.
@@ -145,11 +158,19 @@ class NewRequests:
         # Move the rows that form a flood, or are noise, into the flood's entry.
         totals = {template: sum(counts.get(member, 0) for member in members) for template, members in rows.items()}
         totals = {template: total for template, total in totals.items() if total}
-        flood = merging_url_paths.flood_among(totals) | {
-            row for row, total in totals.items() if merging_url_paths.is_noise(row, total)
-        }
+        noise = {row for row, total in totals.items() if merging_url_paths.is_noise(row, total)}
+        flood = merging_url_paths.flood_among(totals) | noise
         rows[Request(ANY, ANY_PATH, status)] = [member for template in flood for member in rows.pop(template)]
         return rows
+
+
+def _shown_request(template: Request, requests: list[Request]) -> Request:
+    """Return what a notification shows for some new requests: a single one as itself, and several by a template."""
+    if len(requests) == 1:
+        return requests[0]
+    if template.path == ANY_PATH:
+        return merging_url_paths.flood_template(requests)
+    return template
 
 
 def with_stand_in(row: FormRow) -> FormRow:

@@ -75,8 +75,9 @@ def line_condition(line_filter: LineFilter, subject: Subject, stream_labels: tup
         in_text = [search(Builtin.TEXT, value, ()) for value in line_filter.values]
         in_json = [_regex(Builtin.JSON_LINE, expression) for expression in line_expressions(line_filter)]
 
-        # So a collected record must match in its text or its rebuilt JSON line, and any other record anywhere.
-        condition = Or((And((Not(IS_COLLECTED), condition)), And((IS_COLLECTED, Or((*in_text, *in_json))))))
+        other_record_matches = And((Not(IS_COLLECTED), condition))
+        collected_record_matches = And((IS_COLLECTED, Or((*in_text, *in_json))))
+        condition = Or((other_record_matches, collected_record_matches))
     return _negated(condition) if line_filter.is_negated else condition
 
 
@@ -125,9 +126,13 @@ def _whole_match(matcher: LabelMatcher, subject: Subject) -> Condition:
     # a missing label equals "".
     values = _alternatives(matcher.value) if matcher.operator.endswith("~") else [matcher.value]
     if values is not None:
-        present = tuple(dict.fromkeys(filter(None, values)))
-        operands: list[Condition] = [tree.OneOf(subject, present)] if present else []
-        return _any_of([*operands, _missing(subject)] if "" in values else operands)
+        nonempty_values = tuple(dict.fromkeys(filter(None, values)))
+        operands: list[Condition] = []
+        if nonempty_values:
+            operands.append(tree.OneOf(subject, nonempty_values))
+        if "" in values:
+            operands.append(_missing(subject))
+        return _any_of(operands)
     if matcher.value == ".*":
         return EVERYTHING
     if matcher.value == ".+":

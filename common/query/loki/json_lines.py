@@ -127,20 +127,27 @@ def layout_of(names: tuple[str, ...]) -> JsonLayout:
         names = tuple(itertools.dropwhile(lambda name: name.startswith("attrs."), names[1:]))
     members = tuple(name for name in names if not name.startswith(_ADDED))
 
-    # For each of the first members, build an expression that shows it may have come from the text: `key=` or `"key":`,
-    # or the sign of a prefix, syslog or an access log. `key` is the name without its path and added suffixes.
-    signs = []
-    for name in [name for name in members if name != "time"][:CHECKED_NAMES]:  # Any line may leave its time as a field.
-        key = re.sub(rf"(?:{EXTRACTED}|_\d)+$", "", name.rpartition(".")[2])
-        alternatives = [rf'{re2.escape(key)}(?:_\w+)?(?:=|"\s*:)']
-        if name in _PREFIX_ENDS:
-            alternatives.append(_PREFIX_ENDS[name])
-        if not _OF_SYSLOG.isdisjoint(members):
-            alternatives.append(_SYSLOG_START)
-        if not _OF_ACCESS_LINE.isdisjoint(members):
-            alternatives.append(access.DESCRIPTION.mark)
-        signs.append("|".join(alternatives))
-    return JsonLayout(members, tuple(signs))
+    # Any line may leave its time as a field, so that proves nothing.
+    checked_names = [name for name in members if name != "time"][:CHECKED_NAMES]
+    return JsonLayout(members, tuple(_sign_of_parsed_field(name, members) for name in checked_names))
+
+
+def _sign_of_parsed_field(name: str, members: tuple[str, ...]) -> str:
+    """Build a regular expression that a record's text matches if the field `name` may have been parsed from that text.
+
+    It matches `key=` or `"key":`. If the record's fields (`members`) suggest a line prefix, syslog or an access log, it
+    also matches a text of that form.
+    """
+    _path, _, last_part = name.rpartition(".")
+    key = re.sub(rf"(?:{EXTRACTED}|_\d)+$", "", last_part)  # without the suffixes that ingestion adds
+    alternatives = [rf'{re2.escape(key)}(?:_\w+)?(?:=|"\s*:)']
+    if name in _PREFIX_ENDS:
+        alternatives.append(_PREFIX_ENDS[name])
+    if not _OF_SYSLOG.isdisjoint(members):
+        alternatives.append(_SYSLOG_START)
+    if not _OF_ACCESS_LINE.isdisjoint(members):
+        alternatives.append(access.DESCRIPTION.mark)
+    return "|".join(alternatives)
 
 
 @functools.lru_cache(maxsize=1_024)
@@ -184,12 +191,13 @@ def _template(members: tuple[str, ...], message: str, place: int, literal: str =
     of its object are not adjacent.
     """
     # Count the separate runs of each top-level name. `a.x, b, a.y` has two runs of `a`, which cannot be one object.
-    sequences = Counter(key for key, _ in itertools.groupby(field.partition(".")[0] for field in members))
+    top_names = (field.partition(".")[0] for field in members)
+    runs = Counter(top_name for top_name, _ in itertools.groupby(top_names))
     paths = []
     for field in members:
         name = field.removesuffix(EXTRACTED)
         path = name.split(".")
-        is_flat = name in literal or sequences[path[0]] > 1
+        is_flat = name in literal or runs[path[0]] > 1
         paths.append(([name] if is_flat else path, ValuePlaceholder(field)))
 
     # The placeholder without a field stands for the text.

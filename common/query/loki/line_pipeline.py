@@ -144,11 +144,13 @@ class LabelledLine:
 
     def _parse_fields(self, parser: FieldParser) -> None:
         """Apply `| json` or `| logfmt`, which adds the line's members or pairs as labels."""
-        if parser.paths:
-            take = self._take_json_paths if parser.kind == "json" else self._take_logfmt_keys
-            take(parser.paths)
+        if parser.paths and parser.kind == "json":
+            self._take_json_paths(parser.paths)
+        elif parser.paths:
+            self._take_logfmt_keys(parser.paths)
         elif parser.kind == "logfmt":
-            self._add((name, value) for name, value in parsers.logfmt_pairs(self.text) if value or parser.keeps_empty)
+            pairs = parsers.logfmt_pairs(self.text)
+            self._add((name, value) for name, value in pairs if value or parser.keeps_empty)
         else:
             members, error = parsers.parse_json(self.text)
             self._add((name, parsers.value_of(member)) for name, member in parsers.members_by_label(members).items())

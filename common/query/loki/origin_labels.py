@@ -55,10 +55,14 @@ def inputs(name: str, origin: Origin, fields: Collection[str]) -> list[Subject]:
         sender_fields = [field for field in (COLLECTOR_HOST, *_SENDER_HOSTS) if field in fields]
         return [*sender_fields, Builtin.HOST] if sender_fields else []
 
-    # The collector's fields matter only if some record has its host field. The host may also come from a sender's.
-    wanted = [COLLECTOR_HOST, name, *COLLECTED[name]] if COLLECTOR_HOST in fields else []
-    if name == HOST:
-        wanted += [*_SENDER_HOSTS, *_OF_SYSLOG] if wanted else _SENDER_HOSTS
+    wanted: list[str] = []
+    has_collected_records = COLLECTOR_HOST in fields
+    if has_collected_records:
+        wanted += [COLLECTOR_HOST, name, *COLLECTED[name]]
+    if name == HOST:  # The host may also come from a sender's fields.
+        wanted += _SENDER_HOSTS
+        if has_collected_records:
+            wanted += _OF_SYSLOG
     return [field for field in wanted if field in fields]
 
 
@@ -70,25 +74,38 @@ def value(name: str, origin: Origin, own: str, values: Mapping[Subject, str]) ->
     value has displaced.
     """
     if name == SERVICE_NAME:
-        is_named = own not in ("", UNKNOWN_SERVICE) and origin is not Origin.PREFERRED
-        return own if is_named else values.get(Builtin.SERVICE) or own
+        own_wins = own not in ("", UNKNOWN_SERVICE) and origin is not Origin.PREFERRED
+        if own_wins:
+            return own
+        return values.get(Builtin.SERVICE) or own
+    if name in COLLECTED:
+        return _collector_label_value(name, origin, own, values)
+    return own or _displaced_value(name, origin, values)
 
-    # This is not a label of the collector, but it may be the `_extracted` form of one.
-    if name not in COLLECTED:
-        displaced = name.removesuffix(EXTRACTED)
-        is_displaced = origin is Origin.PREFERRED and displaced in COLLECTED and _collected(displaced, values)
-        return own or (values.get(displaced, "") if is_displaced else "")
 
-    # For the collector's labels, HIDING removes the own field where the collector has a value, PREFERRED puts the
-    # collector's value first, and otherwise the own field comes first.
-    if origin is Origin.HIDING:
+def _collector_label_value(name: str, origin: Origin, own: str, values: Mapping[Subject, str]) -> str:
+    """Choose between a record's `own` field and the collector's value, for a label that the collector can supply."""
+    if origin is Origin.HIDING:  # The own field is hidden wherever the collector has a value.
         return "" if _collected(name, values) else own
-    sender = next(filter(None, map(values.get, _SENDER_HOSTS)), "") if name == HOST else ""
+
+    sender_host = ""
+    if name == HOST:
+        sender_host = next(filter(None, map(values.get, _SENDER_HOSTS)), "")
     if origin is Origin.PREFERRED:
-        return _collected(name, values) or own or sender
-    if name == HOST and (values.get(COLLECTOR_HOST) or sender):
+        return _collected(name, values) or own or sender_host
+
+    # With any other origin, the own field comes first.
+    if name == HOST and (values.get(COLLECTOR_HOST) or sender_host):
         return own or values.get(Builtin.HOST, "")
     return own or _collected(name, values)
+
+
+def _displaced_value(name: str, origin: Origin, values: Mapping[Subject, str]) -> str:
+    """For a label such as `host_extracted`, return the field `host` if the collector has displaced it, or else ""."""
+    field = name.removesuffix(EXTRACTED)
+    if origin is Origin.PREFERRED and field in COLLECTED and _collected(field, values):
+        return values.get(field, "")
+    return ""
 
 
 def _collected(name: str, values: Mapping[Subject, str]) -> str:

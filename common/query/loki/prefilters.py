@@ -138,8 +138,11 @@ def _prefilter_for_text(text: str) -> Condition:
         # A timestamp may contain a space, but is tested word by word, so a piece that may be one is split. So is a
         # phrase with a very short first word, which may be the end of an escape.
         first, *others = word.lower().split(" ")
-        is_phrase = len(first) >= SHORTEST_WORD and not all(map(line_timestamps.may_be_in_time, (first, *others)))
-        pieces += [word] if is_phrase else [first, *others]
+        may_be_timestamp = all(map(line_timestamps.may_be_in_time, (first, *others)))
+        if len(first) < SHORTEST_WORD or may_be_timestamp:
+            pieces += [first, *others]
+        else:
+            pieces.append(word)
     return _all_words(pieces)
 
 

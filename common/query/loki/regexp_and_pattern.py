@@ -56,11 +56,10 @@ def _from_pattern(source: Subject, pattern: str) -> Extract:
     first, captures = LinePattern.of(pattern)
     if not all(delimiter for _, delimiter in captures[:-1]):
         raise ValueError("two captures need a text between them")
-    expression, names = f"(?s-i)^{re2.escape(first)}", list[str]()
+    expression = f"(?s-i)^{re2.escape(first)}"
+    names: list[str] = []
     for name, delimiter in captures:
-        value = ".*?" if delimiter else ".*"
-        if len(delimiter) == 1:  # the same meaning, but RE2 need not backtrack
-            value = f"[^{re2.escape(delimiter)}]*"
+        value = _text_before(delimiter)
         if name != "_":
             value = f"(?P<g{len(names)}>{value})"
             names.append(name)
@@ -68,6 +67,15 @@ def _from_pattern(source: Subject, pattern: str) -> Extract:
     if not names:
         raise ValueError("it has no <name>")
     return Extract(source, expression, tuple(names))
+
+
+def _text_before(delimiter: str) -> str:
+    """Return the RE2 expression for the text up to a delimiter, or up to the end of the line if the delimiter is ""."""
+    if not delimiter:
+        return ".*"
+    if len(delimiter) == 1:  # the same meaning as `.*?`, but RE2 need not backtrack
+        return f"[^{re2.escape(delimiter)}]*"
+    return ".*?"
 
 
 def _check_names(names: tuple[str, ...]) -> None:

@@ -302,10 +302,26 @@ def _decode_line(part: str) -> LineLayout:
     members = sample_members(literals)
     hole_members: Sequence[JsonMember | None] = [None] * len(holes) if members is None else members_of_holes(members)
 
-    # Find each hole's source. `remainders` counts the values in the remainder so far, and so is the next position.
+    sources, remainders = _sources_of_holes(holes, hole_members)
+
+    # Alternate the literals with the sources, and drop the empty literals.
+    parts: list[Part] = [literals[0]]
+    for source, literal in zip(sources, literals[1:], strict=True):
+        parts += source, literal
+    nonempty_parts: tuple[Part, ...] = tuple(filter(None, parts))
+    return LineLayout(nonempty_parts, sources, remainders, members, parsers.members_by_label(members or ()))
+
+
+def _sources_of_holes(
+    holes: Sequence[Hole | Clock], members: Sequence[JsonMember | None]
+) -> tuple[list[HoleSource], int]:
+    """Return where the value for each hole of a line is stored, and how many of the values are in the remainder.
+
+    `members` has the JSON member whose value each hole is, or None if the line is not JSON.
+    """
     sources = []
     remainders = 0
-    for hole, member in zip(holes, hole_members, strict=True):
+    for hole, member in zip(holes, members, strict=True):
         if hole is Hole.REMAINDER or isinstance(hole, Clock):
             sources.append(HoleSource(hole, position=remainders))
             if has_remainder(hole):
@@ -317,13 +333,7 @@ def _decode_line(part: str) -> LineLayout:
             if hole is Hole.RENAMED:
                 field += EXTRACTED
             sources.append(HoleSource(hole, field, is_escaped=member.kind is JsonType.STRING))
-
-    # Alternate the literals with the sources, and drop the empty literals.
-    parts: list[Part] = [literals[0]]
-    for source, literal in zip(sources, literals[1:], strict=True):
-        parts += source, literal
-    nonempty_parts: tuple[Part, ...] = tuple(filter(None, parts))
-    return LineLayout(nonempty_parts, sources, remainders, members, parsers.members_by_label(members or ()))
+    return sources, remainders
 
 
 _short_line = functools.lru_cache(maxsize=CACHED_LAYOUTS)(_decode_line)
@@ -351,16 +361,19 @@ def _split_line(line: str) -> tuple[list[str], list[Hole | Clock]]:
 
     For example, `took $f ms` gives ["took ", " ms"] and the hole for a field. Raises ValueError for an unknown hole.
     """
-    # Expand the abbreviations, and split at the holes. `rest` alternates between a hole's code and the next literal.
     expansions = {abbreviation: text for text, abbreviation in _ABBREVIATIONS}
-    first, *rest = _HOLE.split(_HOLE.sub(lambda hole: expansions.get(hole[0], hole[0]), line))
-    pieces = [[first]]  # Each literal is a list of pieces, because `$$` may interrupt it.
+    expanded = _HOLE.sub(lambda hole: expansions.get(hole[0], hole[0]), line)
+    first_literal, *codes_and_literals = _HOLE.split(expanded)
+    codes = codes_and_literals[::2]
+    literals = codes_and_literals[1::2]
+
+    pieces = [[first_literal]]  # Each literal is a list of pieces, because `$$` may interrupt it.
     holes: list[Hole | Clock] = []
-    for letter, literal in zip(rest[::2], rest[1::2], strict=True):
-        if letter == "$":
+    for code, literal in zip(codes, literals, strict=True):
+        if code == "$":
             pieces[-1] += "$", literal
-        else:
-            # A code in braces, such as `{iso 0 Z}`, is a clock. A single letter is any other hole.
-            holes.append(Clock.parse(letter[1:-1]) if letter[1:] else Hole(letter))
-            pieces.append([literal])
+            continue
+        is_clock = len(code) > 1  # Its code is in braces, as in `{iso 0 Z}`. Other holes have a single letter.
+        holes.append(Clock.parse(code[1:-1]) if is_clock else Hole(code))
+        pieces.append([literal])
     return list(map("".join, pieces)), holes

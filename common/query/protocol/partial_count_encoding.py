@@ -6,7 +6,7 @@ under the special value `common.query.reducers.counts_by_value.REST`, a text of 
 
 import bisect
 import itertools
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Annotated, NamedTuple
 
 from msgspec import Meta
@@ -67,27 +67,14 @@ class SentSummary(NamedTuple):
         summary.keep(min(limit, SENT_VALUES))
         tally = summary.values
         if has_keys:
-            # Count how many of the first keys fit into SENT_BYTES together.
-            running_bytes = list(itertools.accumulate(len(key.encode()) for key in tally.counts))
-            fitting = bisect.bisect(running_bytes, SENT_BYTES)
-            if fitting < len(running_bytes):
-                summary.keep(fitting)
+            fitting_keys = _count_fitting_keys(tally.counts)
+            if fitting_keys < len(tally.counts):
+                summary.keep(fitting_keys)
         if percents:
             for numbers in summary.numbers.values():
                 numbers.thin(percents)
 
-        # A distribution travels in parts of PART_POINTS. The receiver merges them, so only the first has the total.
-        parts = tuple(
-            SentNumbers(
-                value=value,
-                total=numbers.total.number if start == 0 else 0.0,
-                lowest=numbers.lowest.number,
-                points=tuple(numbers.points.numbers[start : start + PART_POINTS]),
-                weights=tuple(numbers.points.weights[start : start + PART_POINTS]),
-            )
-            for value, numbers in summary.numbers.items()
-            for start in range(0, len(numbers.points.numbers), PART_POINTS)
-        )
+        parts = tuple(_distribution_parts(summary))
         return cls(summary.messages, tuple(tally.counts.items()), tally.has_more, tally.is_approximate, parts)
 
     def add_to(self, summary: Summary) -> None:
@@ -96,6 +83,26 @@ class SentSummary(NamedTuple):
         summary.values.add(self.values, has_more=self.has_more, is_approximate=self.is_approximate)
         for part in self.numbers:
             summary.numbers[part.value].add(part.total, part.lowest, part.points, part.weights)
+
+
+def _count_fitting_keys(keys: Iterable[str]) -> int:
+    """Count how many of the first keys fit into SENT_BYTES together."""
+    running_bytes = list(itertools.accumulate(len(key.encode()) for key in keys))
+    return bisect.bisect(running_bytes, SENT_BYTES)
+
+
+def _distribution_parts(summary: Summary) -> Iterator[SentNumbers]:
+    """Split the distribution of each value into parts of at most PART_POINTS numbers, for sending."""
+    for value, numbers in summary.numbers.items():
+        for start in range(0, len(numbers.points.numbers), PART_POINTS):
+            end = start + PART_POINTS
+            yield SentNumbers(
+                value=value,
+                total=numbers.total.number if start == 0 else 0.0,  # The receiver adds up the totals of all parts.
+                lowest=numbers.lowest.number,
+                points=tuple(numbers.points.numbers[start:end]),
+                weights=tuple(numbers.points.weights[start:end]),
+            )
 
 
 class SentCaveats(NamedTuple):

@@ -80,15 +80,16 @@ def encoded_search(query: Condition | StagedQuery) -> Search:
     An older node would take a derived name such as `@record(release)` in a stage for an absent field, and give a wrong
     result. So such a query gets a type tag of its own, which makes that node refuse it.
     """
-    if isinstance(query, StagedQuery) and any(
-        name in RECORD_VALUES for stage in query.stages for name in stage.reads()
-    ):
-        return Search(tree=msgspec.json.encode(_RecordValueQuery(query.condition, query.stages)).decode())
+    if isinstance(query, StagedQuery):
+        names_read = {name for stage in query.stages for name in stage.reads()}
+        if not names_read.isdisjoint(RECORD_VALUES):
+            tagged_query = _RecordValueQuery(query.condition, query.stages)
+            return Search(tree=msgspec.json.encode(tagged_query).decode())
+        if RECORD_KIND in names_read:  # `@record(kind)` has a separate tag.
+            query = _KindQuery(query.condition, query.stages)
 
-    # `@record(kind)` has a separate tag.
-    if isinstance(query, StagedQuery) and any(RECORD_KIND in stage.reads() for stage in query.stages):
-        query = _KindQuery(query.condition, query.stages)
-    return Search(tree=msgspec.json.encode(_as_extractions(query) or query).decode())
+    legacy_query = _as_extractions(query)
+    return Search(tree=msgspec.json.encode(legacy_query or query).decode())
 
 
 def decoded_tree(tree: str) -> Condition | StagedQuery:

@@ -4,7 +4,6 @@ Numbers are counted in narrow *cells* whose width is a power of ten, so ten cell
 the end are cells combined into the *bins* that users see, whose width is 1, 2 or 5 times a power of ten.
 """
 
-import itertools
 import sys
 from collections import Counter
 from collections.abc import Iterable
@@ -45,22 +44,29 @@ class Histogram:
         """
         if not self.cells:
             return []
-        first, last = min(self.cells), max(self.cells)
-        # Bins need not be narrower than the last decimal that the numbers use, so whole numbers get a width of at least
-        # 1. `narrowest` is that width, as a power of ten in cells.
-        decimals = range(max(0, -self.exponent), -1, -1)
-        narrowest = next(power for power in decimals if not any(cell % 10**power for cell in self.cells))
-
-        # Widths are measured in cells. Try 1, 2, 5, 10, 20 and so on times the narrowest, until the bins are few
-        # enough.
-        widths = (digit * 10**power for power in itertools.count(narrowest) for digit in (1, 2, 5))
-        width = next(width for width in widths if last // width - first // width < self.bins)
-
+        width = self._cells_per_bin()
         counts = Counter[int]()
         for cell, count in self.cells.items():
             counts[cell // width] += count
-        indices = range(first // width, last // width + 1)
+        indices = range(min(counts), max(counts) + 1)
         return [(self._edge(index * width), self._edge((index + 1) * width), counts[index]) for index in indices]
+
+    def _cells_per_bin(self) -> int:
+        """Return the first width among 1, 2, 5, 10, 20 and so on, in cells, that needs at most `bins` bins."""
+        # Bins need not be narrower than the last decimal that the numbers use. So skip the widths below that decimal,
+        # or below 1 if all numbers are whole.
+        power = max(0, -self.exponent)
+        while any(cell % 10**power for cell in self.cells):
+            power -= 1
+
+        first, last = min(self.cells), max(self.cells)
+        while True:
+            for digit in (1, 2, 5):
+                width: int = digit * 10**power
+                needed_bins = last // width - first // width + 1
+                if needed_bins <= self.bins:
+                    return width
+            power += 1
 
     def _edge(self, cell: int) -> float:
         return max(-sys.float_info.max, min(float(f"{cell}e{self.exponent}"), sys.float_info.max))

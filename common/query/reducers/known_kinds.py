@@ -159,14 +159,18 @@ class KnownKinds:
         self._added[family] = self._added.get(family, 0) + 1
         if self._added[family] >= THINNING_FORMS:
             self._added[family] = 0
-            self._thin([*itertools.islice(reversed(self._families[family]), COMPARED_FORMS)])
+            newest_first = reversed(self._families[family])
+            self._thin(list(itertools.islice(newest_first, COMPARED_FORMS)))
 
-        # When the memory is full, drop the least recently seen forms until only KEPT_SHARE of it is used.
         if len(self.last_ms) > MOST_FORMS:
-            excess = len(self.last_ms) - int(KEPT_SHARE * MOST_FORMS)
-            oldest = heapq.nsmallest(excess, self.last_ms, key=self.last_ms.__getitem__)
-            self.lost_ms = max(self.lost_ms, self.last_ms[oldest[-1]])
-            self._drop(oldest)
+            self._evict_oldest()
+
+    def _evict_oldest(self) -> None:
+        """Drop the least recently seen forms until only KEPT_SHARE of the memory is used."""
+        excess = len(self.last_ms) - int(KEPT_SHARE * MOST_FORMS)
+        oldest = heapq.nsmallest(excess, self.last_ms, key=self.last_ms.__getitem__)
+        self.lost_ms = max(self.lost_ms, self.last_ms[oldest[-1]])
+        self._drop(oldest)
 
     def expire(self, before_ms: int) -> None:
         """Drop the forms that have not occurred since a time."""
@@ -179,13 +183,9 @@ class KnownKinds:
         the known forms of its *family*, those with the same group, error and punctuation. So "user eve left" is not new
         if "user <*> left" is known.
         """
-        # Collect the unseen forms by family. If an error is already known with many different identifiers, as in "no
-        # such column: X", those are evidently users' values, and a further one is not new. Fewer suffice if the
-        # identifier was doubtful to begin with.
         unseen = defaultdict(list)
         for key, time_ms in first_ms.items():
-            max_names = DOUBTFUL_NAMES if key.signature.endswith(AFTER_DOUBTFUL_NAME) else OPEN_NAMES
-            if not self.has(key, time_ms) and self._names[key.unnamed_family] < max_names:
+            if not self.has(key, time_ms) and not self._is_known_with_many_names(key):
                 unseen[key.family].append(key)
 
         # Merge them with the family's most recently seen forms, and judge each resulting template.
@@ -195,6 +195,16 @@ class KnownKinds:
             for template, members in _merged({*keys, *known}):
                 kinds += self._new_kinds_of_template(template, members, first_ms)
         return sorted(kinds, key=lambda kind: (first_ms[kind.forms[0]], kind.template))
+
+    def _is_known_with_many_names(self, key: GroupForm) -> bool:
+        """Check whether a form's error is known with many different identifiers, as in "no such column: X".
+
+        Those are evidently users' values, so a further one is not new. Fewer suffice if the identifier was doubtful to
+        begin with.
+        """
+        is_doubtful = key.signature.endswith(AFTER_DOUBTFUL_NAME)
+        enough_names = DOUBTFUL_NAMES if is_doubtful else OPEN_NAMES
+        return self._names[key.unnamed_family] >= enough_names
 
     def _new_kinds_of_template(
         self, template: str, members: list[GroupForm], first_ms: Mapping[GroupForm, int]

@@ -83,21 +83,13 @@ def merged(
                 yield from ((form, [form]) for form in group)
                 continue
 
-            # Find the places at which the group's words differ.
-            varying: dict[int, _Variation] = {}
-            for place in paced(places):
-                different_words = {words[form][place] for form in group}
-                if len(different_words) > 1:
-                    varying[place] = _Variation(_is_variable(different_words, fewest), len(different_words))
+            varying = _varying_places([words[form] for form in group], paced(places), fewest)
             # The group becomes one template if enough real words stay fixed, and each differing place is variable.
             example = group[0]
             fixed_words = sum(word != VALUE for place, word in enumerate(words[example]) if place not in varying)
             has_enough_fixed = fixed_words >= fixed_share * (fixed_words + len(varying))
             if has_enough_fixed and all(variation.is_variable for variation in varying.values()):
-                pieces = split(example)
-                for place in varying:
-                    pieces[2 * place + 1] = ANY_WORD
-                yield "".join(pieces), group
+                yield _with_wildcards(example, varying), group
                 continue
 
             # One template would be too general. Divide the group at the place that most likely tells kinds of
@@ -107,6 +99,24 @@ def merged(
             for form in paced(group):
                 by_word[words[form][divider]].append(form)
             pending += [(subgroup, list(varying)) for subgroup in by_word.values()]
+
+
+def _varying_places(words_of_forms: list[list[str]], places: Iterable[int], fewest: int) -> dict[int, _Variation]:
+    """Return those of `places` (indexes of words) at which some forms differ, and how much each of them varies."""
+    varying = {}
+    for place in places:
+        different_words = {words[place] for words in words_of_forms}
+        if len(different_words) > 1:
+            varying[place] = _Variation(_is_variable(different_words, fewest), len(different_words))
+    return varying
+
+
+def _with_wildcards(form: str, places: Iterable[int]) -> str:
+    """Replace the words of a form at the indexes `places` by ANY_WORD."""
+    pieces = split(form)  # Separators and words alternate.
+    for place in places:
+        pieces[2 * place + 1] = ANY_WORD
+    return "".join(pieces)
 
 
 def _is_variable(words: set[str], fewest: int) -> bool:

@@ -52,20 +52,30 @@ class Fill(TableStage, frozen=True):
         if not len(starts):
             return
 
-        # Number each pair as group * number of steps + step, and find the numbers that no row has. Integer division and
-        # its remainder turn them back into a group and a step.
-        present = pc.add(pc.multiply(group_of_row, len(starts)), pc.index_in(rows[step].combine_chunks(), starts))
-        pairs = pa.arange(0, len(starts) * group_count)
-        missing = pairs.filter(pc.invert(pc.is_in(pairs, present)))
-        group_of_missing = pc.divide(missing, len(starts))
+        group_of_missing, start_of_missing = _missing_pairs(group_of_row, rows[step], group_count, starts)
         added = {name: groups[name].take(group_of_missing) for name in others}
-        added[step] = starts.take(pc.subtract(missing, pc.multiply(group_of_missing, len(starts))))
+        added[step] = start_of_missing
         for field in rows.schema:  # Each aggregate gets the value that it has for a step without messages.
             if field.name not in added:
                 cell = table.schema.columns[field.name].when_quiet
-                added[field.name] = pa.repeat(pa.scalar(cell, field.type), len(missing))
+                added[field.name] = pa.repeat(pa.scalar(cell, field.type), len(start_of_missing))
         table.replace(pa.concat_tables([rows, pa.table(added).select(rows.column_names)]))
         table.order_by([SortKey(name) for name in table.schema.dimension_names()])
+
+
+def _missing_pairs(
+    group_of_row: Column, start_of_row: Column, group_count: int, starts: Column
+) -> tuple[Column, Column]:
+    """Find the pairs of a group and a time step that no row has. Return their group numbers and step starts."""
+    # Number each pair as group * number of steps + step. Integer division and its remainder reverse that.
+    step_count = len(starts)
+    step_of_row = pc.index_in(start_of_row.combine_chunks(), starts)
+    present = pc.add(pc.multiply(group_of_row, step_count), step_of_row)
+    all_pairs = pa.arange(0, step_count * group_count)
+    missing = all_pairs.filter(pc.invert(pc.is_in(all_pairs, present)))
+    groups = pc.divide(missing, step_count)
+    steps = pc.subtract(missing, pc.multiply(groups, step_count))
+    return groups, starts.take(steps)
 
 
 def _step_starts(present: Column, timeframe: Timeframe) -> Column:
@@ -73,14 +83,7 @@ def _step_starts(present: Column, timeframe: Timeframe) -> Column:
 
     The steps cover the query's range and all `present` starts. Raises TableLimitError if they are too many.
     """
-    # Collect the times that the steps must cover: those of the rows, and the bounds that the question has.
-    times_ms = [int(time_ms) for time_ms in pc.min_max(present).as_py().values() if time_ms is not None]
-    if timeframe.from_ms is not None:
-        until_ms = timeframe.now_ms if timeframe.to_ms is None else timeframe.to_ms - 1
-        if timeframe.from_ms <= until_ms:
-            times_ms += [timeframe.from_ms, until_ms]
-    elif times_ms and timeframe.to_ms is not None:
-        times_ms.append(timeframe.to_ms - 1)
+    times_ms = _times_to_cover(present, timeframe)
     first_ms = min(times_ms, default=0)
     last_ms = max(times_ms, default=-1)  # Without any time, the range is empty.
 
@@ -94,6 +97,19 @@ def _step_starts(present: Column, timeframe: Timeframe) -> Column:
         start_ms, next_ms = timeframe.step_at(next_ms)
         starts.append(start_ms)
     return pa.array(starts, pa.float64())
+
+
+def _times_to_cover(present: Column, timeframe: Timeframe) -> list[int]:
+    """Return the times that the steps must include: the first and last of the rows, and the bounds of the query."""
+    extremes = pc.min_max(present).as_py()
+    times_ms = [int(time_ms) for time_ms in extremes.values() if time_ms is not None]
+    if timeframe.from_ms is not None:
+        until_ms = timeframe.now_ms if timeframe.to_ms is None else timeframe.to_ms - 1
+        if timeframe.from_ms <= until_ms:
+            times_ms += [timeframe.from_ms, until_ms]
+    elif times_ms and timeframe.to_ms is not None:
+        times_ms.append(timeframe.to_ms - 1)
+    return times_ms
 
 
 def _groups(rows: ArrowTable, dimensions: list[str]) -> tuple[ArrowTable, Column]:

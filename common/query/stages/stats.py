@@ -71,12 +71,14 @@ class Stats(TableStage, frozen=True):
 
         For example, the mean of the counts for each minute is too high if the minutes with a count of 0 are missing.
         """
-        combines_steps = schema.step_column and all(
-            dimension.value.source != schema.step_column for dimension in self.by
-        )
-        since_stats = itertools.takewhile(lambda stage: not isinstance(stage, Stats), reversed(earlier))
+        if not schema.step_column:
+            return ""
+        groups_by_step = any(dimension.value.source == schema.step_column for dimension in self.by)
+        if groups_by_step:
+            return ""
         # A stage that writes no column, such as `fill` or `where`, means that the user has chosen the steps.
-        if not combines_steps or not all(stage.writes() for stage in since_stats):
+        since_stats = itertools.takewhile(lambda stage: not isinstance(stage, Stats), reversed(earlier))
+        if any(not stage.writes() for stage in since_stats):
             return ""
         for aggregate in self.aggregates:
             function = aggregate.implementation()
@@ -169,39 +171,60 @@ def _parse_aggregate(parser: StageParser) -> Aggregate:
     start = parser.position
     function, parameter = _parse_function(parser)
     typed = parser.typed_since(start)
+
     value = None
-    # `distinct` must be followed by a name, or on messages also by "(". After `stats`, `distinct(user)` may be the name
-    # of a column instead.
-    opening = r"\s+(?=[^\s)])" + (r"|(?=\()" if parser.schema.is_open else "")
-    if function.name == "count" and parser.take(rf"\s*\(\s*(?i:distinct)(?:{opening})"):
+    if function.name == "count" and _take_distinct_keyword(parser):
         function = functions.aggregates()["distinct"]
         value, *others = parser.bracketed(parser.value)
         if others:
             parser.fail("distinct takes one name", function.example, start)
         parser.close_parenthesis()
-    # Empty parentheses, `(*)` and `(1)` give no value. Any other parentheses must hold one name.
-    elif not parser.take(r"\s*\(\s*(?:[*1]\s*)?\)") and parser.take(r"\s*\(\s*"):
-        if function.reads_numbers and parser.schema.is_open and parser.take(r"(?=[\w.-]+/)"):
-            reason = "a function takes one name; divide with math, or quote a name that has a /"
-            parser.fail(reason, "| math took_ms / 1000 as took | stats sum(took)")
-        value = parser.value()
-        if not parser.take(r"\s*\)"):
-            example = "| math price * items as cost | stats sum(cost) if (status=200), distinct(user)"
-            parser.fail("a function takes one name; compute with math, and filter with if", example)
-    elif function.needs_value:
-        parser.fail(f"{typed} needs a name in parentheses", function.example, start)
+    else:
+        value = _parse_argument(parser, function)
+        if value is None and function.needs_value:
+            parser.fail(f"{typed} needs a name in parentheses", function.example, start)
 
-    # Then come the optional `if (...)` and `as NAME`, in this order.
-    condition: Condition = EVERYTHING
-    if parser.keyword("if"):
-        if not parser.take(r"\("):
-            parser.fail("expected a condition in parentheses after if", Stats.example)
-        condition = parser.condition()
-        parser.close_parenthesis()
+    condition = _parse_if(parser)
     name = parser.alias(start)
     if parser.take(r"\s+(?=if\b)"):
         parser.fail("a function has one if, before as", Stats.example)
     return Aggregate(name, function.name, value, condition, parameter)
+
+
+def _take_distinct_keyword(parser: StageParser) -> bool:
+    """Consume the `(distinct` of SQL's `count(distinct x)`, and return whether it was there."""
+    following = r"\s+(?=[^\s)])"  # a name
+    if parser.schema.is_open:  # After `stats`, `distinct(user)` may be the name of a column instead.
+        following += r"|(?=\()"
+    return bool(parser.take(rf"\s*\(\s*(?i:distinct)(?:{following})"))
+
+
+def _parse_argument(parser: StageParser, function: type[AggregateFunction]) -> Value | None:
+    """Parse the name in parentheses after an aggregate. Return None for `()`, `(*)`, `(1)` or no parentheses."""
+    if parser.take(r"\s*\(\s*(?:[*1]\s*)?\)"):
+        return None
+    if not parser.take(r"\s*\(\s*"):
+        return None
+
+    if function.reads_numbers and parser.schema.is_open and parser.take(r"(?=[\w.-]+/)"):
+        reason = "a function takes one name; divide with math, or quote a name that has a /"
+        parser.fail(reason, "| math took_ms / 1000 as took | stats sum(took)")
+    value = parser.value()
+    if not parser.take(r"\s*\)"):
+        example = "| math price * items as cost | stats sum(cost) if (status=200), distinct(user)"
+        parser.fail("a function takes one name; compute with math, and filter with if", example)
+    return value
+
+
+def _parse_if(parser: StageParser) -> Condition:
+    """Parse the optional `if (CONDITION)` of an aggregate. Without one, return EVERYTHING."""
+    if not parser.keyword("if"):
+        return EVERYTHING
+    if not parser.take(r"\("):
+        parser.fail("expected a condition in parentheses after if", Stats.example)
+    condition = parser.condition()
+    parser.close_parenthesis()
+    return condition
 
 
 def _parse_function(parser: StageParser) -> tuple[type[AggregateFunction], str]:

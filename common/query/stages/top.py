@@ -36,7 +36,13 @@ class Top(Stats, frozen=True):
 
         # Drop the groups that lack a value: containing "" means that the value exists.
         step = parser.schema.step_column
-        parser.add(Where(And(tuple(Contains(dimension.name, "") for dimension in by if dimension.name != step))))
+        has_values = tuple(Contains(dimension.name, "") for dimension in by if dimension.name != step)
+        parser.add(Where(And(has_values)))
+
         most_frequent = SortKey("count", descending=True)
-        parser.add(Sort((SortKey(step), most_frequent) if step else (most_frequent,)))
-        parser.add(LimitBy(rows, (step,)) if step else Limit(rows))
+        if step:
+            parser.add(Sort((SortKey(step), most_frequent)))
+            parser.add(LimitBy(rows, (step,)))
+        else:
+            parser.add(Sort((most_frequent,)))
+            parser.add(Limit(rows))

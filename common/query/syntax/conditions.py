@@ -115,16 +115,20 @@ class ConditionParser:
         if self.take(rf"NOT{KEYWORD_END}|-(?![\s>-])"):  # `a - b`, `->` and `--force` are words
             return Not(self._operand(depth + 1))
         if not self._is_at_formula() and self.take(r"\("):
-            condition = self._any(depth + 1)
-            if self.take(r"(?=\|)"):
-                self.fail("a stage cannot be inside parentheses", '(disk OR memory) | extract "took <ms>ms"')
-            if not self.take(r"\)"):
-                self.fail("this parenthesis is not closed", "(disk OR memory) full", start)
-            return condition
+            return self._rest_of_group(depth, start)
         self._count_term()
         if shape_term := self.take(rf'@shape\(([^"()]+)\)({_OPERATOR})'):
             return self._shape(name=shape_term[1], operator=shape_term[2])
         return self._term()
+
+    def _rest_of_group(self, depth: int, start: int) -> Condition:
+        """Consume a condition and its closing parenthesis. The opening one was at the position `start`."""
+        condition = self._any(depth + 1)
+        if self.take(r"(?=\|)"):
+            self.fail("a stage cannot be inside parentheses", '(disk OR memory) | extract "took <ms>ms"')
+        if not self.take(r"\)"):
+            self.fail("this parenthesis is not closed", "(disk OR memory) full", start)
+        return condition
 
     def _is_at_formula(self) -> bool:
         """True if a parenthesis here begins a formula instead of a group of conditions."""
@@ -277,25 +281,32 @@ class ConditionParser:
             parts = ["", text] if has_leading_star else [text]
             if self.take(r"\*"):
                 parts.append("")
-        # People leave out an exception's package, so `Declined` also matches `shop.Declined`, `Shop::Declined` and
-        # `Shop\Declined`.
-        if subject is Builtin.ERROR_TYPE and text is None and len(parts) == 1:
-            name = folded(parts[0])
-            return Or((Equals(subject, name), *(Wildcard(subject, ("", separator + name)) for separator in ".:\\")))
 
-        # In a kind, `<*>` is a wildcard, so the value becomes a regular expression.
-        if subject in (Builtin.RECORD_KIND, RECORD_KIND) and len(parts) == 1 and kind_terms.ANY in parts[0]:
-            try:
-                return Regex(subject, kind_terms.expression_of(composed(parts[0])))
-            except ValueError:
-                self.fail("this kind is too long for its wildcards", '@record(kind) = "GET /<*> 404"', start)
         if len(parts) == 1:
-            # `widened` makes the test also match an element of an array, or an IP address in a network.
-            value = self._level(parts[0], start) if subject is Builtin.LEVEL else folded(parts[0])
-            return array_element_terms.widened(number_terms.equality(subject, value))
+            return self._equality_without_star(subject, parts[0], start, is_quoted=text is not None)
         if not any(parts):  # `name=*` only asks that the value exists.
             return Contains(subject, "")
         return array_element_terms.widened(Wildcard(subject, tuple(map(folded, parts))))
+
+    def _equality_without_star(self, subject: Subject, text: str, start: int, *, is_quoted: bool) -> Condition:
+        """Build the condition for `name=text`, whose value has no wildcard `*` and began at the position `start`."""
+        # People leave out an exception's package, so `Declined` also matches `shop.Declined`, `Shop::Declined` and
+        # `Shop\Declined`.
+        if subject is Builtin.ERROR_TYPE and not is_quoted:
+            name = folded(text)
+            with_package = (Wildcard(subject, ("", separator + name)) for separator in ".:\\")
+            return Or((Equals(subject, name), *with_package))
+
+        # In a kind, `<*>` is a wildcard, so the value becomes a regular expression.
+        if subject in (Builtin.RECORD_KIND, RECORD_KIND) and kind_terms.ANY in text:
+            try:
+                return Regex(subject, kind_terms.expression_of(composed(text)))
+            except ValueError:
+                self.fail("this kind is too long for its wildcards", '@record(kind) = "GET /<*> 404"', start)
+
+        # `widened` makes the test also match an element of an array, or an IP address in a network.
+        value = self._level(text, start) if subject is Builtin.LEVEL else folded(text)
+        return array_element_terms.widened(number_terms.equality(subject, value))
 
     def _pattern(self) -> Condition:
         """Parse the quoted template after `@pattern=`, and return the term that matches its messages."""

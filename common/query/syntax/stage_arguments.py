@@ -246,12 +246,7 @@ class StageParser(ConditionParser, ABC):
         if duration := self._duration():
             return duration
         if self.take("-"):
-            self._depth += 1
-            negated = self._factor()
-            self._depth -= 1
-            if isinstance(negated, _Duration):
-                return negated._replace(seconds=-negated.seconds)
-            return Arithmetic("-", (Constant(0.0), negated))
+            return self._negated_factor()
         if self.take(r"\("):
             formula = self._sum()
             self.close_parenthesis()
@@ -261,6 +256,15 @@ class StageParser(ConditionParser, ABC):
         # In a formula, `abs(x)` is computed anew even if a column has that name.
         function = self._function_name(lambda function: Input.NUMBER in function.inputs)
         return self._call(function) if function else self._operand_of_formula(_NAME_IN_FORMULA)
+
+    def _negated_factor(self) -> Formula | _Duration:
+        """Consume the operand after a minus sign, and return its negative."""
+        self._depth += 1
+        operand = self._factor()
+        self._depth -= 1
+        if isinstance(operand, _Duration):
+            return operand._replace(seconds=-operand.seconds)
+        return Arithmetic("-", (Constant(0.0), operand))
 
     def _duration(self) -> _Duration | None:
         """Consume a duration, if one starts here and is not the name of a column."""
@@ -454,7 +458,10 @@ class StageParser(ConditionParser, ABC):
         if is_text_match or (is_column and isinstance(right, Constant | _Duration)):
             raise mistake
 
-        # A term can only compare a column with a constant. So `left - right` becomes a hidden column, compared with 0.
+        return self._compare_difference(left, relation, right, start)
+
+    def _compare_difference(self, left: Formula, relation: str, right: Formula | _Duration, start: int) -> Condition:
+        """Compare two formulas by comparing a hidden column `left - right` with 0, because a term needs a constant."""
         difference = cast("Formula", self._operation("-", left, right))
         if expressions.mixes_units(difference, self.schema):
             self.fail("this compares seconds with milliseconds", "| where now() - last > 1000 * slowest", start)

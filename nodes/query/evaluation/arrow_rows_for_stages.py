@@ -292,8 +292,9 @@ class BatchRows(Rows):
         batch = self.batch
         # If no stage has changed anything, read from the stored batch, which has an index and cached columns.
         is_changed = bool(batch.written) or batch.has_format or batch.is_changed(subject)
+        source = batch if is_changed else batch.stored
         if label := label_of(subject):
-            values = label_values.column(batch if is_changed else batch.stored, label, batch.mask, self.budget)
+            values = label_values.column(source, label, batch.mask, self.budget)
             return dimensions.first_of([values], batch.mask)
 
         # The few rows that a top-N query leaves lie in few row groups. Decode only those, and not the whole column.
@@ -303,9 +304,10 @@ class BatchRows(Rows):
 
         # Anything else is computed as a dimension. Patterns come in their internal form, so spell them as users see
         # them.
-        cells = dimensions.column(batch if is_changed else batch.stored, subject, batch.mask)
+        cells = dimensions.column(source, subject, batch.mask)
         if subject == PATTERN:
-            return pa.array(map(value_masking.spelled, cells.dictionary.to_pylist()), pa.string()).take(cells.indices)
+            patterns = pa.array(map(value_masking.spelled, cells.dictionary.to_pylist()), pa.string())
+            return patterns.take(cells.indices)
         return cells
 
     def _copy_of(self, subject: Subject) -> WrittenField:

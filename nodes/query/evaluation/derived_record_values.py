@@ -23,12 +23,15 @@ def column(batch: Batch, spelling: str, mask: pa.Array | None = None) -> pa.Arra
     the tests that the field's value must pass.
     """
     batch = batch.as_stored()
-    mask = mask if mask is not None and mask.false_count else None
+    if mask is not None and not mask.false_count:
+        mask = None  # It selects all messages.
     length = len(batch) if mask is None else mask.true_count
+    if not length:
+        return pa.nulls(0, _ENCODED)
 
     # Collect a column from each source, in order of precedence. For each message, the first value counts.
     given = []
-    for source in sources_of(batch, spelling) if length else ():
+    for source in sources_of(batch, spelling):
         values = _given_by(source, batch, mask)
         if values is not None:
             given.append(values)
@@ -36,7 +39,9 @@ def column(batch: Batch, spelling: str, mask: pa.Array | None = None) -> pa.Arra
                 break
     if not given:
         return pa.nulls(length, _ENCODED)
-    return given[0] if len(given) == 1 else pc.coalesce(*map(columns.plain, given)).dictionary_encode()
+    if len(given) == 1:
+        return given[0]
+    return pc.coalesce(*map(columns.plain, given)).dictionary_encode()
 
 
 @hook

@@ -68,16 +68,21 @@ def keys(batch: Batch, dimensions: Sequence[str], mask: pa.Array) -> pa.Array:
     """
     joined, *others = (_key_parts(_encoded(column(batch, name, mask)), characters_of(name)) for name in dimensions)
     for parts in others:
-        # Pack each row's two indices into one number. With 10 values in `parts`, the indices 3 and 7 give 37.
-        size = pa.scalar(len(parts.dictionary), pa.int64())
-        pairs = pc.add(pc.multiply(joined.indices, size), parts.indices).dictionary_encode()
-
-        # Unpack only the distinct numbers (quotient and remainder), and concatenate the texts that they stand for.
-        firsts = pc.divide(pairs.dictionary, size)
-        seconds = pc.subtract(pairs.dictionary, pc.multiply(firsts, size))
-        texts = pc.binary_join_element_wise(joined.dictionary.take(firsts), parts.dictionary.take(seconds), "")
-        joined = pa.DictionaryArray.from_arrays(pairs.indices, texts, safe=False)
+        joined = _concatenated(joined, parts)
     return joined
+
+
+def _concatenated(left: pa.Array, right: pa.Array) -> pa.Array:
+    """Concatenate two dictionary arrays of texts row by row. Each distinct pair is concatenated only once."""
+    # Pack each row's two indices into one number. With 10 values in `right`, the indices 3 and 7 give 37.
+    size = pa.scalar(len(right.dictionary), pa.int64())
+    pairs = pc.add(pc.multiply(left.indices, size), right.indices).dictionary_encode()
+
+    # Unpack only the distinct numbers, as quotient and remainder.
+    left_indices = pc.divide(pairs.dictionary, size)
+    right_indices = pc.subtract(pairs.dictionary, pc.multiply(left_indices, size))
+    texts = pc.binary_join_element_wise(left.dictionary.take(left_indices), right.dictionary.take(right_indices), "")
+    return pa.DictionaryArray.from_arrays(pairs.indices, texts, safe=False)
 
 
 def column(batch: Batch, dimension: str, mask: pa.Array) -> pa.Array:  # noqa: PLR0911 (one for each kind)
@@ -101,21 +106,20 @@ def column(batch: Batch, dimension: str, mask: pa.Array) -> pa.Array:  # noqa: P
     if dimension in RECORD_VALUES:
         return derived_record_values.column(batch, dimension, mask)
 
-    # The other dimensions take their value from the first of some columns that has one.
     if dimension == LEVEL:
-        columns = [batch.levels()]
-    elif dimension == TOPIC:
-        columns = [batch.topics()]
-    elif shape_source:
-        columns = [batch.texts()] if shape_source == TEXT else columns_named(batch, shape_source)
-    else:
-        columns = staged_batch.columns_of(batch, dimension)
-    values = first_of(columns, mask)
+        return first_of([batch.levels()], mask)
+    if dimension == TOPIC:
+        return first_of([batch.topics()], mask)
     if shape_source:
-        # Compute the shape only once for each distinct value.
-        values = _encoded(values)
-        return pa.DictionaryArray.from_arrays(values.indices, strings.shapes(values.dictionary), safe=False)
-    return values
+        return _shapes(batch, shape_source, mask)
+    return first_of(staged_batch.columns_of(batch, dimension), mask)
+
+
+def _shapes(batch: Batch, source: str, mask: pa.Array) -> pa.Array:
+    """Return `@shape(source)` for each selected message. The shape of each distinct value is computed only once."""
+    columns = [batch.texts()] if source == TEXT else columns_named(batch, source)
+    values = _encoded(first_of(columns, mask))
+    return pa.DictionaryArray.from_arrays(values.indices, strings.shapes(values.dictionary), safe=False)
 
 
 def first_of(columns: Sequence[pa.Array], mask: pa.Array) -> pa.Array:

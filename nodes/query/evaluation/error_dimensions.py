@@ -5,7 +5,7 @@ cheap sign of an error such as the word "exception" or a line break. A *form* is
 """
 
 import functools
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import Any, TypeVar
 
 import pyarrow as pa
@@ -140,18 +140,13 @@ class SuspectMessages:
         A *clue* is a cheap sign of an error, such as the word "exception" or a line break. Texts are searched for clues
         in their normalised form (lower case, with "0" for each number), because few of those are distinct.
         """
-        # Find the messages with a clue in their text or in a field. `clues` collects the names of those fields.
         normalised = pattern_forms.normalised_in(batch, mask if mask.false_count else None)
-        is_suspect = text_has_clue = _has_clue(normalised)
-
-        clues = []
-        for name in _fields_to_examine(batch):
-            if (column := batch.field_where(name, mask)) is not None:
-                # Some fields, such as one that declares an exception's type, are a clue whatever their value is.
-                has_clue = column.is_valid() if _always_counts(name) else _has_clue(column)
-                if has_clue.true_count:
-                    clues.append(name)
-                    is_suspect = pc.or_(is_suspect, has_clue)
+        text_has_clue = _has_clue(normalised)
+        is_suspect = text_has_clue
+        fields_with_clues = []
+        for name, has_clue in _clues_in_fields(batch, mask):
+            fields_with_clues.append(name)
+            is_suspect = pc.or_(is_suspect, has_clue)
 
         # Keep only the suspects. `is_suspect` covers the selected messages, but `self.mask` covers the whole batch.
         self.mask = spread(is_suspect, mask).fill_null(fill_value=False)
@@ -161,13 +156,7 @@ class SuspectMessages:
         self.text_codes = pc.if_else(text_has_clue.filter(is_suspect), normalised.indices, -1)
         self.texts = batch.texts_where(self.mask) if text_has_clue.true_count else pa.repeat("", len(normalised))
 
-        # Read the fields with clues, and the fields that accompany them, unless no suspect has a value there.
-        self.fields: dict[str, pa.Array] = {}
-        for name in batch.names() if is_suspect.true_count else ():
-            if name in clues or root_cause.is_companion(name, clues):
-                column = batch.field_where(name, self.mask)
-                if column is not None and column.null_count < len(column):
-                    self.fields[name] = without_unused(column)
+        self.fields = _error_fields(batch, self.mask, fields_with_clues) if is_suspect.true_count else {}
         # A stricter test can rule out more suspects, but only among texts of a single line. Its regular expression
         # takes 3 ms to compile, which pays only if there are many of those.
         if len(self.texts) > FEW_TEXTS and pc.match_substring(self.texts, "\n").false_count > FEW_TEXTS:
@@ -194,17 +183,43 @@ class SuspectMessages:
             is_evidence = _always_counts(name) or name in root_cause.ERROR_FIELDS
             kept = pc.or_(kept, column.is_valid() if is_evidence else _has_evidence(column))
 
-        # Narrow every attribute to the kept messages, and drop the fields that have no value left.
         if kept.false_count:
-            self.mask = spread(kept, self.mask).fill_null(fill_value=False)
-            self.texts = self.texts.filter(kept)
-            self.text_codes = self.text_codes.filter(kept)
-            columns = {name: column.filter(kept) for name, column in self.fields.items()}
-            self.fields = {
-                name: without_unused(remaining)
-                for name, remaining in columns.items()
-                if remaining.null_count < len(remaining)
-            }
+            self._keep_only(kept)
+
+    def _keep_only(self, kept: pa.Array) -> None:
+        """Narrow every attribute to the suspects that a mask selects, and drop the fields that have no value left."""
+        self.mask = spread(kept, self.mask).fill_null(fill_value=False)
+        self.texts = self.texts.filter(kept)
+        self.text_codes = self.text_codes.filter(kept)
+        fields = {}
+        for name, column in self.fields.items():
+            remaining = column.filter(kept)
+            if remaining.null_count < len(remaining):
+                fields[name] = without_unused(remaining)
+        self.fields = fields
+
+
+def _clues_in_fields(batch: Batch, mask: pa.Array) -> Iterator[tuple[str, pa.Array]]:
+    """Yield each field that has a sign of an error, with a mask of the selected messages in which it has one."""
+    for name in _fields_to_examine(batch):
+        column = batch.field_where(name, mask)
+        if column is None:
+            continue
+        # Some fields, such as one that declares an exception's type, are a clue whatever their value is.
+        has_clue = column.is_valid() if _always_counts(name) else _has_clue(column)
+        if has_clue.true_count:
+            yield name, has_clue
+
+
+def _error_fields(batch: Batch, mask: pa.Array, fields_with_clues: list[str]) -> dict[str, pa.Array]:
+    """Read the fields with clues and those that accompany them, unless no selected message has a value there."""
+    fields = {}
+    for name in batch.names():
+        if name in fields_with_clues or root_cause.is_companion(name, fields_with_clues):
+            column = batch.field_where(name, mask)
+            if column is not None and column.null_count < len(column):
+                fields[name] = without_unused(column)
+    return fields
 
 
 @hook

@@ -13,7 +13,7 @@ normalise its case and Unicode composition. A method with `@hook` may be answere
 
 import enum
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property, lru_cache, partial
 from typing import TypeGuard
 
@@ -41,7 +41,7 @@ from nodes.query.evaluation import (
 from nodes.query.evaluation.loki_lines import label_values
 from nodes.query.evaluation.staged_batch import spread
 from nodes.query.shortcut_hooks import hook
-from nodes.storage.batch import Batch, spellings_of
+from nodes.storage.batch import Batch, FieldArrays, spellings_of
 from nodes.storage.index import FIELD, OVERFLOW_COLUMN, TEXT_COLUMN, PartIndex
 
 SLICE_BYTES = 1_000_000  # So many bytes of strings are tested at once, because they stay in the processor's cache.
@@ -208,10 +208,7 @@ class Evaluator:
         if value_passes.true_count:
             members = members.filter(pc.and_(value_passes, members.is_text) if needs_strings else value_passes)
 
-            # Of the elements whose value passes, keep those with a searched name, and turn their rows into a mask.
-            name_is_searched = pa.array(map(is_searched, members.names.dictionary.to_pylist()), pa.bool_())
-            matching_rows = members.rows.filter(name_is_searched.take(members.names.indices))
-            yield pc.is_in(pa.arange(0, len(batch)), matching_rows)
+            yield _rows_with_member(members, is_searched, len(batch))
 
     def _test_named(self, term: tree.Term, name: str, wanted: pa.Array) -> Iterator[pa.Array]:
         if label := label_of(name):
@@ -267,13 +264,12 @@ class Evaluator:
                 masks.append(pc.and_not(mask, batch.is_text(name)) if mask.true_count else mask)
 
         # Then the other fields, which are in the overflow as a list of (row, name, value).
-        if (
-            self.may_pass_in(term, OVERFLOW_COLUMN)
-            and (mask := self._test_column(term, batch.overflow().values)).true_count
-        ):
-            members = batch.overflow().filter(pc.and_not(mask, batch.overflow().is_text))
-            is_named = pa.array(map(is_subject, members.names.dictionary.to_pylist()), pa.bool_())
-            masks.append(pc.is_in(pa.arange(0, len(batch)), members.rows.filter(is_named.take(members.names.indices))))
+        if self.may_pass_in(term, OVERFLOW_COLUMN):
+            members = batch.overflow()
+            value_passes = self._test_column(term, members.values)
+            if value_passes.true_count:
+                numbers = members.filter(pc.and_not(value_passes, members.is_text))
+                masks.append(_rows_with_member(numbers, is_subject, len(batch)))
         return _any_of(len(batch), masks)
 
     def _test_field(self, term: tree.Term, batch: Batch, name: str, wanted: pa.Array) -> pa.Array:
@@ -307,7 +303,8 @@ class Evaluator:
         """
         # Decide whether so many texts are wanted that testing all is faster than picking those out. A verbatim word,
         # such as a number, needs no case folding and is cheaper to test, so that point comes sooner.
-        is_dense = wanted.true_count > (DENSE_VERBATIM_SHARE if is_verbatim(term) else DENSE_TEXT_SHARE) * len(wanted)
+        dense_share = DENSE_VERBATIM_SHARE if is_verbatim(term) else DENSE_TEXT_SHARE
+        is_dense = wanted.true_count > dense_share * len(wanted)
         wanted = self.rows_to_test(term, TEXT_COLUMN, wanted)
         if not wanted.true_count:
             return wanted
@@ -455,6 +452,13 @@ class _TermEffort(enum.IntEnum):
     WORD = enum.auto()
     OTHER = enum.auto()
     LOGQL_STAGES = enum.auto()
+
+
+def _rows_with_member(members: FieldArrays, is_wanted: Callable[[str], bool], length: int) -> pa.Array:
+    """Return a mask of a batch's `length` rows: those that have one of these overflow fields under a wanted name."""
+    name_is_wanted = pa.array(map(is_wanted, members.names.dictionary.to_pylist()), pa.bool_())
+    rows = members.rows.filter(name_is_wanted.take(members.names.indices))
+    return pc.is_in(pa.arange(0, length), rows)
 
 
 def _effort_of(term: tree.Term) -> _TermEffort:

@@ -120,10 +120,12 @@ def _rows_by_layout(
         budget.check()
 
         # Rebuilding by column needs a known layout, enough rows to pay off, and no special spellings of numbers.
-        if is_text is None or len(rows) < FEWEST_ROWS or (SPELLINGS in is_text and sees_digits):
+        needs_spellings = sees_digits and is_text is not None and SPELLINGS in is_text
+        if is_text is None or len(rows) < FEWEST_ROWS or needs_spellings:
             single_rows += rows.to_pylist()
-        else:
-            yield from ((rows[start : start + STEP_ROWS], is_text) for start in range(0, len(rows), STEP_ROWS))
+            continue
+        for start in range(0, len(rows), STEP_ROWS):
+            yield rows[start : start + STEP_ROWS], is_text
 
     single_rows.sort()
     for start in range(0, len(single_rows), STEP_ROWS):

@@ -194,49 +194,80 @@ class FormattedLines:
         the slower Python parser can tell. A line in neither mask does not fit the format. The argument `is_unusual` has
         the lines that are already known to be unusual.
         """
-        # Remove the common syslog prefix, unless what looks like its host is really a level.
-        has_prefix = _matches(self._texts, line_prefixes.USUAL_PREFIX)
-        if has_prefix.true_count:
-            has_prefix = pc.and_not(has_prefix, _matches(self._texts, line_prefixes.LEVEL_AS_HOST))
-            stripped = pc.replace_substring_regex(self._texts, line_prefixes.USUAL_PREFIX, "", max_replacements=1)
-            self._lines = pc.if_else(has_prefix, stripped, self._texts)
+        has_prefix = self._remove_syslog_prefix()
+        is_unusual = pc.or_(is_unusual, self._may_have_other_prefix())
 
-        # Lines that may have a wrapper or a rarer prefix are left to Python.
-        is_unusual = pc.or_(is_unusual, _matches(self._lines, line_prefixes.MAY_ENCLOSE))
-        may_name_host = _matches(self._lines, line_prefixes.MAY_LACK_COLON)
-        if may_name_host.true_count:
-            is_unusual = pc.or_(
-                is_unusual, pc.and_not(may_name_host, _matches(self._lines, line_prefixes.LEVEL_AS_HOST))
-            )
-
-        # Try the patterns in order, each on the lines that no earlier one has matched.
-        remaining = pc.invert(is_unusual)
-        for pattern in dict.fromkeys(self._patterns):
-            if remaining.true_count:
-                start = _without_last_group(pattern)
-                captures = self._captures[start] = self._extracted(start, remaining)
-                self._fitting[pattern] = captures.is_valid()
-                remaining = pc.and_not(remaining, self._fitting[pattern])
-                if pattern.has_optional_end and len(self._patterns) > 1:
-                    # This pattern also fits a line that lacks its last group, or the JSON in that group. For such a
-                    # line, any other pattern that fits takes precedence, so leave it to Python.
-                    end = pc.struct_field(captures, len(pattern.names) - 1)
-                    is_unusual = pc.or_(is_unusual, _matches(end, "^[^ ]*$" if pattern.ends_with_json else "^$"))
-        is_usual = pc.invert(pc.or_(is_unusual, remaining))
-
-        # The Python parser would also try an unmatched line without its leading time, and with the prefix that was
-        # removed above. If a pattern matches either variant, the line may fit after all, so leave it to Python.
-        if remaining.true_count:
-            timed = columns.only(self._lines, pc.and_(remaining, _matches(self._lines, line_prefixes.LEADING_TIME)))
-            untimed = pc.replace_substring_regex(timed, line_prefixes.LEADING_TIME, "", max_replacements=1)
-            for lines in (untimed, columns.only(self._texts, pc.and_(remaining, has_prefix))):
-                for pattern in self._patterns if lines.null_count < len(lines) else ():
-                    seen = lines if pattern.spans_lines else _first_lines(lines)
-                    is_unusual = pc.or_(is_unusual, self._in_steps(_matches, seen, pattern.expression))
+        unmatched, is_ambiguous = self._try_patterns(pc.invert(is_unusual))
+        is_unusual = pc.or_(is_unusual, is_ambiguous)
+        is_usual = pc.invert(pc.or_(is_unusual, unmatched))
+        if unmatched.true_count:
+            is_unusual = pc.or_(is_unusual, self._may_fit_as_variant(unmatched, has_prefix))
 
         # A line that fits, but whose time cannot be parsed, is left to Python too.
         is_unreadable = pc.and_(is_usual, self._has_unreadable_time(is_usual))
         return pc.and_not(is_usual, is_unreadable), pc.or_(is_unusual, is_unreadable)
+
+    def _remove_syslog_prefix(self) -> pa.Array:
+        """Set `_lines` to the texts without the common syslog prefix, and return a mask of those that had one."""
+        has_prefix = _matches(self._texts, line_prefixes.USUAL_PREFIX)
+        if has_prefix.true_count:
+            # It is no prefix if what looks like its host is really a level.
+            has_prefix = pc.and_not(has_prefix, _matches(self._texts, line_prefixes.LEVEL_AS_HOST))
+            stripped = pc.replace_substring_regex(self._texts, line_prefixes.USUAL_PREFIX, "", max_replacements=1)
+            self._lines = pc.if_else(has_prefix, stripped, self._texts)
+        return has_prefix
+
+    def _may_have_other_prefix(self) -> pa.Array:
+        """Return a mask of the lines that may have a wrapper or a rarer prefix, which only Python can remove."""
+        may_be_wrapped = _matches(self._lines, line_prefixes.MAY_ENCLOSE)
+        may_name_host = _matches(self._lines, line_prefixes.MAY_LACK_COLON)
+        if not may_name_host.true_count:
+            return may_be_wrapped
+        names_level = _matches(self._lines, line_prefixes.LEVEL_AS_HOST)
+        return pc.or_(may_be_wrapped, pc.and_not(may_name_host, names_level))
+
+    def _try_patterns(self, candidates: pa.Array) -> tuple[pa.Array, pa.Array]:
+        """Try the patterns in order, each on the candidates that no earlier one has matched, and cache the captures.
+
+        Return two masks: the candidates that no pattern matches, and those for which another pattern may be the right
+        one.
+        """
+        unmatched = candidates
+        is_ambiguous = columns.constant(len(candidates), value=False)
+        for pattern in dict.fromkeys(self._patterns):
+            if not unmatched.true_count:
+                break
+            shortened = _without_last_group(pattern)
+            captures = self._extracted(shortened, unmatched)
+            self._captures[shortened] = captures
+            self._fitting[pattern] = captures.is_valid()
+            unmatched = pc.and_not(unmatched, self._fitting[pattern])
+            if pattern.has_optional_end and len(self._patterns) > 1:
+                # This pattern also fits a line that lacks its last group, or the JSON in that group. For such a line,
+                # any other pattern that fits takes precedence.
+                end = pc.struct_field(captures, len(pattern.names) - 1)
+                lacks_end = _matches(end, "^[^ ]*$" if pattern.ends_with_json else "^$")
+                is_ambiguous = pc.or_(is_ambiguous, lacks_end)
+        return unmatched, is_ambiguous
+
+    def _may_fit_as_variant(self, unmatched: pa.Array, has_prefix: pa.Array) -> pa.Array:
+        """Return a mask of the unmatched lines that match without their leading time, or with their syslog prefix.
+
+        The Python parser tries these variants too, so such a line may fit after all.
+        """
+        has_time = _matches(self._lines, line_prefixes.LEADING_TIME)
+        with_time = columns.only(self._lines, pc.and_(unmatched, has_time))
+        without_time = pc.replace_substring_regex(with_time, line_prefixes.LEADING_TIME, "", max_replacements=1)
+        with_prefix = columns.only(self._texts, pc.and_(unmatched, has_prefix))
+
+        may_fit = columns.constant(len(unmatched), value=False)
+        for lines in (without_time, with_prefix):
+            if lines.null_count == len(lines):
+                continue
+            for pattern in self._patterns:
+                tested = lines if pattern.spans_lines else _first_lines(lines)
+                may_fit = pc.or_(may_fit, self._in_steps(_matches, tested, pattern.expression))
+        return may_fit
 
     def _has_unreadable_time(self, wanted: pa.Array) -> pa.Array:
         """Return a mask of the wanted lines whose captured time cannot be parsed.
@@ -275,20 +306,16 @@ class FormattedLines:
         if name == FORMAT_FIELD:
             return pc.if_else(self._is_usual, self._format.name, _NO_TEXT), lambda: all_false, all_false
 
-        # Lines with the same inputs for their level form a group, of which Python has parsed one example. Copy the
-        # fields about the level from that example.
         if name in _LEVEL_FIELDS:
-            groups, examples, in_doubt = self._level_groups
-            values = [(line.given or {}).get(name) for line in examples]
-            texts = pa.array([None if value is None else as_text(value) for value in values], pa.string())
-            is_number = pa.array([not isinstance(value, str | None) for value in values], pa.bool_())
-            return texts.take(groups), lambda: is_number.take(groups), pc.or_(in_doubt, self._may_set_field("level"))
+            return self._extract_level_field(name)
 
         # A line may set this field in its own pairs or JSON. Also, a conflict over `status` can produce the name
-        # `status_extracted`, so such a name inherits the doubts (item 2 of the result) about the original one.
+        # `status_extracted`, so such a name inherits the doubts about the original one.
         in_doubt = self._may_set_field(name)
-        if (original := _RENAMING.sub("", name, count=1)) not in (name, ""):
-            in_doubt = pc.or_(in_doubt, self._extract_by_column(original)[2])
+        original_name = _RENAMING.sub("", name, count=1)
+        if original_name and original_name != name:
+            _, _, original_in_doubt = self._extract_by_column(original_name)
+            in_doubt = pc.or_(in_doubt, original_in_doubt)
 
         # The format does not capture this name, or the capture only holds other fields, as `json` and `pairs` do.
         if name not in self._format.names or name in CONTAINERS:
@@ -301,20 +328,31 @@ class FormattedLines:
         if name == "date" and self._format.has_pattern:
             texts = columns.only(texts, self._captured(self._format.time_name, self._is_usual).is_null())
 
-        # Spell fractions as Python would, without trailing zeros: "1.50" becomes "1.5", and "2.00" becomes "2.0". Those
-        # that a float may round are in doubt. The probe with "0.5" tells whether this field becomes a number at all.
-        is_fraction = _matches(texts, _FRACTION) if isinstance(typed(name, "0.5"), float) else all_false
+        # Spell fractions as Python would. Those that a float may round are in doubt.
+        becomes_number = isinstance(typed(name, "0.5"), float)
+        is_fraction = _matches(texts, _FRACTION) if becomes_number else all_false
         if is_fraction.true_count:
             in_doubt = pc.or_(in_doubt, pc.and_(is_fraction, _matches(texts, _ROUNDED_FRACTION)))
-            short = pc.ascii_rtrim(texts, "0")
-            short = pc.if_else(pc.ends_with(short, "."), pc.binary_join_element_wise(short, "0", ""), short)
-            texts = pc.if_else(is_fraction, short, texts)
+            texts = pc.if_else(is_fraction, _without_trailing_zeros(texts), texts)
 
         # A stored value is not overwritten. If the line contradicts it, the line is in doubt.
         if (stored := self._stored(name)) is not None:
             in_doubt = pc.or_(in_doubt, pc.not_equal(stored, texts).fill_null(fill_value=False))
             texts = columns.only(texts, stored.is_null())
         return texts, lambda: pc.or_(is_fraction, _matches(texts, _NUMBER)), in_doubt
+
+    def _extract_level_field(self, name: str) -> tuple[pa.Array, Callable[[], pa.Array], pa.Array]:
+        """Do the work of `_extract_by_column` for a field about the level.
+
+        Lines with the same inputs for their level form a group, of which Python has parsed one example. Each line gets
+        the value of its group's example.
+        """
+        groups, examples, in_doubt = self._level_groups
+        values = [(line.given or {}).get(name) for line in examples]
+        texts = pa.array([None if value is None else as_text(value) for value in values], pa.string())
+        is_number = pa.array([not isinstance(value, str | None) for value in values], pa.bool_())
+        in_doubt = pc.or_(in_doubt, self._may_set_field("level"))
+        return texts.take(groups), lambda: is_number.take(groups), in_doubt
 
     def _may_set_field(self, name: str) -> pa.Array:
         """Return a mask of the usual lines whose `key=value` pairs or JSON may have this name; for "", any name.
@@ -393,8 +431,10 @@ class FormattedLines:
         # that shorter version unless the name belongs to that group.
         if expression in self._fitting:
             wanted = pc.and_(wanted, self._fitting[expression])
-            if name not in expression.names[len(_without_last_group(expression).names) :]:
-                expression = _without_last_group(expression)
+            shortened = _without_last_group(expression)
+            omitted_names = expression.names[len(shortened.names) :]
+            if name not in omitted_names:
+                expression = shortened
         if name not in expression.names or not wanted.true_count:
             return []
 
@@ -453,6 +493,12 @@ class FormattedLines:
 
     def _spread(self, cells: pa.Array) -> pa.Array:
         return pc.scatter(cells, self._rows, max_index=len(self._mask) - 1) if self._mask.false_count else cells
+
+
+def _without_trailing_zeros(fractions: pa.Array) -> pa.Array:
+    """Spell decimal fractions as Python does: "1.50" becomes "1.5", and "2.00" becomes "2.0"."""
+    trimmed = pc.ascii_rtrim(fractions, "0")
+    return pc.if_else(pc.ends_with(trimmed, "."), pc.binary_join_element_wise(trimmed, "0", ""), trimmed)
 
 
 def _matches(texts: pa.Array, expression: str) -> pa.Array:

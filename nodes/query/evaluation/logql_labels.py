@@ -46,31 +46,36 @@ def _derived_column(batch: Batch, label: Label, subjects: list[Subject]) -> pa.A
     `subjects` are those inputs: the names of fields, or the derived service or host. `Label.derived` is slow Python, so
     it is called only once for each distinct combination of their values.
     """
-    # Number the distinct combinations of values, one subject at a time. At first all rows have the number 0.
     columns: dict[Subject, pa.Array] = {}
-    combinations = pa.repeat(pa.scalar(0, pa.int32()), len(batch))
     for subject in dict.fromkeys(subjects):
         values = batch.field(subject) if isinstance(subject, str) else service_and_host.column(batch, subject)
-        if values is None:
-            continue
-        values = columns[subject] = values.dictionary_encode()
-
-        # Null gets the code after the last real one. A column with a single value and no nulls separates no rows.
-        absent = len(values.dictionary)
-        if absent > 1 or values.null_count:
-            codes = values.indices.cast(pa.int64()).fill_null(absent)
-            # Pack the number so far and this code into one integer, and renumber the results from 0.
-            pairs = pc.add(pc.multiply(combinations.cast(pa.int64()), absent + 1), codes)
-            combinations = pairs.dictionary_encode().indices
+        if values is not None:
+            columns[subject] = values.dictionary_encode()
+    combinations = _combination_numbers(columns.values(), len(batch))
 
     # Pick one example row of each combination: for the numbers [0, 1, 0], these are the last rows, [2, 1]. Derive the
     # label of each example, and give it to all rows of its combination.
-    rows = pc.inverse_permutation(combinations).drop_null()
-    samples = {subject: values.take(rows).cast(pa.string()).to_pylist() for subject, values in columns.items()}
-    results = [
-        label.derived({subject: texts[row] or "" for subject, texts in samples.items()}) for row in range(len(rows))
-    ]
+    example_rows = pc.inverse_permutation(combinations).drop_null()
+    examples = {subject: values.take(example_rows).cast(pa.string()).to_pylist() for subject, values in columns.items()}
+    results = []
+    for index in range(len(example_rows)):
+        inputs = {subject: texts[index] or "" for subject, texts in examples.items()}
+        results.append(label.derived(inputs))
     return pa.array(results, pa.string()).dictionary_encode().take(combinations)
+
+
+def _combination_numbers(columns: Iterable[pa.Array], length: int) -> pa.Array:
+    """Number the distinct combinations of values in some dictionary arrays from 0, and return each row's number."""
+    combinations = pa.repeat(pa.scalar(0, pa.int32()), length)
+    for values in columns:
+        null_code = len(values.dictionary)  # It follows the last real code.
+        separates_rows = len(values.dictionary) > 1 or values.null_count
+        if separates_rows:
+            codes = values.indices.cast(pa.int64()).fill_null(null_code)
+            # Pack the number so far and this code into one integer, and renumber the results from 0.
+            pairs = pc.add(pc.multiply(combinations.cast(pa.int64()), null_code + 1), codes)
+            combinations = pairs.dictionary_encode().indices
+    return combinations
 
 
 def _source_columns(batch: Batch, label: Label) -> Iterator[pa.Array]:

@@ -52,8 +52,12 @@ def joined(forms: pa.Array, others: pa.Array, join: Callable[[str, Any], str]) -
     # Each pair becomes one number, so that Python joins only the distinct pairs.
     size = len(others.dictionary)
     pairs = pc.add(pc.multiply(forms.indices, pa.scalar(size, pa.int64())), others.indices).dictionary_encode()
-    starts, ends = forms.dictionary.to_pylist(), others.dictionary.to_pylist()
-    texts = [join(starts[pair // size], ends[pair % size]) for pair in pairs.dictionary.to_pylist()]
+    distinct_forms = forms.dictionary.to_pylist()
+    distinct_others = others.dictionary.to_pylist()
+    texts = []
+    for pair in pairs.dictionary.to_pylist():
+        form_index, other_index = divmod(pair, size)
+        texts.append(join(distinct_forms[form_index], distinct_others[other_index]))
     return pa.array(texts, pa.string()).dictionary_encode().take(pairs.indices)
 
 
@@ -94,9 +98,12 @@ def forms_of(normalised: pa.Array) -> pa.Array:
     """
     # Take the message out of any known wrapper, such as the prefix that a container runtime adds.
     for expression, steps in value_masking.WRAPPERS:
-        if (is_wrapped := pc.match_substring_regex(normalised, expression)).true_count:
-            normalised = pc.replace_with_mask(normalised, is_wrapped, _applied(steps, normalised.filter(is_wrapped)))
-    starts = pc.utf8_slice_codeunits(_applied(value_masking.CLEANING, normalised), 0, value_masking.READ_CHARACTERS)
+        is_wrapped = pc.match_substring_regex(normalised, expression)
+        if is_wrapped.true_count:
+            unwrapped = _applied(steps, normalised.filter(is_wrapped))
+            normalised = pc.replace_with_mask(normalised, is_wrapped, unwrapped)
+    cleaned = _applied(value_masking.CLEANING, normalised)
+    starts = pc.utf8_slice_codeunits(cleaned, 0, value_masking.READ_CHARACTERS)
 
     # The early steps mask URLs and paths, which makes many texts equal. Run the other steps only on the distinct ones.
     halfway = _applied(value_masking.STEPS[:EARLY_STEPS], starts).dictionary_encode()

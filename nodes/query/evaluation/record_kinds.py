@@ -84,17 +84,13 @@ def keys_of(batch: Batch, mask: pa.Array, limit: float = math.inf) -> pa.Array:
     methods = None if statuses is None else of_role(METHOD)
     paths = None if methods is None else of_role(PATH)
 
-    # Build the key once for each distinct combination. `request` is the method, the path and the status.
-    columns = [forms, feature_numbers, error_forms, methods, paths, statuses]
-
-    rows, indices = _distinct_rows(columns)
-    distinct = (
-        kind_keys.combined(
-            features[number], http_requests.from_parts(*request), form, error_form or cause_forms[number]
-        )
-        for form, number, error_form, *request in rows
-    )
-    return _taken(pa.array(distinct, pa.string()).dictionary_encode(), indices)
+    # Build the key once for each distinct combination.
+    rows, indices = _distinct_rows([forms, feature_numbers, error_forms, methods, paths, statuses])
+    keys = []
+    for form, number, error_form, method, path, status in rows:
+        request = http_requests.from_parts(method, path, status)
+        keys.append(kind_keys.combined(features[number], request, form, error_form or cause_forms[number]))
+    return _taken(pa.array(keys, pa.string()).dictionary_encode(), indices)
 
 
 def _has_values(column: pa.Array | None) -> bool:
@@ -166,29 +162,34 @@ def _distinct_rows(columns: Sequence[pa.Array | None]) -> tuple[list[tuple[Any, 
     For example, the columns ["a", "b", "a"] and None give `[("a", None), ("b", None)]` and [0, 1, 0]. A column that is
     None counts as all nulls. To compare rows quickly, each is encoded as one integer, whose digits are its indices.
     """
-    first, *others = (column for column in columns if column is not None)
-    codes = first.indices
-    possible = len(first.dictionary)
+    encoded = _row_codes([column for column in columns if column is not None]).dictionary_encode()
 
-    # Append each column as a digit in base `size`, whose last value means null. All codes are below `possible`.
+    # Pick one example row for each distinct code, and read its values.
+    examples = pc.inverse_permutation(encoded.indices, max_index=len(encoded.dictionary) - 1)
+    cells = []
+    for column in columns:
+        if column is None:
+            cells.append([None] * len(examples))
+        else:
+            cells.append(column.take(examples).dictionary_decode().to_pylist())
+    return list(zip(*cells, strict=True)), encoded.indices
+
+
+def _row_codes(columns: Sequence[pa.Array]) -> pa.Array:
+    """Encode each row of some dictionary arrays as one integer, which is equal only for equal rows."""
+    first, *others = columns
+    codes = first.indices
+    code_limit = len(first.dictionary)  # All codes are below it.
+    # Append each column as a digit in base `size`, whose last value means null.
     for column in others:
         size = len(column.dictionary) + bool(column.null_count)
         if size == 1:
             continue
-
         # Before the codes would overflow 64 bits, renumber them from 0.
-        if possible * size >= 2**63:
+        if code_limit * size >= 2**63:
             codes = codes.dictionary_encode().indices
-            possible = len(codes)
-        indices = column.indices.fill_null(size - 1) if column.null_count else column.indices
-        codes = pc.add(pc.multiply(codes, pa.scalar(size, pa.int64())), indices)
-        possible *= size
-
-    # Pick one example row for each distinct code, and read its values.
-    encoded = codes.dictionary_encode()
-    examples = pc.inverse_permutation(encoded.indices, max_index=len(encoded.dictionary) - 1)
-    cells = (
-        [None] * len(examples) if column is None else column.take(examples).dictionary_decode().to_pylist()
-        for column in columns
-    )
-    return list(zip(*cells, strict=True)), encoded.indices
+            code_limit = len(codes)
+        digits = column.indices.fill_null(size - 1) if column.null_count else column.indices
+        codes = pc.add(pc.multiply(codes, pa.scalar(size, pa.int64())), digits)
+        code_limit *= size
+    return codes

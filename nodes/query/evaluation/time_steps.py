@@ -47,20 +47,11 @@ class Steps:
         _, first_end_ms = self.at(times[0].as_py())
         first_ms = first_end_ms - length_ms
         last_ms = times[-1].as_py()
-        if (last_ms - first_ms) // length_ms < len(times) / SEARCHED_TIMES:
-            # There are few steps, so a binary search finds the first row of each.
-            bounds = pa.arange(first_ms, last_ms + length_ms + 1, length_ms)
-            rows = pc.search_sorted(times, bounds).cast(pa.int32())
-            has_times = pc.less(rows[:-1], rows[1:])
-            starts = bounds[:-1].filter(has_times)
-            ends = rows[1:].filter(has_times)
+        has_few_steps = (last_ms - first_ms) // length_ms < len(times) / SEARCHED_TIMES
+        if has_few_steps:
+            starts, ends = _runs_by_search(times, first_ms, last_ms, length_ms)
         else:
-            # There are many steps, so compute the step number of every time, and collapse equal neighbours into runs.
-            first = pa.scalar(first_ms, pa.int64())
-            length = pa.scalar(length_ms, pa.int64())
-            step_numbers = pc.run_end_encode(pc.divide(pc.subtract(times, first), length))
-            starts = pc.add(pc.multiply(step_numbers.values, length), first)
-            ends = step_numbers.run_ends
+            starts, ends = _runs_by_division(times, first_ms, length_ms)
         if first_ms < 0:
             starts = pc.max_element_wise(starts, 0)
         return pa.RunEndEncodedArray.from_arrays(ends, starts)
@@ -73,6 +64,25 @@ class Steps:
             starts.append(begin_ms)
             ends.append(pc.search_sorted(times, end_ms).as_py())
         return pa.RunEndEncodedArray.from_arrays(ends[1:], starts)
+
+
+def _runs_by_search(times: pa.Array, first_ms: int, last_ms: int, length_ms: int) -> tuple[pa.Array, pa.Array]:
+    """Return the start time and the end row of each step that has times, by a binary search for each step."""
+    bounds = pa.arange(first_ms, last_ms + length_ms + 1, length_ms)
+    rows = pc.search_sorted(times, bounds).cast(pa.int32())
+    first_rows = rows[:-1]
+    end_rows = rows[1:]
+    has_times = pc.less(first_rows, end_rows)
+    return bounds[:-1].filter(has_times), end_rows.filter(has_times)
+
+
+def _runs_by_division(times: pa.Array, first_ms: int, length_ms: int) -> tuple[pa.Array, pa.Array]:
+    """Return the start time and the end row of each step that has times, by computing the step of every time."""
+    first = pa.scalar(first_ms, pa.int64())
+    length = pa.scalar(length_ms, pa.int64())
+    step_numbers = pc.run_end_encode(pc.divide(pc.subtract(times, first), length))
+    starts = pc.add(pc.multiply(step_numbers.values, length), first)
+    return starts, step_numbers.run_ends
 
 
 class PhasedSteps:

@@ -138,9 +138,13 @@ class CountReducer(ParallelReducer[Count, BatchSteps], answers=Count):
         groups = groups_of(batch, request, mask)
         steps = self.count(batch, mask, groups)
 
-        # For statistics, read the field `of` under any Unicode composition of its name, and keep the matches that have
-        # it.
-        spellings = spellings_of(batch, request.of) if request.of else []
+        if not request.of:
+            return steps
+        return self._with_numbers(steps, batch, mask, groups)
+
+    def _with_numbers(self, steps: BatchSteps, batch: Batch, mask: pa.Array, groups: pa.Array | None) -> BatchSteps:
+        """Add to a batch's counts the values of the field `request.of`, with the group of each, for statistics."""
+        spellings = spellings_of(batch, self.request.of)  # Its name may have any Unicode composition.
         # Unlike `field`, `field_where` leaves a dictionary's indices in their small stored type, which saves two casts.
         number_columns = [column for name in spellings if (column := batch.field_where(name, None)) is not None]
         if not number_columns:
@@ -150,7 +154,9 @@ class CountReducer(ParallelReducer[Count, BatchSteps], answers=Count):
         if not len(rows_with_number):
             return steps
         if numbers.null_count:
-            numbers, groups = numbers.take(rows_with_number), groups and groups.take(rows_with_number)
+            numbers = numbers.take(rows_with_number)
+            if groups:
+                groups = groups.take(rows_with_number)
 
         # Translate the end of each step from a position among all matches to one among those with a number. If the
         # matches [0, 2, 5] have one, the ends [3, 6] become [2, 3].
@@ -183,11 +189,7 @@ class CountReducer(ParallelReducer[Count, BatchSteps], answers=Count):
     def finish(self, cursor: str | None) -> Counted:
         """Finish the last step, and build the reply. It covers the range up to `cursor`, or all of it for None."""
         if self._totals:  # The request has neither groups nor statistics.
-            totals = tuple(itertools.starmap(StepCount, sorted(self._totals.items())[:PAGE_MESSAGES]))
-            # Steps with equal counts share one summary, which saves creating thousands of them.
-            summary_of = {messages: SentSummary(messages) for messages in set(self._totals.values())}
-            self._finished = {begin_ms: summary_of[messages] for begin_ms, messages, _ in totals}
-            return Counted(steps=totals, summaries=tuple(self._finished.values()), next=cursor, node="")
+            return self._reply_with_totals(cursor)
 
         # The facade may merge the last step with a part of it from another reply, or merge similar patterns. It then
         # needs more than the top values, because their order may change.
@@ -214,15 +216,26 @@ class CountReducer(ParallelReducer[Count, BatchSteps], answers=Count):
             node="",
         )
 
+    def _reply_with_totals(self, cursor: str | None) -> Counted:
+        """Build a reply that has only the number of messages in each step."""
+        totals = sorted(self._totals.items())[:PAGE_MESSAGES]
+        # Steps with equal counts share one summary, which saves creating thousands of them.
+        summary_of = {messages: SentSummary(messages) for messages in set(self._totals.values())}
+        self._finished = {begin_ms: summary_of[messages] for begin_ms, messages in totals}
+        steps = tuple(itertools.starmap(StepCount, totals))
+        return Counted(steps=steps, summaries=tuple(self._finished.values()), next=cursor, node="")
+
     def is_full(self) -> bool:
         """Check whether the reply has reached its limit on steps, groups, bytes or points of distributions."""
-        is_crowded = len(self._current.values.counts) > SORTED_VALUES or self._values.groups > grouping.GROUPS
-        is_crowded |= self._values.nbytes > self.limits.memory.answer_bytes
-        is_crowded |= self._bytes > PAGE_BYTES
+        has_all_steps = len(self._finished) + 1 == PAGE_MESSAGES
+        has_too_many_groups = len(self._current.values.counts) > SORTED_VALUES or self._values.groups > grouping.GROUPS
+        has_too_many_bytes = self._values.nbytes > self.limits.memory.answer_bytes or self._bytes > PAGE_BYTES
+        if has_all_steps or has_too_many_groups or has_too_many_bytes:
+            return True
         # Each distinct number of the statistics takes room in the reply. The limit is that at which a group's numbers
         # are merged into buckets, so a single step without groups shrinks before it can fill the reply.
         room = EXACT_POINTS - self._bytes // POINT_BYTES
-        return len(self._finished) + 1 == PAGE_MESSAGES or is_crowded or self._numbers.exceeds(room)
+        return self._numbers.exceeds(room)
 
     def is_large(self) -> bool:
         return self._values.nbytes > self.limits.memory.small_bytes
@@ -347,13 +360,7 @@ class CountReducer(ParallelReducer[Count, BatchSteps], answers=Count):
         # this way.
         is_plain = not (request.of or request.bins or self._values.rows) and len(current.values.counts) <= FEW_KEYS
         if is_plain and self._finished and self._begin_ms is not None:
-            # The most frequent value comes first, and equally frequent ones are in alphabetical order.
-            values = sorted(sorted(current.values.counts.items()), key=itemgetter(1), reverse=True)
-            self._add_finished_step(
-                self._begin_ms, SentSummary(current.messages, tuple(values[: request.top]), len(values) > request.top)
-            )
-            current.messages = 0
-            current.values.counts.clear()
+            self._finish_plain_step(self._begin_ms)
         else:
             final = self._final_form(ids.last_id(max(begin_ms - 1, 0)))
             # The first step keeps more values, because the facade may merge it with its part in the previous reply.
@@ -361,6 +368,17 @@ class CountReducer(ParallelReducer[Count, BatchSteps], answers=Count):
             self._current = Summary.for_count(request.sort, request.bins)
             self._numbers = numeric_field_statistics.NumberTable()
         self._begin_ms = begin_ms
+
+    def _finish_plain_step(self, begin_ms: int) -> None:
+        """Add the current step, which has only a few counts, to the reply. Its summary is emptied for reuse."""
+        current = self._current
+        top = self.request.top
+        alphabetical = sorted(current.values.counts.items())  # This order breaks the ties.
+        most_frequent_first = sorted(alphabetical, key=itemgetter(1), reverse=True)
+        has_more = len(most_frequent_first) > top
+        self._add_finished_step(begin_ms, SentSummary(current.messages, tuple(most_frequent_first[:top]), has_more))
+        current.messages = 0
+        current.values.counts.clear()
 
     def _add_to_step(self, matches: _StepSlice) -> None:
         """Add one batch's matches to the current step: their number, their groups, and the numbers for statistics."""
@@ -401,7 +419,8 @@ class CountReducer(ParallelReducer[Count, BatchSteps], answers=Count):
         begin_ms, end_ms = self.steps.at(self._begin_ms)
         has_start = request.after == final.after or request.after < ids.first_id(begin_ms)
         last_id = ids.last_id(min(end_ms - 1, ids.HIGHEST_MS))
-        has_end = cursor >= last_id if cursor else (request.before == final.before or request.before > last_id)
+        range_has_end = request.before == final.before or request.before > last_id
+        has_end = cursor >= last_id if cursor else range_has_end
         return final if has_start and has_end else None
 
     def _finish_step(self, limit: int, final: FinalSteps | None) -> None:
@@ -412,12 +431,8 @@ class CountReducer(ParallelReducer[Count, BatchSteps], answers=Count):
         """
         if self._begin_ms is None:
             return
-        if self._values.rows:  # The step had too many values for Python. Only the most frequent ones come back.
-            self._move_values_to_arrow()
-            first = grouping.first_rows(self._values.merged(), _ORDER, limit).to_pydict()
-            counts = list(zip(first["group"], first["messages"], strict=True))
-            self._current.values.add(counts, has_more=self._values.groups > limit)
-            self._values = grouping.Grouping(["group"], _MERGES, self._workspace)
+        if self._values.rows:  # The step had too many values for Python.
+            self._take_top_values_from_arrow(limit)
 
         # Choose the values to list, and add the statistics.
         if final:
@@ -439,6 +454,14 @@ class CountReducer(ParallelReducer[Count, BatchSteps], answers=Count):
         if histogram := self._current.histogram:
             self._histograms.append(SentHistogram(histogram.exponent, tuple(histogram.cells.items())))
             self._bytes += POINT_BYTES * len(histogram.cells)
+
+    def _take_top_values_from_arrow(self, limit: int) -> None:
+        """Merge all counts of the current step in Arrow, and put the `limit` most frequent values into its summary."""
+        self._move_values_to_arrow()
+        top_rows = grouping.first_rows(self._values.merged(), _ORDER, limit).to_pydict()
+        counts = list(zip(top_rows["group"], top_rows["messages"], strict=True))
+        self._current.values.add(counts, has_more=self._values.groups > limit)
+        self._values = grouping.Grouping(["group"], _MERGES, self._workspace)
 
     def _fit_points(self) -> None:
         """Make the current step's statistics approximate if its distinct numbers (points) would not fit into the reply.

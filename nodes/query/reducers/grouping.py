@@ -142,14 +142,19 @@ def grouped(table: pa.Table, keys: Sequence[str], merges: Merges) -> pa.Table:
     groups = table.group_by(keys, use_threads=False).aggregate(kernels).rename_columns([*keys, *states])
     custom_merges = [merge for merge in map(merges.get, states) if isinstance(merge, CustomMerge)]
     for custom in dict.fromkeys(custom_merges):  # Several states may share one merge.
-        # Flatten each group's lists into plain columns, and note the group of each cell. The custom function knows the
-        # states by their short names, without the prefix of their aggregate, and returns one cell for each group.
-        lists = {name: groups[name].combine_chunks() for name in states if merges[name] == custom}
-        cells = {name.removeprefix(custom.prefix): column.flatten() for name, column in lists.items()}
-        group_of_cell = pc.list_parent_indices(next(iter(lists.values())))  # It is the same for all these states.
-        for short_name, merged in custom.merge(cells, Groups(group_of_cell)).items():
-            name = custom.prefix + short_name
-            groups = groups.set_column(groups.column_names.index(name), name, merged)
+        groups = _apply_custom_merge(groups, custom, [name for name in states if merges[name] == custom])
+    return groups
+
+
+def _apply_custom_merge(groups: pa.Table, custom: CustomMerge, states: Sequence[str]) -> pa.Table:
+    """Replace the columns `states`, which have a list of cells for each group, by the results of their custom merge."""
+    lists = {name: groups[name].combine_chunks() for name in states}
+    # The custom function takes flat columns under short names, without the prefix of their aggregate.
+    cells = {name.removeprefix(custom.prefix): column.flatten() for name, column in lists.items()}
+    group_of_cell = pc.list_parent_indices(lists[states[0]])  # It is the same for all these states.
+    for short_name, merged in custom.merge(cells, Groups(group_of_cell)).items():
+        name = custom.prefix + short_name
+        groups = groups.set_column(groups.column_names.index(name), name, merged)
     return groups
 
 
@@ -179,15 +184,23 @@ def partial_of(keys: Mapping[str, pa.Array], states: Mapping[str, pa.Array], mer
 
     # In the usual case, group by one integer for each row, and decode the distinct integers into keys at the end.
     codes = _codes(list(columns.values()))
-    if not states:
-        distinct, totals = codes.unique(), []
-    elif all(state.type == pa.bool_() and merges[name] == "sum" for name, state in states.items()):
-        # All states are counts, so the codes need only be counted.
-        distinct, sizes = codes.value_counts().flatten()
-        totals = [_counts(codes.filter(mask), distinct) if mask.false_count else sizes for mask in states.values()]
-    else:
-        distinct, *totals = grouped(_ungrouped({"code": codes}, states), ["code"], merges).columns
+    distinct, totals = _totals_by_code(codes, states, merges)
     return pa.table([*_decoded(distinct, list(columns.values())), *totals], names=[*keys, *states])
+
+
+def _totals_by_code(codes: pa.Array, states: Mapping[str, pa.Array], merges: Merges) -> tuple[pa.Array, list[pa.Array]]:
+    """Group rows by their integer `codes`. Return the distinct codes, and the merged column of each state."""
+    if not states:
+        return codes.unique(), []
+
+    are_all_counts = all(state.type == pa.bool_() and merges[name] == "sum" for name, state in states.items())
+    if are_all_counts:  # Then the codes need only be counted.
+        distinct, sizes = codes.value_counts().flatten()
+        counts = [_counts(codes.filter(mask), distinct) if mask.false_count else sizes for mask in states.values()]
+        return distinct, counts
+
+    distinct, *totals = grouped(_ungrouped({"code": codes}, states), ["code"], merges).columns
+    return distinct, totals
 
 
 def first_rows(table: pa.Table, order: Order, limit: int) -> pa.Table:
@@ -286,15 +299,22 @@ def _codes(columns: Sequence[pa.Array]) -> pa.Array:
         # Arrow counts bytes without hashing them.
         return indices.cast(pa.uint8(), safe=False) if len(columns[0].dictionary) <= 2**8 else indices
     # Codes of 32 bits are counted and divided faster.
-    code_type = pa.int32() if math.prod(len(column.dictionary) + 1 for column in columns) < 2**31 else pa.int64()
+    possible_codes = math.prod(len(column.dictionary) + 1 for column in columns)
+    code_type = pa.int32() if possible_codes < 2**31 else pa.int64()
+
+    def digits_of(column: pa.Array) -> pa.Array:
+        digits = column.indices.cast(code_type, safe=False)
+        return digits.fill_null(len(column.dictionary)) if digits.null_count else digits
+
+    # A column of only nulls has an empty dictionary. Its digit would be in base 1, so it can be skipped.
+    columns_with_values = [column for column in columns if len(column.dictionary)]
+    first, *others = columns_with_values or columns
 
     # With dictionaries of 2 and 4 values, the indices (1, 3) become 1 * (4 + 1) + 3 = 8.
-    codes = None
-    # A column of only nulls has an empty dictionary. Its digit would be in base 1, so it can be skipped.
-    for column in [column for column in columns if len(column.dictionary)] or columns:
-        size, digits = len(column.dictionary), column.indices.cast(code_type, safe=False)
-        digits = digits.fill_null(size) if digits.null_count else digits
-        codes = digits if codes is None else pc.add(pc.multiply(codes, pa.scalar(size + 1, code_type)), digits)
+    codes = digits_of(first)
+    for column in others:
+        base = pa.scalar(len(column.dictionary) + 1, code_type)
+        codes = pc.add(pc.multiply(codes, base), digits_of(column))
     return codes
 
 

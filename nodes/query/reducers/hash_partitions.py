@@ -73,10 +73,13 @@ class Shards:
         if self._workspace.is_spilling:
             spilled = self._workspace.spilled(pa.Table.from_batches([rows]))
         for shard, (start, stop) in zip(self._shards, itertools.pairwise([*starts, len(rows)]), strict=True):
-            if start < stop and spilled:
+            if start >= stop:
+                continue
+            if spilled:
                 shard.append(spilled[start:stop])
-            elif start < stop:
-                shard.append(pa.Table.from_batches([pa.concat_batches([rows[start:stop]])]))
+            else:
+                copy = pa.concat_batches([rows[start:stop]])
+                shard.append(pa.Table.from_batches([copy]))
         release_spilled_pages()
 
 

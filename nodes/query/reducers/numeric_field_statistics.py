@@ -70,11 +70,7 @@ def add_cells(histogram: Histogram, column: pa.Array) -> None:
         return
     numbers, counts = numbers.filter(is_finite), counts.filter(is_finite)
 
-    # Choose the width of a cell, 10**exponent: about half a bin or less, but wide enough to keep the cells' numbers
-    # short. Halving before subtracting avoids an overflow. Cells never become narrower than they already are.
-    lowest, highest = pc.min_max(numbers).as_py().values()
-    narrowest = max((highest / 2 - lowest / 2) / histogram.bins, max(-lowest, highest) / 10**CELL_DIGITS)
-    exponent = max(histogram.exponent, math.floor(math.log10(narrowest))) if narrowest else histogram.exponent
+    exponent = _cell_exponent(histogram, numbers)
 
     # A number's cell is floor(number / width). The nudge upwards keeps 0.3 / 0.1, which is 2.999..., in cell 3.
     scaled = pc.divide(numbers, float(f"1e{min(exponent, 308)}"))
@@ -83,6 +79,18 @@ def add_cells(histogram: Histogram, column: pa.Array) -> None:
         pa.table({"cell": cells, "count": counts}).group_by("cell", use_threads=False).aggregate([("count", "sum")])
     )
     histogram.add(exponent, zip(totals["cell"].to_pylist(), totals["count_sum"].to_pylist(), strict=True))
+
+
+def _cell_exponent(histogram: Histogram, numbers: pa.Array) -> int:
+    """Choose the width of the cells in which to count some numbers for a histogram, as a power of ten."""
+    lowest, highest = pc.min_max(numbers).as_py().values()
+    half_bin = (highest / 2 - lowest / 2) / histogram.bins  # Halving before subtracting avoids an overflow.
+    width_for_short_indices = max(-lowest, highest) / 10**CELL_DIGITS
+    width = max(half_bin, width_for_short_indices)
+    if not width:
+        return histogram.exponent
+    # Cells never become narrower than they already are.
+    return max(histogram.exponent, math.floor(math.log10(width)))
 
 
 def rows_of(texts: pa.Array, groups: pa.Array | None) -> pa.RecordBatch:
@@ -159,38 +167,43 @@ class NumberTable:
         states = _concatenated(self._states)
         everything = summary.numbers[""]
         if is_grouped:
-            # Rename the unlisted groups to REST, and merge the equal points within each group.
-            listed = summary.values.counts
-            sketched: set[str | None] = {name if name in listed else REST for name in self._sketched}
-            points = _with_rest(points, listed)
-            if (
-                # A single small table has duplicates only in REST, and is not worth merging.
-                len(self._tables) > 1 or sketched or len(points) > percentile_sketch.EXACT_POINTS
-            ):
-                points = _reduced(points, sketched)
-
-            # Each group gets its points in ascending order, and its state, which also counts for the total.
-            points = points.sort_by("point")
-            lists = points.group_by("group", use_threads=False).aggregate([("point", "list"), ("weight", "list")])
-            names = lists["group"].cast(pa.string())  # strings convert faster
-            for name, *members in zip(*(cells.to_pylist() for cells in (names, *lists.columns[1:])), strict=True):
-                _add_points(summary.numbers[name], *members, is_sketched=name in sketched)
-            for state in _merged_states(_with_rest(states, listed)).to_pylist():
-                _add_state(summary.numbers[state["group"]], state)
-                _add_state(everything, state)
-
-            points = _as_one_group(points)  # for the total below
-            self._sketched |= sketched
+            points = self._add_groups_to(summary, points, states)
+            points = _as_one_group(points)
         else:
             # Reduce each column of the states by the Arrow function that merges it, such as `pc.sum` or `pc.min`.
             _add_state(everything, {part: getattr(pc, _MERGES[part])(states[part]).as_py() for part in _parts(states)})
 
         # The total is a sketch if any group is one. None is the name of its only group.
         sketched_overall: set[str | None] = {None} if self._sketched else set()
-        numbers, weights = (
-            _reduced(points, sketched_overall).select(["point", "weight"]).sort_by("point").to_pydict().values()
-        )
-        _add_points(everything, numbers, weights, is_sketched=bool(sketched_overall))
+        total = _reduced(points, sketched_overall).select(["point", "weight"]).sort_by("point").to_pydict()
+        _add_points(everything, total["point"], total["weight"], is_sketched=bool(sketched_overall))
+
+    def _add_groups_to(self, summary: Summary, points: pa.Table, states: pa.Table) -> pa.Table:
+        """Give each group that a summary lists its distribution, and all others the one named REST.
+
+        The states (sums and minimums) are also added to the distribution of all numbers. Return the points as they
+        were given to the groups.
+        """
+        listed = summary.values.counts
+        sketched: set[str | None] = {name if name in listed else REST for name in self._sketched}
+        points = _with_rest(points, listed)
+        # A single small table has duplicates only in REST, and is not worth merging.
+        if len(self._tables) > 1 or sketched or len(points) > percentile_sketch.EXACT_POINTS:
+            points = _reduced(points, sketched)
+
+        points = points.sort_by("point")
+        lists = points.group_by("group", use_threads=False).aggregate([("point", "list"), ("weight", "list")])
+        names = lists["group"].cast(pa.string()).to_pylist()  # strings convert faster
+        point_lists = lists["point_list"].to_pylist()
+        weight_lists = lists["weight_list"].to_pylist()
+        for name, numbers, weights in zip(names, point_lists, weight_lists, strict=True):
+            _add_points(summary.numbers[name], numbers, weights, is_sketched=name in sketched)
+
+        for state in _merged_states(_with_rest(states, listed)).to_pylist():
+            _add_state(summary.numbers[state["group"]], state)
+            _add_state(summary.numbers[""], state)
+        self._sketched |= sketched
+        return points
 
     def _points(self) -> int:
         return sum(map(len, self._tables))

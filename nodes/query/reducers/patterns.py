@@ -66,9 +66,10 @@ class PatternReducer(ParallelReducer[Classify, BatchForms | None], answers=Class
         mask = searching.matching(batch, self.request.search, limits)
         if not mask.true_count:
             return None
-        forms = (
-            record_kinds.of_batch(batch, mask, listed) if self.request.kinds else pattern_forms.of_batch(batch, mask)
-        )
+        if self.request.kinds:
+            forms = record_kinds.of_batch(batch, mask, listed)
+        else:
+            forms = pattern_forms.of_batch(batch, mask)
 
         # If the request needs no times, all messages get the time 0. Without `dated`, they all fall into one step.
         has_times = self.request.dated or self.request.kinds

@@ -194,37 +194,49 @@ def logfmt_value(lines: pa.Array, name: str, budget: TimeBudget) -> pa.Array:
     def value_in_line(line: str) -> str | None:
         return next((value for key, value in parsers.logfmt_pairs(line) if key == name and value), None)
 
-    # Turn the name into a regular expression for the keys that Loki would give this name.
-    key = name.replace("_", _NOT_IN_NAME)
-    # Loki puts "_" before a key that starts with a digit, so the key itself may lack that character.
-    if name.startswith("_"):
-        key = f"{_NOT_IN_NAME}?{name[1:].replace('_', _NOT_IN_NAME)}"
+    key = _key_expression(name)
     with budget:
         has_key = pc.match_substring_regex(lines, f'(?:^|[\\x00-\\x20"]){key}=')
         candidates = lines.filter(has_key)
         if not len(candidates):
             return pa.nulls(len(lines), pa.string())
 
-        # Split each line at the key's first occurrence. The padding lets a key at the start match, and guarantees two
-        # halves. For the key `b`, `a=1 b=2 c=3` gives ` a=1` and `2 c=3 b=`, and the token is `2 `.
-        padded = pc.binary_join_element_wise(" ", candidates, f" {name}=", "")
-        halves = pc.split_pattern_regex(padded, f"{_BLANK}{key}=", max_splits=1)
-        tokens = pc.struct_field(pc.extract_regex(pc.list_element(halves, 1), _PLAIN_VALUE), 0)
-
-        # The occurrence is a real key only if no quote is still open before it, and the key never follows a quote.
-        is_plain = pc.and_not(
-            pc.match_substring_regex(pc.list_element(halves, 0), _WHOLE_TOKENS),
-            pc.match_substring_regex(candidates, f'"{key}='),
-        )
-
-        # Strip the character that ends the value, and any opening quote. Null leaves the line to Python.
-        values = pc.utf8_ltrim(pc.utf8_slice_codeunits(tokens, 0, -1), '"')
-        values = pa.nulls(len(values), pa.string()) if name.startswith("_") else columns.only(values, is_plain)
+        values = _plain_logfmt_values(candidates, name, key)
     if values.null_count:
-        values = pc.coalesce(
-            values, mapped(columns.only(candidates, values.is_null()), value_in_line, pa.string(), budget)
-        )
+        undecided_lines = columns.only(candidates, values.is_null())
+        values = pc.coalesce(values, mapped(undecided_lines, value_in_line, pa.string(), budget))
     return spread(values, has_key)
+
+
+def _key_expression(name: str) -> str:
+    """Return a regular expression for the logfmt keys that Loki would give the label name `name`."""
+    # Loki puts "_" before a key that starts with a digit, so the key itself may lack that character.
+    if name.startswith("_"):
+        return f"{_NOT_IN_NAME}?{name[1:].replace('_', _NOT_IN_NAME)}"
+    return name.replace("_", _NOT_IN_NAME)
+
+
+def _plain_logfmt_values(lines: pa.Array, name: str, key: str) -> pa.Array:
+    """Extract the value of the label `name` from logfmt lines with Arrow. Null means that Python must parse the line.
+
+    `key` is the regular expression for the keys that give this label.
+    """
+    # Split each line at the key's first occurrence. The padding lets a key at the start match, and guarantees two
+    # halves. For the key `b`, `a=1 b=2 c=3` gives ` a=1` and `2 c=3 b=`, and the token is `2 `.
+    padded = pc.binary_join_element_wise(" ", lines, f" {name}=", "")
+    halves = pc.split_pattern_regex(padded, f"{_BLANK}{key}=", max_splits=1)
+    tokens = pc.struct_field(pc.extract_regex(pc.list_element(halves, 1), _PLAIN_VALUE), 0)
+
+    # The occurrence is a real key only if no quote is still open before it, and the key never follows a quote.
+    is_outside_quotes = pc.match_substring_regex(pc.list_element(halves, 0), _WHOLE_TOKENS)
+    follows_quote = pc.match_substring_regex(lines, f'"{key}=')
+    is_real_key = pc.and_not(is_outside_quotes, follows_quote)
+
+    # Strip the character that ends the value, and any opening quote.
+    values = pc.utf8_ltrim(pc.utf8_slice_codeunits(tokens, 0, -1), '"')
+    if name.startswith("_"):
+        return pa.nulls(len(values), pa.string())
+    return columns.only(values, is_real_key)
 
 
 def captures(lines: pa.Array, parser: TextParser, budget: TimeBudget) -> dict[str, pa.Array]:
@@ -255,14 +267,23 @@ def _pattern_captures(lines: pa.Array, pattern: LinePattern) -> Iterable[tuple[s
     # A capture called "_" is discarded, so there is no need to go beyond the last one with a real name.
     last_named = max((index for index, (name, _) in enumerate(pattern.captures) if name != "_"), default=-1)
     for index, (name, delimiter) in enumerate(pattern.captures[: last_named + 1]):
-        halves = pc.split_pattern(rest, delimiter, max_splits=1) if delimiter else None
+        if not delimiter:  # The capture takes the rest of the line.
+            if name != "_":
+                yield name, rest
+            continue
+        halves = pc.split_pattern(rest, delimiter, max_splits=1)
         if name != "_":
-            yield name, rest if halves is None else pc.list_element(halves, 0)
-        if halves is not None and index < last_named:
-            # Go on with the second half of each line that has the delimiter. `halves.values` is the flat array of all
-            # halves, in which a line's second half is one after its offset.
-            has_two = pc.equal(pc.list_value_length(halves), 2).fill_null(fill_value=False)
-            rest = halves.values.take(columns.only(pc.add(halves.offsets[:-1], 1), has_two))
+            yield name, pc.list_element(halves, 0)
+        if index < last_named:
+            rest = _second_halves(halves)
+
+
+def _second_halves(halves: pa.Array) -> pa.Array:
+    """Return the second item of each list in a column, or null for a list that has only one."""
+    has_two = pc.equal(pc.list_value_length(halves), 2).fill_null(fill_value=False)
+    # `halves.values` is the flat array of all items, in which a list's second item is one after its offset.
+    positions = pc.add(halves.offsets[:-1], 1)
+    return halves.values.take(columns.only(positions, has_two))
 
 
 def _may_be_object(lines: pa.Array) -> pa.Array:

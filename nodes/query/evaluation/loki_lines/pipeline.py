@@ -5,7 +5,7 @@ derived from the labels and the line before the last of them. `common.query.loki
 mean, and computes, record by record, whatever has no columnar rule here. A test compares the two on random pipelines.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import partial
 
 import pyarrow as pa
@@ -20,6 +20,7 @@ from common.query.loki.logql_syntax_tree import (
     Decolorize,
     Drop,
     FieldParser,
+    FilterGroup,
     Keep,
     LabelFilter,
     LabelFormat,
@@ -198,10 +199,11 @@ class _Pipeline:
         It starts with the labels that the shipper sent. A stage that makes `app` may also make `app_extracted`, which
         is the name that Loki uses if `app` is taken. The error labels are left out.
         """
-        names: set[str] | None = {
-            DETECTED_LEVEL,
-            *(name for layout in self._records.labels.distinct for name in (*layout.stream, *layout.metadata)),
-        }
+        sent_names = {DETECTED_LEVEL}
+        for layout in self._records.labels.distinct:
+            sent_names.update(layout.stream, layout.metadata)
+
+        names: set[str] | None = sent_names
         for stage in stages:
             match stage:
                 case FieldParser(paths=()):  # A bare `json` or `logfmt` may make any label.
@@ -209,11 +211,9 @@ class _Pipeline:
                 case Keep(choices):  # After `keep`, the names are known again.
                     names = set(names_in(choices))
                 case FieldParser(paths=made) | LabelFormat(made) if names is not None:
-                    names.update(name + suffix for name, _ in made for suffix in ("", EXTRACTED))
+                    names.update(_with_extracted_forms(name for name, _ in made))
                 case TextParser() if names is not None:
-                    names.update(
-                        name + suffix for name in regexp_and_pattern.names_of(stage) for suffix in ("", EXTRACTED)
-                    )
+                    names.update(_with_extracted_forms(regexp_and_pattern.names_of(stage)))
         return None if names is None else names.difference(ERROR_LABELS)
 
     def _line_after(self, earlier: Stages, stage: PipelineStage) -> pa.Array:
@@ -342,16 +342,20 @@ class _Pipeline:
         if stage.kind == "logfmt":
             return before
 
-        # This is `| json`. With paths, a line fails if it starts like JSON but is invalid for those paths, or if it is
-        # not empty and does not start like JSON. Without paths, any mistake counts.
+        return pc.if_else(self._json_failures(earlier, stage), JSON_ERROR, before)
+
+    def _json_failures(self, earlier: Stages, parser: FieldParser) -> pa.Array:
+        """Return a mask of the records for which `| json` sets the label `__error__`."""
         lines = self._json_lines(earlier)
-        if stage.paths:
-            starts = lines.first_characters()
-            is_invalid = pc.and_(_is_among(starts, JSON_STARTS), lines.has_invalid([path for _, path in stage.paths]))
-            fails = pc.or_(is_invalid, pc.invert(_is_among(starts, ("", *JSON_STARTS))))
-        else:
-            fails = lines.has_mistake()
-        return pc.if_else(fails, JSON_ERROR, before)
+        if not parser.paths:
+            return lines.has_mistake()
+
+        # With paths, a line that starts like JSON fails only if it is invalid at one of those paths.
+        starts = lines.first_characters()
+        starts_like_json = _is_among(starts, JSON_STARTS)
+        has_invalid_member = lines.has_invalid([path for _, path in parser.paths])
+        is_empty_or_json = _is_among(starts, ("", *JSON_STARTS))
+        return pc.or_(pc.and_(starts_like_json, has_invalid_member), pc.invert(is_empty_or_json))
 
     def _apply_label_filter(self, earlier: Stages, label_filter: LabelFilter) -> tuple[pa.Array, pa.Array]:
         """Apply a label filter that follows the stages `earlier`, and return two masks.
@@ -375,7 +379,11 @@ class _Pipeline:
                 fails = pc.and_(values.is_valid(), results.is_null())
                 return pc.coalesce(results, fails), fails  # A record with an unreadable value passes, with its error.
 
-        # What remains is an `and` or an `or`. If it reads the error that it may set itself, go record by record.
+        return self._apply_filter_group(earlier, label_filter)
+
+    def _apply_filter_group(self, earlier: Stages, label_filter: FilterGroup) -> tuple[pa.Array, pa.Array]:
+        """Apply an `and` or an `or` of label filters. Return masks of the records that pass, and that get an error."""
+        # If the group reads the error that it may set itself, go record by record.
         if _reads_own_error(label_filter):
             results = self._records.for_each(PushReading(Asked.PASSES, stages=(*earlier, label_filter)).of_entry)
             return results.is_valid(), self._constant(value=False)
@@ -401,6 +409,11 @@ class _Pipeline:
 
     def _constant(self, *, value: bool) -> pa.Array:
         return columns.constant(len(self._records), value=value)
+
+
+def _with_extracted_forms(names: Iterable[str]) -> list[str]:
+    """Return each name of a label, followed by NAME_extracted."""
+    return [name + suffix for name in names for suffix in ("", EXTRACTED)]
 
 
 def _up_to_last(stages: Stages, matters: Callable[[PipelineStage], bool]) -> Stages:

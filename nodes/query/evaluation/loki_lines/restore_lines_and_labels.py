@@ -10,7 +10,7 @@ A batch has few layouts. So each question is answered once for each layout, whic
 values. All arrays here have an element for each selected record, and null for an absent value.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import cached_property
 from typing import Any, Generic, TypeVar
 
@@ -196,17 +196,19 @@ class PushedRecords:
         """Return whether a timestamp in each record's line contains `word`, which is given in lower case."""
         results = columns.constant(len(self), value=False)
 
-        # Render each clock whose style could contain the word, and count a match only in the records that have that
-        # clock. The letters of a timestamp, such as "T" and "Z", are in upper case.
-        for source in {source for layout in self.layouts.distinct for source in layout.sources}:
-            if isinstance(source.hole, Clock) and source.hole.may_contain(word):
-                has_clock = self.layouts.by_record(
-                    [source in layout.sources for layout in self.layouts.distinct], pa.bool_()
-                )
-                if has_clock.true_count:
-                    with self.budget:
-                        values = self.stored(source)
-                        results = pc.or_(results, pc.and_(has_clock, pc.match_substring(values, word.upper())))
+        layouts = self.layouts.distinct
+        for source in {source for layout in layouts for source in layout.sources}:
+            may_contain_word = isinstance(source.hole, Clock) and source.hole.may_contain(word)
+            if not may_contain_word:
+                continue
+            # A match counts only in the records whose layout has this timestamp.
+            has_clock = self.layouts.by_record([source in layout.sources for layout in layouts], pa.bool_())
+            if not has_clock.true_count:
+                continue
+            with self.budget:
+                timestamps = self.stored(source)
+                has_word = pc.match_substring(timestamps, word.upper())  # Letters such as "T" and "Z" are capitals.
+                results = pc.or_(results, pc.and_(has_clock, has_word))
         return results
 
     def for_each(self, compute: Callable[[PushedEntry], str | None]) -> pa.Array:
@@ -346,13 +348,11 @@ def combined(named: dict[str, pa.Array], length: int, compute: Callable[[dict[st
     # Pick one example row of each combination. For the numbers [0, 1, 0], that gives the rows [2, 1].
     examples = pc.inverse_permutation(numbers, max_index=size - 1, output_type=pa.int32())
 
-    # Compute the result from the example of each combination. Without columns, there is one empty combination.
-    rows: Iterable[tuple[str | None, ...]] = (
-        zip(*(values.take(examples).to_pylist() for values in named.values()), strict=True) if named else [()]
-    )
-    results = [
-        compute({name: value for name, value in zip(named, row, strict=True) if value is not None}) for row in rows
-    ]
+    example_values = {name: values.take(examples).to_pylist() for name, values in named.items()}
+    results = []
+    for index in range(size):  # Without columns, there is one empty combination.
+        present = {name: values[index] for name, values in example_values.items() if values[index] is not None}
+        results.append(compute(present))
     return pa.DictionaryArray.from_arrays(numbers, pa.array(results, pa.string()))
 
 

@@ -33,7 +33,9 @@ def spelled(clock: Clock, times_ms: pa.Array, message_ids: pa.Array | None, rest
     # Append the milliseconds (after a point, except in the DIGITS style), the microseconds, the rest and the zone.
     pieces: list[pa.Array | str] = [whole.take(distinct.indices)]
     if clock.digits:
-        pieces += "" if clock.style == DIGITS else ".", _padded(pc.subtract(times_ms, pc.multiply(seconds, 1_000)), 3)
+        separator = "" if clock.style == DIGITS else "."
+        milliseconds = pc.subtract(times_ms, pc.multiply(seconds, 1_000))
+        pieces += [separator, _padded(milliseconds, 3)]
     if message_ids is not None:
         pieces.append(_padded(_microseconds(message_ids), 3))
     return pc.binary_join_element_wise(*pieces, rests, clock.zone, "")

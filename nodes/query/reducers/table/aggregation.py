@@ -169,12 +169,7 @@ class Aggregation:
             states |= state
 
         main = partial_of(keys, states, self._groupings[MAIN].merges)
-        # Replace each row number that `first` or `last` has picked by its value, prefixed with the row's position, such
-        # as the message's id. Taking the minimum or maximum of these texts then finds the right one across all batches.
-        for part, cells in picked.items():
-            indices = main[part].combine_chunks()
-            texts = pc.binary_join_element_wise(rows.positions(indices), cells.take(indices).cast(pa.string()), "")
-            main = main.set_column(main.column_names.index(part), part, texts)
+        main = _with_picked_values(main, picked, rows)
 
         # Append the groups of the sparse numbers as further rows. Each side has null for the other's states.
         if sparse:
@@ -215,19 +210,27 @@ class Aggregation:
         """Add the partials of a batch, and merge or spill the state if it has grown; raises TableLimitError."""
         for name, partial in partials.items():
             self._groupings[name].add(partial)
-        # A merge reads all groups again, so the next is due only at about four times the size after the last one. It is
-        # due sooner if the state passes its hard limit, or the memory that it may take before spilling to the disk.
+        if not self._is_merge_due():
+            return
+
+        self._merge()
+        # If the merged state still fills most of its memory, the next merge would be due after a few batches. Move it
+        # to the disk instead.
+        fills_memory = self.nbytes > self.workspace.memory.resident_bytes * 2 // 3
+        if fills_memory and not self.workspace.is_spilling:
+            self.workspace.is_spilling = True
+            self.spill()
+
+    def _is_merge_due(self) -> bool:
+        """Check whether the state has grown enough for another merge, in bytes or in groups."""
         memory = self.workspace.memory
-        due_bytes = min(4 * self._merged_bytes + memory.merged_bytes, grouping.STATE_BYTES + memory.merged_bytes // 2)
+        # A merge reads all groups again, so the next is due only at about four times the size after the last one.
+        due_bytes = 4 * self._merged_bytes + memory.merged_bytes
+        # It is due sooner if the state passes its hard limit, or the memory that it may take before spilling.
+        due_bytes = min(due_bytes, grouping.STATE_BYTES + memory.merged_bytes // 2)
         if not self.workspace.is_spilling:
             due_bytes = min(due_bytes, memory.resident_bytes)
-        if self.nbytes > due_bytes or any(groups.groups > grouping.GROUPS for groups in self._groupings.values()):
-            self._merge()
-            # If the merged state still fills most of its memory, the next merge would be due after a few batches. Move
-            # it to the disk instead.
-            if self.nbytes > memory.resident_bytes * 2 // 3 and not self.workspace.is_spilling:
-                self.workspace.is_spilling = True
-                self.spill()
+        return self.nbytes > due_bytes or any(groups.groups > grouping.GROUPS for groups in self._groupings.values())
 
     def small_partials(self, most_bytes: int) -> pa.RecordBatch | None:
         """Return the groups and their states as one batch, in which a key may repeat, if they fit into `most_bytes`.
@@ -400,6 +403,19 @@ def _outputs_of(stats: Stats, output_schema: Schema) -> list[_Output]:
             side = sides.setdefault((aggregate.function, aggregate.value, aggregate.condition), f"side{number}")
         outputs.append(_Output(aggregate, function, output_schema.columns[aggregate.name], f"state{number}_", side))
     return outputs
+
+
+def _with_picked_values(partial: pa.Table, picked: State, rows: BatchRows) -> pa.Table:
+    """Replace each row number that `first` or `last` has picked in a partial by that row's value in `picked`.
+
+    The value is prefixed with the row's position, such as the message's id. Taking the minimum or maximum of these
+    texts then finds the right one across all batches.
+    """
+    for part, cells in picked.items():
+        indices = partial[part].combine_chunks()
+        texts = pc.binary_join_element_wise(rows.positions(indices), cells.take(indices).cast(pa.string()), "")
+        partial = partial.set_column(partial.column_names.index(part), part, texts)
+    return partial
 
 
 def _main_merges(outputs: Sequence[_Output]) -> grouping.Merges:
