@@ -50,11 +50,8 @@ def text_lines(chunks: Iterable[bytes], *, verbatim: bool = False) -> Iterator[l
         return
 
     # `arriving_lines` recognises UTF-16 only by a byte order mark, so a missing one is added.
-    bom = next((bom for pattern, bom in _UTF_16_WITHOUT_BOM.items() if pattern.match(first)), b"")
-    source = itertools.chain([bom + first], source)
-    # The lines end with CR alone if the first chunk has a CR, is not UTF-16 (no NUL), and has LF at most inside quoted
-    # spreadsheet cells.
-    if b"\r" in first[:-1] and b"\0" not in first and b"\n" not in _CELL.sub(b"", first):
+    source = itertools.chain([_missing_bom(first) + first], source)
+    if _ends_lines_with_cr(first):
         source = (chunk.replace(b"\r", b"\n") for chunk in source)
     try:
         for lines in files.arriving_lines(source, longest=LINE_BYTES):
@@ -76,7 +73,9 @@ def lines_within(data: bytes) -> list[str]:
         lines = data.decode("utf-8", AS_WINDOWS_1252).split("\n")
         return lines if lines[-1] else lines[:-1]
     # A first line of our own keeps `text_lines` from looking for a signature.
-    return [*itertools.chain.from_iterable(text_lines([b"-\n", data.removeprefix(codecs.BOM_UTF8)]))][1:]
+    batches = text_lines([b"-\n", data.removeprefix(codecs.BOM_UTF8)])
+    _our_line, *lines = itertools.chain.from_iterable(batches)
+    return lines
 
 
 def _decoded_lines(lines: list[bytes]) -> list[str]:
@@ -85,6 +84,24 @@ def _decoded_lines(lines: list[bytes]) -> list[str]:
     if any(byte in joined for byte in _SPECIAL_BYTES):
         return list(map(_decode_special_line, lines))
     return joined.decode("utf-8", AS_WINDOWS_1252).split("\n")
+
+
+def _missing_bom(first_chunk: bytes) -> bytes:
+    """Return the byte order mark for UTF-16 text that lacks one. It is empty for any other text."""
+    for pattern, bom in _UTF_16_WITHOUT_BOM.items():
+        if pattern.match(first_chunk):
+            return bom
+    return b""
+
+
+def _ends_lines_with_cr(first_chunk: bytes) -> bool:
+    """Check whether the lines of a file end with CR alone. Quoted spreadsheet cells may still contain LF."""
+    has_cr = b"\r" in first_chunk[:-1]  # a CR at the very end may be half of a CRLF
+    may_be_utf_16 = b"\0" in first_chunk
+    if not has_cr or may_be_utf_16:
+        return False
+    outside_cells = _CELL.sub(b"", first_chunk)
+    return b"\n" not in outside_cells
 
 
 def _decode_special_line(line: bytes) -> str:
@@ -100,13 +117,19 @@ def _decode_special_line(line: bytes) -> str:
     is_utf_16 = 0 in line and _UTF_16.match(line) and 3 * line.count(0) > len(line)
     if not is_utf_16:
         return line.decode("utf-8", AS_WINDOWS_1252)
+    return _decode_utf_16_line(line).removesuffix("\r")
+
+
+def _decode_utf_16_line(line: bytes) -> str:
+    """Decode a line of UTF-16 whose leading NULs have been stripped, guessing its byte order."""
     units = line.removeprefix(codecs.BOM_UTF16_LE).removeprefix(codecs.BOM_UTF16_BE + b"\0")
     if len(units) % 2:
         units += b"\0"
-    # Big-endian text has lost its first NUL to the strip above, and ends with the NUL of its newline. So try it shifted
-    # by one byte as well, and keep the reading with more ASCII characters.
-    text = units.decode("utf-16-le", "replace")
-    if units[-1] == 0:
-        big_endian = (b"\0" + units[:-1]).decode("utf-16-be", "replace")
-        text = max(text, big_endian, key=lambda reading: len(reading.encode("ascii", "ignore")))
-    return text.removesuffix("\r")
+    little_endian = units.decode("utf-16-le", "replace")
+    if not units.endswith(b"\0"):
+        return little_endian
+
+    # Big-endian text has lost its first NUL, and ends with the NUL of its newline. So try it shifted by one byte as
+    # well, and keep the reading with more ASCII characters.
+    big_endian = (b"\0" + units[:-1]).decode("utf-16-be", "replace")
+    return max(little_endian, big_endian, key=lambda reading: len(reading.encode("ascii", "ignore")))

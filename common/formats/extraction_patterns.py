@@ -69,16 +69,7 @@ def template_expression(
         if not (following or is_last):
             raise ValueError("two placeholders need a text between them")
 
-        # Choose what the placeholder matches, by the text that follows it.
-        end = _literal(following, blank)
-        if is_last and following in ("", " "):
-            # Without a blank, it takes the rest of the line. With one, it takes a word, which may also end the line.
-            value = rf"[^{following}\r\n]*"
-            end = ""
-        elif following == " ":
-            value = r"[^ \n]*"  # This means the same as `.*?` here, but RE2 need not backtrack.
-        else:
-            value = ".*?"
+        value, end = _value_and_end(following, blank, is_last=is_last)
         if values and name in values and following:
             value = values[name]
         if name not in _SKIPPED:
@@ -93,6 +84,18 @@ def template_expression(
     if not names:
         raise ValueError("it has no <name>")
     return pattern, tuple(names)
+
+
+def _value_and_end(following: str, blank: str, *, is_last: bool) -> tuple[str, str]:
+    """Return the expressions for a placeholder's value, and for the literal text `following` it in the template."""
+    if is_last and not following:  # the rest of the line
+        return r"[^\r\n]*", ""
+    if is_last and following == " ":  # a word, which may also end the line
+        return r"[^ \r\n]*", ""
+    end = _literal(following, blank)
+    if following == " ":
+        return r"[^ \n]*", end  # This means the same as `.*?` here, but RE2 need not backtrack.
+    return ".*?", end
 
 
 def _literal(text: str, blank: str) -> str:

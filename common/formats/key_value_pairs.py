@@ -126,16 +126,15 @@ def _split_pairs(line: str) -> tuple[str, str]:
 
     The pairs may come in several groups, so "done a=1 (b=2, c=3)" gives ("done", "a=1 b=2 c=3").
     """
-    groups: list[str] = []  # from the last to the first
-    before = line
-    while len(groups) < MOST_GROUPS:
+    before, pairs, may_follow_pairs = _last_group(line)
+    if not pairs:
+        return before, ""
+
+    groups = [pairs]  # from the last to the first
+    while pairs and may_follow_pairs and len(groups) < MOST_GROUPS:
         before, pairs, may_follow_pairs = _last_group(before)
         groups.append(pairs)
-        if not pairs or not may_follow_pairs:
-            break
-
-    # If the line does not end with pairs, the first group that was split off is empty.
-    rest = " ".join(reversed(groups)).lstrip() if groups[0] else ""
+    rest = " ".join(reversed(groups)).lstrip()
 
     # Drop the commas and semicolons between the pairs, but not those inside values.
     if "," in rest or ";" in rest:
@@ -150,11 +149,11 @@ def _last_group(line: str) -> tuple[str, str, bool]:
     "done a=1 (b=2)" gives ("done a=1", "b=2", True), and "done a=1" gives ("done", "a=1", False).
     """
     start = _start_of_pairs(line)
-    if (bracket := _opening_bracket(line, start)) < 0:
+    bracket = _opening_bracket(line, start)
+    if bracket is None:
         before = line[:start].rstrip(" \t,;")
-
-        # A further group can precede bare pairs only if it ends with a closing bracket, a key of _OPENING.
-        return before, line[start:], before[-1:] in _OPENING
+        follows_closing_bracket = before[-1:] in _OPENING  # only then can a further group precede bare pairs
+        return before, line[start:], follows_closing_bracket
 
     # The line ends with brackets. If they hold other text before their pairs, no further pairs can precede.
     inside = line[bracket + 1 : -1]
@@ -164,30 +163,40 @@ def _last_group(line: str) -> tuple[str, str, bool]:
     return line[:bracket].rstrip(" \t,;"), inside[start:], True
 
 
-def _opening_bracket(line: str, start_of_pairs: int) -> int:
+def _opening_bracket(line: str, start_of_pairs: int) -> int | None:
     """The index of the bracket that the last character of a line closes, as in `done (a=1 b=2)`.
 
-    Returns -1 if there is none, if it is inside quotes, or if it is a part of the last value, as in `ids=[1,2]`.
+    Returns None if there is none, if it is inside quotes, or if it is a part of the last value, as in `ids=[1,2]`.
     """
-    closing = line[-1:]
-    opening = _OPENING.get(closing)
-    if not opening:
-        return -1
-    bracket = line.rfind(opening)
-    for _ in range(INNER_BRACKETS):  # move left until the brackets from here to the end are balanced
-        if bracket <= 0 or line.count(opening, bracket) >= line.count(closing, bracket):
-            break
-        outer = line.rfind(opening, 0, bracket)
-        if outer >= 0:
-            bracket = outer
-    if bracket < 0:
-        return -1
+    bracket = _matching_bracket(line)
+    if bracket is None:
+        return None
     pairs = _LAST_PAIRS.findall(line, start_of_pairs)
     is_in_last_pair = pairs and bracket >= len(line) - len(pairs[-1])
     if is_in_last_pair:
-        return -1
+        return None
     is_quoted = '"' in line and not _OUTSIDE_QUOTES.fullmatch(line, 0, bracket)
-    return -1 if is_quoted else bracket
+    return None if is_quoted else bracket
+
+
+def _matching_bracket(line: str) -> int | None:
+    """Return the index of the bracket that the last character of a line closes, or None if it closes none."""
+    closing = line[-1:]
+    opening = _OPENING.get(closing)
+    if not opening or opening not in line:
+        return None
+
+    # Move left until the brackets from there to the end are balanced.
+    bracket = line.rfind(opening)
+    for _ in range(INNER_BRACKETS):
+        is_balanced = line.count(opening, bracket) >= line.count(closing, bracket)
+        if is_balanced:
+            break
+        outer = line.rfind(opening, 0, bracket)
+        if outer < 0:
+            break
+        bracket = outer
+    return bracket
 
 
 def _start_of_pairs(line: str) -> int:

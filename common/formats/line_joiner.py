@@ -326,17 +326,7 @@ class EntryJoiner:
         while self._blocks and self._blocks[-1].held:
             entries += self._end_block()
 
-        # Lines that a format's `start` began are one entry, without trailing blank lines. Blocks may form several.
-        lines = self._lines
-        if lines and self._first_line_type is _FirstLine.START:
-            while not lines[-1].strip():
-                lines.pop()
-            texts = ["\n".join(lines)]
-        elif self._blocks:
-            groups = _grouped(self._blocks, self._level_of, is_dated=self._first_line_type is _FirstLine.DATED)
-            texts = ["\n".join(lines[group[0].start : group[-1].stop]) for group in groups]
-        else:
-            texts = lines[:1]
+        texts = self._waiting_texts()
         if texts and self._first_line_type is _FirstLine.RECORD:
             entries.append(LogEntry(texts.pop(0)))
 
@@ -347,6 +337,19 @@ class EntryJoiner:
             self.time_ns = self._written_ns
             self._written_ns = None
         return entries + [LogEntry(text, self.time_ns) for text in texts]
+
+    def _waiting_texts(self) -> list[str]:
+        """Join the waiting lines into the text of each entry that they form."""
+        lines = self._lines
+        # Lines that a format's `start` began are one entry, without trailing blank lines.
+        if lines and self._first_line_type is _FirstLine.START:
+            while not lines[-1].strip():
+                lines.pop()
+            return ["\n".join(lines)]
+        if not self._blocks:  # at most one line is waiting, apart from blank ones
+            return lines[:1]
+        groups = _grouped(self._blocks, self._level_of, is_dated=self._first_line_type is _FirstLine.DATED)
+        return ["\n".join(lines[group[0].start : group[-1].stop]) for group in groups]
 
     def _flush_before(self, next_ns: int | None) -> list[LogEntry]:
         """Return the entries of the waiting lines, because a line with the time `next_ns` follows.
@@ -387,11 +390,15 @@ class EntryJoiner:
             self._last_block().take(len(self._lines))
             self._append(line, size)
             return []
-        chosen = self._format_of(line) if self._format_of else None
-        entries = self._add_by_chosen_format(line, size, chosen) if self._format_of else None
-        if entries is None and not chosen and self._detected_for and (detected := self._detected_for(line)):
+        if self._format_of:
+            chosen = self._format_of(line)
+            entries = self._add_by_chosen_format(line, size, chosen)
+            if entries is not None or chosen:  # a chosen format rules out the detected ones
+                return entries
+        detected = self._detected_for(line) if self._detected_for else ()
+        if detected:
             return self._add_by_detected_formats(line, size, detected)
-        return entries
+        return None
 
     def _add_by_chosen_format(self, line: str, size: int, chosen: CompiledFormat | None) -> list[LogEntry] | None:
         """Try to add a line by the format that the user has chosen for it, and return the entries that it completes.
@@ -427,13 +434,7 @@ class EntryJoiner:
         A line that matches a format's `start` or its pattern begins an entry, and one that matches its `continuation`
         extends the current entry. None means that the line was not added, and that the usual rules must decide.
         """
-        catalog = self._catalog
-        if (
-            catalog
-            and catalog.configured
-            and (fit := self._automatic_fit(line))
-            and catalog.is_confirmed(fit.format.name)
-        ):
+        if self._fits_confirmed_format(line):
             # The user has opted in to this line's format, so `drop` rules rely on it. A mere guess must not attach
             # further lines, which could be dropped with it.
             return None
@@ -464,6 +465,13 @@ class EntryJoiner:
             self._append(line, size)
             return []
         return None
+
+    def _fits_confirmed_format(self, line: str) -> bool:
+        """Check whether a line is recognised by a built-in format that the user has opted in to."""
+        if not self._catalog or not self._catalog.configured:
+            return False
+        fit = self._automatic_fit(line)
+        return fit is not None and self._catalog.is_confirmed(fit.format.name)
 
     def _detected_fit(self, line: str) -> LineFit | None:
         detected = self._detected_for(line) if self._detected_for else ()
@@ -499,10 +507,13 @@ class EntryJoiner:
         # `time_ns` is the entry's time, and `written_ns` is when its line was written. They differ for formats that log
         # when a connection began.
         time_ns = written_ns = None
-        if self._timestamps and (not fit or not fit.time_ns or fit.has_prefix):
-            time_ns = written_ns = self._timestamps.leading(line)
-        if self._timestamps and fit and fit.time_ns and not (fit.has_prefix and time_ns):
-            time_ns, written_ns = fit.time_ns, fit.written_ns
+        if self._timestamps:
+            format_ns = fit.time_ns if fit else None
+            has_prefix = fit and fit.has_prefix
+            if has_prefix or not format_ns:
+                time_ns = written_ns = self._timestamps.leading(line)
+            if fit and format_ns and not time_ns:
+                time_ns, written_ns = format_ns, fit.written_ns
         entries = self._flush_before(written_ns)
 
         # Undated lines below inherit this time. If the timestamp is unreadable they get none, rather than an older one.
@@ -546,7 +557,10 @@ class EntryJoiner:
                     return [*entries, LogEntry(line)]
                 self._begin(line, size, _FirstLine.RECORD)
                 return entries
-            if not (_MAY_SHOW_TIME.search(start) and (_UNREAD_TIME.match(start) or starts_with_timestamp(start))):
+            has_unreadable_time = _MAY_SHOW_TIME.search(start) and (
+                _UNREAD_TIME.match(start) or starts_with_timestamp(start)
+            )
+            if not has_unreadable_time:
                 return self._add_undated(line, start, size)
 
         # A timestamp starts a new entry even if it is unreadable. That entry then has no time.
@@ -622,15 +636,21 @@ class EntryJoiner:
         self._blocks.append(Block(len(self._lines), text, takes_indented=is_dated, grammar=self._grammar))
         self._append(line, size)
         self._single_line_blocks += 1
-        # A long run of unrelated single lines is an undated log, not the rest of one message. Take them out, and add
-        # them again as entries of their own. This is decided early if the entry is about to reach its size limit.
-        if self._single_line_blocks >= FLAT_LINES or (
-            self._single_line_blocks > HELD_LINES and self._bytes + 2 * size > ENTRY_BYTES
-        ):
-            flat_lines = self._pop_lines(self._blocks[-self._single_line_blocks].start)
-            del self._blocks[-self._single_line_blocks :]
-            return self.flush() + [entry for flat in flat_lines for entry in self.add(flat)]
+        # A long run of unrelated single lines is an undated log, not the rest of one message. This is decided early if
+        # the entry is about to reach its size limit.
+        is_long_run = self._single_line_blocks >= FLAT_LINES
+        must_decide_early = self._single_line_blocks > HELD_LINES and self._bytes + 2 * size > ENTRY_BYTES
+        if is_long_run or must_decide_early:
+            return self._split_off_single_lines()
         return []
+
+    def _split_off_single_lines(self) -> list[LogEntry]:
+        """End the entry above the trailing blocks of one line each, and add those lines again on their own."""
+        first_single_block = self._blocks[-self._single_line_blocks]
+        single_lines = self._pop_lines(first_single_block.start)
+        del self._blocks[-self._single_line_blocks :]
+        entries = self.flush()
+        return entries + [entry for line in single_lines for entry in self.add(line)]
 
     def _may_lead_to_trace(self, text: str) -> bool:
         """Check whether a line may still belong to the undated line above it, as part of a stack trace that it logged.
@@ -790,14 +810,16 @@ def doubtful_parts(text: str, level_of: LevelOf, *, is_logged: bool = False) -> 
 
     # Split only what looks like the output of a log: a dated first line, or a logged or levelled one with a trace.
     has_trace = has_stack or (is_logged and any(block.author is Author.CRASH for block in blocks))
-    if not shows_time(lines[0]) and not (has_trace and (is_logged or severity > _Severity.NONE)):
+    begins_like_log = is_logged or severity > _Severity.NONE
+    is_output_of_log = shows_time(lines[0]) or (has_trace and begins_like_log)
+    if not is_output_of_log:
         return [text]
-    is_notice = runtime_warnings.REQUEST_WITH_TRACE.match(
-        first.first_line
-    )  # A server's notice of a failed request has no level of its own, so the trace below it is only a guess.
+    # A server's notice of a failed request has no level of its own, so the trace below it is only a guess.
+    is_notice = runtime_warnings.REQUEST_WITH_TRACE.match(first.first_line)
     if severity >= _Severity.WARNING and not is_notice and blocks[1].author in (Author.LOGGER, Author.PRINT):
         # A warning or an error has logged the trace right below it, so those two blocks stay together.
-        blocks[0].stop = blocks.pop(1).stop
+        trace = blocks.pop(1)
+        first.stop = trace.stop
     return ["\n".join(lines[block.start : block.stop]) for block in blocks]
 
 

@@ -177,13 +177,16 @@ def program_lines(line: str, hosts: Hosts = NO_HOSTS) -> list[str]:
     # A prefix that is only a timestamp was probably written by the program itself.
     if fields.keys() <= {"time"}:
         return [line, rest] if fields else [line]
-    end = len(line) - len(rest)
-    time = None if line.endswith(": ", 0, end) else _TIME_AT_END.search(line, 0, end)  # The search is slow.
-    inner = [line[time.start() :], rest] if time else [rest]
+    inner = [rest]
+    prefix_end = len(line) - len(rest)
+    may_end_with_time = not line.endswith(": ", 0, prefix_end)  # This spares most lines the slow search.
+    if may_end_with_time and (time := _TIME_AT_END.search(line, 0, prefix_end)):
+        inner.insert(0, line[time.start() :])
     if "container" in fields and "syslog.severity" in fields and (match := PREFIX.match(line)):
         # Behind syslog's prefix, `word | ` is more likely the program's own column than Docker Compose's prefix.
         inner.insert(0, line[match.start("container") :])
-    return [*inner, line] if "stream" in fields or is_unmistakable(line, hosts) else [line, *inner]
+    is_certain_prefix = "stream" in fields or is_unmistakable(line, hosts)
+    return [*inner, line] if is_certain_prefix else [line, *inner]
 
 
 def sender_fields(prefix: dict[str, str]) -> dict[str, str]:
@@ -257,16 +260,10 @@ def names_host(match: re.Match[str], hosts: Hosts) -> bool:
     priority, stamp, host, program = match.group("bare_priority", "bare_stamp", "bare_host", "bare_program")
     has_cookie = "@cee:" in match[0]  # rsyslog's marker before JSON
 
-    # The less the rest of the line tells, the more the first word itself must look like a host.
     if has_cookie or host in hosts.names:
         is_host = host not in ("stdout", "stderr")
-    elif priority:  # RFC 3164 has the host here, but some devices leave it out
-        is_word = host.istitle() or _NOT_A_HOST.fullmatch(host) or _reads_like_sentence(f"{host} -")
-        is_host = bool(_USUAL_HOST.fullmatch(host)) or not is_word
-    elif hosts.is_syslog is False or not _DAEMON_TIME.fullmatch(stamp):
-        return False
     else:
-        is_host = bool(_NUMBERED_MACHINE.fullmatch(host) or (hosts.is_syslog and _USUAL_HOST.fullmatch(host)))
+        is_host = _looks_like_host(host, stamp, hosts, has_priority=bool(priority))
     if not is_host or _is_false_match(priority, host, program, None, has_pid=False):
         return False
     if has_cookie:
@@ -277,6 +274,21 @@ def names_host(match: re.Match[str], hosts: Hosts) -> bool:
     if with_colon and with_colon["title"]:
         return False
     return not _reads_like_sentence(f"- {program}")
+
+
+def _looks_like_host(word: str, stamp: str, hosts: Hosts, *, has_priority: bool) -> bool:
+    """Check whether an unknown word after the timestamp `stamp` looks like a host name.
+
+    The less the rest of the line looks like syslog, the more the word itself must look like a host.
+    """
+    if has_priority:  # RFC 3164 has the host here, but some devices leave it out
+        is_ordinary_word = word.istitle() or _NOT_A_HOST.fullmatch(word) or _reads_like_sentence(f"{word} -")
+        return bool(_USUAL_HOST.fullmatch(word)) or not is_ordinary_word
+    if hosts.is_syslog is False or not _DAEMON_TIME.fullmatch(stamp):
+        return False
+    if _NUMBERED_MACHINE.fullmatch(word):
+        return True
+    return bool(hosts.is_syslog and _USUAL_HOST.fullmatch(word))
 
 
 def _names_of(match: re.Match[str]) -> tuple[str | None, str | None]:
@@ -336,14 +348,8 @@ def _is_unmistakable(match: re.Match[str]) -> bool:
     if match["priority"] or match["process"]:  # `<13>` of syslog, or `app[web.1]:` of Heroku
         return True
 
-    container = match["container"]
-    if container:  # `name | ` is Docker Compose, or else a row of a table
-        line = match.string
-        has_time = ":" in match[0]
-        # Compose pads the names to one width. So does a table, but that has further bars.
-        is_padded = line.startswith("  ", len(container)) and " | " not in line[match.end() :].partition("\n")[0]
-        is_replica = _REPLICA.fullmatch(container) is not None  # such as api-1
-        return is_replica or (container[0].islower() and (is_padded or has_time))
+    if match["container"]:
+        return _is_compose_prefix(match)
 
     # Syslog without a priority needs two of three signs: a daemon's time, a process id, and plausible names.
     host = match["host"] or ""
@@ -357,6 +363,18 @@ def _is_unmistakable(match: re.Match[str]) -> bool:
     if not has_daemon_time and not has_pid:
         return False
     return bool(host) and not _begins_sentence(f"{host} {program}")
+
+
+def _is_compose_prefix(match: re.Match[str]) -> bool:
+    """Check whether the `name | ` in a match of PREFIX is certainly Docker Compose's, and not a row of a table."""
+    container = match["container"]
+    if _REPLICA.fullmatch(container):  # such as api-1
+        return True
+    line = match.string
+    has_time = ":" in match[0]
+    # Compose pads the names to one width. So does a table, but that has further bars.
+    is_padded = line.startswith("  ", len(container)) and " | " not in line[match.end() :].partition("\n")[0]
+    return container[0].islower() and (is_padded or has_time)
 
 
 @lru_cache(maxsize=256)

@@ -80,17 +80,20 @@ def continues(entry: Sequence[str], line: str, is_header: IsHeader) -> bool:
             if rule(entry, _program_text(line), is_header) and _writer(first_line) == _writer(line):
                 return True
 
-    # Otherwise syslog may have split the message. `second` counts within the hour, so the difference wraps around.
-    if not has_marker or not (prefix := _syslog_prefix(line)):
+    # Otherwise syslog may have split the message.
+    return has_marker and _is_same_syslog_burst(entry[-1], line) and continues_message(entry, line, is_header)
+
+
+def _is_same_syslog_burst(previous_line: str, line: str) -> bool:
+    """Check whether both lines have a syslog prefix with the same sender, and are at most MESSAGE_S seconds apart."""
+    prefix = _syslog_prefix(line)
+    if not prefix:
         return False
-    previous_prefix = _syslog_prefix(entry[-1])
-    if (
-        not previous_prefix
-        or previous_prefix.sender != prefix.sender
-        or (prefix.second - previous_prefix.second) % 3_600 > MESSAGE_S
-    ):
+    previous_prefix = _syslog_prefix(previous_line)
+    if not previous_prefix or previous_prefix.sender != prefix.sender:
         return False
-    return continues_message(entry, line, is_header)
+    elapsed_s = (prefix.second - previous_prefix.second) % 3_600  # `second` counts within the hour, so it wraps around
+    return elapsed_s <= MESSAGE_S
 
 
 def continues_message(entry: Sequence[str], line: str, is_header: IsHeader) -> bool:
@@ -196,8 +199,11 @@ def _is_next_rails_call(entry: Sequence[str], text: str) -> bool:
     # A blank line belongs below the exception or its source, but below the frames it starts the next error. An empty
     # list of frames is logged as no text at all, below the second blank line.
     if not text.strip():
-        return is_below_exception or not (text or above.strip())
-    return bool(_RAILS_SOURCE.match(text) and is_below_exception) or bool(_RAILS_FRAME.match(text))
+        is_empty_list_of_frames = not text and not above.strip()
+        return is_below_exception or is_empty_list_of_frames
+    if is_below_exception and _RAILS_SOURCE.match(text):
+        return True
+    return bool(_RAILS_FRAME.match(text))
 
 
 def _rails_text(line: str) -> str:

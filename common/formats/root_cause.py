@@ -120,9 +120,8 @@ def root_cause(text: str, fields: Mapping[str, object], *, as_earlier: bool = Fa
     texts = [without_colours(value) for value in (text, *map(clues.get, from_fields.causes_first(clues))) if value]
 
     # An exception and its causes may have a trace each, and a logger may add that of its own call.
-    traces = list(
-        filter(None, map(escaped_newlines.earlier_trace_in if as_earlier else escaped_newlines.trace_in, texts))
-    )
+    trace_in = escaped_newlines.earlier_trace_in if as_earlier else escaped_newlines.trace_in
+    traces = list(filter(None, map(trace_in, texts)))
 
     # The first trace that names a type gives the root cause.
     traces.sort(key=lambda candidate: not candidate[0].type)
@@ -139,8 +138,7 @@ def root_cause(text: str, fields: Mapping[str, object], *, as_earlier: bool = Fa
         elif not any(raised.frames for raised in exceptions):
             return None
         elif not root.line:
-            nested = sorted(name for name in values if name.endswith(_NESTED_MESSAGE_FIELDS))
-            message = next(filter(None, map(values.get, (*_MESSAGE_FIELDS, *nested))), "").partition("\n")[0]
+            message = _message_in_fields(values)
             root = root._replace(message=message, line=message)
 
     line = root.line or root.type
@@ -151,6 +149,15 @@ def root_cause(text: str, fields: Mapping[str, object], *, as_earlier: bool = Fa
     )
     code = codes.in_fields(values)
     return RootCause(name, message, line, frame, printed_line, trace, code, root.language, root.is_minified, in_library)
+
+
+def _message_in_fields(values: Mapping[str, str]) -> str:
+    """Return the first line of the first field that holds an error's message, such as `error`, or "" if none does."""
+    nested = sorted(name for name in values if name.endswith(_NESTED_MESSAGE_FIELDS))
+    for name in (*_MESSAGE_FIELDS, *nested):
+        if message := values.get(name):
+            return message.partition("\n")[0]
+    return ""
 
 
 def cause_of(text: str, fields: Mapping[str, object]) -> str:

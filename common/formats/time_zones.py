@@ -59,7 +59,9 @@ def in_repeated_hour(time_ns: int, near_ns: int, zone: times.Zone) -> int:
     seconds = time_ns // 10**9
     moment = datetime.fromtimestamp(seconds, None if zone == "local" else zone)
     shift_ns = (int(moment.replace(fold=1).timestamp()) - seconds) * 10**9
-    return time_ns + shift_ns if abs(time_ns + shift_ns - near_ns) < shift_ns // 2 else time_ns
+    later_ns = time_ns + shift_ns
+    is_near_later = abs(later_ns - near_ns) < shift_ns // 2
+    return later_ns if is_near_later else time_ns
 
 
 @lru_cache(maxsize=64)
@@ -78,19 +80,23 @@ def zone_in(written: str, default: times.Zone) -> times.Zone:
     if "/" in name:  # such as Europe/Berlin
         return times.zone_of(name)
 
-    # The abbreviations of the default zone, in January and in July.
-    if default == "local":
-        default_names = list(time.tzname)
-    else:
-        default_names = [datetime(2025, month, 1, tzinfo=default).tzname() or "" for month in (1, 7)]
-    january_name = default_names[0]
-    default_names.append(january_name.replace("ST", "T"))  # PT is PST or PDT
-    abbreviation = re.split(r"\d", name.upper())[0]  # of EST5EDT, it is EST
-    if abbreviation in map(str.upper, default_names):
-        return default
-    # Where the names cannot be compared, the user is trusted.
-    default_is_nameless = not january_name.isalpha()  # an offset; the database also calls the time of Bangkok +07
-    is_spelled_out = " " in name  # such as Pacific Standard Time
-    if default_is_nameless or (is_spelled_out and january_name != "UTC"):
+    if _may_name_zone(name, default):
         return default
     raise ValueError(f"the time zone {name} has several meanings")
+
+
+def _may_name_zone(name: str, zone: times.Zone) -> bool:
+    """Check whether an ambiguous name, such as CST, can mean `zone`. If that cannot be told, the answer is True."""
+    if zone == "local":
+        winter_name, summer_name = time.tzname
+    else:
+        winter_name = datetime(2025, 1, 1, tzinfo=zone).tzname() or ""
+        summer_name = datetime(2025, 7, 1, tzinfo=zone).tzname() or ""
+    all_year_name = winter_name.replace("ST", "T")  # PT is PST or PDT
+    abbreviation = re.split(r"\d", name.upper())[0]  # of EST5EDT, it is EST
+    if abbreviation in (winter_name.upper(), summer_name.upper(), all_year_name.upper()):
+        return True
+
+    zone_is_nameless = not winter_name.isalpha()  # an offset; the database also calls the time of Bangkok +07
+    is_spelled_out = " " in name  # such as Pacific Standard Time
+    return zone_is_nameless or (is_spelled_out and winter_name != "UTC")

@@ -174,16 +174,19 @@ class Timestamps:
         zone = zone_in(match["zone"], self.zone) if match["zone"] else self.zone
         clock = _iso_clock(match)  # HH:MM:SS.fffffffff, which may end after the minute or any later digit
         minute = f"{_date_in(match)} {clock[:5]}"
-        minute_ns = self._minutes_ns.get((minute, zone), 0)
-        if not minute_ns:
-            has_year = "{}" not in minute
-            minute_ns = times.ns_of_text(minute, zone) if has_year else self._in_latest_year(minute, zone)
-            if len(self._minutes_ns) >= CACHED_MINUTES:
-                self._minutes_ns.clear()
-            self._minutes_ns[minute, zone] = minute_ns
+        minute_ns = self._minutes_ns.get((minute, zone)) or self._parse_and_cache_minute(minute, zone)
         if has_seconds:
             self._last_minute = (written[:seconds_start], written[end:], minute_ns)
         return minute_ns + _within_minute_ns(clock)
+
+    def _parse_and_cache_minute(self, minute: str, zone: times.Zone) -> int:
+        """Convert a minute such as `2026-11-24 08:00` to nanoseconds since 1970. A `{}` stands for a missing year."""
+        has_year = "{}" not in minute
+        minute_ns = times.ns_of_text(minute, zone) if has_year else self._in_latest_year(minute, zone)
+        if len(self._minutes_ns) >= CACHED_MINUTES:
+            self._minutes_ns.clear()
+        self._minutes_ns[minute, zone] = minute_ns
+        return minute_ns
 
     def _in_latest_year(self, template: str, zone: times.Zone) -> int:
         """Convert a time without a year to nanoseconds, choosing the latest year in which it is not in the future.
@@ -347,20 +350,27 @@ def time_in(
         used_names: tuple[str, ...] = (name,)
         if type(written) is dict:
             written = _time_in_object(written)
-        elif type(written) is str and _DATE.fullmatch(written):  # only a date: look for its time of day
-            for clock_name in CLOCK_NAMES:
-                clock = members.get(clock_name)
-                if isinstance(clock, str) and _CLOCK_MEMBER.match(clock):
-                    zone = "" if is_exact(clock) else _zone_among(members)
-                    written = f"{written} {clock}{zone}"
-                    used_names = (name, clock_name)
-                    break
+        elif type(written) is str and _DATE.fullmatch(written) and (clock_name := _name_of_clock(members)):
+            # The member has only a date, and another one has its time of day.
+            clock = members[clock_name]
+            zone = "" if is_exact(clock) else _zone_among(members)
+            written = f"{written} {clock}{zone}"
+            used_names = (name, clock_name)
         time = as_time(written, timestamps)
         if time:
             return used_names, time, written
         if not has_unreadable_time and type(written) is str:
             has_unreadable_time = starts_with_timestamp(written)
     return (), None, None
+
+
+def _name_of_clock(members: Mapping[str, Any]) -> str | None:
+    """Return the name of the member that holds a time of day without a date, or None."""
+    for name in CLOCK_NAMES:
+        value = members.get(name)
+        if isinstance(value, str) and _CLOCK_MEMBER.match(value):
+            return name
+    return None
 
 
 def as_time(value: object, timestamps: Timestamps) -> object:

@@ -24,20 +24,7 @@ def object_of(pairs: Sequence[tuple[str, Any]]) -> dict[str, Any]:
     if len(members) == len(pairs):
         return members
 
-    # Decide which pair keeps each name: the one of the highest rank, and among equals the last.
-    owners: dict[str, int] = {}  # for each name, the index of the pair that keeps it
-    ranks: dict[str, int] = {}  # the rank of that pair, computed only for repeated names
-    for index, (name, value) in enumerate(pairs):
-        if name not in owners:
-            owners[name] = index
-            continue
-        checkpoint()
-        if name not in ranks:
-            ranks[name] = _rank(*pairs[owners[name]])
-        rank = _rank(name, value)
-        if rank >= ranks[name]:
-            owners[name] = index
-            ranks[name] = rank
+    owners = _owners_of_names(pairs)
 
     # The other pairs are displaced, and get numbered names unless they are empty.
     members = dict(pairs[index] for index in owners.values())
@@ -47,6 +34,25 @@ def object_of(pairs: Sequence[tuple[str, Any]]) -> dict[str, Any]:
     empty = {name: value for name, value in members.items() if value == ""}
     with_placeholders = members | dict.fromkeys(empty, ())
     return unique([*with_placeholders.items(), *displaced]) | empty
+
+
+def _owners_of_names(pairs: Sequence[tuple[str, Any]]) -> dict[str, int]:
+    """Return for each name the index of the pair that keeps it: the one of the highest rank, among equals the last."""
+    owners: dict[str, int] = {}
+    owner_ranks: dict[str, int] = {}  # computed only for repeated names
+    for index, (name, value) in enumerate(pairs):
+        if name not in owners:
+            owners[name] = index
+            continue
+        checkpoint()
+        if name not in owner_ranks:
+            _, first_value = pairs[owners[name]]
+            owner_ranks[name] = _rank(name, first_value)
+        rank = _rank(name, value)
+        if rank >= owner_ranks[name]:
+            owners[name] = index
+            owner_ranks[name] = rank
+    return owners
 
 
 def _rank(name: str, value: object) -> int:

@@ -98,8 +98,7 @@ class JsonDialect:
         Raises:
             TooLargeError: the body is large, and has over `most` lines. Some formats have two lines for a record.
         """
-        # The cheap tests come first. Line breaks overestimate the number of lines, because blank lines do not count.
-        if len(body) > COUNTED_BYTES and body.count(b"\n") >= most and any(islice(_LINE.finditer(body), most, None)):
+        if _has_over_lines(body, most):
             raise TooLargeError(TOO_MANY_RECORDS)
 
         for chunk in _chunks(body, _NEWLINE, chunk_bytes(body)):
@@ -236,7 +235,10 @@ class DecodedLines:
         # Equal counts do not prove one value per line: a value could span two lines while another line has two. That is
         # ruled out if encoding the values again gives the same bytes, or if every line ends with a brace, because no
         # valid value contains `} {`.
-        if len(values) == len(texts) and (encoded.startswith(data) or all(map(str.endswith, texts, repeat("}")))):
+        has_value_per_line = len(values) == len(texts) and (
+            encoded.startswith(data) or all(map(str.endswith, texts, repeat("}")))
+        )
+        if has_value_per_line:
             self.objects += values
             self._pieces.append((texts, data, encoded))
         elif len(texts) > FEW_LINES:  # they are too long, or some need the slow decoder
@@ -329,6 +331,11 @@ def members(raw: Raw, *names: str) -> dict[str, Raw]:
             return last_values
 
     # msgspec has refused the object, or a name may repeat, so go through the members one by one.
+    return _members_one_by_one(raw, names)
+
+
+def _members_one_by_one(raw: Raw, names: tuple[str, ...]) -> dict[str, Raw]:
+    """Return the undecoded values of the given names in a JSON object. Raises RequestError if one occurs twice."""
     wanted: dict[str, Raw] = {}
     for start, end in _split(raw, b"{}"):
         checkpoint()
@@ -401,6 +408,15 @@ def _chunks_of_items(undecoded: Iterator[Raw], least_bytes: int) -> Iterator[lis
             yield group[start:stop]
             start = stop
             checkpoint()
+
+
+def _has_over_lines(body: bytes, most: int) -> bool:
+    """Check whether a body has over `most` lines that are not blank. One within COUNTED_BYTES is not counted."""
+    # The cheap tests come first. Line breaks overestimate the number of lines, because blank lines do not count.
+    if len(body) <= COUNTED_BYTES or body.count(b"\n") < most:
+        return False
+    surplus_lines = islice(_LINE.finditer(body), most, None)
+    return any(surplus_lines)
 
 
 def _chunks(data: bytes, boundary: re.Pattern[bytes], least_bytes: int) -> Iterator[bytes]:

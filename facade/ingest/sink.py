@@ -166,15 +166,19 @@ class Sink:
                 )
                 yield upload, body_format.parse(data, options, limits)
 
-            # The caller's block has succeeded, so add this upload's counts to the totals.
-            self._filters.dropped.update(upload.dropped)  # not after an error, because the request will be repeated
-            if options.formats.unmatched:
-                self.formats.unmatched.update(options.formats.unmatched)
-                if options.counts:
-                    options.counts.unmatched = options.formats.unmatched.total()
+            self._add_to_counters(upload, options)  # not after an error, because the request will be repeated
         finally:
             if producer.peer:
                 self._repeats.preparing.discard(producer.peer)
+
+    def _add_to_counters(self, upload: "Upload", options: FormatOptions) -> None:
+        """Add an upload's dropped records, and those that did not match their line format, to the totals."""
+        self._filters.dropped.update(upload.dropped)
+        unmatched = options.formats.unmatched
+        if unmatched:
+            self.formats.unmatched.update(unmatched)
+            if options.counts:
+                options.counts.unmatched = unmatched.total()
 
     @contextmanager
     def _read_body(self, body: Body, limit_bytes: int, *, is_snappy: bool) -> Iterator[tuple[bytes, Reservation]]:

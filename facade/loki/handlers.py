@@ -248,10 +248,12 @@ def _streams(
     # Look for lines that suggest a mistake in the query, such as a missing parser. If the answer has reached its limit,
     # it says nothing about the lines beyond its last one, so narrow the range of ids to what it covers.
     after, before = span.after, span.before
-    if len(entries) == limit and is_backward:
-        after = ids.previous(entries[-1].id)
-    elif len(entries) == limit:
-        before = ids.first_id(ids.time_ms(entries[-1].id) + 1)
+    if len(entries) == limit:
+        last_id = entries[-1].id
+        if is_backward:
+            after = ids.previous(last_id)
+        else:
+            before = ids.first_id(ids.time_ms(last_id) + 1)
     query_warnings.HintFinder(source, tree, after, before).check()
 
     # By a header, a client can ask for parsed labels and metadata to be listed apart from the stream's labels.

@@ -83,13 +83,20 @@ def in_properties(trace: str, line: str) -> str:
     if "code" not in trace and "status" not in trace:
         return ""
 
-    # `margin` is what precedes the exception on its own line, and so gives its indentation.
-    above, _, below = trace.rpartition(line) if line else ("", "", trace)
-    margin = above.rpartition("\n")[2]
+    above, below = "", trace
+    if line:
+        above, _, below = trace.rpartition(line)
+    before_exception = above.rpartition("\n")[2]
+    exception_indent = len(before_exception) - len(before_exception.lstrip())
+
     # Deeper properties belong to other objects, such as the body of a request.
-    deepest = len(margin) - len(margin.lstrip()) + 2
-    codes = {match["name"]: match["code"] for match in _PROPERTY.finditer(below) if len(match["indent"]) <= deepest}
-    return (codes.get("status") or codes.get("statusCode") or codes.get("code", ""))[:CODE_CHARACTERS]
+    max_indent = exception_indent + 2
+    properties = {}
+    for match in _PROPERTY.finditer(below):
+        if len(match["indent"]) <= max_indent:
+            properties[match["name"]] = match["code"]
+    code = properties.get("status") or properties.get("statusCode") or properties.get("code", "")
+    return code[:CODE_CHARACTERS]
 
 
 def is_field(name: str) -> bool:

@@ -58,13 +58,19 @@ def declared_in(fields: Mapping[str, str]) -> Raised | None:
     # Key each field by its owner and its role, such as ("err", "type").
     members = {member_of(name): fields[name] for name in causes_first(fields)}
     for (owner, role), value in members.items():
+        if role != "type":
+            continue
         # Under an owner that is named like an error, any class name counts. Elsewhere it must look like an exception's.
-        if role == "type" and (_CLASS_NAME if _OWNER.search(owner) else _EXCEPTION_NAME).fullmatch(value):
-            message = members.get((owner, "message")) or fields.get(owner, "")
-            message = message.partition("\n")[0].removeprefix(f"{value}: ")
-            place = _PLACE.fullmatch(members.get((owner, "file"), ""))  # Monolog leaves it out of the trace
-            frames = [Frame(place[1], "")] if place else []
-            return Raised(value, message, f"{value}: {message}" if message else value, frames)
+        type_pattern = _CLASS_NAME if _OWNER.search(owner) else _EXCEPTION_NAME
+        if not type_pattern.fullmatch(value):
+            continue
+
+        full_message = members.get((owner, "message")) or fields.get(owner, "")
+        message = full_message.partition("\n")[0].removeprefix(f"{value}: ")
+        line = f"{value}: {message}" if message else value
+        location = _PLACE.fullmatch(members.get((owner, "file"), ""))  # Monolog leaves it out of the trace
+        frames = [Frame(path=location[1], function="")] if location else []
+        return Raised(value, message, line, frames)
     return None
 
 
@@ -83,13 +89,21 @@ def in_array(text: str, in_trace: Callable[[str], Raised | None] = from_text.in_
         return Raised(frames=places) if places else in_trace("\n".join(items))
     if not all(isinstance(item, dict) for item in items):
         return None
-    # structlog writes one object for each exception in the chain, with the root cause last.
     if "exc_type" in items[-1]:
-        frames = [frame for item in reversed(items) for frame in _frames(item.get("frames"))]
-        root = declared_in({name: str(items[-1].get(name, "")) for name in ("exc_type", "exc_value")})
-        return (root or Raised())._replace(frames=frames)
+        return _from_structlog(items)
     frames = _frames(items)
     return Raised(frames=frames) if frames else None
+
+
+def _from_structlog(chain: list[dict[str, object]]) -> Raised:
+    """Read the objects that structlog writes for a chain of exceptions, of which the last is the root cause."""
+    frames: list[Frame] = []
+    for exception in reversed(chain):
+        frames += _frames(exception.get("frames"))
+    cause = chain[-1]
+    cause_fields = {name: str(cause.get(name, "")) for name in ("exc_type", "exc_value")}
+    root = declared_in(cause_fields) or Raised()
+    return root._replace(frames=frames)
 
 
 def flattened(members: Mapping[str, object], prefix: str = "") -> Iterator[tuple[str, str]]:

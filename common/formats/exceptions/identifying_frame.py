@@ -89,12 +89,22 @@ def _stable_name(frame: Frame, language_name: str) -> str:
         # The language removes what changes with each build, such as the number of a lambda.
         path, function = language.stable_frame(Frame(path, function))
 
+    file = _stable_file_name(path, language.common_files if language else None)
+    function = _HASH.sub("", function)
+    name = ":".join(part for part in (file, function) if part)
+    return name[:FRAME_CHARACTERS]
+
+
+def _stable_file_name(path: str, common_files: str | None) -> str:
+    """Return the file name in a path without any hash. A very common name keeps its folder, as in `shop/views.py`.
+
+    `common_files` is the language's own pattern for such names, or None if the language is unknown.
+    """
     # The two added slashes ensure that even a bare file name has a folder and a parent, both empty.
     *_, parent, folder, file = f"//{path}".split("/")
     file = _HASH.sub("", file)
-    is_common = _COMMON_FILE.match(file) or (language and re.match(any_of([language.common_files]), file))
-
+    is_common = _COMMON_FILE.match(file) or (common_files is not None and re.match(any_of([common_files]), file))
     # The folder must look like a package's name, and not like a release's, as in `releases/spring/views.py`.
     if is_common and _PACKAGE.match(folder) and not _RELEASES.match(parent):
-        file = f"{folder}/{file}"
-    return ":".join(filter(None, (file, _HASH.sub("", function))))[:FRAME_CHARACTERS]
+        return f"{folder}/{file}"
+    return file

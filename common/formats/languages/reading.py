@@ -90,19 +90,25 @@ def with_causes_below(lines: list[str], frame_in: Callable[[str], Frame | None],
         elif not stacks[0] and not causes:
             lines_above_frames.append(line)
 
-    # Start with the outermost exception, and follow its causes to the last one that is a real exception.
-    root = above_frames(lines_above_frames)
-    if not root.type and (match := _LIKE_CLASS.search(root.line)):
-        root = from_match(match)._replace(printed=root.line)
-    for cause, stack in zip(causes, stacks[1:], strict=True):
+    outermost = above_frames(lines_above_frames)
+    if not outermost.type and (match := _LIKE_CLASS.search(outermost.line)):
+        outermost = from_match(match)._replace(printed=outermost.line)
+    root = _last_real_cause(outermost, causes, stacks_of_causes=stacks[1:])
+    return root._replace(frames=[frame for stack in reversed(stacks) for frame in stack])
+
+
+def _last_real_cause(outermost: Raised, causes: list[Raised], stacks_of_causes: list[list[Frame]]) -> Raised:
+    """Follow the causes of an exception to the last one that is a real exception, which may be `outermost` itself."""
+    root = outermost
+    for cause, stack in zip(causes, stacks_of_causes, strict=True):
         # Runtimes print the cancelled work as the cause of a timeout, but the timeout is the real error.
         if is_cancelled_by_timeout(cause, root):
             break
-        # JavaScript allows any value as a cause, such as a text. Only one that has frames or is named like an exception
-        # can be the root.
-        if cause.type and (stack or "." in cause.type or cause.type.endswith(("Error", "Exception"))):
+        # JavaScript allows any value as a cause, such as a text.
+        is_named_like_exception = "." in cause.type or cause.type.endswith(("Error", "Exception"))
+        if cause.type and (stack or is_named_like_exception):
             root = cause
-    return root._replace(frames=[frame for stack in reversed(stacks) for frame in stack])
+    return root
 
 
 def is_cancelled_by_timeout(cause: Raised, effect: Raised) -> bool:

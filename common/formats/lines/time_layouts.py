@@ -90,19 +90,22 @@ class LayoutTimestamps(Timestamps):
 
         It rewrites the parts in an unambiguous form, such as "nov 24 2026 08:00:00.0", which the base class parses.
         """
-        # `part(name, default)` returns a group's text, or the default if the group is missing or empty.
-        part = {name: text for name, text in match.groupdict().items() if text}.get
-        fraction = part("fraction", "0")
-        if part("epoch"):
-            return super().of_value(f"{part('epoch')}.{fraction}")
+        parts = {name: text for name, text in match.groupdict().items() if text}
+        fraction = parts.get("fraction", "0")
+        if "epoch" in parts:
+            return super().of_value(f"{parts['epoch']}.{fraction}")
+
         month = match["month"]
         if month.isdigit():
             if not 1 <= int(month) <= len(_MONTHS):
                 return None
             month = _MONTHS[int(month) - 1]
-        year = part("year", "")
+        year = parts.get("year", "")
         if len(year) == len("26"):
             year = f"20{year}"
-        clock = ":".join(part(name, "").zfill(2) for name in ("hour", "minute", "second"))
-        words = (month[:3], match["day"], year, f"{clock}.{fraction}", part("half"), part("offset") or part("zone"))
+
+        clock = ":".join(parts.get(name, "").zfill(2) for name in ("hour", "minute", "second"))
+        am_or_pm = parts.get("half")
+        zone = parts.get("offset") or parts.get("zone")
+        words = (month[:3], match["day"], year, f"{clock}.{fraction}", am_or_pm, zone)
         return super().of_value(" ".join(filter(None, words)))

@@ -140,9 +140,7 @@ def other(
     if is_read and path in _CHECKS:
         _respond(response, _CHECKS[path])
     elif is_read and path in _HEALTH:
-        status = services.documents["/readyz"]({}).status
-        response.status = status
-        _respond(response, {"cluster_name": "threefold", "status": "green" if status == HTTPStatus.OK else "red"})
+        _respond_with_health(services, response)
     elif is_read and path == "_nodes/http":
         _respond(response, _nodes(request))
     elif setup and request.method != "DELETE":  # pretend that the template or policy exists, or has been installed
@@ -158,6 +156,13 @@ def other(
     else:
         creates = document["type"] == "_create" or request.params.get("op_type") == "create"
         _store_one(services, request, response, action_of("create" if creates else "index", index, document["id"]))
+
+
+def _respond_with_health(services: IngestServices, response: falcon.Response) -> None:
+    """Report the result of `/readyz` as the health of an Elasticsearch cluster: green or red."""
+    status = services.documents["/readyz"]({}).status
+    response.status = status
+    _respond(response, {"cluster_name": "threefold", "status": "green" if status == HTTPStatus.OK else "red"})
 
 
 def failure(_content_type: str | None, status: int, reason: str) -> tuple[str, bytes]:

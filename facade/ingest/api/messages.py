@@ -111,8 +111,9 @@ def _summary(batch: BatchOutcome) -> dict[str, Any]:
             return {"results": results}
     if batch.stored + batch.dropped == batch.count:
         return {"stored": batch.stored, "results": []}
-    failed = (index for index, outcome in enumerate(batch.outcomes) if not isinstance(outcome, _ACCEPTED))
-    return {"stored": batch.stored, "results": [_failure(batch, index) for index in itertools.islice(failed, FAILURES)]}
+    failed_indexes = (index for index, outcome in enumerate(batch.outcomes) if not isinstance(outcome, _ACCEPTED))
+    first_failures = [_failure(batch, index) for index in itertools.islice(failed_indexes, FAILURES)]
+    return {"stored": batch.stored, "results": first_failures}
 
 
 def _results(batch: BatchOutcome) -> Iterator[dict[str, Any]]:

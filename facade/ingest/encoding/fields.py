@@ -167,9 +167,9 @@ class FieldEncoder:
         except (ValueError, TypeError):  # TypeError: a Numeral
             return ""
 
-        # There must be at least one field and not too many. If `count` exceeds `len(flat)`, two members got the same
-        # dotted name, as in {"a.b": 1, "a": {"b": 2}}.
-        if not 0 < count == len(flat) <= self._free_fields or len(encoded) > self._safe_characters:
+        has_colliding_names = count != len(flat)  # as in {"a.b": 1, "a": {"b": 2}}
+        is_too_large = count > self._free_fields or len(encoded) > self._safe_characters
+        if not flat or has_colliding_names or is_too_large:
             return ""
         if not self._reserved_names.isdisjoint(flat) or max(map(len, flat)) > NAME_CHARACTERS:
             return ""
@@ -302,8 +302,10 @@ def _append(encoded: list[str], added: Mapping[int, Flat]) -> None:
     values = chain.from_iterable(map(dict.values, added.values()))
     if not all(is_plain_float(value) for value in values if type(value) is float):
         raise ValueError("unusual number")
-    for row, members in zip(added, _encode_lines(added.values()).decode().split("\n"), strict=False):
-        encoded[row] = members if encoded[row] == "{}" else f"{encoded[row][:-1]},{members[1:]}"
+    added_objects = _encode_lines(added.values()).decode().split("\n")
+    for row, added_json in zip(added, added_objects, strict=False):
+        own_json = encoded[row]
+        encoded[row] = added_json if own_json == "{}" else f"{own_json[:-1]},{added_json[1:]}"
 
 
 def _with_notes(marked: list[str]) -> list[str]:
@@ -387,16 +389,8 @@ def _fitted(
     room_fields = most_fields - 2  # two are CUT and DROPPED
     room_bytes = most_bytes - NOTES_BYTES
 
-    # First the number of fields is limited.
-    by_priority = _names_to_keep(all_fields, room_fields)
-    kept = set(by_priority)
-    fields = {name: value for name, value in all_fields.items() if name in kept}
-
-    # Then their size is: by truncating values, and if that is not enough, by dropping more fields.
-    if _json_bytes(fields) > room_bytes:
-        cut_names += _shorten(fields, room_bytes)
-        while fields and _json_bytes(fields) > room_bytes:
-            del fields[by_priority.pop()]
+    fields, shortened_names = _within_room(all_fields, room_fields, room_bytes)
+    cut_names += shortened_names
 
     # Finally report the loss: DROPPED counts the dropped fields, REST holds as much of them as still fits, and CUT
     # lists the truncated ones. REST and NAMES are our own fields, so losing them does not count.
@@ -410,6 +404,22 @@ def _fitted(
     if dropped:
         fields[DROPPED] = dropped
     return fields if _json_bytes(fields) <= most_bytes else {}
+
+
+def _within_room(all_fields: Flat, room_fields: int, room_bytes: int) -> tuple[Flat, list[str]]:
+    """Return the most important fields that fit into the room, and the names of those whose values were truncated."""
+    # First the number of fields is limited.
+    by_priority = _names_to_keep(all_fields, room_fields)
+    kept = set(by_priority)
+    fields = {name: value for name, value in all_fields.items() if name in kept}
+    if _json_bytes(fields) <= room_bytes:
+        return fields, []
+
+    # Then their size is: by truncating values, and if that is not enough, by dropping more fields.
+    shortened_names = _shorten(fields, room_bytes)
+    while fields and _json_bytes(fields) > room_bytes:
+        del fields[by_priority.pop()]
+    return fields, shortened_names
 
 
 def _names_to_keep(fields: Flat, most: int) -> list[str]:
@@ -560,13 +570,20 @@ def by_column(records: list[Mapping[str, Any]]) -> FlatRecords | None:
     """
     columns: dict[str, Sequence[Any]] = {}
     signatures: list[Iterable[Hashable]] = []
-    if len(records) >= FEWEST_ROWS:
-        with suppress(ValueError, TypeError):  # TypeError: a mapping that is not a dict
-            _add_columns(columns, signatures, "", records, COLUMNS)
-            # Turn the columns back into one object for each record: a struct that is encoded with the columns' names.
-            rows: list[Any] = [*map(_row_type(tuple(columns)), *columns.values())] if columns else [{}] * len(records)
-            return FlatRecords(rows, columns.keys(), len(columns), signatures)
-    return None
+    if len(records) < FEWEST_ROWS:
+        return None
+    try:
+        _add_columns(columns, signatures, prefix="", objects=records, room=COLUMNS)
+        # Turn the columns back into one object for each record: a struct that is encoded with the columns' names.
+        rows: list[Any]
+        if columns:
+            row_type = _row_type(tuple(columns))
+            rows = list(map(row_type, *columns.values()))
+        else:
+            rows = [{}] * len(records)
+        return FlatRecords(rows, columns.keys(), len(columns), signatures)
+    except (ValueError, TypeError):  # TypeError: a mapping that is not a dict
+        return None
 
 
 def by_record(records: list[Mapping[str, Any]]) -> FlatRecords:
@@ -681,19 +698,27 @@ def _add_columns(
             room = _add_columns(columns, signatures, f"{name}.", nested, room)
             continue
 
-        # Any other member becomes one column, with its lists as JSON text.
-        column = values
-        if list in value_types:
-            column = [json_of(value) if type(value) is list else value for value in values]
-        if float in value_types and not all(
-            is_plain_float(value) for value in filter(None, column) if type(value) is float
-        ):
-            raise ValueError("unusual number")  # msgspec would spell it differently than `canonical` does
-        has_only_scalars = value_types - {list} <= _SCALARS  # the lists are texts by now
-        if name in columns or not has_only_scalars:
+        if name in columns:
             raise ValueError("unusual member")
-        columns[name] = column
+        columns[name] = _scalar_column(values, value_types)
     return room
+
+
+def _scalar_column(values: Sequence[Any], value_types: set[type]) -> Sequence[Any]:
+    """Return the values of one member with any lists as JSON text. `value_types` are the types among them.
+
+    Raises ValueError for an object, or for a value that the fast encoder would spell differently than `canonical`.
+    """
+    if list in value_types:
+        values = [json_of(value) if type(value) is list else value for value in values]
+    if float in value_types:
+        floats = (value for value in filter(None, values) if type(value) is float)
+        if not all(map(is_plain_float, floats)):
+            raise ValueError("unusual number")
+    has_only_scalars = value_types - {list} <= _SCALARS
+    if not has_only_scalars:
+        raise ValueError("unusual member")
+    return values
 
 
 def _columns_by_name(objects: Sequence[Any], name_orders: set[tuple[str, ...]]) -> Iterable[tuple[str, Sequence[Any]]]:

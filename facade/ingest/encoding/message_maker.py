@@ -118,8 +118,11 @@ class StorableTimes:
         spare_ns = int(min(self.days / 2, 1) * DAY_MS) * 1_000_000
         time_ms = time_ns // 1_000_000
 
+        may_expire_soon = time_ns < self.start + spare_ns
+        if may_expire_soon:
+            return False
         # `_at_risk_until_ms` is the time up to which the size limit may soon remove messages.
-        return self.start + spare_ns <= time_ns and self._at_risk_until_ms() < time_ms <= self._now_ms
+        return self._at_risk_until_ms() < time_ms <= self._now_ms
 
     def verify(self) -> None:
         """Ask the cluster for the retention in force, once, and move `start` back if that is longer.
@@ -267,7 +270,8 @@ class MessageMaker:
         ids of all records are then made in one step, provided that all their times can be stored.
         """
         # The records of a stream have the same object as shared fields, so the distinct objects count the streams.
-        has_short_streams = len(records) < FEWEST_ROWS * len(set(map(id, map(_shared, records))))
+        stream_count = len(set(map(id, map(_shared, records))))
+        has_short_streams = len(records) < FEWEST_ROWS * stream_count
         if has_short_streams:
             now_ms = self._now_ms()
             storable_ns = self._storable_ns(now_ms, upload.topic)
@@ -319,28 +323,36 @@ class MessageMaker:
                 yield from repeat(RequestError(reason), count)
                 continue
 
-            # A time that cannot go into the id is kept as a field.
-            members = batch.fields
-            batch_type = EncodedBatch
-            if time_range in (_UNREADABLE, _FUTURE):
-                given = zip(batch.time_fields, batch.times, members, strict=True)
-                members = [with_time(fields, name or "time", time) for name, time, fields in given]
-                batch_type = UndatedBatch
+            yield self._encode_in_range(batch, times_of_batch, time_range, upload, now_ms)
 
-            # Make the ids: from the records' own times if those are valid, and otherwise from the time of arrival.
-            if time_range == _VALID:
-                message_ids = self._record_ids[topic].ids_at(times_of_batch, now_ms)
-            else:
-                message_ids = [*islice(upload.new_ids, count)]
+    def _encode_in_range(
+        self, batch: ParsedBatch, times_ns: list[int], time_range: int, upload: _UploadContext, now_ms: int
+    ) -> EncodedBatch:
+        """Encode records whose times are all valid, or all absent, unreadable or in the future, with their ids."""
+        # A time that cannot go into the id is kept as a field.
+        members = batch.fields
+        batch_type = EncodedBatch
+        if time_range in (_UNREADABLE, _FUTURE):
+            given = zip(batch.time_fields, batch.times, members, strict=True)
+            members = [with_time(fields, name or "time", time) for name, time, fields in given]
+            batch_type = UndatedBatch
 
-            # Encode the fields, and add the protocol's hidden fields.
-            if batch.encoded and members is batch.fields:  # an earlier step has encoded these same fields
-                texts, fields = batch.texts, batch.encoded
-            else:
-                texts, fields = upload.encoder(batch.shared).encode(batch.texts, members)
-            times_of_ids = times_of_batch if time_range == _VALID else None
-            texts, fields = upload.notes.of_batch(batch, texts, fields, times_of_ids)
-            yield batch_type(message_ids, texts, fields, _scoped_keys(batch.keys, upload.client, topic), topic=topic)
+        # Make the ids: from the records' own times if those are valid, and otherwise from the time of arrival.
+        topic = upload.topic
+        if time_range == _VALID:
+            message_ids = self._record_ids[topic].ids_at(times_ns, now_ms)
+            times_of_ids = times_ns
+        else:
+            message_ids = [*islice(upload.new_ids, len(times_ns))]
+            times_of_ids = None
+
+        # Encode the fields, and add the protocol's hidden fields.
+        if batch.encoded and members is batch.fields:  # an earlier step has encoded these same fields
+            texts, fields = batch.texts, batch.encoded
+        else:
+            texts, fields = upload.encoder(batch.shared).encode(batch.texts, members)
+        texts, fields = upload.notes.of_batch(batch, texts, fields, times_of_ids)
+        return batch_type(message_ids, texts, fields, _scoped_keys(batch.keys, upload.client, topic), topic=topic)
 
 
 def _encode_individually(

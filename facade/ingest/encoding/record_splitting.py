@@ -168,8 +168,11 @@ class Divider:
 
         # Encode the fields as a trial, with a dummy text and generous room for PART. The encoder adds CUT if it has
         # truncated a value, and DROPPED if it has left fields out. The latter is harmless if REST holds those as JSON.
-        stored = json_in(self._encoder.encode_one("-", {**fields, PART: " " * SMALL_BYTES})[1])
-        return bool(stored) and CUT not in stored and (DROPPED not in stored or REST in stored)
+        _, encoded = self._encoder.encode_one("-", {**fields, PART: " " * SMALL_BYTES})
+        stored = json_in(encoded)
+        if not stored or CUT in stored:
+            return False
+        return DROPPED not in stored or REST in stored
 
     def _choose_fitting_fields(self, leaves: list[Leaf], free_bytes: int) -> tuple[dict[str, Any], list[Leaf]]:
         """Choose the fields that fit into so many bytes. Returns them and the others, both in their order.
@@ -182,10 +185,7 @@ class Divider:
             checkpoint()
             if len(name) > STEM_CHARACTERS:
                 continue
-            encoded = as_unicode(canonical(as_unicode(name)) + json_of(scalar(value))).encode()
-            size = len(encoded) + len(":,_99")  # the punctuation, and a suffix in case its name is taken
-            if type(value) is Numeral:  # a note repeats its spelling
-                size *= 2
+            size = _encoded_bytes(name, value)
 
             # Lower sorts first. All small fields count as equally large, so that importance decides among them.
             priority = (max(size, SMALL_BYTES), not IMPORTANT.fullmatch(name))
@@ -199,6 +199,15 @@ class Divider:
                 free_bytes -= size
         others = [leaf for index, leaf in enumerate(leaves) if index not in kept]
         return unique([leaves[index] for index in sorted(kept)]), others
+
+
+def _encoded_bytes(name: str, value: object) -> int:
+    """Return the most bytes that one field can take in the JSON of a message."""
+    encoded = as_unicode(canonical(as_unicode(name)) + json_of(scalar(value))).encode()
+    size = len(encoded) + len(":,_99")  # the punctuation, and a suffix in case its name is taken
+    if type(value) is Numeral:  # a hidden field repeats its spelling
+        size *= 2
+    return size
 
 
 def word_end(data: bytes) -> int:

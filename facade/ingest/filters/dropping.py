@@ -127,8 +127,9 @@ class Dropper:
         source_fields = fields_of(_without_fields_from_line(text, certain_fields))
         for entry in entries:
             checkpoint()
-            entry_fields = _without_guessed(json_of(dict(LineReader().read(LogRecord(entry, {})).fields)))
-            if not self._matches_each_part(entry, json_of(fields_of(entry_fields) | source_fields), is_logged=False):
+            reparsed = LineReader().read(LogRecord(entry, {}))
+            entry_fields = fields_of(_without_guessed(json_of(dict(reparsed.fields))))
+            if not self._matches_each_part(entry, json_of(entry_fields | source_fields), is_logged=False):
                 return False
         return True
 
@@ -215,7 +216,7 @@ def _without_fields_from_line(line: str, fields: str) -> str:
     # source, with no marker between them. So a later field is attributed to the line if it is a level, or if its value
     # occurs in the line.
     if FORMAT_FIELD in decoded:
-        later_names = dropwhile(FORMAT_FIELD.__ne__, decoded)
+        later_names = dropwhile(lambda name: name != FORMAT_FIELD, decoded)
         names_from_line.update(
             name for name in later_names if name in ("level", "levelname") or str(decoded[name]) in line
         )

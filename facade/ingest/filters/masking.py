@@ -144,11 +144,7 @@ class Masker:
         has_copy = bool(known.edits(everything))
         if not (self._masks.may_match(everything) or self._has_masked_keys or has_copy):
             # Nothing of the record itself is secret, but its shared fields may have been masked.
-            if shared is record.shared:
-                return record
-            if push:
-                return replace(record, shared=shared, push=Push(push.line, shared, push.metadata))
-            return replace(record, shared=shared)
+            return _with_shared(record, shared)
 
         checkpoint()
         if not _becomes_field(record.time):
@@ -200,6 +196,15 @@ class Masker:
             return fields, known
         search = _RecordSecrets(self._masks, [fields], [], known)
         return search.masked_fields(fields), search.copies
+
+
+def _with_shared(record: LogRecord, shared: Mapping[str, Any]) -> LogRecord:
+    """Return the record with other shared fields, which also replace the labels of a Loki push."""
+    if shared is record.shared:
+        return record
+    if isinstance(record, PushedRecord) and record.push:
+        return replace(record, shared=shared, push=Push(record.push.line, shared, record.push.metadata))
+    return replace(record, shared=shared)
 
 
 def pushed_columns(batch: DecodedBatch) -> Iterator[list[str]]:
@@ -271,9 +276,8 @@ class _RecordSecrets:
                 self._edits_of_field(name, value)
         # A secret such as `ab=cd` may have been parsed as a pair, which leaks `ab` as a field's name. Keep such secrets
         # in one string, in which `_masked_name` looks names up.
-        self._with_pairs = "\0".join(value for value in (*known.values, *self._secret_values) if "=" in value)[
-            :LINE_CHARACTERS
-        ]
+        secrets_like_pairs = (value for value in (*known.values, *self._secret_values) if "=" in value)
+        self._with_pairs = "\0".join(secrets_like_pairs)[:LINE_CHARACTERS]
         for text in texts:
             self._edits_of("", text)
 
@@ -340,14 +344,18 @@ class _RecordSecrets:
             return self._edits[name, text]
 
         # A field is masked as a whole for its name, as the value of a name/value pair, or by a pattern for members.
-        if not text or not (masks.names.has(name) or name in self._value_fields or masks.match_member(name, value)):
+        is_masked_whole = text and (
+            masks.names.has(name) or name in self._value_fields or masks.match_member(name, value)
+        )
+        if not is_masked_whole:
             return self._edits_of(name, text)
 
         # Remember the secret. It is *unnamed* if the line may show it without its name, like the client in an access
         # log; its copies are then masked however short it is. Parsing may have added `prefix.` or `_extracted` to the
         # name.
-        is_unnamed = name.removeprefix("prefix.").removesuffix("_extracted") in _UNNAMED or not masks.names.has(name)
-        self._secret_values.append(UnnamedValue(text) if is_unnamed or name in self._fields_from_format else text)
+        original_name = name.removeprefix("prefix.").removesuffix("_extracted")
+        is_unnamed = original_name in _UNNAMED or not masks.names.has(name) or name in self._fields_from_format
+        self._secret_values.append(UnnamedValue(text) if is_unnamed else text)
         if text.startswith(("[", "{")):
             masks.edits(text, self._secret_values, name)  # only to add the elements of the JSON to the secrets
         self._edits[name, text] = [Edit(0, len(text), 0)]
@@ -362,12 +370,11 @@ class _RecordSecrets:
         # `line.before` and `line.after` are the line before and after masking. Each is a list: the text as written, and
         # then the text with each further layer of escapes decoded.
         for line in self._edited_lines:
-            # Skip a line that never had the value, or that still has it after masking.
-            if (
-                not value
-                or not _any_contains(line.before, value)
-                or _any_contains(line.after, _blanked(value, known_edits))
-            ):
+            was_in_line = value and _any_contains(line.before, value)
+            if not was_in_line:
+                continue
+            is_still_in_line = _any_contains(line.after, _blanked(value, known_edits))
+            if is_still_in_line:
                 continue
             start = next(places(value, line.before[0]), None)
             if start is None:  # the line has it only with escapes, so the positions do not correspond

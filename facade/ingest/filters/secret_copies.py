@@ -103,7 +103,8 @@ class Copies:
             if start >= compared_until:
                 # Find the indexed prefixes that begin here, and then the longest value that has one of them.
                 prefixes = {text[start : start + length] for length in self._prefix_lengths} & self._lengths.keys()
-                if length := max((self._longest_at(text, start, prefix) for prefix in prefixes), default=0):
+                length = max((self._longest_at(text, start, prefix) for prefix in prefixes), default=0)
+                if length:
                     compared_until = start + min(length, COMPARED_CHARACTERS)
                     yield start, min(start + length, len(text))
             if not (start + 1) % POSITIONS_PER_CHECKPOINT:
@@ -120,9 +121,12 @@ class Copies:
             return self._longest_by_prefix[prefix]
 
         # Otherwise cut the text at each possible length, and look those parts up.
-        parts = (text[start : start + length] for length in self._lengths[prefix])
-        copies = (part for part in parts if part in self._longest_by_part and _is_copy(part, text, start))
-        return max((self._longest_by_part[part] for part in copies), default=0)
+        longest = 0
+        for length in self._lengths[prefix]:
+            part = text[start : start + length]
+            if part in self._longest_by_part and _is_copy(part, text, start):
+                longest = max(longest, self._longest_by_part[part])
+        return longest
 
 
 def is_long(value: str) -> bool:

@@ -328,15 +328,21 @@ class PushShortcut(PushReader):
         """
         if type(written) is not str:
             time_ns = ns_of(written)
-            return (time_ns if time_ns >= SINCE_S * 10**9 else 0), None  # a smaller number is rather a duration
+            if time_ns < SINCE_S * 10**9:  # such a small number is rather a duration
+                return 0, None
+            return time_ns, None
 
-        # The common form with milliseconds is parsed by its minute, which many lines share. Joining the digits of the
-        # seconds and the milliseconds, as in "07" + "250", gives the milliseconds within that minute.
+        # The common form with milliseconds is parsed by its minute, which many lines share.
         if match := _IN_MILLISECONDS.fullmatch(written):
             minute, seconds, milliseconds, zone = match.groups()
             minute_ns, clock = _minute(minute, zone)
-            return (minute_ns + int(seconds + milliseconds) * NS_PER_MS if minute_ns else 0), clock
-        return (ns_of(written) if self._timestamps.is_usual(written) else 0), None
+            if not minute_ns:
+                return 0, clock
+            within_minute_ms = int(seconds + milliseconds)  # the digits are joined, as in "07" + "250"
+            return minute_ns + within_minute_ms * NS_PER_MS, clock
+        if self._timestamps.is_usual(written):
+            return ns_of(written), None
+        return 0, None
 
 
 @functools.lru_cache(maxsize=256)

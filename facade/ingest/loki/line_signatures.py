@@ -3,8 +3,10 @@
 `original_line_notes` must record how to restore each line. Lines with equal signatures need that work only once.
 """
 
+from collections.abc import Iterable
 from itertools import compress, repeat
 from operator import not_
+from typing import Any
 
 from facade.ingest.json_columns import rows_where
 from facade.ingest.loki.records import ParsedStream
@@ -43,16 +45,23 @@ def _add_signatures(batch: ParsedStream, columns: JsonColumns) -> None:
     batch.signatures = list(zip(texts.names, times.names, separators, ends, time_types, *members, strict=False))
     batch.line_times = times.values
 
-    # A line gets no signature if it cannot be rebuilt from its stored values: if it was parsed individually, if it has
-    # unusual spacing or escapes (its separator is ""), or if its text has lost a final line break.
-    for row in other_rows:
+    for row in _rows_without_signature(batch, texts.values, separators, other_rows):
         batch.signatures[row] = None
-    if not all(separators):
-        for row in rows_where(map(not_, separators)):
-            batch.signatures[row] = None
 
-    inner_texts = list(filter(None, texts.values))
-    if lines_of(inner_texts) is not inner_texts:  # it returns the same list unless a text has a line break
-        for row in compress(range(len(sent)), texts.values):
-            if texts.values[row] != batch.texts[row]:
-                batch.signatures[row] = None
+
+def _rows_without_signature(
+    batch: ParsedStream, inner_texts: list[Any], separators: list[str], parsed_individually: Iterable[int]
+) -> list[int]:
+    """Return the rows whose lines cannot be rebuilt from their stored values.
+
+    `inner_texts` has the text inside each JSON line, or None. A separator is "" for unusual spacing or escapes.
+    """
+    rows = list(parsed_individually)
+    if not all(separators):
+        rows += rows_where(map(not_, separators))
+
+    # A stored text may have lost its final line break. `lines_of` returns the same list if no text has one.
+    present_texts = list(filter(None, inner_texts))
+    if lines_of(present_texts) is not present_texts:
+        rows += (row for row in compress(range(len(batch.pushes)), inner_texts) if inner_texts[row] != batch.texts[row])
+    return rows

@@ -218,16 +218,7 @@ class _Filling:
             verifiable += 1
         self._is_verifiable = verifiable == len(holes)
 
-        # A template for `str.format`, such as `,"id":{1},"path":"{2}",`. With the values of a line, it gives a part of
-        # the encoded fields.
-        marker = "\1"  # It stands for the value while braces are escaped. JSON never has it unescaped in a name.
-        members = []
-        for index in in_fields:
-            member = structure.member(index, marker).removesuffix(",")  # The next member begins with this comma.
-            escaped = member.replace("{", "{{").replace("}", "}}")  # `format` must not interpret a brace in a name.
-            placeholder = "{" + str(index) + "}"
-            members.append(escaped.replace(marker, placeholder))
-        self._members_template = "".join(members) + ","
+        self._members_template = _format_string_of_fields(structure, in_fields)
 
     def applies_to(self, structure: "LineStructure", values: list[str], time_ns: int, text: str, encoded: str) -> bool:
         """Check whether a new line has its values stored in the same places as the line of this filling.
@@ -249,7 +240,10 @@ class _Filling:
         if self._clock:
             index, clock = self._clock
             is_stored = structure.hole(index, values[index], text, encoded) is not Hole.REMAINDER
-            if is_stored or (rest := clock.rest_of(values[index], time_ns)) is None:
+            if is_stored:
+                return False
+            rest = clock.rest_of(values[index], time_ns)
+            if rest is None:
                 return False
             values[index] = rest
         return True
@@ -310,10 +304,10 @@ class LineStructure:
         member = self.member(index, value)
         if member in encoded:
             return Hole.FIELD
-        if json_type is JsonType.STRING and value.removesuffix("\\n") == (
-            escaped_text := restoring_pushed_lines.escaped(text)
-        ):
-            return Hole.TEXT if value == escaped_text else Hole.TEXT_AND_BREAK
+        if json_type is JsonType.STRING:
+            escaped_text = restoring_pushed_lines.escaped(text)
+            if value.removesuffix("\\n") == escaped_text:
+                return Hole.TEXT if value == escaped_text else Hole.TEXT_AND_BREAK
         if EXTRACTED in encoded:  # the field may be NAME_extracted, because a label has its name
             end_of_name = len(key) - len('":')
             if f"{member[:end_of_name]}{EXTRACTED}{member[end_of_name:]}" in encoded:
@@ -331,6 +325,21 @@ class LineStructure:
         return filling
 
 
+def _format_string_of_fields(structure: LineStructure, indexes: list[int]) -> str:
+    """Return a template such as `,"id":{1},"path":"{2}",` for the values of a line at the given indexes.
+
+    `str.format` with the values of a line turns it into a part of the encoded fields.
+    """
+    marker = "\1"  # It stands for the value while braces are escaped. JSON never has it unescaped in a name.
+    members = []
+    for index in indexes:
+        member = structure.member(index, marker).removesuffix(",")  # The next member begins with this comma.
+        escaped = member.replace("{", "{{").replace("}", "}}")  # `format` must not interpret a brace in a name.
+        placeholder = "{" + str(index) + "}"
+        members.append(escaped.replace(marker, placeholder))
+    return "".join(members) + ","
+
+
 def _noted_by_signature(batch: ParsedStream, stream: StreamLabels) -> list[str]:
     """Return each record's encoded fields with its notes, or "" for a line that must be examined by itself.
 
@@ -343,11 +352,7 @@ def _noted_by_signature(batch: ParsedStream, stream: StreamLabels) -> list[str]:
     all_fields = batch.encoded
     time_holes, time_rests = _time_holes_and_rests(batch)
 
-    # Find the first half of each layout. Usually all records have the same.
-    if any(map(attrgetter("metadata"), batch.pushes)) or not stream.ends_each(all_fields):
-        labels_parts = list(map(stream.labels_part, map(with_commas, all_fields), batch.pushes))
-    else:
-        labels_parts = [stream.usual_part] * len(all_fields)
+    labels_parts = _labels_part_of_each(batch, stream)
 
     # The sample of a row is the first row with the same key. `setdefault` records that row, and returns it.
     keys = zip(batch.signatures, time_holes, labels_parts, strict=True)
@@ -377,6 +382,14 @@ def _noted_by_signature(batch: ParsedStream, stream: StreamLabels) -> list[str]:
             if noted[row]:
                 noted[row] = f'{noted[row][:-1]},"{REMAINDER}":"{time_rests[row]}"}}'  # a time needs no escapes
     return noted
+
+
+def _labels_part_of_each(batch: ParsedStream, stream: StreamLabels) -> list[str]:
+    """Return for each record the first half of its layout, which lists its labels. Usually all have the same."""
+    has_metadata = any(map(attrgetter("metadata"), batch.pushes))
+    if not has_metadata and stream.ends_each(batch.encoded):
+        return [stream.usual_part] * len(batch.encoded)
+    return list(map(stream.labels_part, map(with_commas, batch.encoded), batch.pushes))
 
 
 def _time_holes_and_rests(batch: ParsedStream) -> tuple[list[Hole | Clock], Sequence[str]]:
@@ -417,12 +430,16 @@ def _cached_line_part(batch: ParsedStream, row: int, time_hole: Hole | Clock, la
     # key has `signature_of` the fields in their place.
     signature = LineSignature._make(items[: len(LineSignature._fields)])
     key = signature, signature_of(batch.fields[row]), time_hole, labels_part
-    if (line_part := _line_parts.get(key)) is None:
-        line_part = _line_part_of_signature(batch, row, signature, time_hole)
-        if len(_line_parts) >= CACHED_SIGNATURES:
-            _line_parts.clear()
-        if len(batch.pushes[row].line) + len(batch.encoded[row]) + len(labels_part) < CACHED_CHARACTERS:
-            _line_parts[key] = line_part
+    line_part = _line_parts.get(key)
+    if line_part is not None:
+        return line_part
+
+    line_part = _line_part_of_signature(batch, row, signature, time_hole)
+    if len(_line_parts) >= CACHED_SIGNATURES:
+        _line_parts.clear()
+    characters = len(batch.pushes[row].line) + len(batch.encoded[row]) + len(labels_part)
+    if characters < CACHED_CHARACTERS:
+        _line_parts[key] = line_part
     return line_part
 
 

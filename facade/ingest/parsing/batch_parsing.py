@@ -352,17 +352,9 @@ class BatchReader(LineReader):
         are_shipped = list(map(is_, dated, repeat(Dated.SHIPPED)))
         if not any(are_shipped):
             return are_shipped
-        # Usually all times are valid, which is quick to show: a number is always exact, one text stands for all that
-        # differ only in their digits, and all times can be stored if the earliest and the latest can.
-        time_types = set(map(type, written))
-        if str not in time_types:
-            are_all_exact = True
-        elif time_types == {str}:
-            are_all_exact = all(map(is_exact, samples_of(written)))
-        else:
-            are_all_exact = all(map(is_exact, written))
+        # Usually all times are valid, which is quick to show. All can be stored if the earliest and the latest can.
         storable_ns = self._storable_ns
-        if are_all_exact and min(times_ns) in storable_ns and max(times_ns) in storable_ns:
+        if _are_all_exact(written) and min(times_ns) in storable_ns and max(times_ns) in storable_ns:
             return are_shipped
         are_valid = [is_exact(time) and time_ns in storable_ns for time, time_ns in zip(written, times_ns, strict=True)]
         return list(map(and_, are_shipped, are_valid))
@@ -504,6 +496,16 @@ def _fields_to_encode(batch: ParsedBatch, encoded_apart: set[int]) -> list[Mappi
     return fields
 
 
+def _are_all_exact(timestamps: list[Any]) -> bool:
+    """Check whether all timestamps mean the same in every time zone. A number always does."""
+    types = set(map(type, timestamps))
+    if str not in types:
+        return True
+    if types == {str}:  # one text stands for all that differ only in their digits
+        return all(map(is_exact, samples_of(timestamps)))
+    return all(map(is_exact, timestamps))
+
+
 def _resolve_label_conflicts(fields: list[Members], name: str, label: object, renamed: str) -> Iterator[int]:
     """Resolve, in place, the fields that have the same name as a label. Yield the rows that need the general code.
 
@@ -601,7 +603,19 @@ def _unfinished_rows(batch: ParsedBatch, texts: list[str], names: set[str], spec
     if SERILOG_TIME not in batch.time_fields:
         return rows
 
-    # Serilog's lines have their time in `@t`, and their level in `@l` unless it is Information.
+    return _complete_serilog_rows(batch, texts, names, special, unfinished=rows)
+
+
+def _complete_serilog_rows(
+    batch: ParsedBatch, texts: list[str], names: set[str], special: SpecialRows, *, unfinished: set[int]
+) -> set[int]:
+    """Give level=info to Serilog's lines without a level. Return `unfinished` plus those that need a closer look.
+
+    Serilog's lines have their time in `@t`, and their level in `@l` unless it is Information. `texts` are the
+    innermost texts, and `names` are the field names of all records.
+    """
+    fields = cast("list[Members]", batch.fields)
+    rows = set(unfinished)
     no_level = [row for row, name in enumerate(batch.time_fields) if name == SERILOG_TIME and "@l" not in fields[row]]
     other_names = (names - {"@l"}) | batch.shared.keys()
     if any(map(may_state, other_names)):  # another field may state the level

@@ -33,16 +33,17 @@ def simple_members(line: str) -> tuple[Members, Any] | None:
     if ESCAPE in line:
         return None
 
-    # Logfmt is simple unless its time has a special name, or its message has further pairs or reports a crash.
     is_one_line = "\n" not in line
-
     if is_one_line and logfmt.MARKER in line and (pairs := logfmt.logfmt_line(line)):
         message = pop_logfmt_text(pairs)
         time_name = next(filter(pairs.get, LOGFMT_TIME_NAMES), "")
         time = pairs.pop(time_name, None)
-        is_special = time_name in SPECIAL_TIME_NAMES or ("=" in message and pairs_in(message))
-        is_special = is_special or crash_reports.has_marker(message)
-        return (pairs, time) if not is_special and are_simple(pairs) else None
+        if time_name in SPECIAL_TIME_NAMES:
+            return None
+        has_inner_pairs = "=" in message and pairs_in(message)
+        if has_inner_pairs or crash_reports.has_marker(message) or not are_simple(pairs):
+            return None
+        return pairs, time
 
     # An access log line is simple if it has no prefix, and its time is already a number.
     if is_one_line and access.MARKER in line and (request := access.access_line(line)):

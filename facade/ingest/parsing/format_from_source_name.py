@@ -73,12 +73,16 @@ def _naming_values(objects: Sequence[Mapping[str, Any]], prefix: str) -> Iterato
     """
     # At the top level, the intersection quickly rules out most members. A nested one is tested by its dotted name.
     members = set[str]().union(*objects)
-    for member in members if prefix else members & NAMING_MEMBERS:
+    if not prefix:
+        members &= NAMING_MEMBERS
+    for member in members:
         field = prefix + member
-        if field in NAMING_MEMBERS:
-            # Yield each distinct text once, keeping only the end of a long one, and descend into the objects.
-            column = [fields.get(member) for fields in objects]
-            for text in {value for value in column if type(value) is str}:
-                yield field, text[-NAME_CHARACTERS:]
-            if nested := [value for value in column if type(value) is dict]:
-                yield from _naming_values(nested, f"{field}.")
+        if field not in NAMING_MEMBERS:
+            continue
+        column = [fields.get(member) for fields in objects]
+        distinct_texts = {value for value in column if type(value) is str}
+        for text in distinct_texts:
+            yield field, text[-NAME_CHARACTERS:]  # only the end of a long one
+        nested_objects = [value for value in column if type(value) is dict]
+        if nested_objects:
+            yield from _naming_values(nested_objects, f"{field}.")

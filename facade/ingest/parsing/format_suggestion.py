@@ -48,12 +48,7 @@ def reading_of(
     undated = sum(time_ns <= 0 for time_ns in times_ns)
     future = sum(time_ns >= future_ns for time_ns in times_ns)
 
-    # Only the records that neither a format nor the parser of access logs has read can be improved.
-    unread = [
-        (line[:TRIED_CHARACTERS], record)
-        for record in records
-        if FORMAT_FIELD not in record.fields and not access_line(line := unwrapped(record.text)[0])
-    ]
+    unread = _unparsed_lines(records)
 
     # Try the built-in formats. `_count_improved` gives 0 unless a format beats the best count so far.
     named_like_source = [line_format.name for line_format in FormatCatalog(detects=True).detected(names)]
@@ -62,9 +57,10 @@ def reading_of(
     for name in dict.fromkeys([*named_like_source, *builtins()]):  # of equals, one that is named like the source wins
         if len(unread) <= best_count:
             break
-        if name not in catalog.configured and (
-            count := _count_improved(catalog.named(name), unread, timestamps, best_count)
-        ):
+        if name in catalog.configured:
+            continue
+        count = _count_improved(catalog.named(name), unread, timestamps, best_count)
+        if count:
             best, best_count = name, count
 
     if not best:
@@ -73,6 +69,18 @@ def reading_of(
     # Say whether turning on `detect_formats` would find this format, by the source's name or by its marker.
     is_detectable = not catalog.detects and (best in named_like_source or bool(builtins(detects=True)[best].mark))
     return SampleReading(len(records), undated, future, best, best_count, is_detectable)
+
+
+def _unparsed_lines(records: Sequence[LogRecord]) -> list[tuple[str, LogRecord]]:
+    """Return (start of its line, record) for each record that no format and no parser of access logs has read."""
+    unparsed = []
+    for record in records:
+        if FORMAT_FIELD in record.fields:
+            continue
+        line, _ = unwrapped(record.text)
+        if not access_line(line):
+            unparsed.append((line[:TRIED_CHARACTERS], record))
+    return unparsed
 
 
 def _count_improved(

@@ -226,11 +226,10 @@ class LineReader:
         upload_timestamps = self._timestamps
         self._chosen, self._timestamps = chosen, chosen.timestamps(upload_timestamps)
         try:
-            fits = (
-                self._read_by_pattern(record, chosen)
-                if chosen.has_pattern
-                else self._read_with_corrections(record, chosen)
-            )
+            if chosen.has_pattern:
+                fits = self._read_by_pattern(record, chosen)
+            else:
+                fits = self._read_with_corrections(record, chosen)
         finally:
             self._chosen, self._timestamps = None, upload_timestamps
 
@@ -276,9 +275,9 @@ class LineReader:
         # Read the layers. Afterwards `text` is the innermost text, and `free_text` the part that may end with pairs.
         # `detected` are the formats that the source's name suggests, and `logged_text` is the text to try them on.
         is_plain = True
-        all_layers = (
-            layers(text, json_in, self.hosts, skips_colours=True) if free_text and self._has_layers(text) else []
-        )
+        all_layers = []
+        if free_text and self._has_layers(text):
+            all_layers = layers(text, json_in, self.hosts, skips_colours=True)
         detected, logged_text = self._detected(record, all_layers) if detects and free_text else ((), "")
         if all_layers:
             is_plain = all_layers[-1].syntax is PLAIN
@@ -331,8 +330,9 @@ class LineReader:
 
         # Without layers, only the labels and the record's fields can name a service, a file or an image.
         if not all_layers:
-            is_unnamed = NAMING_MEMBERS.isdisjoint(record.fields)
-            return formats.detected if is_unnamed else formats.detected_in([record.fields]), record.text
+            if NAMING_MEMBERS.isdisjoint(record.fields):
+                return formats.detected, record.text
+            return formats.detected_in([record.fields]), record.text
         if all_layers[-1].syntax is JSON:  # the innermost object has no text, or one that a visitor may have sent
             return (), ""
 
@@ -340,7 +340,8 @@ class LineReader:
         wrappers = _wrappers(all_layers)
         naming = [record.fields, *(layer.members for layer in wrappers)]
         naming += (sender_fields(layer.prefix) for layer in all_layers if layer.prefix)
-        return formats.detected_in(naming), wrappers[-1].message if wrappers else record.text
+        logged_text = wrappers[-1].message if wrappers else record.text
+        return formats.detected_in(naming), logged_text
 
     def _of_labels(self, labels: Mapping[str, Any]) -> FormatChoice:
         """Return the choice of formats for records with these labels. The last result is cached."""
@@ -379,11 +380,7 @@ class LineReader:
         # With `detect_formats`, a failed systemd unit or a runtime's crash report is raised to an error.
         self._read_failure(record, fit)
         if self._formats.catalog.detects and crash_reports.has_marker(text):
-            # Test the first line's message, without the format's prefix, together with the lines below it.
-            first_line_end = text.find("\n")
-            below = text[first_line_end:] if first_line_end >= 0 else ""
-            message = fit.values.get("msg", "").partition("\n")[0]
-            self._read_crash(record, message + below if message else text)
+            self._read_crash(record, _without_format_prefix(text, fit))
         return True
 
     def _read_with_corrections(self, record: LogRecord, chosen: CompiledFormat) -> bool:
@@ -415,10 +412,11 @@ class LineReader:
         fit = None
         if header_format and (not chosen or chosen.name == header_format.name):
             fit = header_format.fit(text, self._timestamps, self.hosts)
-        if not fit and chosen:
-            fit = chosen.fit(text, self._timestamps, self.hosts)
-        elif not fit:
-            fit = self._formats.catalog.automatic_fit(text, self._timestamps, self.hosts, marks)
+        if not fit:
+            if chosen:
+                fit = chosen.fit(text, self._timestamps, self.hosts)
+            else:
+                fit = self._formats.catalog.automatic_fit(text, self._timestamps, self.hosts, marks)
         if fit and text.startswith(iis.HEADER):
             self.header_format = iis.HeaderFormat(fit.format, text)
         return fit
@@ -490,12 +488,10 @@ class LineReader:
             self._pairs.read(record, pairs, has_job_of_line=has_job_of_line)
 
         # Unless the user has chosen a format, one may be recognised by the names of the fields alone.
-        if (
-            len(record.fields) >= FEWEST_MEMBERS
-            and not self._chosen
-            and (format_of_members := self._formats.catalog.of_members(record.fields.keys()))
-        ):
-            self._correct_automatically(record, format_of_members)
+        if len(record.fields) >= FEWEST_MEMBERS and not self._chosen:
+            format_of_members = self._formats.catalog.of_members(record.fields.keys())
+            if format_of_members:
+                self._correct_automatically(record, format_of_members)
 
     def _correct_automatically(self, record: LogRecord, line_format: CompiledFormat) -> None:
         """Correct the level of a JSON record whose member names identify a built-in format, if there is room.
@@ -588,10 +584,14 @@ class LineReader:
         elif not record.time and "program" in prefix:
             self._take_syslog_time(record)  # first settle any such line of an outer layer
             self._syslog_line = line
-        if prefix and (not is_before_text or is_unmistakable(line, self.hosts)):
-            if is_before_text and "host" in prefix:
+        if not prefix:
+            return
+        if is_before_text:
+            if not is_unmistakable(line, self.hosts):
+                return
+            if "host" in prefix:
                 self.hosts.learn(prefix["host"], line)
-            self._add(record, prefix)
+        self._add(record, prefix)
 
     def _take_syslog_time(self, record: LogRecord) -> None:
         """Convert the time of the pending line of syslog now, if there is one and the record still has no time."""
@@ -690,13 +690,8 @@ class LineReader:
         elif _cannot_collide(members, {**labels, **outer}):
             record.fields = {**outer, **members}
         else:  # names may collide, which shows only when nested objects are flattened to dotted names
-            record.fields = fields = dict(leaves_of(outer))
             labels = dict(leaves_of(labels))
-            known = labels | fields
-            for name, value in leaves_of(members):
-                stored_name = name_beside(known, name, value)
-                if stored_name not in known:  # else a field has this value already
-                    fields[stored_name] = known[stored_name] = value
+            record.fields = _merged_without_collisions(outer, labels, members)
         if labels and len(record.fields) + len(labels) > self._most_fields:
             # The encoder drops the last fields, so the labels are put first.
             record.fields = {**labels, **record.fields}
@@ -769,6 +764,28 @@ def _has_no_dots(members: Mapping[str, Any], depth: int = FEW_LEVELS) -> bool:
 def may_have_level(fields: Mapping[str, Any]) -> bool:
     status = fields.get("status")
     return (type(status) is str and status.lower() in _DATADOG) or not fields.keys().isdisjoint(LEVEL_HINTS)
+
+
+def _without_format_prefix(text: str, fit: LineFit) -> str:
+    """Replace the first line of a text by the message that its format has found in it, if there is one."""
+    message = fit.values.get("msg", "").partition("\n")[0]
+    if not message:
+        return text
+    _first_line, line_break, lines_below = text.partition("\n")
+    return message + line_break + lines_below
+
+
+def _merged_without_collisions(
+    outer: Mapping[str, Any], flat_labels: dict[str, Any], members: dict[str, Any]
+) -> dict[str, Any]:
+    """Flatten a record's fields, and add a line's members. One that contradicts a field or a label is renamed."""
+    fields = dict(leaves_of(outer))
+    known = flat_labels | fields
+    for name, value in leaves_of(members):
+        stored_name = name_beside(known, name, value)
+        if stored_name not in known:  # else a field has this value already
+            fields[stored_name] = known[stored_name] = value
+    return fields
 
 
 def _unusual_level(record: LogRecord, text: str) -> str:

@@ -81,14 +81,7 @@ def _of_texts(timestamps: list[Any]) -> list[int] | None:
     """Convert times that are all nanoseconds as digits, or all ISO 8601 with an offset; None for any other list."""
     try:
         if timestamps[0].isdigit():  # as in Loki's JSON
-            # Texts of digits with equal lengths compare like their numbers.
-            joined = "".join(timestamps)
-            smallest = str(SMALLEST_NS)
-            are_digits = joined.isascii() and joined.encode().isdigit()
-            are_nanoseconds = (
-                are_digits and set(map(len, timestamps)) == {len(smallest)} and min(timestamps) >= smallest
-            )
-            return list(map(int, timestamps)) if are_nanoseconds else None
+            return list(map(int, timestamps)) if _are_nanosecond_texts(timestamps) else None
         # MessagePack's timestamps convert them without Python code. A time without an offset comes back as a text, for
         # which the comparison below raises TypeError.
         packed = msgspec.msgpack.encode(list(map(datetime.fromisoformat, timestamps)))
@@ -98,7 +91,21 @@ def _of_texts(timestamps: list[Any]) -> list[int] | None:
     except (TypeError, ValueError, OverflowError):
         return None
 
-    # `datetime` has dropped any digits after the microseconds. Add them.
+    return _with_nanosecond_digits(times_ns, timestamps)
+
+
+def _are_nanosecond_texts(timestamps: list[str]) -> bool:
+    """Check whether all texts are numbers with as many digits as SMALLEST_NS, and none is smaller than that."""
+    joined = "".join(timestamps)
+    if not joined.isascii() or not joined.encode().isdigit():
+        return False
+    # Texts of digits with equal lengths compare like their numbers.
+    smallest = str(SMALLEST_NS)
+    return set(map(len, timestamps)) == {len(smallest)} and min(timestamps) >= smallest
+
+
+def _with_nanosecond_digits(times_ns: list[int], timestamps: list[str]) -> list[int]:
+    """Add to each converted time the digits of its timestamp after the microseconds, which `datetime` has dropped."""
     if max(map(len, timestamps)) <= len("2026-11-24T08:00:00.123456Z"):
         return times_ns
     if all(map(_IN_UTC.fullmatch, samples_of(timestamps))):  # the digits then have a fixed place

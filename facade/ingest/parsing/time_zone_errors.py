@@ -71,17 +71,25 @@ def with_zone_notes(
     # All batches agree. The lines' true offset is the one with which they were read, plus the shift.
     if ahead_minutes := next(iter(shifts), None):
         as_read = datetime.fromtimestamp(written_ns / 1e9 + 60 * ahead_minutes, UTC)
-
-        # A zone that is a string stands for the local zone of this machine, which `astimezone(None)` uses.
-        read_offset = as_read.astimezone(None if isinstance(zone, str) else zone).utcoffset() or timedelta()
-        offset_minutes = read_offset // timedelta(minutes=1) + ahead_minutes
+        offset_minutes = _utc_offset_minutes(zone, as_read) + ahead_minutes
         if offset_minutes in OFFSETS_MINUTES and has_local_times():
-            note = {ZONE_NOTE: f"{ahead_minutes} {offset_minutes}"}
             for batch in held:
-                batch.fields = [{**fields, **note} if _has_room(fields) else fields for fields in batch.fields]
-                # The fields have changed, so they must be encoded again.
-                batch.encoded = []
+                _add_note(batch, f"{ahead_minutes} {offset_minutes}")
     yield from held
+
+
+def _utc_offset_minutes(zone: times.Zone, moment: datetime) -> int:
+    """Return how many minutes a zone is ahead of UTC at a given moment."""
+    # A zone that is a string stands for the local zone of this machine, which `astimezone(None)` uses.
+    local_time = moment.astimezone(None if isinstance(zone, str) else zone)
+    offset = local_time.utcoffset() or timedelta()
+    return offset // timedelta(minutes=1)
+
+
+def _add_note(batch: ParsedBatch, note: str) -> None:
+    """Add the field ZONE_NOTE to each record of a batch that has room for it."""
+    batch.fields = [{**fields, ZONE_NOTE: note} if _has_room(fields) else fields for fields in batch.fields]
+    batch.encoded = []  # The fields have changed, so they must be encoded again.
 
 
 def whole_steps_minutes(difference_ns: int) -> int | None:

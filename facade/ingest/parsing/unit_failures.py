@@ -112,7 +112,8 @@ class FailureReader:
 
         # The line reports a failure. It is excused if a stop was requested, and that stop allows this result.
         if result or message == _OLD_FAILURE:
-            if self._excused.pop(key, "") in (_ANY_RESULT, result) or known.get(STOP_REQUESTED):
+            excused_result = self._excused.pop(key, "")
+            if excused_result in (_ANY_RESULT, result) or known.get(STOP_REQUESTED):
                 return {STOP_REQUESTED: True}
             self._last_failed[manager] = unit
             return _as_error(unit, known)

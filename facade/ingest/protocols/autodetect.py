@@ -174,11 +174,16 @@ def _large_array(body: bytes) -> tuple[tuple[str, ...], Raw]:
     path: tuple[str, ...] = ()
     value: Raw = body
     with suppress(RequestError):  # there are several objects
-        while len(path) < ENVELOPES and (members := json_decoding.members(value, *BATCH_NAMES, *ENVELOPE_NAMES)):
-            name = max(members, key=lambda name: len(members[name]))  # descend into the largest member
+        while len(path) < ENVELOPES:
+            members = json_decoding.members(value, *BATCH_NAMES, *ENVELOPE_NAMES)
+            if not members:
+                break
+            # Descend into the largest member.
+            name = max(members, key=lambda name: len(members[name]))
             value = members[name]
             path += (name,)
-            if len(value) > len(body) // 2 and json_decoding.kind(value) == b"[" and name in BATCH_NAMES:
+            is_most_of_body = len(value) > len(body) // 2
+            if is_most_of_body and json_decoding.kind(value) == b"[" and name in BATCH_NAMES:
                 return path, value
     return (), b""
 

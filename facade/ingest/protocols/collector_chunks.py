@@ -213,14 +213,7 @@ class ChunkReader:
         self._since_ns = since_ns
         self._inference = Inference(timestamps, has_batches=False, may_be_shipped=False, formats=formats)
 
-        # A record's key is a series of 32 characters, which is the same for the whole request, and the record's number.
-        # The series begins with the time in the request's key, so that keys ascend. The rest is a hash, so that
-        # somebody who can read stored keys cannot forge a request that takes the next ones.
-        series = (request.key[:KEY_TIME] + hashlib.sha256(request.key.encode()).hexdigest())[:32]
-        # The number has 8 hexadecimal digits: 00000000, 00000001 and so on. The first six are formatted once for 256
-        # keys, and the last two come from a table, which is faster.
-        key_prefixes = map(f"{series}{{:06x}}".format, itertools.count())
-        self._keys = chain.from_iterable(map(prefix.__add__, _LAST_DIGITS) for prefix in key_prefixes)
+        self._keys = _record_keys(request.key)
         self.results: list[ChunkResult] = []
         self._sampled_records = 0
         self._ends: list[int] = []  # the number of records up to the end of each chunk
@@ -509,7 +502,6 @@ class _GrowingFile:
 
         # Find where the last entry begins. To save time, parse only from a line near the end, if that is safe. `cut` is
         # 0 if the last entry begins at the start of the chunk.
-        line_count = len(offsets) - 1
         start_line = self._above_split_error(offsets, self._context_start(offsets))
         cut = self._unfinished_entry_offset(offsets, start_line)
         if start_line and cut == offsets[start_line]:  # the entry may begin above the lines that were parsed
@@ -517,8 +509,16 @@ class _GrowingFile:
         if cut or end_mode == "open":
             return cut
 
-        # One entry fills the chunk, and the collector cannot send more at once. So some of it must be taken.
-        if not line_count:
+        return self._cut_in_entry(offsets, maskers)
+
+    def _cut_in_entry(self, offsets: list[int], maskers: Sequence[Masker]) -> int:
+        """Return how many bytes to take of an entry that fills a chunk which cannot grow, and record that cut.
+
+        `offsets` are the starts of the lines, so the last one is where the complete lines end.
+        """
+        data = self._chunk.data
+        has_complete_line = len(offsets) > 1
+        if not has_complete_line:
             self._is_cut = self._is_cut_in_line = True
             return self._cut_in_line(maskers)
         last_lines = offsets[-3:]  # the unfinished one, and the two before it
@@ -711,12 +711,15 @@ class _GrowingFile:
 
         # The line at `start` must have a prefix that names its source.
         data = self._chunk.data
-        if not names_in_prefix(data[offsets[start] : offsets[start] + 1_024].decode(errors="replace"))[0]:
+        start_offset = offsets[start]
+        start_text = data[start_offset : start_offset + 1_024].decode(errors="replace")
+        if not names_in_prefix(start_text)[0]:
             return start
 
         # Go back by the size of the largest entry, if an error that may be continued begins within that distance.
-        earlier = bisect_left(offsets, offsets[start] - ENTRY_BYTES)
-        return earlier if may_be_continued(data[offsets[earlier] : offsets[start]].decode(errors="replace")) else start
+        earlier = bisect_left(offsets, start_offset - ENTRY_BYTES)
+        text_above = data[offsets[earlier] : start_offset].decode(errors="replace")
+        return earlier if may_be_continued(text_above) else start
 
     def _late_entry_start(self, offsets: list[int]) -> int:
         """Return the index of a line near the end that begins an entry according to the file's format, or 0."""
@@ -802,6 +805,21 @@ def _time_of_undated(chunk: FileChunk, taken: int) -> int:
     return chunk.changed_ns - 1_000 * math.ceil(following_bytes / 1_024)
 
 
+def _record_keys(request_key: str) -> Iterator[str]:
+    """Return an endless iterator over the idempotency keys for the records of a request.
+
+    A key is a series of 32 characters, which is the same for the whole request, followed by the record's number.
+    """
+    # The series begins with the time in the request's key, so that keys ascend. The rest is a hash, so that somebody
+    # who can read stored keys cannot forge a request that takes the next ones.
+    series = (request_key[:KEY_TIME] + hashlib.sha256(request_key.encode()).hexdigest())[:32]
+
+    # The number has 8 hexadecimal digits: 00000000, 00000001 and so on. The first six are formatted once for 256 keys,
+    # and the last two come from a table, which is faster.
+    prefixes = (f"{series}{number:06x}" for number in itertools.count())
+    return chain.from_iterable(map(prefix.__add__, _LAST_DIGITS) for prefix in prefixes)
+
+
 def _ends_with_json(data: bytes) -> bool:
     """Check cheaply that no entry of the chunk can continue, because its last lines are all complete JSON records.
 
@@ -814,13 +832,18 @@ def _ends_with_json(data: bytes) -> bool:
     if len(lines) < INTERLEAVED_LINES + 2 or not all(map(_JSON_LINE.match, lines)):
         return False
 
-    # Docker splits a line after DOCKER_PIECE bytes. Such a piece would cover a whole block of half that size, so look
-    # for a block without a line break. Other runtimes tag their pieces with P, which _PIECE finds.
-    has_long_line = any(
-        data.find(b"\n", start, start + DOCKER_PIECE // 2) < 0
-        for start in range(0, len(data) - DOCKER_PIECE // 2, DOCKER_PIECE // 2)
-    )
-    return not has_long_line and not _PIECE.search(data)
+    # Other runtimes than Docker tag their pieces with P, which _PIECE finds.
+    return not _may_have_docker_piece(data) and not _PIECE.search(data)
+
+
+def _may_have_docker_piece(data: bytes) -> bool:
+    """Check whether a line may be so long that Docker has split it, which it does after DOCKER_PIECE bytes.
+
+    Such a piece would cover a whole block of half that size, so this looks for a block without a line break.
+    """
+    block_bytes = DOCKER_PIECE // 2
+    block_starts = range(0, len(data) - block_bytes, block_bytes)
+    return any(data.find(b"\n", start, start + block_bytes) < 0 for start in block_starts)
 
 
 def _consume(items: Iterable[Item]) -> None:

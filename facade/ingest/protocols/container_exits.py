@@ -101,23 +101,30 @@ def _label_podman_exit(events: list[Entry]) -> None:
     died = events[position]
     is_restarted = "restart" in names[position:]  # by its policy; `podman restart` logs that before the exit
 
-    # Was the container told to stop? Use what the collector has looked up in Podman's state. Failing that, it was if a
-    # command has logged an event, or if several processes have logged after the exit: after a crash, only one cleans
-    # up.
-    is_stopped = died.get(_IS_STOPPED)
+    is_stopped = died.get(_IS_STOPPED)  # what the collector has looked up in Podman's state
     if is_stopped is None:
-        is_asked = "restart" in names[:position] or any(name in _STOPS for name in names)
-        processes = {str(event.get("_PID")) for event in events[position + 1 :]}
-        is_stopped = not is_restarted and (is_asked or len(processes) > 1)
-
-    status = container_failures.status_in(died.get("PODMAN_EXIT_CODE"))  # Older versions leave out 0.
+        is_stopped = not is_restarted and _shows_stop(events, position)
     if is_stopped:
         died[STOP_REQUESTED] = True
-    # A non-zero status is a failure if the container was restarted. Otherwise it is not reported if the container was
-    # removed, which leaves no sign of a stop, or if systemd runs it and reports the failure itself.
-    elif status and (is_restarted or not ("remove" in names or _belongs_to_service(died))):
-        is_out_of_memory = died.get("PODMAN_OOM_KILLED") == "true"
-        _add_failure(died, status, is_restarted=is_restarted, is_out_of_memory=is_out_of_memory)
+        return
+
+    status = container_failures.status_in(died.get("PODMAN_EXIT_CODE"))  # Older versions leave out 0.
+    if not status:
+        return
+    # A removed container leaves no sign of a stop, and systemd itself reports the failure of one that it runs.
+    if not is_restarted and ("remove" in names or _belongs_to_service(died)):
+        return
+    is_out_of_memory = died.get("PODMAN_OOM_KILLED") == "true"
+    _add_failure(died, status, is_restarted=is_restarted, is_out_of_memory=is_out_of_memory)
+
+
+def _shows_stop(events: list[Entry], died_position: int) -> bool:
+    """Check whether the Podman events around a `died` show that the container was told to stop."""
+    names = [event["PODMAN_EVENT"] for event in events]
+    is_logged_by_command = "restart" in names[:died_position] or any(name in _STOPS for name in names)
+    # After a crash, only one process cleans up.
+    later_processes = {str(event.get("_PID")) for event in events[died_position + 1 :]}
+    return is_logged_by_command or len(later_processes) > 1
 
 
 def _belongs_to_service(event: Entry) -> bool:

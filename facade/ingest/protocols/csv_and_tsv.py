@@ -78,12 +78,8 @@ class Table:
         # The index of each column that has a meaning; None if there is no such column.
         keys = list(map(_normalised_name, self._names))
         text_name, time_name = named
-        self._text = (
-            self._names.index(text_name) if text_name and text_name in self._names else _find_column(keys, _TEXTS)
-        )
-        self._time = (
-            self._names.index(time_name) if time_name and time_name in self._names else _find_column(keys, _TIMES)
-        )
+        self._text = self._names.index(text_name) if self._has_column(text_name) else _find_column(keys, _TEXTS)
+        self._time = self._names.index(time_name) if self._has_column(time_name) else _find_column(keys, _TIMES)
         self._date = _find_column(keys, ("date", "day"))
         # A column with a usual name for a level needs no help: its field is read as the level anyway.
         self._level = None if level_fields(tuple(self._names)) else _find_column(keys, _LEVELS)
@@ -107,12 +103,14 @@ class Table:
             # header without any rows below it.
             separator = max(SEPARATORS, key=line.count)
 
-            # A header has at least two columns, and short names.
-            if 0 < line.count(separator) < COLUMNS and len(line) < COLUMNS * 50:
-                table = cls(line, separator, timestamps, named)
-                rows = lines[index + 1 : index + 1 + TITLE_LINES]
-                if (rows or not index) and table._is_header_of(rows):
-                    return index, table
+            has_size_of_header = 0 < line.count(separator) < COLUMNS and len(line) < COLUMNS * 50
+            if not has_size_of_header:  # which has at least two columns, and short names
+                continue
+            table = cls(line, separator, timestamps, named)
+            rows_below = lines[index + 1 : index + 1 + TITLE_LINES]
+            is_first_line = index == 0
+            if (rows_below or is_first_line) and table._is_header_of(rows_below):
+                return index, table
         return None
 
     @property
@@ -156,6 +154,9 @@ class Table:
     def _has_unquoted_line_break(self, row: str) -> bool:
         unquoted_cells = (cell[2] for cell in self._matches(row))
         return any(cell and "\n" in cell for cell in unquoted_cells)
+
+    def _has_column(self, name: str) -> bool:
+        return bool(name) and name in self._names
 
     def _is_header_of(self, lines: Sequence[str]) -> bool:
         """Check whether this table's header line really is a header, judging by its cells and the `lines` below it.
@@ -271,19 +272,24 @@ class Table:
         if time_ns:
             members["@timestamp"] = time_ns
 
+        self._add_cells(members, values)
+        yield members
+
+    def _add_cells(self, members: dict[str, object], values: dict[int, str]) -> None:
+        """Add a member for each of the `values`, which are a row's remaining cells by column."""
         # The level's column may have an unusual name, so a valid level is repeated as `level`.
         level = "" if self._level is None else values.get(self._level, "")
         if len(level) > 1 and level.lower() in NAMES:
             members["level"] = level
 
-        # Each remaining cell becomes a member. One without a name, or with a taken one, gets its column's number.
+        # A cell without a name, or with a taken one, gets its column's number.
+        width = len(self._names)
         for column, value in values.items():
             name = self._names[column] if column < width else ""
             name = name or f"column_{column + 1}"
             while name in members:
                 name += f"_{column + 1}"
             members[name] = int(value) if _INTEGER.fullmatch(value) else value
-        yield members
 
     def _pop_time(self, values: dict[int, str]) -> int | None:
         """Parse the time of a row, and return it in nanoseconds since 1970, or None. `values` has the cells by column.

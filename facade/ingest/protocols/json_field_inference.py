@@ -196,7 +196,13 @@ class Inference:
             for row in rows_with(objects, JOB):
                 batch.have_job_of_line[row] = self._is_job_of_line(objects[row][JOB])
 
-        # Yield in the original order: the slices of the batch between the singles, and each single's own records.
+        yield from self._in_original_order(batch, objects, singles)
+
+    def _in_original_order(
+        self, batch: DecodedBatch, objects: list[dict[str, Any]], singles: set[int]
+    ) -> Iterator[Inferred | DecodedBatch]:
+        """Yield the rows of a batch in order: those in `singles` converted one by one, and the others as slices."""
+        count = len(objects)
         start = 0
         for row in sorted(singles):
             if start < row:
@@ -357,12 +363,14 @@ class Inference:
 
         # Look inside members such as `data`, unless a level or a time shows that this object is a record. If it has
         # other members too, the evidence inside must be strict.
-        if depth < ENVELOPES and members.keys().isdisjoint(("level", *unwrapping.TIME_NAMES)):
-            for name, inner in members.items():
-                if name in ENVELOPE_NAMES and isinstance(inner, dict):
-                    path = self.batch_path(inner, depth + 1, is_strict=is_strict or len(members) > 1)
-                    if path:
-                        return (name, *path)
+        is_record = not members.keys().isdisjoint(("level", *unwrapping.TIME_NAMES))
+        if depth >= ENVELOPES or is_record:
+            return ()
+        for name, inner in members.items():
+            if name in ENVELOPE_NAMES and isinstance(inner, dict):
+                path = self.batch_path(inner, depth + 1, is_strict=is_strict or len(members) > 1)
+                if path:
+                    return (name, *path)
         return ()
 
     def _is_undated_record(self, members: Mapping[str, object]) -> bool:

@@ -140,16 +140,12 @@ class LogFile:
 
     def _read_lines(self, lines: list[str]) -> Iterator[Item]:
         """Yield the records that these lines complete. The first call also decides whether the file is CSV."""
-        inference = self._inference
         if not self._has_started:
             self._has_started = True
-            header = inference.find_table(lines) if self._may_be_table else None
+            header = self._inference.find_table(lines) if self._may_be_table else None
             if header:
                 header_index, self._table = header
-                # A title above the header is a record of its own.
-                above = lines[:header_index]
-                titles = (line for line in above if line.strip(' \t,;|"') and not _NOT_A_TITLE.match(line))
-                yield from inference.of_entries(map(LogEntry, titles))
+                yield from self._records_of_titles(lines[:header_index])
                 lines = lines[header_index + 1 :]
             else:
                 # Find the file's first timestamp, so that the undated lines above it get that time.
@@ -163,6 +159,11 @@ class LogFile:
             for group in short_lists(lines):
                 checkpoint()
                 yield from self._read_by_syntax(group)
+
+    def _records_of_titles(self, lines_above_header: list[str]) -> Iterator[Item]:
+        """Yield a record for each title above the header of a CSV file. Lines of only separators are skipped."""
+        titles = (line for line in lines_above_header if line.strip(' \t,;|"') and not _NOT_A_TITLE.match(line))
+        yield from self._inference.of_entries(map(LogEntry, titles))
 
     def _read_by_syntax(self, lines: list[str]) -> Iterator[Item]:
         """Yield the records for some lines, sending long runs of JSON or container lines to their fast paths."""
@@ -296,7 +297,12 @@ class LogFile:
                 count = len(run)
                 fields: list[Any] = [{} for _ in run]
                 yield DecodedBatch(
-                    texts, fields, times_ns, ["time"] * count, [""] * count, dated=[Dated.GUESSED] * count
+                    texts,
+                    fields,
+                    times=times_ns,
+                    time_fields=["time"] * count,
+                    keys=[""] * count,
+                    dated=[Dated.GUESSED] * count,
                 )
             else:
                 yield from self._inference.of_entries(run)

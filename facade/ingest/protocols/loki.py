@@ -276,8 +276,14 @@ def _batch(times: list[Any], lines: list[str], metadata: list[Any], labels: Labe
     """Build a batch for entries of one stream, with the same result as `_record` gives for each."""
     count = len(lines)
 
-    # The columns are the texts, the fields, the times, the names of the times, and the keys, which Loki does not have.
-    batch = DecodedStream([*lines_of(lines)], [*metadata], times, ["timestamp"] * count, [""] * count, labels)
+    batch = DecodedStream(
+        texts=[*lines_of(lines)],
+        fields=[*metadata],
+        times=times,
+        time_fields=["timestamp"] * count,
+        keys=[""] * count,  # Loki has no idempotency keys
+        shared=labels,
+    )
 
     # SPLIT says that the text inside a JSON line replaces that line. `pushes` keep the originals, to restore them.
     batch.readings = [_SPLIT] * count
@@ -314,7 +320,8 @@ def _parse_labels(text: str) -> dict[str, str]:
         if not (match := _LABEL.match(pairs, position)):
             # The error is logged, so it does not repeat the labels, whose values may be masked.
             raise RequestError(f'expected labels like {{app="web", env="prod"}}; label {len(labels) + 1} is malformed')
-        labels.append((match[1].strip('"'), _unquoted(match[2])))
+        name, quoted_value = match[1], match[2]
+        labels.append((name.strip('"'), _unquoted(quoted_value)))
         position = match.end()
     return object_of(labels)
 

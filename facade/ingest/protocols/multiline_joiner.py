@@ -210,7 +210,9 @@ class StreamJoiner(Generic[T]):
         """
         # Remove the stream and insert it again, so that the dict stays ordered by the time of each stream's last line.
         stream = self._streams.pop(key, None) or self._unfinished.pop(key, None)
-        stream = self._streams[key] = stream or _OpenStream(self._time_of, self._entry_bytes, self._formats_of(source))
+        if not stream:
+            stream = _OpenStream(self._time_of, self._entry_bytes, self._formats_of(source))
+        self._streams[key] = stream
         stream.add(self._enqueue(source, len(text)), text, is_piece=is_piece)
         if len(self._streams) > 1:
             silent_key, silent = next(iter(self._streams.items()))

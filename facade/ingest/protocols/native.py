@@ -88,7 +88,8 @@ def parse(
 
     body = as_utf8(body, charset)
     # An array is accepted even under the type NDJSON. But a first line like `[INFO] started` must not pass for one.
-    if kind(body) == b"[" and (media_type == JSON or b"\n" not in body.strip() or _is_array(body, dialect)):
+    is_array = kind(body) == b"[" and (media_type == JSON or b"\n" not in body.strip() or _is_array(body, dialect))
+    if is_array:
         return _items(dialect.array_in_lists(body, max_records), max_records, limits, member_names)
     if media_type == NDJSON:
         return _items(dialect.lines(body, max_records), max_records, limits, member_names)
@@ -238,7 +239,10 @@ def _message(value: Any, limits: Limits) -> LogRecord | ExactRecord:
     if not value:
         return ExactRecord(text, encoded, key)
     # The other members become fields, too. One that contradicts a member of `fields` is named extra.NAME.
-    others = [(name if fields.get(name) in (None, item) else f"extra.{name}", item) for name, item in value.items()]
+    others = []
+    for name, item in value.items():
+        contradicts_field = fields.get(name) not in (None, item)
+        others.append((f"extra.{name}" if contradicts_field else name, item))
     return LogRecord(text, unique([*fields.items(), *others]), key=key)
 
 

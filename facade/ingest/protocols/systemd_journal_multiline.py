@@ -47,13 +47,7 @@ def join_entries(
     undecided = _label_failures(values) if formats.catalog.detects else []
 
     # Hold back each unfinished group whose last line is recent.
-    held_back = set[int]()
-    if is_open:
-        # The time of the last value stands for the present, so that the result depends only on the input.
-        now_ns = next(filter(None, map(_time_ns, reversed(values))), 0)
-        for indexes in (*joiner.waiting(), *undecided):
-            if abs(now_ns - _time_ns(values[indexes[-1]])) <= PAUSE_NS:
-                held_back.update(indexes)
+    held_back = _in_recent_groups(values, [*joiner.waiting(), *undecided]) if is_open else set[int]()
 
     # Finish all entries, and keep those that are not held back, each under the index of its first line.
     joiner.end()
@@ -70,6 +64,18 @@ def join_entries(
             if joined.text is not None:
                 entry["MESSAGE"] = joined.text
     return JoinedEntries(complete, sorted(held_back))
+
+
+def _in_recent_groups(values: Sequence[Any], groups: Sequence[Sequence[int]]) -> set[int]:
+    """Return the indexes in those groups of journal entries whose last entry is at most PAUSE_NS old."""
+    # The time of the last value stands for the present, so that the result depends only on the input.
+    now_ns = next(filter(None, map(_time_ns, reversed(values))), 0)
+    recent = set[int]()
+    for indexes in groups:
+        last_entry = values[indexes[-1]]
+        if abs(now_ns - _time_ns(last_entry)) <= PAUSE_NS:
+            recent.update(indexes)
+    return recent
 
 
 def _add_to_streams(joiner: StreamJoiner[int], values: Sequence[Any], *, detects: bool) -> None:

@@ -95,11 +95,9 @@ class PreparedBatch:
             # For a line from Loki's API, a hidden field may say "spell the timestamp from the message's id" (a
             # *clock*). If the earlier id has another time, such as that of arrival, it would restore a wrong line.
             has_clock = CLOCK_PREFIX in fields and LAYOUT in fields
-            if (
-                has_clock
-                and earlier_ids[index]
-                and ids.time_ns(earlier_ids[index]) != ids.time_ns(self.columns.ids[index])
-            ):
+            if not has_clock or not earlier_ids[index]:
+                continue
+            if ids.time_ns(earlier_ids[index]) != ids.time_ns(self.columns.ids[index]):
                 earlier_ids[index] = ""
 
         self.columns.ids[:] = [old or new for old, new in zip(earlier_ids, self.columns.ids, strict=True)]
@@ -222,14 +220,18 @@ class BatchOutcome:
         self.unconfirmed: dict[int, str] = {}
         message_ids = batch.columns.ids
         if self.stored < len(message_ids):
-            indexes_of_messages = itertools.filterfalse(skipped.__contains__, range(self.count))
-            for index, message_id in zip(indexes_of_messages, message_ids, strict=True):
-                outcome = self.outcomes[index]
-                if isinstance(outcome, RequestError):
-                    self.refused[index] = str(outcome)
-                elif isinstance(outcome, ServiceError):
-                    self.unconfirmed[index] = message_id
-            self.refused = dict(sorted(self.refused.items()))
+            self._collect_failures(message_ids)
+
+    def _collect_failures(self, message_ids: list[str]) -> None:
+        """Add the messages that the nodes have refused to `refused`, and those without an answer to `unconfirmed`."""
+        indexes_of_messages = (index for index in range(self.count) if index not in self._skipped)
+        for index, message_id in zip(indexes_of_messages, message_ids, strict=True):
+            outcome = self.outcomes[index]
+            if isinstance(outcome, RequestError):
+                self.refused[index] = str(outcome)
+            elif isinstance(outcome, ServiceError):
+                self.unconfirmed[index] = message_id
+        self.refused = dict(sorted(self.refused.items()))
 
     @cached_property
     def outcomes(self) -> list[Outcome | Dropped | None]:

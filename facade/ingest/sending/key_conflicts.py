@@ -123,11 +123,12 @@ def same_document(retry: Message, stored: Message | None, limits: Limits) -> Mes
         if _fields_without_times(fields_today) == _fields_without_times(retry.fields):
             return as_stored
 
-    # Try the other known reasons for a difference: a syslog prefix, truncation, and changed parsing.
-    if _lacks_prefix(retry, stored, encoder) or _lacks_prefix(stored, retry, encoder):
-        return as_stored
-    if _is_truncated_version(retry.fields, _without_notes(stored.fields)) or _differ_only_in_parsed_fields(
-        retry, stored, encoder
+    # Try the other known reasons for a difference.
+    if (
+        _lacks_prefix(retry, stored, encoder)
+        or _lacks_prefix(stored, retry, encoder)
+        or _is_truncated_version(retry.fields, _without_notes(stored.fields))
+        or _differ_only_in_parsed_fields(retry, stored, encoder)
     ):
         return as_stored
     return same_record(retry, stored)
@@ -256,10 +257,12 @@ def _is_truncated_version(fields: str, stored_fields: dict[str, object]) -> bool
     for name, value in stored_fields.items():
         if name in (CUT, DROPPED, REST) or _is_time(name, value):
             continue
-        if name not in retry_fields:
-            if not dropped:
-                return False
-        elif value != retry_fields[name] and not (cut and _same_start(value, retry_fields[name])):
+        if name in retry_fields:
+            retry_value = retry_fields[name]
+            agrees = value == retry_value or (cut and _same_start(value, retry_value))
+        else:
+            agrees = dropped
+        if not agrees:
             return False
     return True
 

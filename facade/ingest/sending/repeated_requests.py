@@ -107,24 +107,31 @@ class Repeats:
         self._trim()
         sample = attempt.sample()
         delivery = self._find(attempt, sample, batch) or _Delivery(self._scheduler, sample)
-        self.preparing.discard(attempt.peer)
+        self._start_attempt(attempt, delivery, sample)
+        try:
+            return self._store_in_turn(delivery, attempt.peer, batch, send)
+        finally:
+            self._end_attempt(attempt, delivery)
 
-        # While it has attempts, a delivery is among the running ones, and not among the remembered ones.
+    def _start_attempt(self, attempt: Attempt, delivery: _Delivery, sample: int) -> None:
+        """Add an attempt to a delivery, which is then among the running ones, and not among the remembered ones."""
+        self.preparing.discard(attempt.peer)
         if delivery in self._by_age:
             self._forget(delivery)
         if not delivery.attempts:
             self._running.setdefault(sample, []).append(delivery)
         delivery.attempts.append(attempt)
-        try:
-            return self._store_in_turn(delivery, attempt.peer, batch, send)
-        finally:
-            # After its last attempt, remember the delivery if it may have stored messages and a repeat may still come:
-            # either the client has no confirmation, or this retry has overtaken its original, which is still parsed.
-            delivery.attempts.remove(attempt)
-            if not delivery.attempts:
-                _remove(self._running, delivery)
-                if delivery.item_ids and (delivery.overtaken or not delivery.is_confirmed):
-                    self._remember(delivery, attempt.digest())
+
+    def _end_attempt(self, attempt: Attempt, delivery: _Delivery) -> None:
+        """Remove an attempt from its delivery. After the last one, remember the delivery if it may be repeated."""
+        delivery.attempts.remove(attempt)
+        if delivery.attempts:
+            return
+        _remove(self._running, delivery)
+        # A repeat may still come if this retry has overtaken its original, or if the client has no confirmation.
+        may_be_repeated = delivery.overtaken or not delivery.is_confirmed
+        if delivery.item_ids and may_be_repeated:
+            self._remember(delivery, attempt.digest())
 
     def _find(self, attempt: Attempt, sample: int, batch: PreparedBatch) -> _Delivery | None:
         """Return the running or remembered delivery that this request repeats, or None if the request is new.
@@ -154,7 +161,14 @@ class Repeats:
             if peer is attempt.peer or peer in self._running_peers(sample):  # it may have been answered meanwhile
                 peer.probe(self._scheduler.sleep)
 
-        # Nothing waits from here on, so no other request can take the same delivery.
+        return self._joinable_delivery(attempt, sample)
+
+    def _joinable_delivery(self, attempt: Attempt, sample: int) -> _Delivery | None:
+        """Return a delivery with the same source and body whose clients have left unconfirmed, or None.
+
+        If the attempt's own client has left, any such delivery will do. This method must not wait, so that no other
+        request can take the same delivery.
+        """
         for delivery in self._running.get(sample, ()):
             first = delivery.attempts[0]
             is_abandoned = not delivery.is_confirmed and all(other.peer.is_gone() for other in delivery.attempts)
@@ -162,7 +176,7 @@ class Repeats:
             if may_join and first.source == attempt.source and first.body == attempt.body:
                 return delivery
 
-        # No running delivery matches. A remembered one has no body any more, so it is recognised by its digest.
+        # A remembered delivery has no body any more, so it is recognised by its digest.
         digest = attempt.digest()
         for delivery in self._remembered_for(attempt, sample):
             if delivery.digest == digest and (not delivery.is_confirmed or attempt.peer.is_gone()):
@@ -187,35 +201,26 @@ class Repeats:
         if not delivery.turn.acquire(WAIT_S):
             raise OverloadError("an earlier attempt of this request is still being stored; send it again")
         try:
-            # Reuse the ids of an earlier attempt, so that the nodes recognise the messages.
-            has_same_ids = False
-            if delivery.item_ids:
-                has_same_ids = batch.reuse_ids(delivery.item_ids)
-            if has_same_ids and delivery.node:  # an earlier attempt has stored all of it, so nothing is sent
-                stored = [Acknowledgement(message_id, delivery.node) for message_id in batch.columns.ids]
-                outcome = BatchOutcome(batch, [stored])
-            else:
-                outcome = send(batch)
+            outcome = _send_under_earlier_ids(delivery, batch, send)
 
             # `probe` is true if the client has gone, and so will not get the confirmation.
             if not outcome.unconfirmed and not peer.probe(self._scheduler.sleep):
-                delivery.is_confirmed = True
-                # A request that is still being parsed, and whose client has closed, may be the original of this one.
-                closed = [other for other in self.preparing if other.has_closed()]
-                if closed:
-                    delivery.overtaken = WeakSet(closed)
+                self._confirm(delivery)
 
-            # Keep the ids for a later attempt. If `node` is set too, that attempt need not send anything.
             may_be_repeated = not delivery.is_confirmed or delivery.overtaken or len(delivery.attempts) > 1
             if may_be_repeated and outcome.may_have_stored:
-                delivery.item_ids = batch.item_ids()
-                # A message with an idempotency key may be stored under another id, from an unrelated request. Only the
-                # node knows that id, so such a batch must be sent again.
-                is_stored_under_ids = outcome.stored == len(batch.columns.ids) and not any(batch.columns.keys)
-                delivery.node = next(iter(outcome.nodes)) if is_stored_under_ids else ""
+                _keep_ids(delivery, batch, outcome)
             return outcome
         finally:
             delivery.turn.release()
+
+    def _confirm(self, delivery: _Delivery) -> None:
+        """Note that a client gets the confirmation of a delivery, and which requests it may have overtaken."""
+        delivery.is_confirmed = True
+        # A request that is still being parsed, and whose client has closed, may be the original of this one.
+        closed = [other for other in self.preparing if other.has_closed()]
+        if closed:
+            delivery.overtaken = WeakSet(closed)
 
     def _remember(self, delivery: _Delivery, digest: bytes) -> None:
         """Keep a finished delivery for REMEMBER_S, so that a later retry can reuse its ids."""
@@ -237,6 +242,28 @@ class Repeats:
             if self._free_bytes >= 0 and self._scheduler.time() < oldest.expires_s:
                 return
             self._forget(oldest)
+
+
+def _send_under_earlier_ids(
+    delivery: _Delivery, batch: PreparedBatch, send: Callable[[PreparedBatch], BatchOutcome]
+) -> BatchOutcome:
+    """Send a batch under the ids of an earlier attempt, if there was one, so that the nodes recognise its messages."""
+    has_same_ids = False
+    if delivery.item_ids:
+        has_same_ids = batch.reuse_ids(delivery.item_ids)
+    if has_same_ids and delivery.node:  # an earlier attempt has stored all of it, so nothing is sent
+        stored = [Acknowledgement(message_id, delivery.node) for message_id in batch.columns.ids]
+        return BatchOutcome(batch, [stored])
+    return send(batch)
+
+
+def _keep_ids(delivery: _Delivery, batch: PreparedBatch, outcome: BatchOutcome) -> None:
+    """Keep the ids of a sent batch for a later attempt. If `node` is set too, that attempt need not send anything."""
+    delivery.item_ids = batch.item_ids()
+    # A message with an idempotency key may be stored under another id, from an unrelated request. Only the node knows
+    # that id, so such a batch must be sent again.
+    is_stored_under_ids = outcome.stored == len(batch.columns.ids) and not any(batch.columns.keys)
+    delivery.node = next(iter(outcome.nodes)) if is_stored_under_ids else ""
 
 
 def _remove(by_sample: dict[int, list[_Delivery]], delivery: _Delivery) -> None:

@@ -112,6 +112,12 @@ def _fields_of_line(line: LabelledLine) -> list[_FoundField]:
     if isinstance(line, StoredLine):  # It did not come through Loki's API, so all its fields are labels already.
         return line_fields
 
+    return line_fields + _fields_in_text(line)
+
+
+def _fields_in_text(line: LabelledLine) -> list[_FoundField]:
+    """Return the fields that `json` would extract from a line if it is valid JSON, and otherwise those of `logfmt`."""
+    line_fields = []
     members, json_error = parsers.parse_json(line.text)
     if json_error:
         parser = FieldParser("logfmt")

@@ -43,11 +43,7 @@ def names(source: LogSource, query: LogQuery, after: str, before: str) -> list[s
     """
     selected = source.pipeline(query).translation.query
 
-    # For pushed records, have the nodes list the distinct sets of label names, each as JSON. `either(a, b)` is a value
-    # that is `b` for pushed records and `a` for others; NO_LABEL is always absent.
-    names_of_stream = either(NO_LABEL, PushReading(Asked.STREAM_NAMES))
-    rows = _distinct(source, [names_of_stream], [_search(selected, IS_PUSHED)], after, before)
-    in_use = {name for (encoded,) in rows for name in json.loads(encoded)}
+    in_use = _names_in_pushed_records(source, _search(selected, IS_PUSHED), after, before)
 
     # For other records, search for the next one that has a label which has not been seen yet, until there is none. The
     # indexes skip most records.
@@ -56,10 +52,8 @@ def names(source: LogSource, query: LogQuery, after: str, before: str) -> list[s
         while missing := sorted(set(labels) - in_use):
             # `Contains(label, "")` is true if the record has that label at all.
             has_any = Or(tuple(Contains(Label.named(name, source.origin).subject, "") for name in missing))
-            request = Read(
-                after=cursor, before=before, search=_search(selected, class_condition, Not(IS_PUSHED), has_any), limit=1
-            )
-            with closing(source.pages(request, 1)) as pages:
+            search = _search(selected, class_condition, Not(IS_PUSHED), has_any)
+            with closing(source.pages(Read(after=cursor, before=before, search=search, limit=1), 1)) as pages:
                 message = next((message for page in pages for message in page.entries), None)
             if not message:
                 break
@@ -112,6 +106,16 @@ def _record_classes(source: LogSource) -> list[tuple[Condition, Sequence[str]]]:
 
 def _search(*conditions: Condition | StagedQuery) -> Search:
     return encoded_search(combined(conditions))
+
+
+def _names_in_pushed_records(source: LogSource, search: Search, after: str, before: str) -> set[str]:
+    """Return the names of the stream labels of the records that came through Loki's API and match a search."""
+    # The nodes list the distinct sets of label names, each as JSON. Records of other routes give NO_LABEL.
+    names_of_stream = either(NO_LABEL, PushReading(Asked.STREAM_NAMES))
+    in_use: set[str] = set()
+    for (names_json,) in _distinct(source, [names_of_stream], [search], after, before):
+        in_use.update(json.loads(names_json))
+    return in_use
 
 
 def _distinct(

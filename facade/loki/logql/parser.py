@@ -52,12 +52,7 @@ def parse(text: str) -> Query:
             if token.type in _UNSUPPORTED_TOKENS:
                 raise UnsupportedError(f"`{token}`", _UNSUPPORTED_TOKENS[token.type])
             counts[token.type] += 1
-            if counts.total() > MAX_TOKENS or counts["STRING"] > MAX_STRINGS:
-                raise RequestError(
-                    f"the query is over the limit of {MAX_STRINGS} strings, "
-                    f"or of {MAX_TOKENS} names, values and operators; "
-                    'write a list of values as host=~"a|b|c"'
-                )
+            _check_token_counts(counts)
         query = cast("Query", parser.feed_eof())  # type: ignore[no-untyped-call]
     except lark.UnexpectedInput as error:
         # For an unexpected end, point at the end of the text.
@@ -67,9 +62,19 @@ def parse(text: str) -> Query:
 
     # Check what the grammar cannot.
     _check_depth(query, MAX_DEPTH)
-    if isinstance(query, LogQuery) and Unwrap in set[type](map(type, query.stages)):
+    if isinstance(query, LogQuery) and any(isinstance(stage, Unwrap) for stage in query.stages):
         raise RequestError('unwrap needs a range function, as in sum_over_time({app="web"} | unwrap size [5m])')
     return query
+
+
+def _check_token_counts(counts: Counter[str]) -> None:
+    """Raise RequestError if a query has too many tokens or strings. `counts` has the number of tokens of each type."""
+    if counts.total() > MAX_TOKENS or counts["STRING"] > MAX_STRINGS:
+        raise RequestError(
+            f"the query is over the limit of {MAX_STRINGS} strings, "
+            f"or of {MAX_TOKENS} names, values and operators; "
+            'write a list of values as host=~"a|b|c"'
+        )
 
 
 def parse_log(text: str) -> LogQuery:

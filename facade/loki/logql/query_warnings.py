@@ -105,16 +105,10 @@ class HintFinder:
         if not readings:
             return
 
-        # Build the selector's conditions. They also accept a line that has the value only in its text, because the
-        # selector itself may be where the mistake is.
-        selected = []
-        for matcher in self._query.selector:
-            only_in_line = _is_only_in_line(PushReading(Asked.STREAM_LABEL, matcher.label))
-            by_field = filters.label_condition(matcher, lambda name: Label(name).subject)
-            selected.append(Or((self._selected(matcher), And((only_in_line, by_field)))))
-
         # Sample such pushed lines that have one of the labels only in their text.
-        condition = And((IS_PUSHED, Or(tuple(map(_is_only_in_line, readings))), *selected))
+        selected = [self._selected_or_in_text(matcher) for matcher in self._query.selector]
+        has_label_only_in_text = Or(tuple(map(_is_only_in_line, readings)))
+        condition = And((IS_PUSHED, has_label_only_in_text, *selected))
         sample = self._sample(condition, is_likely=bool(readings[0].stages))
 
         # Warn about a label if the query's parsers extract it from none of the sampled lines that have it.
@@ -126,6 +120,15 @@ class HintFinder:
             if with_field and not any(parsed.of_entry(message.pushed) for message in self._source.paced(with_field)):
                 self._warn(NEEDS_PARSER.format(reading.label))
 
+    def _selected_or_in_text(self, matcher: LabelMatcher) -> Condition:
+        """Return the condition of a selector's matcher, widened to lines that have the value only in their text.
+
+        The selector itself may be where the mistake is.
+        """
+        only_in_line = _is_only_in_line(PushReading(Asked.STREAM_LABEL, matcher.label))
+        by_field = filters.label_condition(matcher, lambda name: Label(name).subject)
+        return Or((self._selected(matcher), And((only_in_line, by_field))))
+
     def _check_collected_line(self, *, counts_bytes: bool) -> None:
         """Warn if the query needs the original text of JSON lines from the collector, which is not stored.
 
@@ -133,8 +136,10 @@ class HintFinder:
         other results than the user may expect. After `line_format`, the original no longer matters.
         """
         stages = self._query.stages
-        unformatted = tuple(takewhile(lambda stage: not isinstance(stage, LineFormat), stages))
-        reads_line = TextParser in map(type, unformatted) or (counts_bytes and unformatted == stages)
+        before_line_format = tuple(takewhile(lambda stage: not isinstance(stage, LineFormat), stages))
+        parses_original = any(isinstance(stage, TextParser) for stage in before_line_format)
+        measures_original = counts_bytes and before_line_format == stages
+        reads_line = parses_original or measures_original
 
         # `_collected` is a sample of the selected collected records, and `json_lines` is empty unless one was JSON.
         if reads_line and any(message.json_lines("") for message in self._source.paced(self._collected)):
@@ -216,9 +221,13 @@ def _labels_read_by(stage: PipelineStage) -> Iterable[str]:
         case LineFormat(template):
             return [part.label for part in template if isinstance(part, Placeholder) and part.label]
         case LabelFormat(assignments):
-            # A rename, `new=old`, reads the same label as the template `{{.old}}`.
-            templates = ((Placeholder(value),) if isinstance(value, str) else value for _, value in assignments)
-            return [name for template in templates for name in _labels_read_by(LineFormat(template))]
+            labels: list[str] = []
+            for _target, value in assignments:
+                if not isinstance(value, str):  # a template
+                    labels += _labels_read_by(LineFormat(value))
+                elif value:  # a rename, `new=old`
+                    labels.append(value)
+            return labels
         case Keep(choices):
             return names_in(choices)
     return [test.label for test in filters.tests_in(stage)] if isinstance(stage, LabelFilter) else ()

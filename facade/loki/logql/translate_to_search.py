@@ -139,15 +139,18 @@ class Translation:
         self._select(log.selector)
         self._add_stages(log.stages)
 
-        # The search begins with the first conditions. Each extraction is followed by the conditions that come after it.
-        first, *later = (And(tuple(conditions)) for conditions in self._conditions)
-        stages: list[RowStage] = []
-        for stage_of_search, condition in zip(self._stages, later, strict=True):
-            stages += stage_of_search, Where(condition)
-        self.query = combined([StagedQuery(first, tuple(stages))])
+        self.query = combined([self._staged_query()])
         self.search = encoded_search(self.query)
         if len(self.search.tree) > TREE_CHARACTERS:
             raise RequestError('the filters are too long together; one like host=~"web-.*" can replace a long list')
+
+    def _staged_query(self) -> StagedQuery:
+        """Assemble the search: the first conditions, and then each extraction with the conditions that follow it."""
+        first, *later = (And(tuple(conditions)) for conditions in self._conditions)
+        stages: list[RowStage] = []
+        for extraction, condition in zip(self._stages, later, strict=True):
+            stages += extraction, Where(condition)
+        return StagedQuery(first, tuple(stages))
 
     @property
     def is_exact(self) -> bool:
@@ -303,15 +306,7 @@ class Translation:
         # everything, so any subject (the thing that it tests) will do: the text, or by `str` the label's name.
         if isinstance(stage, LineFilter):
             is_formatted = isinstance(self._line, Derived)
-            subject: Subject
-            if isinstance(self._line, Derived):
-                subject = Builtin.TEXT
-            elif self._line is Builtin.TEXT:
-                # The original line also had the values that are now fields, so those are searched too.
-                subject = Builtin.ANY_TEXT
-            else:
-                subject = self._line
-            condition = filters.line_condition(stage, subject, self.stream_labels)
+            condition = filters.line_condition(stage, self._line_filter_subject(), self.stream_labels)
         else:
             is_formatted = any(self.source(test.label) is Derived.FORMATTED for test in filters.tests_in(stage))
             condition = filters.label_condition(stage, str if is_formatted else subject_of)
@@ -324,6 +319,14 @@ class Translation:
         else:
             # Pushed records pass here, because `_add_stages` gives them a condition of their own.
             self._conditions[-1].append(Or((IS_PUSHED, condition)))
+
+    def _line_filter_subject(self) -> Subject:
+        """Return what a line filter tests on the nodes. If only the facade can compute the line, the text stands in."""
+        if isinstance(self._line, Derived):
+            return Builtin.TEXT
+        if self._line is Builtin.TEXT:
+            return Builtin.ANY_TEXT  # The original line also had the values that are now fields.
+        return self._line
 
     def _transform(self, stage: PipelineStage) -> None:
         """Track how a stage that is not a filter changes the line and the labels, for the sake of later filters.

@@ -13,6 +13,7 @@ from common.query.column_types import TIME
 from common.query.expressions import Aggregate, Dimension, Value
 from common.query.loki.line_accessors import Asked, PushReading
 from common.query.loki.logql_syntax_tree import LabelMatcher, LogQuery
+from common.query.loki.origin_labels import Origin
 from common.query.plan import Plan
 from common.query.stages.math import Math
 from common.query.stages.stats import Stats
@@ -88,7 +89,13 @@ def largest(
         for series in series_of_row:
             sizes[series] = sizes.get(series, 0.0) + size
 
-    # Each period keeps its own largest series. Equal sizes are ordered by their labels.
+    return _largest_of_each_period(source, sizes_by_time, limit)
+
+
+def _largest_of_each_period(
+    source: LogSource, sizes_by_time: dict[int, dict[Labels, float]], limit: int
+) -> list[Series]:
+    """Keep the `limit` largest series of each period, and order them by their first size, then by their labels."""
     points = defaultdict[Labels, list[tuple[int, float]]](list)
     for time_ms, sizes in source.paced(sorted(sizes_by_time.items())):
         ranked = sorted((-size, sorted(labels), labels) for labels, size in source.paced(sizes.items()))
@@ -134,19 +141,7 @@ def _sizes(
     if len(names) > SERIES_LABELS:
         raise RequestError(f"a volume has over {SERIES_LABELS} labels; {_FEWER}")
 
-    # Build a table that sums the lengths of the lines by label, and by period if there are steps.
-    keys = tuple(
-        Dimension(f"key{index}", Value(selected_subject(name, source.origin))) for index, name in enumerate(names)
-    )
-
-    # `either` measures the original line of a record that was pushed through Loki's API, and the stored line of others.
-    total = (Aggregate("size", "sum", Value(either(whole_line(source.origin), PushReading(Asked.LINE)), "length")),)
-    if periods.step_ms:
-        Grid.covering(*periods)  # refuses too many steps
-        stats = Stats(total, (*keys, Dimension("start", Value(TIME))))
-        plan = Plan((stats, Math("start", Value("start"))), periods.step_ms, phases_ms=(0,))
-    else:
-        plan = Plan((Stats(total, keys),))
+    plan = _plan_of_sizes(names, periods, source.origin)
     try:
         # A row has the value of each label, then the start of its period if there are steps, and last the bytes.
         for *values, size in source.rows(source.pipeline(query).translation.search, *periods.bounds(), plan):
@@ -157,3 +152,16 @@ def _sizes(
                 yield time_ms, labels, size
     except TableLimitError as error:  # its own message gives advice for our table queries, not for LogQL
         raise RequestError(f"the volumes have too many points; choose a longer step, or {_FEWER}") from error
+
+
+def _plan_of_sizes(names: Sequence[str], periods: Periods, origin: Origin) -> Plan:
+    """Build the table query that sums the lengths of lines by the given labels, and by period if there are steps."""
+    keys = tuple(Dimension(f"key{index}", Value(selected_subject(name, origin))) for index, name in enumerate(names))
+    # This is the original line of a record that was pushed through Loki's API, and the stored line of others.
+    line = either(whole_line(origin), PushReading(Asked.LINE))
+    total = (Aggregate("size", "sum", Value(line, "length")),)
+    if not periods.step_ms:
+        return Plan((Stats(total, keys),))
+    Grid.covering(*periods)  # refuses too many steps
+    stats = Stats(total, (*keys, Dimension("start", Value(TIME))))
+    return Plan((stats, Math("start", Value("start"))), periods.step_ms, phases_ms=(0,))

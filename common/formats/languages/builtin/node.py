@@ -74,28 +74,39 @@ def _read(lines: list[str]) -> Raised:
         return raised
     if not raised.type and (named := _BEHIND_TEXT.search(raised.line)):
         raised = from_match(named)._replace(frames=raised.frames, printed=raised.line)
-    if template := _TEMPLATE_PLACE.match(raised.message):  # EJS and Pug print an excerpt, and then the message.
-        lines_above_frames = list(itertools.takewhile(lambda line: not _frame_in(line), lines))
-        message = lines_above_frames[-1] if lines_above_frames else ""
-        places = [Frame(template[1], "")] if "." in template[1] else []
-        raised = Raised(raised.type, message, f"{raised.type}: {message}", [*places, *raised.frames])
-
+    if template := _TEMPLATE_PLACE.match(raised.message):
+        raised = _template_error(raised, lines, template_path=template[1])
     bundles = set(filter(None, map(_bundle_in, lines)))
-    if not bundles:
-        return raised
+    return _without_minified_names(raised, bundles) if bundles else raised
 
-    # A minifier renames functions and classes in each build, but not methods. So a renamed frame takes the name of its
-    # nearest caller in the same file that kept its name. Going from the outermost frame inwards, `methods` holds that
-    # name for each file.
+
+def _template_error(raised: Raised, lines: list[str], template_path: str) -> Raised:
+    """Correct an error in an EJS or Pug template, which prints an excerpt of the template before the real message."""
+    lines_above_frames = list(itertools.takewhile(lambda line: not _frame_in(line), lines))
+    message = lines_above_frames[-1] if lines_above_frames else ""
+    frames = list(raised.frames)
+    is_file = "." in template_path
+    if is_file:
+        frames.insert(0, Frame(template_path, ""))
+    return Raised(raised.type, message, f"{raised.type}: {message}", frames)
+
+
+def _without_minified_names(raised: Raised, bundles: set[str]) -> Raised:
+    """Replace the names that a minifier changes in each build. `bundles` are the paths of the minified files.
+
+    A minifier renames functions and classes, but not methods. So a renamed frame takes the name of its nearest caller
+    in the same file that kept its name.
+    """
     frames = []
-    methods: dict[str, str] = {}
-    for path, function in reversed(raised.frames):
+    nearest_caller_by_path: dict[str, str] = {}
+    for path, function in reversed(raised.frames):  # from the outermost inwards
         is_renamed = path in bundles and (function.endswith(_ANONYMOUS) or _MINIFIED_NAME.fullmatch(function))
         if not is_renamed:
-            methods[path] = function
-        frames.append(Frame(path, methods.get(path, _ANONYMOUS)))
+            nearest_caller_by_path[path] = function
+        frames.append(Frame(path, nearest_caller_by_path.get(path, _ANONYMOUS)))
+    frames.reverse()
     name = "Error" if _MINIFIED_NAME.fullmatch(raised.type) else raised.type
-    return raised._replace(type=name, frames=frames[::-1], is_minified=True)
+    return raised._replace(type=name, frames=frames, is_minified=True)
 
 
 @functools.lru_cache(CACHED_FRAMES)

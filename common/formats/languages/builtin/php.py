@@ -85,12 +85,18 @@ def _read(printed: list[str]) -> Raised:
     if not (root.type or functions):
         return root
 
-    frames = _frames(places, functions)
-    is_in_template = any(_COMPILED_TEMPLATE.search(frame.path) for frame in frames)
-    if is_in_template and (source := _TEMPLATE_SOURCE.search("\n".join(lines))):
-        template = Frame(source[1] or source[2], "")
-        frames = [template if _COMPILED_TEMPLATE.search(frame.path) else frame for frame in frames]
-    return root._replace(frames=frames)
+    return root._replace(frames=_with_template_source(_frames(places, functions), lines))
+
+
+def _with_template_source(frames: list[Frame], lines: list[str]) -> list[Frame]:
+    """Replace the frames in compiled templates by the template's source file, if one of the lines names it."""
+    if not any(_COMPILED_TEMPLATE.search(frame.path) for frame in frames):
+        return frames
+    source = _TEMPLATE_SOURCE.search("\n".join(lines))
+    if not source:
+        return frames
+    template = Frame(source[1] or source[2], "")
+    return [template if _COMPILED_TEMPLATE.search(frame.path) else frame for frame in frames]
 
 
 def _frames(places: list[tuple[str, str]], functions: list[str]) -> list[Frame]:

@@ -4,6 +4,7 @@ Rust prints the location of a panic, and its message below. Frames follow only i
 """
 
 import itertools
+import re
 
 from common.formats.languages.description import Frame, Raised, TraceExample, TraceLanguage
 from common.formats.languages.joining import ABOVE_MESSAGE, DefaultRules, Joining
@@ -31,16 +32,24 @@ def _read(lines: list[str]) -> Raised:
     frames = _frames(lines[title + 1 :])
     for line, below in itertools.pairwise([*lines[:title], ""]):
         if panic := _PANIC.search(line):
-            # The message is quoted before the place (until Rust 1.73), follows it, or is on the next line.
-            message = panic["quoted"] or panic["message"] or ("" if below.startswith("note: ") else below)
-            # A release build has no paths in its frames, but the panic has one.
-            path = "" if _LIBRARY_PATH.search(panic["path"]) else panic["path"]
-            frames = [Frame(frame.path or path, frame.function) for frame in frames]
-            return Raised(PANIC, message, frames=[*frames, Frame(panic["path"], "")])
+            return _from_panic(panic, below, frames)
 
     # Without a panic, the last message of anyhow is the root cause.
     messages = [error[1] for error in map(_ANYHOW_ERROR.match, lines[:title]) if error]
     return Raised("Error", messages[-1], frames=frames) if messages else Raised(frames=frames)
+
+
+def _from_panic(panic: re.Match[str], line_below: str, backtrace: list[Frame]) -> Raised:
+    """Build the exception for a match of _PANIC. The place of the panic becomes its last frame."""
+    # The message is quoted before the place (until Rust 1.73), follows it, or is on the next line.
+    message = panic["quoted"] or panic["message"] or ""
+    if not message and not line_below.startswith("note: "):
+        message = line_below
+
+    # A release build has no paths in its frames, but the panic has one.
+    default_path = "" if _LIBRARY_PATH.search(panic["path"]) else panic["path"]
+    frames = [Frame(frame.path or default_path, frame.function) for frame in backtrace]
+    return Raised(PANIC, message, frames=[*frames, Frame(panic["path"], "")])
 
 
 def _frames(lines: list[str]) -> list[Frame]:

@@ -85,14 +85,24 @@ def secrets_in(text: str) -> Iterator[tuple[str, Edit]]:
     yield from _after_names(_NAME_IN_TEXT, text)
     yield from _after_names(_SINGLE_DASH_OPTION, text)
 
-    # In `("password", "x")`, the match ends just before the value, so the name is the last string in it. `kind_of`
-    # gives None for a name that implies no secret.
+    yield from _after_listed_names(text)
+
+
+def _after_listed_names(text: str) -> Iterator[tuple[str, Edit]]:
+    """Yield (name, edit) for each secret whose name is a string itself, as in `("password", "x")`."""
     for listed in _NAME_IN_LIST.finditer(text):
-        name = _LAST_STRING.search(listed[0])
-        kind = kind_of(name["name"]) if name else None
-        quoted = find_secrets_by_name.QUOTED.match(text, listed.end()) if kind else None
-        if name and kind and quoted:
-            yield from ((name["name"], edit) for edit in _edits(kind, text, quoted.span("value"), listed.start()))
+        # The match ends just before the value, so the name is the last string in it.
+        last_string = _LAST_STRING.search(listed[0])
+        if not last_string:
+            continue
+        name = last_string["name"]
+        kind = kind_of(name)
+        if not kind:  # the name implies no secret
+            continue
+        quoted = find_secrets_by_name.QUOTED.match(text, listed.end())
+        if quoted:
+            for edit in _edits(kind, text, quoted.span("value"), listed.start()):
+                yield name, edit
 
 
 def name_before(text: str, position: int) -> str:
@@ -125,7 +135,9 @@ def _after_names(expression: re.Pattern[str], text: str) -> Iterator[tuple[str, 
 
         # Mask the secret parts of its value. `origin` is where the name begins, including an opening quote or `<`.
         start, end = _value_after(match, kind)
-        origin = match.start() - 1 if text[match.start() - 1 : match.start()] in ('"', "'", "<") else match.start()
+        origin = match.start()
+        if text.endswith(('"', "'", "<"), 0, origin):
+            origin -= 1
         edits = list(_edits(kind, text, (start, end), origin))
         yield from ((name, edit) for edit in edits)
         # The search normally goes on inside the value, because a harmless one may contain another name. Skip the value
@@ -198,10 +210,9 @@ def _unquoted_value(name: re.Match[str], kind: SecretKind, start: int) -> Span:
         return start, find_secrets_by_name.end_of(_COOKIES, text, start)
     if kind is SecretKind.AUTHORIZATION:
         # Take the longer of the two forms, `Digest a="b", c=d` and `Bearer x`.
-        return start, max(
-            find_secrets_by_name.end_of(_HEADER_WITH_PARAMETERS, text, start),
-            find_secrets_by_name.end_of(_CREDENTIALS, text, start),
-        )
+        end_of_parameters = find_secrets_by_name.end_of(_HEADER_WITH_PARAMETERS, text, start)
+        end_of_credentials = find_secrets_by_name.end_of(_CREDENTIALS, text, start)
+        return start, max(end_of_parameters, end_of_credentials)
 
     # Take one word. A very long one is masked without further tests. Only a password keeps a final full stop.
     word = text[start : find_secrets_by_name.end_of(_WORD, text, start)]
@@ -216,10 +227,10 @@ def _unquoted_value(name: re.Match[str], kind: SecretKind, start: int) -> Span:
     # The word looks like a secret, but the text around it may show that it is not one.
     end = start + len(value)
     before = text[max(name.start() - BEFORE_CHARACTERS, 0) : name.start()]
-    if name[0].lower() == "pass=" and value.isdigit():  # the number of tests that have passed
+    counts_passed_tests = name[0].lower() == "pass=" and value.isdigit()
+    if counts_passed_tests or _is_source_code(name, word, before) or _is_message(name, value, end, before):
         return start, start
-    is_data = not _is_source_code(name, word, before) and not _is_message(name, value, end, before)
-    return start, end if is_data else start
+    return start, end
 
 
 def _is_source_code(name: re.Match[str], word: str, before: str) -> bool:

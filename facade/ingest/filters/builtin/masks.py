@@ -95,7 +95,10 @@ class BuiltInMasks(Masks):
         named = []
         if _NAMES_CLUE in clues:
             named = [edit for name, edit in assignments.secrets_in(text) if not self._exempt.has(name)]
-        matched = [edit for index in clues if index < len(PATTERNS) for edit in _matches(index, text)]
+        matched: list[Edit] = []
+        for index in clues:
+            if index < len(PATTERNS):
+                matched += _matches(index, text)
         if _CARDS_CLUE in clues:
             matched += cards.cards_in(text, path)
 

@@ -140,8 +140,9 @@ def _is_secret(kind: SecretKind, value: str) -> bool:
 
 def _in_authorization(header: str) -> Iterator[Span]:
     """Yield the ranges of the credentials in an Authorization header. The scheme, such as `Bearer`, is kept."""
-    if proofs := [proof.span("value") for proof in _PROOF.finditer(header) if not is_placeholder(proof["value"])]:
-        # Digest, OAuth 1 and AWS have parameters. Only `response=`, `signature=` and `token=` are secret.
+    # Digest, OAuth 1 and AWS have parameters. Only `response=`, `signature=` and `token=` are secret.
+    proofs = [proof.span("value") for proof in _PROOF.finditer(header) if not is_placeholder(proof["value"])]
+    if proofs:
         yield from proofs
     elif scheme := _SCHEME.match(header):
         # After a known scheme, everything is secret, unless it is a placeholder or begins with an ordinary word.

@@ -75,18 +75,24 @@ def _series(query: syntax.MetricQuery, evaluation: "_Evaluation") -> list[Series
             advice = "add a filter, or name fewer labels, such as sum by (host) (…)"
             raise RequestError(f"the result has over {SERIES} series; {advice}")
 
-    # If `label_replace` gives several series the same labels, a hidden label with a number keeps them apart until an
-    # aggregation merges them. One that is still there means that the result has duplicates.
     for labels in points:
-        visible = vectors.without_copy_number(labels)
-        if visible != labels:
-            advice = "aggregate them, as in sum by (host) (label_replace(…))"
-            raise RequestError(f"label_replace gives several series the labels {vectors.text_of(visible)}; {advice}")
+        _refuse_duplicate(labels)
 
     # As a rule, the series are ordered by their labels. A query with `sort` keeps its own order if it has one point.
     is_sorted = len(grid.times_ms) == 1 and any(map(_is_sort, _parts_of(query)))
     ordered = points if is_sorted else sorted(points, key=sorted)
     return [Series(dict(sorted(labels)), points[labels]) for labels in ordered]
+
+
+def _refuse_duplicate(labels: Labels) -> None:
+    """Raise RequestError if `label_replace` has given these labels to several series of the final result.
+
+    A hidden label with a number keeps such series apart until an aggregation merges them, so it must be gone by now.
+    """
+    visible = vectors.without_copy_number(labels)
+    if visible != labels:
+        advice = "aggregate them, as in sum by (host) (label_replace(…))"
+        raise RequestError(f"label_replace gives several series the labels {vectors.text_of(visible)}; {advice}")
 
 
 def sample_text(value: float) -> str:

@@ -181,21 +181,7 @@ class RangeFunction:
         """
         translation = self._translation
         measured = self._measured()
-        identity = series.identity
-
-        # Find what the nodes must group by: an expression (*subject*) for each label, or None if they cannot compute
-        # it. With `has_all_labels`, a line pushed through Loki's API has all its labels in one further subject instead.
-        subjects = [
-            translation.key(
-                name,
-                of_pushed=not identity.has_all_labels,
-                of_others=name not in identity.only_pushed,
-                origin=identity.origins.get(name),
-            )
-            for name in identity.names
-        ]
-        if identity.has_all_labels:
-            subjects.append(translation.key_of_all_labels(identity.without, keeps_empty=identity.keeps_empty))
+        subjects = self._grouping_subjects(series.identity)
         keys = [Value(subject) for subject in subjects if subject]
 
         # If the nodes cannot compute the number, a label or a filter, the facade must read the lines themselves.
@@ -215,6 +201,24 @@ class RangeFunction:
         else:
             plan = table_plans.partials(self._windows, keys, measured, self._aggregate)
         return self._slide(self._samples_of_table(series, plan))
+
+    def _grouping_subjects(self, identity: "_Identity") -> list[str | None]:
+        """Return the expression by which the nodes group for each label, or None where they cannot compute the label.
+
+        With `has_all_labels`, a line pushed through Loki's API has all its labels in one further expression instead.
+        """
+        subjects: list[str | None] = [
+            self._translation.key(
+                name,
+                of_pushed=not identity.has_all_labels,
+                of_others=name not in identity.only_pushed,
+                origin=identity.origins.get(name),
+            )
+            for name in identity.names
+        ]
+        if identity.has_all_labels:
+            subjects.append(self._translation.key_of_all_labels(identity.without, keeps_empty=identity.keeps_empty))
+        return subjects
 
     def _measured(self) -> Value | Derived | None:
         """Return the expression by which the nodes get the number to aggregate from each line.
@@ -285,8 +289,10 @@ class RangeFunction:
                 # If the windows are shorter than the step, some buckets lie in the gaps between them.
                 is_in_window = (bucket_ms - starts_ms.start) % starts_ms.step < length_ms
                 if is_in_window:
-                    number = math.nan if row[-2] is None else row[-2]  # None means that a sum has overflowed.
-                    yield bucket_ms, series[row[label_columns]], number, row[-1]
+                    number, weight = row[-2:]
+                    if number is None:  # a sum has overflowed
+                        number = math.nan
+                    yield bucket_ms, series[row[label_columns]], number, weight
         except TableLimitError as error:  # its own message gives advice for our table queries, not for LogQL
             advice = "choose a longer step, a shorter range, or fewer labels, such as sum by (host) (…)"
             raise QuerySizeError(f"the series of {self._query.function} have too many points; {advice}") from error
@@ -366,7 +372,8 @@ class _Identity(NamedTuple):
         if not self.has_all_labels:
             return tuple(map(line.get, self.names))
         labels = {name: value for name, value in line.labels.items() if name not in self.without}
-        return (*[None] * len(self.names), series_key(labels, keeps_empty=self.keeps_empty))
+        absent_values = [None] * len(self.names)
+        return (*absent_values, series_key(labels, keeps_empty=self.keeps_empty))
 
     def labels_of(self, values: tuple[str | None, ...]) -> dict[str, str]:
         """The labels of the series with these values. For a pushed line, the last value has them all, as JSON."""
