@@ -18,6 +18,7 @@ from facade.auth.cluster_tokens import ClusterTokens
 from facade.auth.cross_site_protection import Origins
 from facade.auth.dsn_keys import DsnKeys
 from facade.client.client import Client
+from facade.client.declined_counts import DeclinedCounts
 from facade.features import ROUTES, AllServices
 from facade.ingest.api.upload import SinkIntake
 from facade.ingest.encoding.message_maker import MessageMaker
@@ -38,6 +39,7 @@ def create_app(
     access: Access | None = None,
     cluster_tokens: ClusterTokens | None = None,
     dsn_keys: DsnKeys | None = None,
+    declined: DeclinedCounts | None = None,
     origins: Origins | None = None,
     maker: MessageMaker | None = None,
     sink: Sink | None = None,
@@ -70,6 +72,7 @@ def create_app(
         destinations={} if destinations is None else destinations,
         cluster_tokens=cluster_tokens,
         dsn_keys=dsn_keys or DsnKeys(client, None),
+        declined=declined or DeclinedCounts(client),
         access=access or Access(),
         queries=queries or RunningQueries(),
         loki_labels=tuple(sorted(set(loki_labels))),

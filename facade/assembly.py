@@ -37,6 +37,7 @@ from facade.auth.cross_site_protection import Origins
 from facade.auth.dsn_keys import DsnKeys
 from facade.auth.sso import SingleSignOn
 from facade.client.client import Client
+from facade.client.declined_counts import SAVE_S, DeclinedCounts
 from facade.features import ROUTES, AllServices, status_parts
 from facade.ingest.api.upload import SinkIntake
 from facade.ingest.encoding.message_maker import MessageMaker
@@ -153,6 +154,8 @@ class Assembly:
         filters = Filters(settings.filters, has_topics=bool(settings.topics))
         formats = FormatCatalog(settings.formats, detects=settings.storage.detect_formats)
         self.sink = Sink(client, maker, filters, formats)
+        declined = DeclinedCounts(client)
+        scheduler.repeat(SAVE_S, declined.save, stop)
 
         # The application itself.
         sso = SingleSignOn(settings.sso, settings.roles.values()) if settings.sso.secret_sha256 else None
@@ -166,6 +169,7 @@ class Assembly:
             queries=queries,
             cluster_tokens=cluster_tokens,
             dsn_keys=dsn_keys,
+            declined=declined,
             access=Access(tokens, settings.limits.client_rate, sso),
             maker=maker,
             sink=self.sink,

@@ -16,6 +16,7 @@ from facade.auth.access import Access
 from facade.auth.cluster_tokens import ClusterTokens
 from facade.auth.dsn_keys import DsnKeys
 from facade.client.client import Client
+from facade.client.declined_counts import DeclinedCounts
 from facade.client.write_outcomes import Dropped
 from facade.status.metrics import FacadeMetrics
 
@@ -50,6 +51,7 @@ class Services:
         access: decides which requests are allowed. By default, all are.
         cluster_tokens: keeps the tokens of `access` up to date; None if there are no tokens.
         dsn_keys: the keys with which Sentry's SDKs send events.
+        declined: counts the items that senders offer but Threefold does not store.
         cluster_https: what clients may learn under `[facade] cluster_https`; None if that is off.
         doubt: why this host must not write to its archive; see `common.data_folder.copy_detection`.
         has_peers: returns whether the cluster has other hosts.
@@ -63,6 +65,7 @@ class Services:
     metrics: FacadeMetrics
     topics: Mapping[str, TopicSettings]
     dsn_keys: DsnKeys
+    declined: DeclinedCounts
     queries: RunningQueries = field(default_factory=RunningQueries)
     access: Access = field(default_factory=Access)
     cluster_tokens: ClusterTokens | None = None

@@ -20,7 +20,7 @@ from .errors import Error, HintWarning, RefusedError, TruncatedWarning, Unavaila
 from .handler import Handler, configuration, exits, sender
 from .messages import Message, Sent
 from .search import Results
-from .sources import Remedy, Source, Sources
+from .sources import DeclinedItems, Remedy, Source, Sources
 from .suggestions import Suggestion
 from .summaries import Bin, Counts, Field, Fields, Group, Pattern, Patterns, Step
 from .tables import Table
@@ -33,6 +33,7 @@ __all__ = [
     "Client",
     "Comparison",
     "Counts",
+    "DeclinedItems",
     "Error",
     "Field",
     "Fields",

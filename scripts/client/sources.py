@@ -73,6 +73,16 @@ class Source:
 
 
 @dataclass(frozen=True, slots=True)
+class DeclinedItems:
+    """The items of one kind, such as "span", that a service has sent but Threefold does not store."""
+
+    service: str | None
+    kind: str
+    count: int
+    last_seen: datetime
+
+
+@dataclass(frozen=True, slots=True)
 class Sources:
     """The result of `Client.sources`.
 
@@ -83,6 +93,7 @@ class Sources:
         notes: what was left out.
         hint, suggestion: as in `Results`.
         uncollected: the live logs that no source covers, by host, whatever the query and the range.
+        declined: what was sent but not stored, by service, whatever the query. Servers up to 0.8.0 list nothing.
     """
 
     sources: Sequence[Source]
@@ -92,6 +103,7 @@ class Sources:
     hint: str
     suggestion: Suggestion = NO_SUGGESTION
     uncollected: Sequence[UncollectedLog] = ()
+    declined: Sequence[DeclinedItems] = ()
 
     @classmethod
     def of(cls, document: Mapping[str, Any]) -> Self:
@@ -104,7 +116,13 @@ class Sources:
             hint=document.get("hint", ""),
             suggestion=Suggestion.of(document),
             uncollected=uncollected_of(document),
+            declined=[_declined_items(listed) for listed in document.get("declined", ())],
         )
+
+
+def _declined_items(listed: Mapping[str, Any]) -> DeclinedItems:
+    last_seen = datetime.fromisoformat(listed["last_seen"])
+    return DeclinedItems(listed["service"], listed["kind"], listed["count"], last_seen)
 
 
 def _source(listed: Mapping[str, Any]) -> Source:

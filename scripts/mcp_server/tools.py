@@ -395,6 +395,8 @@ class Tools:
         listed.sort(key=lambda source: not source["remedy"])
         if uncollected := response.pop("uncollected", None):  # The whole list could crowd out the sources.
             response["uncollected"] = {"count": len(uncollected), "first": uncollected[:10]}
+        if declined := response.pop("declined", None):
+            response["declined"] = {"count": len(declined), "first": declined[:10]}
         return ToolResult(
             name="sources",
             items=[{name: value for name, value in source.items() if value not in (None, "")} for source in listed],

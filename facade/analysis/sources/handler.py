@@ -31,6 +31,7 @@ from common.telemetry.metrics import Timing
 from common.text import times
 from facade.analysis.compare.query_terms import Terms
 from facade.analysis.compare.significance import DimensionValue
+from facade.analysis.sources.declined import DeclinedTotal, find_declined
 from facade.analysis.sources.parsing_remedies import (
     Remedy,
     RemedyFinder,
@@ -105,6 +106,7 @@ class SourceList(Advised, frozen=True):
     more_sources: Annotated[bool, Meta(description="Smaller sources were left out")]
     notes: Annotated[list[str], Meta(description="What was left out, in sentences for people")]
     uncollected: Annotated[list[UncollectedLog], Meta(description="By host; of the parameters, only `topic` applies")]
+    declined: Annotated[list[DeclinedTotal], Meta(description="By service; only `topic`, `from` and `to` apply")]
 
 
 class _SourceKey(NamedTuple):
@@ -157,6 +159,8 @@ class SourceSurvey:
         """Count the lines of all sources, sample up to `top` of them, and list those with their remedies."""
         messages = self._count()
         uncollected, notes = find_uncollected(self._services, self._selection, self._timing, self._must_end)
+        declined, declined_notes = find_declined(self._services, self._selection, self._timing)
+        notes += declined_notes
         chosen = _round_robin_by_service(self._counts, top)
         samples = dict(self._samples(chosen))
 
@@ -189,6 +193,7 @@ class SourceSurvey:
             more_sources=bool(left_out or uncounted),
             notes=notes,
             uncollected=uncollected,
+            declined=declined,
         )
 
     def _count(self) -> int:

@@ -11,6 +11,7 @@ import { Command } from "../log/send-form.js";
 import { Account, SignIn } from "../signin.js";
 import { State, useCluster } from "../cluster/state-badge.js";
 import { TopicSelector, useTopics } from "../search/topic-picker.js";
+import { Declined } from "./declined.js";
 import { Uncollected } from "./uncollected.js";
 import { useView } from "../log/url-state.js";
 
@@ -107,6 +108,7 @@ function Listing({ view }) {
   return html`
     ${[hint, ...notes].filter(Boolean).map((note) => html`<p class="notice">${visible(note)}</p>`)}
     ${rows.length ? html`<section><${Table} caption=${caption} columns=${COLUMNS} rows=${rows} /></section>` : html`<p>No message found.</p>`}
+    <${Declined} totals=${answer.declined} />
     <${Uncollected} logs=${answer.uncollected} />
     ${sources.map((source, index) => (source.remedy || source.older_query) && html`<${Remedy} key=${index} source=${source} index=${index} view=${view} />`)}`;
 }

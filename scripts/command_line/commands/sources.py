@@ -14,7 +14,7 @@ import click
 from rich.table import Column, Table
 
 from scripts.client.search import Parameters
-from scripts.client.sources import SOURCES, Remedy, Source, Sources
+from scripts.client.sources import SOURCES, DeclinedItems, Remedy, Source, Sources
 from scripts.command_line.commands import query_corrections
 from scripts.command_line.commands.local_times import note_zone
 from scripts.command_line.commands.query_command_base import (
@@ -64,6 +64,11 @@ def sources(terminal: Terminal, /, search: Parameters, top: int, **given: str | 
             click.echo(line, err=not sys.stdout.isatty())  # A script that reads the table expects only rows.
     else:
         notify("note", "no message matches")
+
+    # A script that reads the table or the JSON expects nothing else on stdout.
+    is_for_person = terminal.form == "table" and sys.stdout.isatty()
+    for line in _declined_lines(answer.declined):
+        click.echo(_escaped(line), err=not is_for_person)
 
     # List the logs that no collector reads, on stderr if stdout has JSON.
     for line in uncollected_lines(answer.uncollected):
@@ -132,6 +137,16 @@ def _unsolved(listed: Sequence[Source]) -> Iterator[str]:
         yield "\n# No remedy was found for these. If their lines show what is missing, describe them in [formats]."
         for source in unsolved:
             yield f"#   {_title(source)}: many lines have no {' and no '.join(source.lacks)}"
+
+
+def _declined_lines(declined: Sequence[DeclinedItems]) -> Iterator[str]:
+    """Yield comment lines for the items that were sent but not stored. The caller must escape control characters."""
+    if declined:
+        yield ""
+        yield "# Declined, because Threefold stores logs and errors. Turn these off in the SDK, or send them elsewhere:"
+    for items in declined:
+        last_seen = f"{items.last_seen.astimezone():%Y-%m-%d %H:%M:%S}"
+        yield f"#   {items.service or 'no service'}, {items.kind}: {items.count}, last seen {last_seen}"
 
 
 def _explanation(source: Source, remedy: Remedy) -> Iterator[str]:
