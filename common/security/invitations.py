@@ -3,6 +3,8 @@
 Root writes these files, and the server reads them. A file is named by the hash of its code's secret, and encrypted with
 a key from that secret. So neither the server nor a copy of the folder reveals anything until somebody presents the
 code. The first machine that uses a code is *bound* to it, and no other can use it. Invitations are never replicated.
+
+A code for *settings* is not bound, because it serves all hosts of the cluster. Only they can use it: see `hosts_only`.
 """
 
 import base64
@@ -30,7 +32,7 @@ KEPT_S = 2 * LONGEST_S  # An expired file stays for a while, so that the refusal
 DIGEST_DIGITS = 32  # 128 bits keep a code short, and nobody can find other content with the same hash.
 _FILE_NAME = re.compile(r"[0-9a-f]{64}(\.machine|\.new)?|draft-\d+")
 
-Role = Literal["host", "collector"]
+Role = Literal["host", "collector", "settings"]
 
 
 class HostTerms(Struct, frozen=True, kw_only=True):
@@ -46,7 +48,7 @@ class HostTerms(Struct, frozen=True, kw_only=True):
 
 
 class Invitation(Struct, frozen=True):
-    """What a code stands for. Only a host gets `terms` and `files`, which are texts by their paths."""
+    """What a code stands for. `files` are texts by their paths. Only a new host gets `terms`."""
 
     role: Role
     expires_s: float
@@ -60,15 +62,18 @@ class InvitationStore:
     def __init__(self, data_folder: Path) -> None:
         self._folder = data_folder / FOLDER
 
-    def add(self, invitation: Invitation, now_s: float) -> str:
-        """Store an invitation, delete old ones, and return the secret for its code. Raises FatalError or OSError."""
+    def add(self, invitation: Invitation, now_s: float, secret: str = "") -> str:
+        """Store an invitation under a given or a new secret, delete old ones, and return that secret.
+
+        Raises FatalError or OSError.
+        """
         # Root runs this in a folder of the service account, which could put a link to any other folder there.
         if self._folder.is_symlink():
             raise FatalError(f"{self._folder} is a link: delete it")
         for file in self._folder.glob("*"):
             if _FILE_NAME.fullmatch(file.name) and file.lstat().st_mtime < now_s - KEPT_S:
                 file.unlink()
-        secret = new_secret()
+        secret = secret or new_secret()
         encrypted = _cipher(secret).encrypt(msgspec.json.encode(invitation))
         write_private(self._folder / digest_of(secret), encrypted.decode())
         flush_folder(self._folder)
@@ -115,7 +120,12 @@ class InvitationStore:
         return self._folder / f"{digest_of(secret)}.machine"
 
 
-def content_digest(terms: HostTerms, files: dict[str, str]) -> str:
+def hosts_only(code_secret: str, cluster_secret: bytes) -> str:
+    """Derive the secret that opens an invitation from that in its code, so that the code is useless outside a host."""
+    return hmac.digest(cluster_secret, f"invitation {code_secret}".encode(), "sha256").hex()
+
+
+def content_digest(terms: HostTerms | None, files: dict[str, str]) -> str:
     """Return a hash of the terms and files that a new host gets. The invitation's code carries this hash.
 
     Root installs that content, but it comes through a server that does not run as root, and so must not change it.

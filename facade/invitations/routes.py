@@ -66,9 +66,15 @@ def check(services: InvitationServices, request: falcon.Request, response: falco
 def redeem(services: InvitationServices, request: falcon.Request, response: falcon.Response) -> None:
     """Use up an invitation code: bind it to the joining machine, and respond with a write token and its files.
 
-    The token is derived from the code and the machine's key, so a retry gets the same answer.
+    The token is derived from the code and the machine's key, so a retry gets the same answer. A code for settings is
+    not used up, and yields only the files.
     """
     body = json_body.decode(request, JoinRequest, _EXAMPLE)
+    if body.role == "settings":
+        files = _validate_code(services, request, body, binds=False).files
+        log.info("settings handed out", address=request.remote_addr)
+        json_body.answer(response, JoinGrant(urls=[], token="", files=files))
+        return
     invitation = _validate_code(services, request, body, binds=True)
 
     # Derive the token. Its name has the host's name, made safe, and six characters that keep it unique.

@@ -14,7 +14,7 @@ class JoinRequest(Struct, frozen=True):
     """A code, and the machine that uses it."""
 
     secret: Annotated[_Key, Meta(description="The secret in the code")]
-    role: Annotated[Role, Meta(description="What the machine wants to become")]
+    role: Annotated[Role, Meta(description="What the machine wants to become, or to get")]
     machine: Annotated[_Key, Meta(description="A random key of the machine, which is the same in each retry")]
     name: Annotated[str, Meta(max_length=255, description="Its host name, for the name of its token")]
     ports: Annotated[tuple[_Port, ...], Meta(max_length=8, description="Ports to try at the sender's address")] = ()
@@ -28,12 +28,12 @@ class JoinOffer(Struct, frozen=True, kw_only=True):
     hosts: Annotated[list[str], Meta(description="host:port of this host, and then of the others that are in sync")]
     sender: Annotated[str, Meta(description="The IP address from which the request came")]
     closed_ports: Annotated[list[int], Meta(description="The `ports` to which this host could not connect there")]
-    terms: Annotated[HostTerms | None, Meta(description="null for a collector")]
+    terms: Annotated[HostTerms | None, Meta(description="null except for a new host")]
 
 
 class JoinGrant(Struct, frozen=True, kw_only=True):
     """What a machine gets for its code."""
 
-    urls: Annotated[list[str], Meta(description="The HTTPS URLs of all hosts")]
-    token: Annotated[str, Meta(description="A write-only token that all hosts accept")]
+    urls: Annotated[list[str], Meta(description="The HTTPS URLs of all hosts; none for settings")]
+    token: Annotated[str, Meta(description="A write-only token that all hosts accept; empty for settings")]
     files: Annotated[dict[str, str], Meta(description="Settings and secrets by their paths; none for a collector")]
