@@ -100,12 +100,8 @@ def get(services: AlertServices, request: falcon.Request, response: falcon.Respo
         recent = query_advice.recent(services.within(rule.topics), rule, request.context.must_end)
         alert = _with_query_advice(services, request, alert, rule, recent)
 
-        # List the senders that stopped too early for the rule to watch them.
         if rule.kind is RuleKind.ABSENT:
-            senders = _senders(services, request, entry, rule, stored, report=report)
-            stopped = senders.stopped()
-            listed = senders.listed(stopped.last_ms) if stopped.last_ms else msgspec.UNSET
-            alert = _with_warning(replace(alert, stopped=listed), stopped.warning)
+            alert = _with_stopped_senders(alert, _senders(services, request, entry, rule, stored, report=report))
     json_body.answer(response, alert)
 
 
@@ -116,10 +112,7 @@ def put(services: AlertServices, request: falcon.Request, response: falcon.Respo
     history of notifications.
     """
     query_string.refuse_unknown(request.params, ("dry_run", "topic"))
-    dry_run = request.params.get("dry_run", "false")
-    if dry_run not in ("true", "false"):
-        raise RequestError("dry_run must be true or false")
-    is_dry_run = dry_run == "true"
+    is_dry_run = _is_dry_run(request)
     client = services.client
     timing = request.context.timing
     rule = _parse_rule(services, request, name)
@@ -131,17 +124,9 @@ def put(services: AlertServices, request: falcon.Request, response: falcon.Respo
     # If the query is the same, keep its stored encoding, so that an upgrade does not make the rule look changed.
     rule = _with_stored_search(rule, old)
 
-    # Decide whether the request creates a rule, changes one, or repeats the stored one.
-    change: Change
-    if old is None or old.rule is None:  # An entry without a rule marks a removed one.
-        if sum(entry.rule is not None for entry in stored.entries.values()) >= MOST_RULES:
-            raise RequestError(f"there are {MOST_RULES:,} rules, which is the limit; remove one first")
-        change = "created"
+    change = _classify_change(request, name, rule, stored)
+    if change == "created":
         response.status = falcon.HTTP_201
-    elif not is_within(old.rule.topics, request.context.topics):  # The name is taken by a rule that it may not see.
-        raise ForbiddenError(f"the {request.context.principal} may not use the name {name}; choose another one")
-    else:
-        change = "unchanged" if old.rule == rule else "changed"
 
     if change != "unchanged":
         _require_upgraded_hosts(client, rule)
@@ -156,9 +141,8 @@ def put(services: AlertServices, request: falcon.Request, response: falcon.Respo
             log.info("alert rule stored", rule=name, change=change, client=request.context.client)
 
     # Build the response. The evaluator knows nothing of a new rule or of a dry run's change, so it is not asked then.
-    report = (
-        None if change == "created" or (is_dry_run and change == "changed") else evaluator_client.report(client, name)
-    )
+    is_unknown_to_evaluator = change == "created" or (is_dry_run and change == "changed")
+    report = None if is_unknown_to_evaluator else evaluator_client.report(client, name)
     alert = response_builders.alert(
         request, entry, rule, stored.mutes.of(entry), report, known=response_builders.state_of(report, name)
     )
@@ -342,6 +326,39 @@ def _with_warning(alert: Alert, warning: str) -> Alert:
     return replace(alert, warning=f"{alert.warning or ''} {warning}".strip() or msgspec.UNSET)
 
 
+def _with_stopped_senders(alert: Alert, senders: Senders) -> Alert:
+    """Add the senders that stopped too early for an absence rule to watch them, and a warning about them."""
+    stopped = senders.stopped()
+    listed = senders.listed(stopped.last_ms) if stopped.last_ms else msgspec.UNSET
+    return _with_warning(replace(alert, stopped=listed), stopped.warning)
+
+
+def _is_dry_run(request: falcon.Request) -> bool:
+    """Return the parameter `dry_run`. Raises RequestError unless it is absent, `true` or `false`."""
+    dry_run = request.params.get("dry_run", "false")
+    if dry_run not in ("true", "false"):
+        raise RequestError("dry_run must be true or false")
+    return bool(dry_run == "true")
+
+
+def _classify_change(request: falcon.Request, name: str, rule: Rule, stored: _StoredRules) -> Change:
+    """Return whether storing `rule` creates a rule, changes one, or repeats the stored one.
+
+    Raises:
+        RequestError: there is no room for another rule.
+        ForbiddenError: the name is taken by a rule that the request may not see.
+    """
+    old = stored.entries.get(name)
+    if old is None or old.rule is None:  # An entry without a rule marks a removed one.
+        rule_count = sum(entry.rule is not None for entry in stored.entries.values())
+        if rule_count >= MOST_RULES:
+            raise RequestError(f"there are {MOST_RULES:,} rules, which is the limit; remove one first")
+        return "created"
+    if not is_within(old.rule.topics, request.context.topics):
+        raise ForbiddenError(f"the {request.context.principal} may not use the name {name}; choose another one")
+    return "unchanged" if old.rule == rule else "changed"
+
+
 def _parse_rule(services: AlertServices, request: falcon.Request, name: str) -> Rule:
     """Decode and validate the rule in the body. It is limited to the topics that the request may read."""
     body = json_body.decode(request, AlertRequest, _RULE_EXAMPLE)
@@ -425,8 +442,9 @@ def _amend(
     state = response_builders.visible_state(request, entry, response_builders.state_of(report, name))
     alert = response_builders.alert(request, entry, rule, stored.mutes.of(entry), report, known=state)
     # A report may list only some of the firing groups. Only a complete list shows that this one is not among them.
-    if not expected_to_fire or not state or state.firing != len(state.groups):
-        return alert
-    if all(firing.group != expected_to_fire for firing in state.groups):
-        return replace(alert, hint="Done. This group does not fire now; if it should, check its spelling and case.")
+    if expected_to_fire and state:
+        is_list_complete = state.firing == len(state.groups)
+        is_listed = any(firing.group == expected_to_fire for firing in state.groups)
+        if is_list_complete and not is_listed:
+            return replace(alert, hint="Done. This group does not fire now; if it should, check its spelling and case.")
     return alert

@@ -36,19 +36,8 @@ def replay(tables: BoundedTables, rule: Rule, from_ms: int, to_ms: int) -> NewKi
     The nodes list the *forms* of messages, which are their texts with the variable parts masked. The forms from before
     the range count as known. Those within the range are then checked against them in the order of their times.
     """
-    # Read the range and then the history before it, the newest part first, until the budget is used up. The range is
-    # read in steps, because a row has only the first and the last time of a form. A kind that stays away for `new_ms`
-    # and returns can therefore be noticed only between two steps.
-    step_ms = max(rule.new_ms, (to_ms - from_ms) // STEPS)
-    steps = [(begin_ms, min(begin_ms + step_ms, to_ms)) for begin_ms in range(from_ms, to_ms, step_ms)]
     past_ms = max(from_ms - rule.new_ms, 0)
-    plan = forms_plan(rule.by, per_frame=rule.per_frame, per_kind=rule.per_kind)
-    rows: list[FormRow] = []
-    read_ms = to_ms  # Everything from this time on has been read.
-    with contextlib.suppress(ExhaustedError):
-        for begin_ms, end_ms in (*reversed(steps), *ranges(past_ms, from_ms, FIRST_RANGE_MS)):
-            rows += map(FormRow.of, tables.rows(plan, begin_ms, end_ms))
-            read_ms = begin_ms
+    rows, read_ms = _read_forms(tables, rule, past_ms=past_ms, from_ms=from_ms, to_ms=to_ms)
     warnings = []
     if read_ms > past_ms:
         warnings.append(f"The preview has read back only to {ids.text_of_ms(read_ms)}, so some kinds may not be new.")
@@ -81,6 +70,28 @@ def replay(tables: BoundedTables, rule: Rule, from_ms: int, to_ms: int) -> NewKi
 
     matches = sum(row.messages for row in rows if row.first_ms >= from_ms)
     return NewKindsReplay(firings, matches, " ".join(warnings))
+
+
+def _read_forms(
+    tables: BoundedTables, rule: Rule, *, past_ms: int, from_ms: int, to_ms: int
+) -> tuple[list[FormRow], int]:
+    """Read the forms of the range and then those of its history since `past_ms`, until the budget is used up.
+
+    It reads the newest part first, and returns the rows together with the time back to which they are complete.
+    """
+    # The range is read in steps, because a row has only the first and the last time of a form. A kind that stays away
+    # for `new_ms` and returns can therefore be noticed only between two steps.
+    step_ms = max(rule.new_ms, (to_ms - from_ms) // STEPS)
+    steps = [(begin_ms, min(begin_ms + step_ms, to_ms)) for begin_ms in range(from_ms, to_ms, step_ms)]
+    plan = forms_plan(rule.by, per_frame=rule.per_frame, per_kind=rule.per_kind)
+
+    rows: list[FormRow] = []
+    complete_since_ms = to_ms
+    with contextlib.suppress(ExhaustedError):
+        for begin_ms, end_ms in (*reversed(steps), *ranges(past_ms, from_ms, FIRST_RANGE_MS)):
+            rows += map(FormRow.of, tables.rows(plan, begin_ms, end_ms))
+            complete_since_ms = begin_ms
+    return rows, complete_since_ms
 
 
 def _add_firings(firings: dict[Group, list[Firing]], kinds: Sequence[MessageKind], time_ms: int) -> None:

@@ -31,22 +31,27 @@ class DestinationAccess(NamedTuple):
 
         It covers the URL and its longer parts, the token and the password, whether plain, URL-encoded or in base64.
         """
-        url = urlsplit(self.url)
-
-        # A webhook's secret is often one segment of its path or one value of its query, and a server may quote just
-        # that. Short parts, such as `api`, are no secrets, and masking them would garble the text.
-        parts = [url.path, url.query, *re.split("[/&=]", f"{url.path}/{url.query}")]
-        secrets = [self.url, self.token, *(part for part in parts if len(part) >= SECRET_CHARACTERS)]
-
-        # The last of these is how SMTP's AUTH PLAIN sends the login.
-        if self.password:
-            secrets += [self.password, self.basic, _base64(self.password), _base64(f"\0{self.user}\0{self.password}")]
-
         # Replace the longest first, so that no part of a secret remains because a shorter one was inside it.
-        forms = {form for text in secrets for form in (text, unquote(text), quote(text, safe="", errors="replace"))}
-        for secret in sorted(forms - {""}, key=len, reverse=True):
+        for secret in sorted(self._secret_spellings(), key=len, reverse=True):
             reason = reason.replace(secret, "***")
         return plain(" ".join(reason.split()), REASON_BYTES)
+
+    def _secret_spellings(self) -> set[str]:
+        """Return every text by which a server's response could reveal a secret."""
+        # A webhook's secret is often one segment of its path or one value of its query, and a server may quote just
+        # that. Short parts, such as `api`, are not secrets, and masking them would garble the text.
+        url = urlsplit(self.url)
+        url_parts = [url.path, url.query, *re.split("[/&=]", f"{url.path}/{url.query}")]
+        secrets = [self.url, self.token]
+        secrets += [part for part in url_parts if len(part) >= SECRET_CHARACTERS]
+        if self.password:
+            smtp_plain_login = _base64(f"\0{self.user}\0{self.password}")
+            secrets += [self.password, self.basic, _base64(self.password), smtp_plain_login]
+
+        spellings = set[str]()
+        for secret in secrets:
+            spellings.update((secret, unquote(secret), quote(secret, safe="", errors="replace")))
+        return spellings - {""}
 
 
 def _base64(text: str) -> str:

@@ -72,10 +72,7 @@ def heading(contents: Contents, *, rule_first: bool = False) -> str:
     whole = combined(contents)
     notification = whole.notification
     if notification.occasion is Occasion.RESOLVED and len(contents) == 1:
-        group = _group_values(whole)
-        if group and not rule_first:
-            return rendering.header(f"{group}: {_recovery(whole)} ({notification.rule})")
-        return rendering.header(": ".join(filter(None, (notification.rule, group, _recovery(whole)))))
+        return _recovery_heading(whole, rule_first=rule_first)
 
     # Describe the first notification that fires. If it has neither a title nor a new error, use the wording for pagers.
     firing = [content for content in contents if content.notification.occasion.is_firing]
@@ -84,8 +81,9 @@ def heading(contents: Contents, *, rule_first: bool = False) -> str:
         return rendering.headline(contents, plain(_error(whole), ERROR_BYTES))
 
     # Add how many further new kinds or firing groups there are. If there are none, say if it is over or a reminder.
-    if others := (notification.new_kinds or len(firing)) - 1:
-        text += f", and {others:,} more"
+    subject_count = notification.new_kinds or len(firing)
+    if subject_count > 1:
+        text += f", and {subject_count - 1:,} more"
     elif firing[0].is_past_burst:
         text = f"Already over: {text}"
     elif notification.occasion is Occasion.REMINDER:
@@ -93,6 +91,16 @@ def heading(contents: Contents, *, rule_first: bool = False) -> str:
     if rule_first:
         text = f"{notification.rule}: {text}"
     return rendering.header(f"[{whole.rule.severity}] {text}" if whole.rule.severity else text)
+
+
+def _recovery_heading(content: NotificationContent, *, rule_first: bool) -> str:
+    """Return the heading of one resolved alert, such as "web-1: back to normal (disk-full)"."""
+    rule_name = content.notification.rule
+    group = _group_values(content)
+    recovery = _recovery(content)
+    if group and not rule_first:
+        return rendering.header(f"{group}: {recovery} ({rule_name})")
+    return rendering.header(": ".join(part for part in (rule_name, group, recovery) if part))
 
 
 class NoticeLayout(Layout):
@@ -182,11 +190,7 @@ class NoticeLayout(Layout):
         # A threshold or a table is about many lines, and its few examples do not tell where the others came from. So
         # their origin is stated only as theirs, as in "For example, from shop on web-1:".
         if messages and not content.is_event:
-            place = " on ".join(filter(None, (_sources(content, name) for name in _SOURCES)))
-            if deployment := _deployment_beyond_group(content):
-                place = f"{plain(place, VALUE_BYTES)} ({deployment})" if place else deployment
-            lead = "Received again" if content.has_ended else "For example"
-            caption = f"{lead}, from {plain(place, FACT_BYTES, self.escapes)}:" if place else f"{lead}:"
+            caption = self._examples_caption(content)
             room -= len(f"{caption}\n".encode())
             yield caption
 
@@ -194,16 +198,22 @@ class NoticeLayout(Layout):
         for message in messages:
             share = room // len(messages) - len(" []\n")
 
-            # Reduce the text to what matters: a stack trace becomes its cause, and a logger's prefix is removed.
-            line = without_preamble(postgresql_error_details.with_inline_details(without_trace(message, _before_trace)))
-
-            # A JSON line may be truncated before its error appears, so put the error in front unless it comes early.
-            if line.startswith("{") and _error(content):
-                error = error_line(message)
-                line = line if error in line[:ERROR_BYTES] else f"{error}{rendering.SEPARATOR}{line}"
+            line = _example_text(message, content)
             fields = plain(_useful_fields(message, line, content), min(FIELDS_BYTES, share // 3), self.escapes)
             text = plain(line, min(LINE_BYTES, share - len(fields.encode())), self.escapes)
             yield f"{text} [{fields}]" if fields else text
+
+    def _examples_caption(self, content: NotificationContent) -> str:
+        """Return the line above the examples, such as "For example, from shop on web-1 (production):"."""
+        service_and_host = [_sources(content, name) for name in _SOURCES]
+        origin = " on ".join(name for name in service_and_host if name)
+        if deployment := _deployment_beyond_group(content):
+            origin = f"{plain(origin, VALUE_BYTES)} ({deployment})" if origin else deployment
+
+        lead = "Received again" if content.has_ended else "For example"
+        if not origin:
+            return f"{lead}:"
+        return f"{lead}, from {plain(origin, FACT_BYTES, self.escapes)}:"
 
 
 def _before_trace(line: str) -> str:
@@ -229,6 +239,21 @@ def _statement(content: NotificationContent) -> str:
     return f"Back again: {text}" if text and _resolved_at(content) else text
 
 
+def _example_text(message: Message, content: NotificationContent) -> str:
+    """Reduce an example message to what matters: a stack trace becomes its cause, and a logger's prefix is removed."""
+    line = without_trace(message, _before_trace)
+    line = postgresql_error_details.with_inline_details(line)
+    line = without_preamble(line)
+
+    # A JSON line may be truncated before its error appears, so put the error in front unless it comes early.
+    is_json = line.startswith("{")
+    if is_json and _error(content):
+        error = error_line(message)
+        if error not in line[:ERROR_BYTES]:
+            return f"{error}{rendering.SEPARATOR}{line}"
+    return line
+
+
 def _title(content: NotificationContent) -> str:
     """Return the rule's title with its placeholders filled in; "" if it has none, or if a value is missing.
 
@@ -240,34 +265,52 @@ def _title(content: NotificationContent) -> str:
     if not template or notification.shown_kind is not rule.kind:  # The rule may have changed since.
         return ""
 
-    # Collect the values: the group's, then the computed columns, and then those that only the example lines have, such
-    # as `{@record(release)}`. If the lines differ in one, all their values are listed.
     cells: dict[str, titles.Cell] = {**content.group}
     if rule.kind is RuleKind.COMPUTED:
         cells |= notification.values
-    if content.lines:
-        line_fields = [fields_of(line.fields) for line in content.lines[:LINES]]
-        for name in titles.placeholders(template).intersection(titles.names_from_lines(rule)):
-            distinct = dict.fromkeys(record_values.value_of(name, fields) for fields in line_fields)
-            cells[name] = ", ".join(filter(None, distinct)) or None
-    values = {name: plain(cell, VALUE_BYTES) if isinstance(cell, str) else cell for name, cell in cells.items()}
+    cells |= _title_values_from_lines(content, template)
 
-    # Add the built-in placeholders, such as {count} and {duration}. An empty one counts as missing.
+    values = {name: plain(cell, VALUE_BYTES) if isinstance(cell, str) else cell for name, cell in cells.items()}
+    return titles.filled(template, values | _built_in_title_values(content))
+
+
+def _title_values_from_lines(content: NotificationContent, template: str) -> dict[str, titles.Cell]:
+    """Return the values of the placeholders that only the example lines have, such as `{@record(release)}`.
+
+    If the lines differ in a value, all their values are listed. None means that no line has it.
+    """
+    if not content.lines:
+        return {}
+    line_fields = [fields_of(line.fields) for line in content.lines[:LINES]]
+    values: dict[str, titles.Cell] = {}
+    for name in titles.placeholders(template).intersection(titles.names_from_lines(content.rule)):
+        distinct = dict.fromkeys(record_values.value_of(name, fields) for fields in line_fields)
+        values[name] = ", ".join(value for value in distinct if value) or None
+    return values
+
+
+def _built_in_title_values(content: NotificationContent) -> dict[str, titles.Cell]:
+    """Return the values of a title's built-in placeholders, such as {count} and {duration}, without the empty ones."""
+    notification = content.notification
+    rule = content.rule
+    is_firing = notification.occasion.is_firing
+
     duration_ms = rule.window_ms or max(rule.absent_ms, notification.lasted_ms)
-    if notification.occasion.is_firing and rule.kind is not RuleKind.COMPUTED:
+    if is_firing and rule.kind is not RuleKind.COMPUTED:
         duration_ms = max(duration_ms, notification.to_ms - notification.from_ms)  # a longer silence, or more windows
     built_in: dict[str, titles.Cell] = {
-        "count": notification.count if notification.occasion.is_firing else 0,
+        "count": notification.count if is_firing else 0,
         "error": _error(content),
         "changes": _changes(content),
         "duration": _duration(duration_ms),
     }
-    values |= {name: built_in[name] for name in titles.built_in_names(rule) if built_in.get(name)}
+    allowed_names = titles.built_in_names(rule)
+    values = {name: built_in[name] for name in allowed_names if built_in.get(name)}
 
     # Only {in_environment} may be empty, because a title also reads well without " in production".
-    if titles.IN_ENVIRONMENT in titles.built_in_names(rule):
+    if titles.IN_ENVIRONMENT in allowed_names:
         values[titles.IN_ENVIRONMENT] = _in_environment(content)
-    return titles.filled(template, values)
+    return values
 
 
 def _entry_title(content: NotificationContent) -> str:
@@ -315,10 +358,7 @@ def _error(content: NotificationContent) -> str:
     if request := _request(content):
         error = request
     elif unit := unit_failure_text.failed_unit(content.notification):
-        result = fields_of(content.lines[0].fields).get("UNIT_RESULT") if content.lines else None
-        error = f"{unit} failed ({result})" if result else f"{unit} failed"
-        if crash := _crash(content):
-            error = f"{unit} {crash.summary}"
+        error = _unit_error(unit, content)
     elif new_kinds_text.text_of(notification, ERROR_KIND):  # The kind is an exception, so show its root cause.
         error = new_kinds_text.text_of(notification, CAUSE)
     elif content.lines:
@@ -328,6 +368,14 @@ def _error(content: NotificationContent) -> str:
     if service := content.group.get("@service"):  # The heading names the service, so do not repeat it.
         error = error.removeprefix(f"{service}: ")
     return plain(error, HEADING_ERROR_BYTES)
+
+
+def _unit_error(unit: str, content: NotificationContent) -> str:
+    """Describe the failure of a systemd unit in as much detail as is known, such as "backup failed (exit-code)"."""
+    if crash := _crash(content):
+        return f"{unit} {crash.summary}"
+    result = fields_of(content.lines[0].fields).get("UNIT_RESULT") if content.lines else None
+    return f"{unit} failed ({result})" if result else f"{unit} failed"
 
 
 def _request(content: NotificationContent) -> str:
@@ -382,20 +430,12 @@ def _facts(content: NotificationContent) -> list[tuple[str, str]]:
         if notification.kind is RuleKind.ABOVE and notification.count:
             facts.append(("While it lasted", counted(notification.count, "line")))
     elif unit:
-        # A failed systemd unit is reported as a new kind. But "it is new" may be untrue, and the number of lines is not
-        # the number of failures, so it gets facts of its own.
-        if crash := _crash(content):
-            facts += crash.facts
-
-        # The rule does not report this unit again for a while. Say so, or readers would assume that it still runs.
-        if quiet_ms := content.rule.new_ms:
-            facts.append(("Further failures", f"not reported until it has had none for {_duration(quiet_ms)}"))
+        facts += _failed_unit_facts(content)
     elif notification.new_kinds:
-        times = "once" if notification.count == 1 else f"{notification.count:,} times"
-        history = f"after it was resolved on {_resolved_at(content)[:10]}" if _resolved_at(content) else "and it is new"
-        facts += [("Frame", _frame(content)), ("Seen", f"{times} so far, {history}")]
+        facts += _new_kind_facts(content)
     elif notification.values:
-        facts.append(("Values", format_pairs(pair for pair in notification.values if pair[0] not in in_title)))
+        other_values = [(name, value) for name, value in notification.values if name not in in_title]
+        facts.append(("Values", format_pairs(other_values)))
     elif title and notification.count and "count" not in in_title:
         facts.append(("Lines", f"{notification.count:,}"))
 
@@ -403,6 +443,29 @@ def _facts(content: NotificationContent) -> list[tuple[str, str]]:
     if notification.ids and not content.lines:
         facts.append(("Examples", "not available"))
     return facts
+
+
+def _failed_unit_facts(content: NotificationContent) -> list[tuple[str, str]]:
+    """Return the (caption, text) pairs about a failed systemd unit.
+
+    It is reported as a new kind of message. But "it is new" may be untrue, and the number of lines is not the number of
+    failures, so it has facts of its own.
+    """
+    crash = _crash(content)
+    facts = list(crash.facts) if crash else []
+    # The rule does not report this unit again for a while. Say so, or readers would assume that it still runs.
+    if quiet_ms := content.rule.new_ms:
+        facts.append(("Further failures", f"not reported until it has had none for {_duration(quiet_ms)}"))
+    return facts
+
+
+def _new_kind_facts(content: NotificationContent) -> list[tuple[str, str]]:
+    """Return the (caption, text) pairs about a new or returned kind of message: its stack frame, and its count."""
+    count = content.notification.count
+    times = "once" if count == 1 else f"{count:,} times"
+    resolved_on = _resolved_at(content)[: len("YYYY-MM-DD")]
+    history = f"after it was resolved on {resolved_on}" if resolved_on else "and it is new"
+    return [("Frame", _frame(content)), ("Seen", f"{times} so far, {history}")]
 
 
 def _announced_facts(announced: NotificationContent) -> list[tuple[str, str]]:
@@ -427,8 +490,9 @@ def _places(content: NotificationContent) -> list[tuple[str, str]]:
     about too many lines for that, and use only their group.
     """
     notification = content.notification
-    places = {name: _sources(content, name) for name in _SOURCES} if content.is_event else {}
+    places: dict[str, str] = {}
     if content.is_event:
+        places |= {name: _sources(content, name) for name in _SOURCES}
         places |= {name: _derived(content, name) for name in _DEPLOYMENT}
 
     # Add the group's values, except those that only repeat the service or the host.
@@ -439,9 +503,11 @@ def _places(content: NotificationContent) -> list[tuple[str, str]]:
             places[name] = "(none)" if value is None else value
 
     # A value that comes only from the examples may not hold for the other matches, so say that.
-    for name in ("@host", *_DEPLOYMENT):
-        if places.get(name) and places[name] not in notification.group and notification.count > len(content.lines):
-            places[name] += " (from a sample of the lines)"
+    if notification.count > len(content.lines):
+        for name in ("@host", *_DEPLOYMENT):
+            place = places.get(name)
+            if place and place not in notification.group:
+                places[name] += " (from a sample of the lines)"
 
     # A failed unit is reported in systemd's lines, but the service that matters is the unit.
     if unit := unit_failure_text.failed_unit(content.notification):
@@ -490,10 +556,9 @@ def _useful_fields(message: Message, line: str, content: NotificationContent) ->
     It omits bookkeeping fields, those that loggers add to every record unless the rule's query names them, and those
     that only repeat the start of the line, its service, its host, its environment or its release.
     """
-    # A failed unit without lines from systemd is a container.
-    if unit_failure_text.failed_unit(content.notification) and not unit_failure_text.has_unit_lines(
-        content.notification
-    ):
+    notification = content.notification
+    is_container = unit_failure_text.failed_unit(notification) and not unit_failure_text.has_unit_lines(notification)
+    if is_container:
         return ""  # The heading has already put the fields of a failed container into words.
 
     # Only the start of the line is sure to survive truncation. `named_above` has the fields from which the message's
@@ -506,7 +571,8 @@ def _useful_fields(message: Message, line: str, content: NotificationContent) ->
     for name, text in rendering.main_fields(message, content):
         is_in_line = len(text) >= DISTINCT_CHARACTERS and text.removesuffix("…") in visible
         is_routine = is_bookkeeping(name, text) or (_LOGGER_FIELDS.fullmatch(name) and name not in content.rule.query)
-        if not (is_routine or is_in_line or text in places or name in named_above):
+        is_shown_above = text in places or name in named_above
+        if not (is_routine or is_in_line or is_shown_above):
             fields.append((name, text))
     return format_pairs(fields)
 

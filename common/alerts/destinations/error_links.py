@@ -11,6 +11,7 @@ from common.alerts.destinations import new_kinds_text
 from common.alerts.destinations.content import Contents, NotificationContent
 from common.alerts.notifications import FLOOD_KINDS, RECORD_KIND
 from common.alerts.rules import RuleKind
+from common.messages import Message
 from common.protocol.log_message import fields_of
 from common.query import record_values, service_and_host
 from common.query.error_line_definition import ERRORS
@@ -32,7 +33,10 @@ def error_link(page_url: str, contents: Contents, limit: int = LINK_CHARACTERS) 
     If the URL would have more than `limit` characters, it names only the occurrence, from which the page derives the
     rest.
     """
-    if len(contents) > 1 or not (parameters := _parameters(contents[0])):
+    if len(contents) > 1:
+        return ""
+    parameters = _parameters(contents[0])
+    if not parameters:
         return ""
 
     # `at` is the id of the example message. A link needs either that or the error's `kind` to lead anywhere.
@@ -66,29 +70,42 @@ def _parameters(content: NotificationContent) -> dict[str, str]:
     if notification.new_kinds > 1:  # It only counts several kinds, and names none.
         return {}
     kind = new_kinds_text.text_of(notification, RECORD_KIND) if notification.new_kinds else ""
-    group = content.group
-
-    if example := next(filter(_ERROR_LINES.matches, content.lines), None):
-        fields = fields_of(example.fields)
-        key = kind_keys.key_of(example.msg, fields)
-        # Prefer the notification's kind, which may be a template for several variants. But a template of requests, such
-        # as `GET /<*> 500`, would also cover paths that have pages of their own, so a request takes the example's exact
-        # kind.
-        if not kind or kind_keys.category_of(key) == "request":
-            kind = kind_keys.spelled(key)
-        service = next(iter(service_and_host.source_of(Builtin.SERVICE, example.msg, fields).values()), "")
-        parameters = {"kind": kind, "service": service, "at": example.id, "topic": shown_name(example.topic)}
+    first_error = next(filter(_ERROR_LINES.matches, content.lines), None)
+    if first_error:
+        parameters = _parameters_from_example(first_error, kind)
     elif kind and not content.lines:
-        parameters = {"kind": kind}
-        if "@service" in group:
-            parameters["service"] = group["@service"] or ""
-        if notification.ids:
-            parameters["at"] = notification.ids[0]
-        if content.rule.topics:
-            parameters["topic"] = ",".join(map(shown_name, content.rule.topics))
+        parameters = _parameters_without_example(content, kind)
     else:
         return {}
 
-    if environment := group.get(record_values.ENVIRONMENT):
+    if environment := content.group.get(record_values.ENVIRONMENT):
         parameters["environment"] = environment
+    return parameters
+
+
+def _parameters_from_example(example: Message, notified_kind: str) -> dict[str, str]:
+    """Return the URL parameters that open an error's page at `example`. `notified_kind` may be empty."""
+    fields = fields_of(example.fields)
+    key = kind_keys.key_of(example.msg, fields)
+
+    # Prefer the notification's kind, which may be a template for several variants. But a template of requests, such as
+    # `GET /<*> 500`, would also cover paths that have pages of their own, so a request takes the example's exact kind.
+    kind = notified_kind
+    if not kind or kind_keys.category_of(key) == "request":
+        kind = kind_keys.spelled(key)
+
+    service_fields = service_and_host.source_of(Builtin.SERVICE, example.msg, fields)
+    service = next(iter(service_fields.values()), "")
+    return {"kind": kind, "service": service, "at": example.id, "topic": shown_name(example.topic)}
+
+
+def _parameters_without_example(content: NotificationContent, kind: str) -> dict[str, str]:
+    """Return the URL parameters of an error's page from the notification alone, for when its lines cannot be read."""
+    parameters = {"kind": kind}
+    if "@service" in content.group:
+        parameters["service"] = content.group["@service"] or ""
+    if content.notification.ids:
+        parameters["at"] = content.notification.ids[0]
+    if content.rule.topics:
+        parameters["topic"] = ",".join(map(shown_name, content.rule.topics))
     return parameters

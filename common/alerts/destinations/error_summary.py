@@ -48,11 +48,13 @@ def error_line(message: Message, reword: Callable[[str], str] = str) -> str:
     fields = record | members | fields_of(message.fields)
     line = _without_preamble(reword(first[:READ_CHARACTERS]))
     cause = (root and root.line) or _error_field(fields)
+    if not cause:
+        return line
 
-    # The cause stands alone if the line itself says nothing readable. Otherwise it is appended unless already there.
-    if cause and (record or not line or line.startswith("Traceback")):
+    is_line_unreadable = bool(record) or not line or line.startswith("Traceback")
+    if is_line_unreadable:
         return cause
-    if cause in first:  # also if there is none, because every text contains ""
+    if cause in first:
         return line
     return f"{_shortened(line, LEAD_CHARACTERS).rstrip(':')}: {cause}"
 

@@ -53,29 +53,38 @@ def search_link(page_url: str, content: NotificationContent, *, like_example: bo
         search = narrowed_query(search, _example_condition(rule.query))
     group = {field_of[name]: value for name, value in content.group.items() if name in field_of}
 
-    # For a new kind of message, also narrow it to that kind: by `@record(kind)` if the notification has it, else by its
-    # exception, and else by its pattern.
-    template = new_kinds_text.text_of(notification, TEMPLATE) if notification.new_kinds else ""
-    error_kind = new_kinds_text.text_of(notification, ERROR_KIND) if template else ""
-    record_kind = new_kinds_text.text_of(notification, RECORD_KIND) if template else ""
-    if record_kind:
-        group[dimensions.RECORD_KIND] = record_kind
-    elif error_kind:
-        group["@error(kind)"] = error_kind
-    elif template:
-        group[dimensions.PATTERN] = template
+    new_kind_values = _new_kind_values(content)
+    group |= new_kind_values
 
     # The parameters of four links, from the most exact to the shortest. The first one that fits is taken.
     first_message = {"id": notification.ids[0] if notification.ids else ""}
     group_search = {"q": _search_box_text(group_query(search, group)), **view}
     rule_search = {"q": _search_box_text(search), **view}
-    if template:  # without its pattern, only the id leads to the new kind
+    if new_kind_values:  # without its pattern, only the id leads to the new kind
         rule_search |= first_message
     for parameters in (group_search, rule_search, first_message | view, first_message | times):
         link = _link(page_url, parameters)
         if len(link) <= LINK_CHARACTERS:
             break
     return link
+
+
+def _new_kind_values(content: NotificationContent) -> dict[str, str]:
+    """Return the {dimension: value} that selects a notification's new kind of message, or {} if it names none.
+
+    That is its `@record(kind)` if the notification has it, else its exception, and else its pattern.
+    """
+    notification = content.notification
+    if not notification.new_kinds:
+        return {}
+    template = new_kinds_text.text_of(notification, TEMPLATE)
+    if not template:
+        return {}
+    if record_kind := new_kinds_text.text_of(notification, RECORD_KIND):
+        return {dimensions.RECORD_KIND: record_kind}
+    if error_kind := new_kinds_text.text_of(notification, ERROR_KIND):
+        return {"@error(kind)": error_kind}
+    return {dimensions.PATTERN: template}
 
 
 def named_links(page_url: str, contents: Contents, *, like_example: bool = False) -> dict[str, str]:
@@ -235,19 +244,25 @@ def _term(dimension: str, value: str | None) -> str:
     if dimension in (*dimensions.ERROR_PARTS, dimensions.RECORD_KIND):
         return f"-{dimension} = *" if value is None else f"{dimension} = {_quoted(value)}"
 
-    # Choose the name that a query uses: a stored field may need quoting, and `@level` is searched as `level`. For
-    # `@shape(path)`, `field` is "path", because a message without a shape is one that lacks this field.
-    field = dimensions.shape_field(dimension)
-    if dimensions.is_field(dimension) and dimension not in sources.FROM_FIELDS:
-        name = _field_name(dimension)
-    else:
-        name = "level" if dimension == dimensions.LEVEL else dimension
-    if value is None or (dimension, value) == (dimensions.LEVEL, ""):
-        return f"-{_field_name(field) if field else name}=*"
-    if len(value) >= dimensions.characters_of(dimension):  # it may be truncated; only a field allows a prefix search
+    name = _name_in_query(dimension)
+    is_missing = dimension == dimensions.LEVEL and value == ""
+    if value is None or is_missing:
+        # A message has no `@shape(path)` if it lacks the field `path`.
+        shaped_field = dimensions.shape_field(dimension)
+        return f"-{_field_name(shaped_field)}=*" if shaped_field else f"-{name}=*"
+
+    may_be_truncated = len(value) >= dimensions.characters_of(dimension)
+    if may_be_truncated:  # Only a field allows a prefix search.
         return f"{name}={_quoted(value)}*" if dimensions.is_field(dimension) else ""
     is_bare = dimension != dimensions.PATTERN and re.fullmatch("[a-z0-9][a-z0-9._-]*", value)
     return f"{name}={value if is_bare else _quoted(value)}"
+
+
+def _name_in_query(dimension: str) -> str:
+    """Return the name by which a query filters on a dimension. A stored field may need quotes."""
+    if dimensions.is_field(dimension) and dimension not in sources.FROM_FIELDS:
+        return _field_name(dimension)
+    return "level" if dimension == dimensions.LEVEL else dimension
 
 
 def _field_name(name: str) -> str:

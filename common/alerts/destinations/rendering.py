@@ -135,12 +135,8 @@ class Layout:
         # A kind is only counted, and not named, if there were too many or its texts were erased.
         named = [content for content in contents if new_kinds_text.entry(content.notification)]
         if len(contents) == 1 or not named:
-            # The cause and the pattern come last, but get their room first. Example lines fill the rest.
-            texts = {name.capitalize(): new_kinds_text.text_of(whole.notification, name) for name in (CAUSE, PATTERN)}
-            if texts["Cause"] and whole.lines and texts["Cause"] in without_trace(whole.lines[0]):
-                # The first example line shows the cause already.
-                texts = {}
-            details = [f"{caption}: {plain(text, FACT_BYTES, self.escapes)}" for caption, text in texts.items() if text]
+            # The details come last, but get their room first. Example lines fill the rest.
+            details = self._kind_details(whole)
             room_bytes -= sum(len(f"{line}\n".encode()) for line in details)
             lines = [*self._samples(whole, room_bytes), *details]
         else:
@@ -152,6 +148,15 @@ class Layout:
                 lines.append(f"and {unlisted:,} more")
         paragraphs = ("\n".join(lines), metadata)
         return "\n\n".join(paragraph for paragraph in paragraphs if paragraph)
+
+    def _kind_details(self, content: NotificationContent) -> list[str]:
+        """Return the "Cause:" and "Pattern:" lines of a new kind, or none if its first example shows the cause."""
+        cause = new_kinds_text.text_of(content.notification, CAUSE)
+        pattern = new_kinds_text.text_of(content.notification, PATTERN)
+        if cause and content.lines and cause in without_trace(content.lines[0]):
+            return []
+        details = (("Cause", cause), ("Pattern", pattern))
+        return [f"{caption}: {plain(text, FACT_BYTES, self.escapes)}" for caption, text in details if text]
 
     def _kind_entry(self, content: NotificationContent) -> str:
         text = plain(new_kinds_text.entry(content.notification), FACT_BYTES, self.escapes)
@@ -397,13 +402,19 @@ def main_fields(message: Message, content: NotificationContent) -> list[tuple[st
     fields = msgspec.json.decode(as_sent(message.fields) or "{}", type=dict[str, msgspec.Raw])
     named = set(re.findall(r"[\w.@]+", content.rule.query))
 
-    # An indented line within a value is the sign of a stack trace. In the sort key, False comes first.
-    shown = (name for name, value in fields.items() if name in named or not _INDENTED_LINE.search(value))
-    names = sorted(shown, key=lambda name: (name not in named, name not in _MAIN_FIELDS))
+    def is_shown(name: str) -> bool:
+        has_stack_trace = _INDENTED_LINE.search(fields[name])
+        return name in named or not has_stack_trace
 
-    # The values are raw JSON, so strings lose their quotes but keep their escapes.
-    texts = (bytes(fields[name]).decode().removeprefix('"').removesuffix('"') for name in names)
-    return [(name, plain(text, NAME_BYTES)) for name, text in zip(names, texts, strict=True)]
+    def relevance(name: str) -> tuple[bool, bool]:
+        return name in named, name in _MAIN_FIELDS
+
+    shown = []
+    for name in sorted(filter(is_shown, fields), key=relevance, reverse=True):
+        # The values are raw JSON, so strings lose their quotes but keep their escapes.
+        text = bytes(fields[name]).decode().removeprefix('"').removesuffix('"')
+        shown.append((name, plain(text, NAME_BYTES)))
+    return shown
 
 
 def format_pairs(pairs: Iterable[tuple[str, object]]) -> str:

@@ -154,19 +154,25 @@ def _cause(earlier: Sequence[Message], result: str) -> str:
         return "out of memory" if result == "oom-kill" else result
 
     # Go back through this run's lines, until one that starts it or ends an earlier run. Each exit overwrites `cause`,
-    # so the earliest wins. A line reads "Main process exited, code=killed, status=9/KILL", and `match[3]` is the
-    # number.
+    # so the earliest wins.
     cause = result
     for line in reversed(earlier):
         if _action(line) or _result(line):
             break
-        match = _EXIT.search(line.msg)
-        if match and match[3] != "0":
-            process, code, number, name = match.groups()
-            cause = f"exit status {number}" if code == "exited" else f"killed by signal {name or number}"
-            if process == "Control":
-                cause = f"control process: {cause}"
+        cause = _failed_exit(line) or cause
     return cause
+
+
+def _failed_exit(line: Message) -> str:
+    """Describe a line such as "Main process exited, code=killed, status=9/KILL"; "" if it reports no failed exit."""
+    match = _EXIT.search(line.msg)
+    if not match:
+        return ""
+    process, code, number, signal_name = match.groups()
+    if number == "0":
+        return ""
+    description = f"exit status {number}" if code == "exited" else f"killed by signal {signal_name or number}"
+    return f"control process: {description}" if process == "Control" else description
 
 
 def _result(line: Message) -> str:

@@ -100,9 +100,7 @@ def timeline_of(since_ms: int, until_ms: int, *, oldest_ms: int, now_ms: int, zo
     since_ms = max(since_ms, oldest_ms + int(MIN_HISTORY_SHARE * (until_ms - oldest_ms)))
     length_ms = until_ms - since_ms
 
-    # Take the shortest step that gives at most MAX_STEPS, or whole days for a very long range.
-    whole_days_ms = DAY_MS * (1 + length_ms // (MAX_STEPS * DAY_MS))
-    step_ms = next((step for step in _STEPS_MS if length_ms // step <= MAX_STEPS), whole_days_ms)
+    step_ms = _step_ms_for(length_ms)
 
     # The preceding period is six times the range, kept between 30 minutes and 2 hours, but never shorter than the
     # range.
@@ -118,9 +116,11 @@ def timeline_of(since_ms: int, until_ms: int, *, oldest_ms: int, now_ms: int, zo
     # Add the same hours of each earlier day that the log covers, with a margin on both sides.
     days = {}
     for days_ago in EARLIER_DAYS:
-        shift_ms = since_ms - round((since - timedelta(days=days_ago)).timestamp() * SECOND_MS)
+        same_time_that_day = since - timedelta(days=days_ago)
+        shift_ms = since_ms - round(same_time_that_day.timestamp() * SECOND_MS)
+        is_in_log = since_ms - shift_ms >= oldest_ms
         overlaps_range = length_ms > shift_ms + 2 * HOUR_MS  # A day has 23 to 25 hours.
-        if since_ms - shift_ms >= oldest_ms and not overlaps_range:
+        if is_in_log and not overlaps_range:
             # Whole steps keep the bounds equal while the range moves on, so nodes answer from their caches.
             start_ms = _rounded_down(since_ms - shift_ms - margin_ms, earlier_step_ms)
             end_ms = _rounded_down(until_ms - shift_ms + margin_ms - 1, earlier_step_ms) + earlier_step_ms
@@ -134,6 +134,15 @@ def timeline_of(since_ms: int, until_ms: int, *, oldest_ms: int, now_ms: int, zo
     # The newest lines may still be on their way, so their absence after `settled_ms` means nothing.
     settled_ms = min(until_ms, now_ms - SHIPPING_MS)
     return Timeline(SteppedPeriod(since_ms, until_ms, step_ms), before, days, older, margin_ms, settled_ms)
+
+
+def _step_ms_for(length_ms: int) -> int:
+    """Return the shortest step that divides a range into at most MAX_STEPS, or whole days for a very long range."""
+    for step_ms in _STEPS_MS:
+        if length_ms // step_ms <= MAX_STEPS:
+            return step_ms
+    days_per_step = 1 + length_ms // (MAX_STEPS * DAY_MS)
+    return days_per_step * DAY_MS
 
 
 def _rounded_down(time_ms: int, step_ms: int) -> int:

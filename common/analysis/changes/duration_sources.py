@@ -8,7 +8,7 @@ import bisect
 import itertools
 import re
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache
 from typing import NamedTuple
 
@@ -98,27 +98,38 @@ def find_duration_sources(
     that use it.
     """
     services = defaultdict[DurationSource, list[LineSeries]](list)
-    for total in sorted(totals, key=lambda total: -total.total(period))[:SAMPLED_SERVICES]:
+    busiest = sorted(totals, key=lambda total: total.total(period), reverse=True)[:SAMPLED_SERVICES]
+    for total in busiest:
         if total.total(period) < MIN_LINES:
             break
+        sample = yield from _first_lines(reader, total, period)
+        sources = [source for message in reader.paced(sample) for source in _duration_sources(message)]
+        for source in dict.fromkeys(sources):
+            services[source].append(total)
+    return _within_query_limits(services)
 
-        # Keep the read short: the running total of the counts shows by which step the service has logged SAMPLE_LINES
-        # lines, and the read ends there.
-        active = total.within(period)
-        last_step = bisect.bisect_left(list(itertools.accumulate(active.lines[:-1])), SAMPLE_LINES)
-        sample = yield from reader.messages(
-            active.firsts_ms[0], active.lasts_ms[last_step] + 1, query_of(total), SAMPLE_LINES
-        )
-        for duration_source in dict.fromkeys(
-            source for message in reader.paced(sample) for source in _duration_sources(message)
-        ):
-            services[duration_source].append(total)
 
-    # One query will name all sources, so their number and the total length of their names are limited. Those of the
-    # busiest services come first, and are kept.
-    characters = list(itertools.accumulate(len(duration_source.field) for duration_source in services))
-    count = min(MAX_SOURCES, bisect.bisect_right(characters, MAX_NAME_CHARACTERS))
-    return dict(itertools.islice(services.items(), count))
+def _first_lines(reader: LogReader, series: LineSeries, period: SteppedPeriod) -> RequestGenerator[Sequence[Message]]:
+    """Read the first SAMPLE_LINES lines that a series has in a period."""
+    # Keep the read short, by ending it with the step (time bucket) in which the running total reaches SAMPLE_LINES.
+    active = series.within(period)
+    running_totals = list(itertools.accumulate(active.lines[:-1]))
+    last_step = bisect.bisect_left(running_totals, SAMPLE_LINES)
+    start_ms = active.firsts_ms[0]
+    end_ms = active.lasts_ms[last_step] + 1
+    return (yield from reader.messages(start_ms, end_ms, query_of(series), SAMPLE_LINES))
+
+
+def _within_query_limits(services: dict[DurationSource, list[LineSeries]]) -> dict[DurationSource, list[LineSeries]]:
+    """Keep the first sources, as many as one query can name. Their number and the length of their names are limited."""
+    kept = {}
+    name_characters = 0
+    for source, totals in itertools.islice(services.items(), MAX_SOURCES):
+        name_characters += len(source.field)
+        if name_characters > MAX_NAME_CHARACTERS:
+            break
+        kept[source] = totals
+    return kept
 
 
 def _duration_sources(message: Message) -> Iterator[DurationSource]:

@@ -33,7 +33,7 @@ from common.analysis.changes.releases import find_releases
 from common.analysis.changes.report_schema import ChangeReport, ChangeRow, RareLine
 from common.analysis.changes.series_search_text import query_of
 from common.analysis.changes.service_series import ServiceSeries
-from common.analysis.changes.time_series import Deviation, Severity
+from common.analysis.changes.time_series import Deviation, LineSeries, Severity
 from common.analysis.marks.mark_storage import StoredMark
 from common.protocol.search import NO_SEARCH, Search
 from common.query.kinds import kind_keys
@@ -80,9 +80,7 @@ def find_changes(
     until_ms = min(question.until_ms, question.now_ms)
     oldest_ms = yield from reader.oldest_ms()
     if oldest_ms is None or until_ms < oldest_ms + SECOND_MS or until_ms <= question.since_ms:
-        since, until = map(ids.text_of_ms, (question.since_ms, question.until_ms))
-        note = "There is nothing to compare: the log has no lines that old, or the range is in the future."
-        return ChangeReport(changes=[], left_out=0, since=since, until=until, messages=0, earlier_days=0, notes=[note])
+        return _empty_report(question)
 
     # Count the lines by kind. If collection really began later than the oldest line, count again from there.
     plan = partial(timeline_of, question.since_ms, until_ms, now_ms=question.now_ms, zone=question.zone)
@@ -92,14 +90,7 @@ def find_changes(
         planned = plan(oldest_ms=real_start_ms)
         timeline, services = yield from _count_kinds(reader, planned)
 
-    # Run the detectors, judging each service only by the days on which it existed.
-    findings: list[Deviation] = []
-    for service in services:
-        service_timeline = timeline.since(service.total.first_ms())
-        findings += volume_rises.find_rises(service, service_timeline, paced)
-        findings += filter(None, _falls(service, service_timeline, reader))
-    findings += yield from silent_hosts.falls_of_hosts(reader, timeline)
-    findings += yield from slowdowns.slowdowns(reader, [service.total for service in services], timeline)
+    findings = yield from _run_detectors(reader, services, timeline)
 
     ignored = IgnoredKinds(question.marks)
 
@@ -142,6 +133,29 @@ def find_changes(
     )
 
 
+def _empty_report(question: ChangeQuestion) -> ChangeReport:
+    """Return the report for a range that lies outside the log."""
+    since = ids.text_of_ms(question.since_ms)
+    until = ids.text_of_ms(question.until_ms)
+    note = "There is nothing to compare: the log has no lines that old, or the range is in the future."
+    return ChangeReport(changes=[], left_out=0, since=since, until=until, messages=0, earlier_days=0, notes=[note])
+
+
+def _run_detectors(
+    reader: LogReader, services: Sequence[ServiceSeries], timeline: Timeline
+) -> RequestGenerator[list[Deviation]]:
+    """Return the findings of all detectors: rises and falls of each service, silent hosts, and slowdowns."""
+    findings: list[Deviation] = []
+    for service in services:
+        # Judge each service only by the days on which it existed.
+        service_timeline = timeline.since(service.total.first_ms())
+        findings += volume_rises.find_rises(service, service_timeline, reader.paced)
+        findings += filter(None, _falls(service, service_timeline, reader))
+    findings += yield from silent_hosts.falls_of_hosts(reader, timeline)
+    findings += yield from slowdowns.slowdowns(reader, [service.total for service in services], timeline)
+    return findings
+
+
 def _count_kinds(reader: LogReader, planned: Timeline) -> RequestGenerator[tuple[Timeline, list[ServiceSeries]]]:
     """Count the lines of each kind of message in all periods of a timeline, and return the series of each service.
 
@@ -175,9 +189,8 @@ def _effective_start_ms(services: Sequence[ServiceSeries], timeline: Timeline) -
     # that period's steps or more.
     old = [total for total in totals if total.first_ms() < timeline.before.edges_ms[1]]
     young = [total for total in totals if total not in old]
-    old_lines, young_lines = (
-        sum(total.total(timeline.before, timeline.range) for total in part) for part in (old, young)
-    )
+    old_lines = sum(total.total(timeline.before, timeline.range) for total in old)
+    young_lines = sum(total.total(timeline.before, timeline.range) for total in young)
     is_any_steady = any(2 * len(total.within(timeline.before).lines) >= len(timeline.before.edges_ms) for total in old)
     if is_any_steady or young_lines < max(YOUNG_LOG_LINES, YOUNG_LOG_FACTOR * old_lines):
         return None
@@ -238,10 +251,7 @@ def _ranked_row(
 
     # A series without a key is a total of its service, so it has no kind that could be ignored.
     if series.key is not None:
-        # The series may merge several kinds, its `members`. It counts as ignored only if each of them has a mark.
-        marks = [ignored.marks_of(series.service, part.key or "") for part in series.members or [series]]
-        mark_ids = {mark.id for of_part in marks for mark in of_part} if all(marks) else set()
-        listed = replace(listed, kind=kind_keys.spelled(series.key), mark_ids=sorted(mark_ids))
+        listed = replace(listed, kind=kind_keys.spelled(series.key), mark_ids=_ignoring_mark_ids(ignored, series))
 
     rare_lines = []
     for line in row.preceded_by:
@@ -256,6 +266,15 @@ def _ranked_row(
     if row.is_fall and elsewhere:
         summary += f"; {counted(len(elsewhere), 'other service')} fell too"
     return replace(listed, summary=summary, preceded_by=rare_lines)
+
+
+def _ignoring_mark_ids(ignored: IgnoredKinds, series: LineSeries) -> list[str]:
+    """Return the ids of the marks that ignore a series, or [] unless each kind that it merges has such a mark."""
+    kinds = series.members or [series]
+    marks_by_kind = [ignored.marks_of(series.service, kind.key or "") for kind in kinds]
+    if not all(marks_by_kind):
+        return []
+    return sorted({mark.id for marks in marks_by_kind for mark in marks})
 
 
 def _report_row(

@@ -39,23 +39,26 @@ class IgnoredKinds:
 
         # Group by environment only if some mark names one, because that is slower, and nodes of 0.8.0 refuse it.
         by = f"@topic, @service, {ENVIRONMENT}" if self._marks.reads_record_values else "@topic, @service"
-        periods = [replace(period, step_ms=0) for period in (timeline.range, *timeline.history)]
-
-        # A row has the topic, the service (`cells[1]`), perhaps the environment, and last the count.
-        for period in periods:
-            for *cells, _ in (yield from reader.rows(period, "", f"| stats count() by {by}")):
-                scope, environment = _place_of(*cells)
+        for period in (timeline.range, *timeline.history):
+            rows = yield from reader.rows(replace(period, step_ms=0), "", f"| stats count() by {by}")
+            for topic, service, *optional_environment, _count in rows:
+                scope, environment = _place_of(topic, service, *optional_environment)
                 if scope.service in self._services:
-                    self._places_by_service[cells[1]].add((scope, environment))
+                    self._places_by_service[service].add((scope, environment))
 
-        # If a service logs in several places, each of its kinds may occur in only some of them. Find out in which, for
-        # the range of the report (`periods[0]`).
+        # If a service logs in several places, each of its kinds may occur in only some of them.
         if any(len(places) > 1 for places in self._places_by_service.values()):
-            table = f"| stats count() by {by}, {RECORD_KIND} | limit {MAX_GROUPS}"
-            rows = list((yield from reader.rows(periods[0], "", table)))
-            if len(rows) < MAX_GROUPS:  # A truncated table may lack a place.
-                for *cells, key, _ in reader.paced(rows):
-                    self._places_by_kind[cells[1], kind_keys.listed(key or "")].add(_place_of(*cells))
+            yield from self._read_places_of_kinds(reader, timeline, by)
+
+    def _read_places_of_kinds(self, reader: LogReader, timeline: Timeline, by: str) -> RequestGenerator[None]:
+        """Remember in which places each kind occurs in the report's range. `by` lists the columns of a place."""
+        table = f"| stats count() by {by}, {RECORD_KIND} | limit {MAX_GROUPS}"
+        rows = list((yield from reader.rows(replace(timeline.range, step_ms=0), "", table)))
+        if len(rows) >= MAX_GROUPS:  # A truncated table may lack a place.
+            return
+        for topic, service, *optional_environment, key, _count in reader.paced(rows):
+            place = _place_of(topic, service, *optional_environment)
+            self._places_by_kind[service, kind_keys.listed(key or "")].add(place)
 
     def marks_of(self, service: str | None, key: str) -> list[StoredMark]:
         """Return the marks with which people ignore a kind of message, or [] unless it is ignored wherever it occurs.

@@ -6,6 +6,7 @@ of its *runs* on earlier days. A run is a group of lines that follows a long pau
 
 import bisect
 import math
+from collections.abc import Sequence
 from operator import itemgetter
 from statistics import median_low
 
@@ -45,18 +46,9 @@ def missed_run_of(series: LineSeries, timeline: Timeline) -> Deviation | None:
     moved_ms = [first_ms for first_ms, _ in spans if not _within(candidates_ms, first_ms, tolerance_ms)]
 
     for candidate_ms in candidates_ms:
-        # Find the first recent activity that does not end too early for this run, and check that it begins in time.
-        following = bisect.bisect_left(spans, candidate_ms - tolerance_ms, key=itemgetter(1))
-        if following < len(spans) and spans[following][0] - tolerance_ms <= candidate_ms:
+        if _is_active_near(spans, candidate_ms, tolerance_ms):
             continue  # The job has run today.
-        # Collect the earlier days that had a run at about that time. Skip those whose number of runs differs by over a
-        # quarter, because a job, unlike a visitor, comes equally often each day.
-        times_ms = {
-            days_ago: start_ms
-            for days_ago, starts_ms in runs.items()
-            if abs(len(starts_ms) - len(candidates_ms)) <= len(starts_ms) // 4
-            for start_ms in _within(starts_ms, candidate_ms, tolerance_ms)
-        }
+        times_ms = _matching_runs(runs, candidate_ms, tolerance_ms, runs_per_day=len(candidates_ms))
         earliest_ms, latest_ms = min(times_ms.values()), max(times_ms.values())
         spread_ms = max(latest_ms - earliest_ms, MIN_SPREAD_MS)
         has_moved = any(
@@ -72,9 +64,8 @@ def missed_run_of(series: LineSeries, timeline: Timeline) -> Deviation | None:
         is_in_range = timeline.range.start_ms <= overdue_ms < timeline.range.end_ms
         # If there are many runs, two or three coincide by chance. So demand this run on more than four days, or on
         # every day that had any run.
-        has_schedule = len(times_ms) > OTHER_WORKDAYS or all(
-            days_ago in times_ms for days_ago in runs if runs[days_ago]
-        )
+        days_with_runs = {days_ago for days_ago, starts_ms in runs.items() if starts_ms}
+        has_schedule = len(times_ms) > OTHER_WORKDAYS or days_with_runs.issubset(times_ms)
         if is_in_range and has_schedule and p_value <= MAX_P_VALUE and _is_due(set(times_ms), set(runs)):
             return Deviation(
                 "stopped",
@@ -89,6 +80,31 @@ def missed_run_of(series: LineSeries, timeline: Timeline) -> Deviation | None:
                 is_missed_run=True,
             )
     return None
+
+
+def _is_active_near(spans: Sequence[tuple[int, int]], time_ms: int, tolerance_ms: int) -> bool:
+    """Check whether one of the chronological (first_ms, last_ms) spans comes within `tolerance_ms` of `time_ms`."""
+    # Find the first span that does not end too early, and check that it begins in time.
+    index = bisect.bisect_left(spans, time_ms - tolerance_ms, key=itemgetter(1))
+    if index == len(spans):
+        return False
+    first_ms, _last_ms = spans[index]
+    return first_ms <= time_ms + tolerance_ms
+
+
+def _matching_runs(runs: dict[int, list[int]], time_ms: int, tolerance_ms: int, *, runs_per_day: int) -> dict[int, int]:
+    """Return {days ago: start of the run} for the earlier days that had a run at about `time_ms`.
+
+    `runs` has the starts of each day's runs, shifted to today. A day is skipped if its number of runs differs from
+    `runs_per_day` by over a quarter, because a job, unlike a visitor, comes equally often each day.
+    """
+    matching = {}
+    for days_ago, starts_ms in runs.items():
+        is_similar_day = abs(len(starts_ms) - runs_per_day) <= len(starts_ms) // 4
+        if is_similar_day:
+            for start_ms in _within(starts_ms, time_ms, tolerance_ms):
+                matching[days_ago] = start_ms
+    return matching
 
 
 def last_run_ms(missed: Deviation, reader: LogReader) -> RequestGenerator[int]:
@@ -130,8 +146,9 @@ def _is_due(ran: set[int], known: set[int]) -> bool:
     if yesterday + last_week in ran and yesterday in known - ran:
         return False
 
-    # A weekly job ran on this weekday in every known week, including two weeks ago.
-    is_weekly = {days_ago for days_ago in known if days_ago % last_week == 0} <= ran and 2 * last_week in ran
-
-    # A job that ran on four of the last six days runs on workdays.
-    return is_weekly or ran == known or len(ran.intersection(range(last_week))) >= OTHER_WORKDAYS
+    same_weekdays = {days_ago for days_ago in known if days_ago % last_week == 0}
+    is_weekly = same_weekdays <= ran and 2 * last_week in ran
+    is_daily = ran == known
+    runs_this_week = sum(days_ago < last_week for days_ago in ran)
+    runs_on_workdays = runs_this_week >= OTHER_WORKDAYS
+    return is_weekly or is_daily or runs_on_workdays

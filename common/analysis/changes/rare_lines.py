@@ -56,23 +56,38 @@ def rare_lines(kinds: Iterable[LineSeries], findings: Sequence[Deviation], timel
             # The product is the chance that a line seen `earlier` times comes this close by accident. One occurrence is
             # free, because a restart repeats the lines of the first start.
             if (earlier - 1) * closeness <= MAX_P_VALUE:
-                # Rarer and closer lines score higher, as do actions and lines before an important finding. A line that
-                # came after the finding began scores lower.
-                strength = -math.log(earlier + UNSEEN_STEPS) - CLOSENESS_WEIGHT * math.log(closeness)
-                strength -= LATENESS_WEIGHT * (lead_ms < -SKEW_MS)
-                strength += ACTION_WEIGHT * is_action(series) + IMPORTANCE_WEIGHT * finding.is_important
+                strength = _strength(series, finding, lead_ms=lead_ms, closeness=closeness, earlier=earlier)
                 rare = Deviation("rare", series, first_ms, last_ms + 1, lines, 0, first_ms, first_ms, strength)
                 candidates[finding].append(rare)
 
-    # For each finding, keep the candidates close to its strongest. Each series keeps only its best entry.
+    return _strongest_lines(candidates.values())
+
+
+def _strength(series: LineSeries, finding: Deviation, *, lead_ms: int, closeness: float, earlier: float) -> float:
+    """Score how likely a rare line is to have triggered the finding that began `lead_ms` after it.
+
+    Rarer lines (fewer `earlier` occurrences) and closer ones (a smaller `closeness`) score higher.
+    """
+    strength = -math.log(earlier + UNSEEN_STEPS) - CLOSENESS_WEIGHT * math.log(closeness)
+    came_after_finding = lead_ms < -SKEW_MS
+    if came_after_finding:
+        strength -= LATENESS_WEIGHT
+    action_bonus = ACTION_WEIGHT if is_action(series) else 0
+    importance_bonus = IMPORTANCE_WEIGHT if finding.is_important else 0
+    return strength + (action_bonus + importance_bonus)
+
+
+def _strongest_lines(candidates_per_finding: Iterable[Sequence[Deviation]]) -> list[Deviation]:
+    """Keep each finding's rare lines that are close to its strongest one. A series keeps only its best entry."""
     best: dict[LineSeries, Deviation] = {}
-    for competing in candidates.values():
-        strongest = max(competing, key=lambda rare: rare.strength)
+    for candidates in candidates_per_finding:
+        strongest = max(candidates, key=lambda rare: rare.strength)
         min_strength = strongest.strength - MAX_STRENGTH_GAP
         # This bonus makes the best line of each finding outrank the runners-up of other findings.
         strongest.strength += MAX_STRENGTH_GAP
-        for rare in competing:
-            if rare.strength >= max(min_strength, best.get(rare.series, rare).strength):
+        for rare in candidates:
+            is_best_of_series = rare.series not in best or rare.strength >= best[rare.series].strength
+            if rare.strength >= min_strength and is_best_of_series:
                 best[rare.series] = rare
     return list(best.values())
 
@@ -94,12 +109,14 @@ def _steps_of_infrequent(kinds: Iterable[LineSeries], timeline: Timeline) -> Ite
             continue
 
         # A kind is rare if it occurs in few steps (time buckets), and does not come at regular intervals.
-        if len(series.within(timeline.range).lines) <= MAX_RARE_STEPS and not heartbeat_interval_ms(
-            series, timeline.before
-        ):
-            for period in (timeline.before, timeline.range):
-                steps = zip(*series.within(period), strict=True)
-                yield from ((series, first, last, lines) for first, last, lines in steps if first >= earliest_ms)
+        active_steps = len(series.within(timeline.range).lines)
+        if active_steps > MAX_RARE_STEPS or heartbeat_interval_ms(series, timeline.before):
+            continue
+
+        for period in (timeline.before, timeline.range):
+            for first_ms, last_ms, lines in zip(*series.within(period), strict=True):
+                if first_ms >= earliest_ms:
+                    yield series, first_ms, last_ms, lines
 
 
 def _is_routine(series: LineSeries, time_ms: int, timeline: Timeline) -> bool:

@@ -44,26 +44,45 @@ def errors_of_releases(
     blamed = []
     for index, row in enumerate(rows):
         for finding in (row, *row.others[: report_schema.LISTED_OTHERS]):
-            if finding.type not in ("new", "rose") or not finding.is_important:
-                continue
-            if finding.series.service not in services:
+            is_error = finding.type in ("new", "rose") and finding.is_important
+            if not is_error or finding.series.service not in services:
                 continue
             line = yield from reader.message_at(finding.example_ms, query_of(finding.series))
             fields = fields_of(line.fields) if line else {}
-            name, environment = value_of(RELEASE, fields), value_of(ENVIRONMENT, fields)
-            # Take the latest release that fits the line. The error must begin soon after it, or be new and name it.
-            for release in reversed(releases):
-                if release.deployment.service != finding.series.service:
-                    continue
-                if name not in (None, release.name) or environment not in (None, release.deployment.environment):
-                    continue
-                delay_ms = finding.began_ms - release.began_ms
-                uncertainty_ms = period.step_ms if finding.type == "rose" else 0  # Its start is only an estimate.
-                is_soon = -uncertainty_ms <= delay_ms <= SOON_MS + uncertainty_ms
-                if is_soon or (name and finding.type == "new" and delay_ms >= 0):
-                    blamed.append(Blamed(index, release))
-                    break
+            release = _release_to_blame(
+                finding, releases, period, name=value_of(RELEASE, fields), environment=value_of(ENVIRONMENT, fields)
+            )
+            if release is not None:
+                blamed.append(Blamed(index, release))
     return blamed
+
+
+def _release_to_blame(
+    error: Deviation,
+    releases: Sequence[NewRelease],
+    period: SteppedPeriod,
+    *,
+    name: str | None,
+    environment: str | None,
+) -> NewRelease | None:
+    """Return the latest release of an error's service with which that error began, if any.
+
+    `name` and `environment` are the release and the environment in the error's example line, or None if it has none.
+    """
+    uncertainty_ms = period.step_ms if error.type == "rose" else 0  # The start of a rise is only an estimate.
+    for release in reversed(releases):
+        if release.deployment.service != error.series.service:
+            continue
+        fits_line = name in (None, release.name) and environment in (None, release.deployment.environment)
+        if not fits_line:
+            continue
+
+        delay_ms = error.began_ms - release.began_ms
+        began_soon_after = -uncertainty_ms <= delay_ms <= SOON_MS + uncertainty_ms
+        is_new_in_named_release = bool(name) and error.type == "new" and delay_ms >= 0
+        if began_soon_after or is_new_in_named_release:
+            return release
+    return None
 
 
 def with_releases(
@@ -83,13 +102,15 @@ def with_releases(
 
     # `releases` is in chronological order, so later ones overwrite earlier ones here.
     latest = {release.deployment: release for release in releases}.values()
-    harmless = sorted((one for one in latest if one not in with_errors), key=lambda one: -one.began_ms)
+    harmless = [release for release in latest if release not in with_errors]
+    harmless.sort(key=lambda release: release.began_ms, reverse=True)
 
     # Each entry is (position, is a release, row), so sorting puts a release right after the row at its position.
     placed = [(index, False, row) for index, row in enumerate(rows)]
     for release in [*with_errors, *harmless][:MAX_RELEASE_ROWS]:
         errors = sum(error.release is release for error in blamed)
-        placed.append((first_rows.get(release.first_line.id, len(rows)), True, _row_of(release, errors, until_ms)))
+        position = first_rows.get(release.first_line.id, len(rows))
+        placed.append((position, True, _row_of(release, errors, until_ms)))
     placed.sort(key=lambda entry: entry[:2])
     listed = [row for _index, _is_release, row in placed[:MAX_ROWS]]
     return listed, len(rows) + len(releases) - len(listed)

@@ -102,11 +102,21 @@ def find_releases(reader: LogReader, since_ms: int, until_ms: int) -> RequestGen
     except NotUpgradedError:
         return NewReleases([], [NOT_UPGRADED])
     matching = {(service, environment) for service, environment, _lines in rows}
-    # A line without an environment, such as a crash on stderr, may belong to any of them.
-    releases = [
-        release for release in found.releases if {release.deployment, (release.deployment.service, None)} & matching
-    ]
+
+    def matches_search(release: NewRelease) -> bool:
+        # A line without an environment, such as a crash on stderr, may belong to any of them.
+        return release.deployment in matching or (release.deployment.service, None) in matching
+
+    releases = [release for release in found.releases if matches_search(release)]
     return found._replace(releases=releases, others=len(found.releases) - len(releases))
+
+
+class _Candidate(NamedTuple):
+    """A release that may be new. `predecessor` names the release that was sighted before it, or is empty."""
+
+    deployment: Deployment
+    sighting: _Sighting
+    predecessor: str
 
 
 def _new_releases(reader: LogReader, since_ms: int, until_ms: int) -> RequestGenerator[NewReleases]:
@@ -122,20 +132,7 @@ def _new_releases(reader: LogReader, since_ms: int, until_ms: int) -> RequestGen
         sighting = _Sighting(times.ns_of_text(oldest) // 1_000_000, str(name), lines)
         sightings[Deployment(service, environment)].append(sighting)
 
-    candidates = []  # each with the name of the release that began before it, or ""
-    for deployment, seen in sightings.items():
-        seen.sort()
-
-        # A field with very many values does not really hold releases.
-        if _is_flood(seen):
-            continue
-        for predecessor, sighting in zip(["", *(one.name for one in seen)], seen, strict=False):
-            is_searchable = max(len(text or "") for text in (*deployment, sighting.name)) <= NAME_CHARACTERS
-            if sighting.first_ms >= since_ms and is_searchable:
-                candidates.append((deployment, sighting, predecessor))
-    # Only MAX_EXAMINED are verified, so put the latest first. A candidate without a predecessor goes last, because it
-    # is probably an old release of a service that was merely silent for a while.
-    candidates.sort(key=lambda candidate: (not candidate[2], -candidate[1].first_ms))
+    candidates = _candidates(sightings, since_ms)
 
     releases = []
     for deployment, (first_ms, name, lines), predecessor in candidates[:MAX_EXAMINED]:
@@ -155,6 +152,27 @@ def _new_releases(reader: LogReader, since_ms: int, until_ms: int) -> RequestGen
     releases.sort(key=lambda release: release.first_line.id)
     is_incomplete = len(candidates) > MAX_EXAMINED or len(rows) == MAX_ROWS
     return NewReleases(releases, [TOO_MANY] if is_incomplete else [])
+
+
+def _candidates(sightings: dict[Deployment, list[_Sighting]], since_ms: int) -> list[_Candidate]:
+    """Return the releases that were first sighted at or after `since_ms`, in the order in which to verify them."""
+    candidates = []
+    for deployment, unordered in sightings.items():
+        chronological = sorted(unordered)
+        if _is_flood(chronological):  # A field with very many values does not really hold releases.
+            continue
+        predecessor = ""
+        for sighting in chronological:
+            names = (deployment.service, deployment.environment, sighting.name)
+            is_searchable = all(len(name or "") <= NAME_CHARACTERS for name in names)
+            if sighting.first_ms >= since_ms and is_searchable:
+                candidates.append(_Candidate(deployment, sighting, predecessor))
+            predecessor = sighting.name
+
+    # Only MAX_EXAMINED are verified, so put the latest first. A candidate without a predecessor goes last, because it
+    # is probably an old release of a service that was merely silent for a while.
+    candidates.sort(key=lambda candidate: (not candidate.predecessor, -candidate.sighting.first_ms))
+    return candidates
 
 
 def _is_flood(seen: Sequence[_Sighting]) -> bool:

@@ -146,18 +146,28 @@ def _title(finding: Deviation, example: Message | None, *, is_ranked: bool) -> s
     if kind_keys.category_of(series.key) == "exception" and (cause := root_cause.root_cause(example.msg, fields)):
         return kind_keys.with_code(cause.line, series.key)
 
-    # For any other text, start from the example, and append its error field unless the text has it already.
-    key = series.key
-    text = unwrapped(example.msg)[0]
-    if is_ranked and (error_alone := postgresql_error_details.without_details(text)) != text:
+    return _text_title(finding, series.key, example, is_ranked=is_ranked)
+
+
+def _text_title(finding: Deviation, key: str, example: Message, *, is_ranked: bool) -> str:
+    """Return the title of a finding about ordinary text lines, from their kind's `key` and an example line."""
+    text, _wrapper_fields = unwrapped(example.msg)
+
+    # A ranked title omits PostgreSQL's DETAIL and STATEMENT, so its key must too.
+    error_alone = postgresql_error_details.without_details(text) if is_ranked else text
+    if error_alone != text:
         text = error_alone
-        # The title omits PostgreSQL's DETAIL and STATEMENT, so its key must too. A series that merges several kinds
-        # (`members`) may cover other errors than its example, so it shortens its own key.
-        key = (postgresql_error_details.error_in_key(key) or key) if series.members else kind_keys.key_of(text, {})
+        if finding.series.members:  # It merges several kinds, and may cover other errors than its example.
+            key = postgresql_error_details.error_in_key(key) or key
+        else:
+            key = kind_keys.key_of(text, {})
+
     text = without_colours(text[:EXAMPLE_CHARACTERS])
-    if (error := value_masking.error_of(fields)[:TITLE_CHARACTERS]) not in text:
-        text += f": {error}"
-    # The values of a single line matter, such as the version of a deployment.
+    error_field = value_masking.error_of(fields_of(example.fields))[:TITLE_CHARACTERS]
+    if error_field not in text:
+        text += f": {error_field}"
+
+    # The values of a single line matter, such as the version of a deployment, so they are not masked.
     is_single = finding.type == "rare" or (finding.type == "new" and finding.lines == 1)
     pattern = " ".join(text.split()) if is_single else kind_keys.shown(key, text)
     return _without_prefix(headline_of(pattern, text) if is_ranked else pattern)
@@ -172,7 +182,9 @@ def _summary(finding: Deviation) -> str:
     times = "once" if finding.lines == 1 else f"{finding.lines:,} times"
     length_ms = finding.end_ms - finding.start_ms
     if slowdown := finding.slowdown:
-        limit, worst, usual = (_duration(value, slowdown.unit_s) for value in slowdown[:3])
+        limit = _duration(slowdown.limit, slowdown.unit_s)
+        worst = _duration(slowdown.worst, slowdown.unit_s)
+        usual = _duration(slowdown.usual, slowdown.unit_s)
         return f"{times} over {limit}, up to {worst}, usually {usual}"
     if finding.is_missed_run:
         return f"did not run; last run {_duration(finding.began_ms - finding.example_ms, 0.001)} earlier"
@@ -181,13 +193,21 @@ def _summary(finding: Deviation) -> str:
     if finding.type == "rose" and finding.usual < 1:
         return f"{times} in {_duration(length_ms, 0.001)}, usually none"
 
-    # Choose the first unit of time in which even the lower rate is about 1 or more.
-    lower = min(finding.lines or finding.usual, finding.usual)
-    unit = next((name for name, unit_ms in _RATE_UNITS.items() if lower * unit_ms >= 0.95 * length_ms), "a day")
-    rate, usual = (_number(lines * _RATE_UNITS[unit] / length_ms) for lines in (finding.lines, finding.usual))
+    lower_count = min(finding.lines, finding.usual) if finding.lines else finding.usual
+    unit = _rate_unit(lower_count, length_ms)
+    rate = _number(finding.lines * _RATE_UNITS[unit] / length_ms)
+    usual = _number(finding.usual * _RATE_UNITS[unit] / length_ms)
     if finding.type == "stopped":
         return f"none for {_duration(length_ms, 0.001)}, usually {usual} {unit}"
     return f"{rate} {unit}, usually {usual}"
+
+
+def _rate_unit(lines: float, length_ms: int) -> str:
+    """Return the first unit of time, such as "a minute", in which `lines` per `length_ms` is about 1 or more."""
+    for name, unit_ms in _RATE_UNITS.items():
+        if lines * unit_ms >= 0.95 * length_ms:
+            return name
+    return "a day"
 
 
 def _duration(value: float, unit_s: float | None) -> str:

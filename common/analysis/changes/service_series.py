@@ -71,21 +71,30 @@ def by_service(counts: CountsByGroup, period: SteppedPeriod, paced: Paced) -> It
                 others[key] = by_level
         kinds = [*_request_series(service, requests, period), *_text_series(service, others, paced)]
 
-        # The totals of failures are one for all errors, and one for each 5xx status.
-        everything = [entry for by_level in by_key.values() for entry in by_level]
-        errors = sum_steps(steps for level, steps in everything if level is Severity.ERROR)
-        failures = [LineSeries(service, errors, None, Severity.ERROR, condition=_LEVEL_TERMS[Severity.ERROR])]
-        for status in sorted({request.status for request in requests if request.status.startswith("5")}):
-            steps = sum_steps(series.steps for request, series in requests.items() if request.status == status)
-            failures.append(
-                LineSeries(service, steps, kind_keys.exact(Request(ANY, ANY_PATH, status).kind), Severity.ERROR)
-            )
+        failures = _failure_totals(service, by_key, requests)
 
         # `_request_series` has left out the requests of vulnerability scanners, but they still count for the total.
         members = {member for kind in kinds for member in kind.members}
         probes = [series for series in requests.values() if series not in members]
         total = sum_steps(series.steps for series in (*kinds, *probes))
         yield ServiceSeries(LineSeries(service, total), kinds, failures)
+
+
+def _failure_totals(
+    service: str | None, by_key: Mapping[str, _ByLevel], requests: Mapping[Request, LineSeries]
+) -> list[LineSeries]:
+    """Return a series that counts all errors of a service, followed by one for each of its 5xx statuses."""
+    error_steps = [steps for by_level in by_key.values() for level, steps in by_level if level is Severity.ERROR]
+    all_errors = LineSeries(
+        service, sum_steps(error_steps), None, Severity.ERROR, condition=_LEVEL_TERMS[Severity.ERROR]
+    )
+
+    totals = [all_errors]
+    for status in sorted({request.status for request in requests if request.status.startswith("5")}):
+        steps = sum_steps(series.steps for request, series in requests.items() if request.status == status)
+        key = kind_keys.exact(Request(ANY, ANY_PATH, status).kind)
+        totals.append(LineSeries(service, steps, key, Severity.ERROR))
+    return totals
 
 
 def _severity_of(level: str | None) -> Severity:
@@ -108,9 +117,9 @@ def _request_series(
         request: series.total(period) for request, series in requests.items() if request.path not in working_paths
     }
     probes = _scanner_probes({request: lines for request, lines in unknown.items() if lines})
-    for template, members in merging_url_paths.by_values(
-        request for request in requests if request not in probes
-    ).items():
+
+    real_requests = (request for request in requests if request not in probes)
+    for template, members in merging_url_paths.by_values(real_requests).items():
         severity = Severity.HARMLESS
         if template.status.startswith("5"):
             severity = Severity.ERROR

@@ -34,16 +34,24 @@ def falls_of_hosts(reader: LogReader, timeline: Timeline) -> RequestGenerator[li
     recent = timeline._replace(days={})
     recent_falls = [fall for series in reader.paced(hosts) if (fall := fall_of(series, recent))]
 
-    # Sum the lines that each service has lost, minus what its new hosts have added.
-    missing_lines = Counter[str | None]()
-    for fall in recent_falls:
-        missing_lines[fall.series.service] += int(fall.usual) - fall.lines
-    for series in hosts:
-        # A new host, such as a replacement pod, counts double, so making up for half of the lost lines is enough.
-        if timeline.before not in series.steps:
-            missing_lines[series.service] -= 2 * series.total(timeline.range)
+    missing_lines = _missing_lines_by_service(recent_falls, hosts, timeline)
     candidates = [fall.series for fall in recent_falls if missing_lines[fall.series.service] > 0]
     if candidates:
         timeline = yield from reader.count_days(counts, timeline, _DIMENSIONS)  # That adds to the steps of each series.
     falls = (fall_of(series, timeline.since(series.first_ms())) for series in reader.paced(candidates))
     return list(filter(None, falls))
+
+
+def _missing_lines_by_service(
+    falls: list[Deviation], hosts: list[LineSeries], timeline: Timeline
+) -> Counter[str | None]:
+    """Sum the lines that each service has lost in `falls`, minus those that its new hosts have added."""
+    missing_lines = Counter[str | None]()
+    for fall in falls:
+        missing_lines[fall.series.service] += int(fall.usual) - fall.lines
+    for series in hosts:
+        # A new host, such as a replacement pod, counts double, so making up for half of the lost lines is enough.
+        is_new_host = timeline.before not in series.steps
+        if is_new_host:
+            missing_lines[series.service] -= 2 * series.total(timeline.range)
+    return missing_lines

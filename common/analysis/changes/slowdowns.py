@@ -10,7 +10,7 @@ functions are generators that yield their requests to the log (see `RequestGener
 """
 
 import itertools
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from statistics import median_low
@@ -129,11 +129,19 @@ def _find_candidates(
             candidates[group] = Slowdown(limit, worst, usual, source.unit_s)
             excess[group] = peak / limit
 
-    chosen: dict[_ServiceKind, Slowdown] = {}
-    for service, key in sorted(excess, key=excess.__getitem__, reverse=True):
-        if len(chosen) < MAX_CANDIDATES and sum(other == service for other, _ in chosen) < MAX_CANDIDATES_PER_SERVICE:
-            chosen[service, key] = candidates[service, key]
-    return chosen
+    worst_first = sorted(excess, key=lambda kind: excess[kind], reverse=True)
+    return {kind: candidates[kind] for kind in _within_candidate_limits(worst_first)}
+
+
+def _within_candidate_limits(kinds: Iterable[_ServiceKind]) -> list[_ServiceKind]:
+    """Keep the first kinds, up to MAX_CANDIDATES in total and MAX_CANDIDATES_PER_SERVICE for one service."""
+    chosen = []
+    count_by_service = Counter[str | None]()
+    for service, key in kinds:
+        if count_by_service[service] < MAX_CANDIDATES_PER_SERVICE:
+            chosen.append((service, key))
+            count_by_service[service] += 1
+    return chosen[:MAX_CANDIDATES]
 
 
 def _duration_stats(
@@ -219,12 +227,16 @@ def _stats_of_all_sources(
     # Reduce the steps of each part to its statistics.
     stats: list[_StatsByKind] = [{} for _ in sources]
     for (source_index, service, key, _), steps in reader.paced(parts.items()):
-        # A step's longest duration is left out, because one outlier makes no slow step.
-        trimmed = [(average * lines - worst) / (lines - 1) for lines, _, average, worst in steps if lines >= MIN_LINES]
-        _, _, averages, worsts = zip(*steps, strict=True)
-        part_stats = _DurationStats(median_low(averages), max(trimmed, default=None), max(worsts))
-        stats[source_index].setdefault((service, kind_keys.listed(key)), []).append(part_stats)
+        stats[source_index].setdefault((service, kind_keys.listed(key)), []).append(_stats_of_steps(steps))
     return dict(zip(sources, stats, strict=True))
+
+
+def _stats_of_steps(steps: list[_StepDurations]) -> _DurationStats:
+    """Combine the durations of several steps (time buckets) into their median, slowest mean and longest duration."""
+    # A step's mean is taken without its longest duration, because one outlier does not make a slow step.
+    trimmed_means = [(mean * lines - worst) / (lines - 1) for lines, _, mean, worst in steps if lines >= MIN_LINES]
+    _, _, means, worsts = zip(*steps, strict=True)
+    return _DurationStats(median=median_low(means), high=max(trimmed_means, default=None), worst=max(worsts))
 
 
 def _table_of_all_sources(sources: Mapping[DurationSource, list[LineSeries]], max_named_services: int) -> str:
@@ -291,18 +303,21 @@ def _batches(candidates: Iterable[_SlowCandidate], max_stages: int) -> list[list
     batches: list[list[_SlowCandidate]] = []
     for candidate in candidates:
         for batch in batches:
-            joined = [*batch, candidate]
-            has_room = (
-                len(joined) <= CANDIDATES_AT_ONCE
-                and len(_stages(other_candidate.source for other_candidate in joined)) <= max_stages
-                and len(_slow_query(joined)) <= QUERY_CHARACTERS
-            )
-            if has_room and all(other.kind != candidate.kind for other in batch):
+            is_kind_absent = all(other.kind != candidate.kind for other in batch)
+            if is_kind_absent and _fits_one_query([*batch, candidate], max_stages):
                 batch.append(candidate)
                 break
         else:
             batches.append([candidate])
     return batches
+
+
+def _fits_one_query(batch: list[_SlowCandidate], max_stages: int) -> bool:
+    """Check whether a query for these candidates stays within the limits on their number, stages and length."""
+    if len(batch) > CANDIDATES_AT_ONCE:
+        return False
+    stages = _stages(candidate.source for candidate in batch)
+    return len(stages) <= max_stages and len(_slow_query(batch)) <= QUERY_CHARACTERS
 
 
 def _slow_query(batch: Sequence[_SlowCandidate]) -> str:

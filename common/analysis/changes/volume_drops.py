@@ -117,7 +117,8 @@ def _confirm_fall(
     """
     period = timeline.range
     start_ms, end_ms = period.edges_ms[span.start], min(period.edges_ms[span.stop], timeline.settled_ms)
-    if sum(2 * pause >= end_ms - start_ms for pause in _pauses_ms(series, timeline.before)) >= MIN_PAUSES:
+    similar_pauses = sum(2 * pause >= end_ms - start_ms for pause in _pauses_ms(series, timeline.before))
+    if similar_pauses >= MIN_PAUSES:
         return None  # Gaps of half this length are common for the series.
 
     # Compare the span's lines with the preceding period. The newest lines may not have arrived yet, so the usual low is
@@ -211,26 +212,43 @@ def _refine_bounds(fall: Deviation, period: SteppedPeriod, counts: Sequence[int]
     are empty, the finding becomes `stopped`, and its bounds move to the lines just before and after the silence.
     Otherwise the start is interpolated from the counts of the two steps around it.
     """
-    usual_rate = fall.usual / (fall.end_ms - fall.start_ms)
     inner_counts = counts[span.start + 1 : span.stop - 1]
-    if not fall.lines or (inner_counts and not any(inner_counts)):  # At most the steps at its ends have lines.
+    is_silent_inside = bool(inner_counts) and not any(inner_counts)
+    if not fall.lines or is_silent_inside:
         first_empty_step = span.start + 1 if counts[span.start] else span.start
-        silent_ms = period.edges_ms[first_empty_step]
-        fall.type = "stopped"
-        fall.lines = 0
-        fall.example_ms = fall.series.last_ms_before(silent_ms)
-        fall.start_ms = max(period.start_ms, fall.example_ms + 1)
-        fall.end_ms = next(
-            (first for first in fall.series.within(period).firsts_ms if first > silent_ms), period.end_ms
-        )
-        fall.usual = usual_rate * (fall.end_ms - fall.start_ms)
-        # It began when the next line was due. `1 / usual_rate` is the usual pause, and three of those can be chance.
-        fall.began_ms = max(period.start_ms, fall.example_ms + int(1 / usual_rate))
-        fall.uncertainty_ms = max(int(3 / usual_rate), min(period.step_ms, 10 * SECOND_MS))
-    elif span.start:
-        # In the two steps around the start, the lines above the low rate show how long the usual rate lasted.
-        low_rate = fall.lines / (fall.end_ms - fall.start_ms)
-        from_ms, to_ms = period.edges_ms[span.start - 1], period.edges_ms[span.start + 1]
-        surplus = counts[span.start - 1] + counts[span.start] - low_rate * (to_ms - from_ms)
-        fall.began_ms = min(from_ms + max(0, int(surplus / (usual_rate - low_rate))), to_ms)
-        fall.uncertainty_ms = to_ms - fall.began_ms
+        _narrow_to_silence(fall, period, silent_ms=period.edges_ms[first_empty_step])
+    elif span.start > 0:
+        _interpolate_start(fall, period, counts, first_step=span.start)
+
+
+def _narrow_to_silence(fall: Deviation, period: SteppedPeriod, *, silent_ms: int) -> None:
+    """Turn a fall into a `stopped` finding that lies between the last line before `silent_ms` and the next line."""
+    usual_rate = fall.usual / (fall.end_ms - fall.start_ms)  # lines per millisecond
+    last_line_ms = fall.series.last_ms_before(silent_ms)
+    later_lines_ms = (first_ms for first_ms in fall.series.within(period).firsts_ms if first_ms > silent_ms)
+
+    fall.type = "stopped"
+    fall.lines = 0
+    fall.example_ms = last_line_ms
+    fall.start_ms = max(period.start_ms, last_line_ms + 1)
+    fall.end_ms = next(later_lines_ms, period.end_ms)
+    fall.usual = usual_rate * (fall.end_ms - fall.start_ms)
+
+    # It began when the next line was due. `1 / usual_rate` is the usual pause, and three of those can be chance.
+    fall.began_ms = max(period.start_ms, last_line_ms + int(1 / usual_rate))
+    fall.uncertainty_ms = max(int(3 / usual_rate), min(period.step_ms, 10 * SECOND_MS))
+
+
+def _interpolate_start(fall: Deviation, period: SteppedPeriod, counts: Sequence[int], *, first_step: int) -> None:
+    """Set the time at which a fall began, from the counts of its first step (time bucket) and the step before it."""
+    length_ms = fall.end_ms - fall.start_ms
+    usual_rate = fall.usual / length_ms
+    low_rate = fall.lines / length_ms
+
+    # In these two steps, the lines above the low rate show how long the usual rate lasted.
+    from_ms = period.edges_ms[first_step - 1]
+    to_ms = period.edges_ms[first_step + 1]
+    surplus_lines = counts[first_step - 1] + counts[first_step] - low_rate * (to_ms - from_ms)
+    usual_lasted_ms = max(0, int(surplus_lines / (usual_rate - low_rate)))
+    fall.began_ms = min(from_ms + usual_lasted_ms, to_ms)
+    fall.uncertainty_ms = to_ms - fall.began_ms

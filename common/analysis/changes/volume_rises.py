@@ -45,11 +45,9 @@ def find_rises(service: ServiceSeries, timeline: Timeline, paced: Paced) -> Iter
         """Test a series for being new if only the range has its lines, and otherwise for a rise."""
         if timeline.range not in series.steps:
             return None
-        return (
-            _new_kind(series, timeline, infrequent[series.severity])
-            if len(series.steps) == 1
-            else rise_of(series, timeline)
-        )
+        if len(series.steps) == 1:
+            return _new_kind(series, timeline, infrequent[series.severity])
+        return rise_of(series, timeline)
 
     rises = []
     for series in paced(service.kinds):
@@ -68,14 +66,25 @@ def find_rises(service: ServiceSeries, timeline: Timeline, paced: Paced) -> Iter
         rises = [as_new_finding(service.total, timeline.range), *(rise for rise in rises if rise.is_important)]
     yield from rises
 
-    # Failures may be spread over so many kinds that none stands out.
+    yield from _unexplained_failure_totals(service, rises, timeline)
+
+
+def _unexplained_failure_totals(
+    service: ServiceSeries, rises: Sequence[Deviation], timeline: Timeline
+) -> Iterator[Deviation]:
+    """Yield the rises in a service's totals of failures, which may be spread over so many kinds that none stands out.
+
+    A total is left out if the `rises` of single kinds explain half of it, unless it is a status with many paths.
+    """
     for series in service.failures:
-        if total := rise_of(series, timeline):
-            # Report the total unless single rises explain half of it. A status with many paths is reported anyway.
-            parts = [rise for rise in rises if rise.overlaps(total) and is_part(rise.series, series)]
-            is_explained = 2 * sum(part.lines for part in parts) >= total.lines
-            if not is_explained or (series.key and len(parts) > FEW_PATHS):
-                yield total
+        total = rise_of(series, timeline)
+        if not total:
+            continue
+        parts = [rise for rise in rises if rise.overlaps(total) and is_part(rise.series, series)]
+        is_explained = 2 * sum(part.lines for part in parts) >= total.lines
+        is_status_with_many_paths = bool(series.key) and len(parts) > FEW_PATHS
+        if not is_explained or is_status_with_many_paths:
+            yield total
 
 
 def rise_of(series: LineSeries, timeline: Timeline) -> Deviation | None:
@@ -90,28 +99,7 @@ def rise_of(series: LineSeries, timeline: Timeline) -> Deviation | None:
         return None
     counts = series.counts(period)
     parts = split_history(series.counts_before(timeline), len(counts))
-    best = (0.0, 0.0)  # the log-likelihood ratio of the most significant peak, and its lines per step
-    # A sparse series often has no lines in most parts of the preceding period, so its usual peak would be 0. Its
-    # average rate, without bursts and with one line added for a short history, serves as a minimum.
-    scattered_lines = sum(min(lines, SCATTERED_LINES) for lines in series.within(timeline.before).lines) + 1
-    earlier_steps = sum(map(len, parts))
-    all_lines = sum(counts)
-    most_lines = max(counts)
-
-    # For each width, the peak must stand out against every baseline. Keep the most significant one.
-    for width in {min(2**power, len(counts)) for power in range(len(counts).bit_length() + 1)}:
-        usual = max(MIN_PEAK, width * scattered_lines / earlier_steps)
-        # Skip the sliding sums if even this upper bound on the peak would not stand out.
-        if not _stands_out(min(all_lines, width * most_lines), usual, series.severity):
-            continue
-        peak = int(max(window_sums(counts, width)))
-        for usual_peak in _usual_peaks(series, timeline, parts, width):
-            usual = max(usual, usual_peak)
-            if not _stands_out(peak, usual, series.severity):
-                break
-        else:
-            best = max(best, (log_likelihood_ratio(peak, 2 * usual), peak / width))
-    strength, high = best
+    strength, high = _most_significant_peak(series, timeline, counts, parts)
     if not strength:
         return None
 
@@ -145,6 +133,38 @@ def rise_of(series: LineSeries, timeline: Timeline) -> Deviation | None:
     )
 
 
+def _most_significant_peak(
+    series: LineSeries, timeline: Timeline, counts: Sequence[int], parts: Sequence[Sequence[int]]
+) -> tuple[float, float]:
+    """Return (log-likelihood ratio, lines per step) of the peak that stands out most, or zeros if none does.
+
+    A peak is the highest sum of 1, 2, 4 or more consecutive `counts`. `parts` has the counts of the preceding period.
+    """
+    # A sparse series often has no lines in most parts of the preceding period, so its usual peak would be 0. Its
+    # average rate, without bursts and with one line added for a short history, serves as a minimum.
+    scattered_lines = sum(min(lines, SCATTERED_LINES) for lines in series.within(timeline.before).lines) + 1
+    earlier_steps = sum(map(len, parts))
+    all_lines = sum(counts)
+    most_lines = max(counts)
+
+    best = (0.0, 0.0)
+    widths = {min(2**power, len(counts)) for power in range(len(counts).bit_length() + 1)}
+    for width in widths:
+        usual = max(MIN_PEAK, width * scattered_lines / earlier_steps)
+        highest_possible_peak = min(all_lines, width * most_lines)
+        if not _stands_out(highest_possible_peak, usual, series.severity):
+            continue  # This saves computing the sliding sums.
+
+        peak = int(max(window_sums(counts, width)))
+        for usual_peak in _usual_peaks(series, timeline, parts, width):
+            usual = max(usual, usual_peak)
+            if not _stands_out(peak, usual, series.severity):
+                break
+        else:  # It stands out against every baseline.
+            best = max(best, (log_likelihood_ratio(peak, 2 * usual), peak / width))
+    return best
+
+
 def as_new_finding(series: LineSeries, period: SteppedPeriod) -> Deviation:
     """The finding that all lines of a series in a period are new."""
     active = series.within(period)
@@ -174,8 +194,8 @@ def _usual_peaks(series: LineSeries, timeline: Timeline, parts: Sequence[Sequenc
         yield _peak(series, timeline.older, width_ms)
     days = {days_ago: _peak(series, period, width_ms) for days_ago, period in timeline.days.items()}
     if days:
-        highest = sorted(days.values())[-2:]
-        yield highest[0] if series.severity is Severity.ERROR else highest[-1]
+        highest_two = sorted(days.values())[-2:]
+        yield min(highest_two) if series.severity is Severity.ERROR else max(highest_two)
 
     # The same weekday of earlier weeks excuses a weekly peak.
     if weeks := [peak for days_ago, peak in days.items() if days_ago % 7 == 0]:
@@ -218,13 +238,7 @@ def _count_rare_events(service: ServiceSeries, timeline: Timeline) -> dict[Sever
     Following Good and Turing, the number of infrequent kinds in the history predicts that of unseen ones. The higher it
     is, the more evidence a "new" finding needs. The lines of one second count as one event.
     """
-    # Collect the seconds in which infrequent kinds occurred, by severity.
-    seconds = {severity: set[int]() for severity in Severity}
-    variants = (kind for series in service.kinds for kind in series.variants if kind.severity is Severity.ERROR)
-    for series in (*service.kinds, *variants):
-        if sum(len(series.within(period).lines) for period in timeline.history) <= INFREQUENT_STEPS:
-            for period in timeline.history:
-                seconds[series.severity].update(first // SECOND_MS for first in series.within(period).firsts_ms)
+    seconds = _seconds_with_infrequent_kinds(service, timeline)
     all_events = len(set().union(*seconds.values()))
 
     # From this number of events on, rare kinds are a habit of the service, and many more are probably still unseen.
@@ -243,6 +257,19 @@ def _count_rare_events(service: ServiceSeries, timeline: Timeline) -> dict[Sever
         Severity.TROUBLE: len(seconds[Severity.TROUBLE] | seconds[Severity.ERROR]),
         Severity.ERROR: errors,
     }
+
+
+def _seconds_with_infrequent_kinds(service: ServiceSeries, timeline: Timeline) -> dict[Severity, set[int]]:
+    """Return, for each severity, the seconds of the history in which the service logged an infrequent kind."""
+    seconds = {severity: set[int]() for severity in Severity}
+    error_variants = [kind for series in service.kinds for kind in series.variants if kind.severity is Severity.ERROR]
+    for series in (*service.kinds, *error_variants):
+        active_steps = sum(len(series.within(period).lines) for period in timeline.history)
+        if active_steps > INFREQUENT_STEPS:
+            continue
+        for period in timeline.history:
+            seconds[series.severity].update(first_ms // SECOND_MS for first_ms in series.within(period).firsts_ms)
+    return seconds
 
 
 def is_part(kind: LineSeries, failures: LineSeries) -> bool:

@@ -31,11 +31,7 @@ def post(envelope: Envelope) -> Post:
     is_summary = bool(contents[0].notification.new_kinds)  # a flood of new kinds is one alert
     batches = [contents] if is_summary else [[content] for content in contents]
     alerts = [alert for batch in batches for alert in _alerts(batch, envelope)]
-    backdated = [
-        alert | {"startsAt": ids.text_of_ms(envelope.now_ms - max(content.waited_ms, GROUP_WAIT_MS))}
-        for content in filter(_is_late_firing, contents)
-        for alert in _alerts([content], envelope)
-    ]
+    backdated = _backdated_alerts(envelope)
     if backdated and len(contents) == 1:  # there is no other group that the page would have to name
         alerts = backdated
     else:
@@ -45,6 +41,15 @@ def post(envelope: Envelope) -> Post:
     parts = urlsplit(envelope.url)
     path = parts.path.rstrip("/").removesuffix(ALERTS_PATH) + ALERTS_PATH
     return Post(parts._replace(path=path).geturl(), msgspec.json.encode(alerts))
+
+
+def _backdated_alerts(envelope: Envelope) -> list[dict[str, object]]:
+    """Return the alerts of the delayed firings, with a start so early that Alertmanager does not hold them back."""
+    backdated = []
+    for content in filter(_is_late_firing, envelope.contents):
+        starts_at = ids.text_of_ms(envelope.now_ms - max(content.waited_ms, GROUP_WAIT_MS))
+        backdated += [alert | {"startsAt": starts_at} for alert in _alerts([content], envelope)]
+    return backdated
 
 
 def _is_late_firing(content: NotificationContent) -> bool:
@@ -61,7 +66,11 @@ def _alerts(contents: Contents, envelope: Envelope) -> Iterator[dict[str, object
     # A firing alert starts now, because with an earlier start Alertmanager would page without waiting for the other
     # groups. It expires unless it is sent again. An ended one is dated slightly back, since an end in Alertmanager's
     # future is ignored.
-    starts_ms, ends_ms = (now_ms - SKEW_MS,) * 2 if content.has_ended else (now_ms, now_ms + LIFETIME_MS)
+    if content.has_ended:
+        starts_ms = ends_ms = now_ms - SKEW_MS
+    else:
+        starts_ms = now_ms
+        ends_ms = now_ms + LIFETIME_MS
     annotations = {
         "summary": headline(contents),
         "description": without_mentions(Layout().body(contents)),

@@ -63,17 +63,22 @@ def failed_calls(findings: Sequence[Deviation], texts: Mapping[Deviation, str]) 
         # In a line that reads like a failed call, any mention of a service blames it, except as an account, as in `user
         # "shop"`. Other lines must name the culprit explicitly, as in "refused by stock".
         is_call = bool(_FAILED_CALL.search(text))
-        blamed = _services_named_in(
-            _ACCOUNT.sub("", text) if is_call else " ".join(_CULPRIT.findall(text)), writer, suspects
-        )
-
-        # A line that contains another service's line has passed on that service's error.
-        for other, quoted in lines.items():
-            if other.series.service and QUOTED_CHARACTERS <= len(quoted) < len(text) and quoted in text:
-                blamed |= {other.series.service} - {writer}
+        blaming_text = _ACCOUNT.sub("", text) if is_call else " ".join(_CULPRIT.findall(text))
+        blamed = _services_named_in(blaming_text, writer, suspects)
+        blamed |= _services_quoted_in(text, lines) - {writer}
         if is_call or blamed:
             calls[finding] = blamed
     return calls
+
+
+def _services_quoted_in(text: str, lines: Mapping[Deviation, str]) -> set[str]:
+    """Return the services with a line that is part of `text`, which has therefore passed on their error."""
+    services = set()
+    for finding, line in lines.items():
+        is_quoted = QUOTED_CHARACTERS <= len(line) < len(text) and line in text
+        if is_quoted and finding.series.service:
+            services.add(finding.series.service)
+    return services
 
 
 def _services_named_in(text: str, writer: str, services: set[str]) -> set[str]:
@@ -85,14 +90,17 @@ def _services_named_in(text: str, writer: str, services: set[str]) -> set[str]:
     words = _words(text)
     shared = _words(writer)
 
-    # Treat an alias as the store's name: "5432" or "database" also means "postgres". This does not apply if the writer
-    # is a data store itself.
-    words.update([name for name, aliases in _ALIASES.items() if aliases & words and not shared & _ALIASES.keys()])
+    # Treat an alias as the store's name: "5432" or "database" also means "postgres".
+    is_writer_a_store = not shared.isdisjoint(_ALIASES)
+    if not is_writer_a_store:
+        words |= {store for store, aliases in _ALIASES.items() if aliases & words}
+
     named = set()
     for service in services:
         # All distinctive words of the name must occur. Generic ones, such as "api", count only if it has no others.
-        name = {word for word in _words(service) - shared if word.isalpha()}
-        if name and (name - _GENERIC_WORDS or name) <= words:
+        name_words = {word for word in _words(service) - shared if word.isalpha()}
+        required_words = (name_words - _GENERIC_WORDS) or name_words
+        if required_words and required_words.issubset(words):
             named.add(service)
     return named
 

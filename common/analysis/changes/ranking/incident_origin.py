@@ -55,7 +55,9 @@ def seriousness(finding: Deviation, max_size_points: float = math.inf) -> float:
     # Add up to one point, for a thousandfold slowdown. The service that causes a delay slows down by a higher factor
     # than its callers, whose durations include other work.
     if slowdown := finding.slowdown:
-        return points + min(math.log10(slowdown.worst / (max(slowdown.usual, 0) or slowdown.limit)) / 3, 1)
+        usual_duration = slowdown.usual if slowdown.usual > 0 else slowdown.limit
+        factor = slowdown.worst / usual_duration
+        return points + min(math.log10(factor) / 3, 1)
 
     # Lines that also occur when all is well lose points.
     if finding.usual >= 1:
@@ -136,9 +138,11 @@ def _is_symptom(finding: Deviation, calls: Mapping[Deviation, set[str]], rises: 
             return False
         # A service falls silent either because its callers have failed (a symptom), or because it has crashed. It may
         # have crashed if a failed call names it, or if a failed call names nobody and is not just an access log line.
-        return not any(
-            finding.series.service in blamed or not (blamed or _is_request(call)) for call, blamed in calls.items()
-        )
+        for call, blamed in calls.items():
+            could_mean_any_service = not blamed and not _is_request(call)
+            if finding.series.service in blamed or could_mean_any_service:
+                return False
+        return True
 
     # A rise is a symptom if it reports a failed call, or does not say what has failed, like a bare HTTP status or
     # "internal server error".

@@ -99,7 +99,8 @@ def is_about_refused_outsiders(finding: Deviation, text: str, service: ServiceSe
         return False
     if _says_client_was_rejected(finding.series, key) or _says_client_was_rejected(finding.series, text):
         # Scanners do not follow a page's links, so many new refusals of linked images or scripts mean a broken site.
-        return not (finding.type == "new" and finding.lines >= MANY_BROKEN_LINKS and _LINKED_ASSET.search(text))
+        is_site_broken = finding.type == "new" and finding.lines >= MANY_BROKEN_LINKS and _LINKED_ASSET.search(text)
+        return not is_site_broken
 
     # What remains are failed logins. They matter if they come from this machine, or if the service itself was the
     # client, because then an application probably has a wrong password.
@@ -176,7 +177,9 @@ def _has_ceased_to_work(successes: LineSeries, finding: Deviation, timeline: Tim
     # fewer), and two standard deviations of a Poisson count.
     expected = rate * (finding.end_ms - finding.start_ms)
     missing = expected - successes.lines_between(timeline.range, finding.start_ms, finding.end_ms)
-    return missing >= max(min(finding.lines, expected) / 2, 2 * math.sqrt(expected))
+    half_of_refusals = min(finding.lines, expected) / 2
+    standard_deviation = math.sqrt(expected)
+    return missing >= half_of_refusals and missing >= 2 * standard_deviation
 
 
 def _successes_of(failed: Request, service: ServiceSeries) -> LineSeries:

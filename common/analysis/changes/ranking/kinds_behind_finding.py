@@ -3,7 +3,7 @@
 For example, a rise in "all errors" may consist only of an ignored kind. Ranking then treats it like that kind.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 
 from common.analysis.changes.baseline_periods import Timeline
@@ -21,18 +21,14 @@ def is_due_to(
     For example, a rise in "all errors" may consist only of an error that people ignore. To find out, this sums the
     other kinds that the finding covers, and runs the same detector on that sum again.
     """
-    # Find the kinds that the finding covers. It is about a total of failures (all errors, or one 5xx status), about all
-    # lines of the service (no key), or about a single kind.
     series = finding.series
-    if series in service.failures:
-        kinds = [kind for kind in service.kinds if is_part(kind, series)]
-    else:
-        kinds = service.kinds if series.key is None else [series]
+    kinds = _kinds_covered_by(series, service)
 
     # A series may merge several similar kinds, its `members`, which can be excluded one by one.
-    remaining = [
-        part for kind in kinds if not is_excluded(kind) for part in kind.members or [kind] if not is_excluded(part)
-    ]
+    remaining = []
+    for kind in kinds:
+        if not is_excluded(kind):
+            remaining += [part for part in kind.members or [kind] if not is_excluded(part)]
 
     # If nothing was excluded, the finding stands.
     if len(remaining) == sum(len(kind.members or [kind]) for kind in kinds):
@@ -53,3 +49,12 @@ def is_due_to(
 
     # A finding of any other type, such as `new`, disappears only if no lines are left in the range.
     return not rest.total(timeline.range)
+
+
+def _kinds_covered_by(series: LineSeries, service: ServiceSeries) -> Sequence[LineSeries]:
+    """Return the kinds of messages whose lines a series of `service` counts."""
+    if series in service.failures:  # a total of all errors, or of one 5xx status
+        return [kind for kind in service.kinds if is_part(kind, series)]
+    if series.key is None:  # all lines of the service
+        return service.kinds
+    return [series]

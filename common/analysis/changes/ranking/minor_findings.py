@@ -104,15 +104,21 @@ def _is_ordinary_lull(fall: Deviation, timeline: Timeline) -> bool:
     if not fall.is_collapse:
         return True
 
-    # Find the earlier days on which the same hours had at most MIN_FACTOR times as many lines as now. For a service's
-    # total (no key), the days before its first line do not count as quiet.
-    as_quiet = [
-        days_ago
-        for days_ago, day in timeline.days.items()
-        if day.end_ms > series.first_ms() or series.key is not None
-        if series.lines_between(day, fall.start_ms - day.shift_ms, fall.end_ms - day.shift_ms)
-        <= MIN_FACTOR * fall.lines
-    ]
+    as_quiet = _similarly_quiet_days(fall, timeline)
 
     # Weekends alone must not excuse a quiet workday, so it takes more quiet days than that, or the same weekday.
     return len(as_quiet) > WEEKEND_DAYS or any(days_ago % 7 == 0 for days_ago in as_quiet)
+
+
+def _similarly_quiet_days(fall: Deviation, timeline: Timeline) -> list[int]:
+    """Return the earlier days, as days ago, on which the hours of a fall had at most MIN_FACTOR times as many lines."""
+    series = fall.series
+    is_service_total = series.key is None
+    quiet_days = []
+    for days_ago, day in timeline.days.items():
+        if is_service_total and day.end_ms <= series.first_ms():
+            continue  # The service did not exist yet.
+        lines = series.lines_between(day, fall.start_ms - day.shift_ms, fall.end_ms - day.shift_ms)
+        if lines <= MIN_FACTOR * fall.lines:
+            quiet_days.append(days_ago)
+    return quiet_days

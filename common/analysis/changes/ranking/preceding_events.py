@@ -3,7 +3,7 @@
 Such a line may have triggered the finding. It is left out if rare lines are so common that one would be near by chance.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 from common.analysis.changes import rare_lines
 from common.analysis.changes.baseline_periods import Timeline
@@ -38,24 +38,32 @@ def attach_rare_lines(rows: Sequence[Deviation], kinds: Sequence[LineSeries], ti
         # deployment, is compared only with other actions, and not with every seldom visited page.
         rivals = actions if rare_lines.is_action(line.series) else kinds
 
-        # Count the other moments at which a similarly rare rival occurred.
         most_steps = max(2 * steps[line.series], rare_lines.MAX_RARE_STEPS)
-        moments = {
-            first_ms // rare_lines.MIN_LEAD_MS
-            for kind in paced(rivals)
-            if steps[kind] <= most_steps
-            for active in kind.steps.values()
-            for first_ms in active.firsts_ms
-            if abs(first_ms - line.began_ms) > rare_lines.MIN_LEAD_MS
-        }
+        similarly_rare = (kind for kind in paced(rivals) if steps[kind] <= most_steps)
+        moments = _other_moments(similarly_rare, line.began_ms)
         # The line counts too, or it would be surprising wherever it stood in a short log.
-        rate = (len(moments) + 1) / observed_ms
-        for row in rows:
-            # The rate times the distance is the chance that some rival lies this close to the row by accident.
-            distance_ms = max(abs(row.began_ms - line.began_ms), rare_lines.MIN_LEAD_MS)
-            if rare_lines.precedes(line.began_ms, row) and rate * distance_ms <= MAX_CHANCE:
-                if len(row.preceded_by) < MAX_PER_ROW:
-                    row.preceded_by.append(line)
-                break
+        _attach_to_first_close_row(line, rows, rate_per_ms=(moments + 1) / observed_ms)
     for row in rows:
         row.preceded_by.sort(key=lambda line: line.began_ms)
+
+
+def _other_moments(kinds: Iterable[LineSeries], excluded_ms: int) -> int:
+    """Count the moments (intervals of MIN_LEAD_MS) at which any of `kinds` occurred, except around `excluded_ms`."""
+    moments = set[int]()
+    for kind in kinds:
+        for active in kind.steps.values():
+            for first_ms in active.firsts_ms:
+                if abs(first_ms - excluded_ms) > rare_lines.MIN_LEAD_MS:
+                    moments.add(first_ms // rare_lines.MIN_LEAD_MS)
+    return len(moments)
+
+
+def _attach_to_first_close_row(line: Deviation, rows: Sequence[Deviation], *, rate_per_ms: float) -> None:
+    """Add a rare line to the first row that follows it too closely for chance, given the rate of such lines."""
+    for row in rows:
+        distance_ms = max(abs(row.began_ms - line.began_ms), rare_lines.MIN_LEAD_MS)
+        chance = rate_per_ms * distance_ms  # that some such line lies this close to the row by accident
+        if rare_lines.precedes(line.began_ms, row) and chance <= MAX_CHANCE:
+            if len(row.preceded_by) < MAX_PER_ROW:
+                row.preceded_by.append(line)
+            return

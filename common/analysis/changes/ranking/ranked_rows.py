@@ -81,26 +81,7 @@ def rank(
     for finding in _select_across_services(rises, MAX_EXAMPLES):
         texts[finding] = yield from _example_text(finding, reader)
 
-    # Demote noise, and drop the missed runs that belong to no real job.
-    kept = []
-    examined = set(_select_across_services(visible, MAX_EXAMINED))
-    error_lines = _postgresql_lines(rises, contexts, paced)
-    for finding in paced(visible):
-        # A service has no context if the table of kinds was truncated.
-        if finding.is_important and (context := contexts.get(finding.series.service)):
-            if finding.is_missed_run and not minor_findings.is_job(finding, context[0]):
-                continue
-            # The full test for everyday failures is slow, so beyond MAX_EXAMINED findings a quick one stands in.
-            is_usual = (
-                is_background(finding, *context) if finding in examined else internet_noise.is_refusal(finding.series)
-            )
-            judged = finding
-            # A PostgreSQL error is counted across all statements that caused it. 0 means that it has its usual rate.
-            if (lines := error_lines.get(finding)) is not None:
-                is_usual = is_usual or lines == 0
-                judged = replace(finding, lines=max(lines, finding.lines))
-            finding.is_minor = is_usual or minor_findings.is_minor(judged, texts.get(finding, ""), *context)
-        kept.append(finding)
+    kept = _demote_noise(visible, contexts, texts, _postgresql_lines(rises, contexts, paced), paced)
     kept.sort(key=_sort_key)
 
     # Move the likely origin of the incident to the top, and Threefold's own services to the end.
@@ -117,19 +98,53 @@ def rank(
 
     # Attach rare lines, chosen among the kinds that have no finding of their own.
     reported = {finding.series for finding in findings}
-    unreported = [
-        kind
-        for service in services
-        for kind in paced(service.kinds)
-        if not (
-            kind in reported
-            or kind.service in threefold_services
-            or is_ignored_kind(kind)
-            or internet_noise.is_refusal(kind)
-        )
-    ]
+
+    def may_be_trigger(kind: LineSeries) -> bool:
+        if kind in reported or kind.service in threefold_services:
+            return False
+        return not is_ignored_kind(kind) and not internet_noise.is_refusal(kind)
+
+    unreported = [kind for service in services for kind in paced(service.kinds) if may_be_trigger(kind)]
     attach_rare_lines([row for row in listed if not row.is_minor], unreported, timeline, paced)
     return RankedRows(listed, left_out=len(all_rows) - len(listed), hidden=len(findings) - len(visible))
+
+
+def _demote_noise(
+    findings: Sequence[Deviation],
+    contexts: Mapping[str | None, tuple[ServiceSeries, Timeline]],
+    texts: Mapping[Deviation, str],
+    postgresql_lines: Mapping[Deviation, int],
+    paced: Paced,
+) -> list[Deviation]:
+    """Set `is_minor` on the findings that are only noise, and return all except the missed runs of no real job.
+
+    `contexts` has each service's series and timeline, and `texts` an example line of some findings. `postgresql_lines`
+    has the unusual lines of a PostgreSQL error across all statements that caused it; 0 means its usual rate.
+    """
+    kept = []
+    examined = set(_select_across_services(findings, MAX_EXAMINED))
+    for finding in paced(findings):
+        context = contexts.get(finding.series.service)  # None if the table of kinds was truncated
+        if not finding.is_important or context is None:
+            kept.append(finding)
+            continue
+        service, timeline = context
+        if finding.is_missed_run and not minor_findings.is_job(finding, service):
+            continue
+
+        # The full test for everyday failures is slow, so beyond MAX_EXAMINED findings a quick one stands in.
+        if finding in examined:
+            is_usual = is_background(finding, service, timeline)
+        else:
+            is_usual = internet_noise.is_refusal(finding.series)
+
+        judged = finding
+        if finding in postgresql_lines:
+            is_usual = is_usual or postgresql_lines[finding] == 0
+            judged = replace(finding, lines=max(postgresql_lines[finding], finding.lines))
+        finding.is_minor = is_usual or minor_findings.is_minor(judged, texts.get(finding, ""), service, timeline)
+        kept.append(finding)
+    return kept
 
 
 def _sort_key(finding: Deviation) -> tuple[float, ...]:
