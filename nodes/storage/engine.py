@@ -200,13 +200,17 @@ class StorageEngine:
                 self.segments.reserve = self._reserve
             self._reserve.refill()
         except (OSError, sqlite3.Error, UnusableError) as error:
-            advice = ""
-            if is_damage(error):
-                advice = f"; {repair_advice(self.folder)}"
-            elif is_full(error):
-                advice = f"; {DISK_FULL}: free some space"
-            reason = explained(error) if isinstance(error, OSError) else reason_of(error)
-            raise FatalError(f"cannot use {path} as a journal: {reason}{advice}") from error
+            raise FatalError(f"cannot use {path} as a journal: {self._reason_with_advice(error)}") from error
+
+    def _reason_with_advice(self, error: OSError | sqlite3.Error | UnusableError) -> str:
+        """Say why the journal could not be opened and, for damage or a full disk, what the operator can do."""
+        advice = ""
+        if is_damage(error):
+            advice = f"; {repair_advice(self.folder)}"
+        elif is_full(error):
+            advice = f"; {DISK_FULL}: free some space"
+        reason = explained(error) if isinstance(error, OSError) else reason_of(error)
+        return f"{reason}{advice}"
 
     def _open(self, files: Files, cluster_name: str) -> None:
         """Create or upgrade the tables, load the journal's state, and make the checks that take little time."""
@@ -245,8 +249,11 @@ class StorageEngine:
         if not self.is_in_memory:
             self._wal.checkpoint(writer)
 
-        # Check for damage, but only as much as does not delay the start: a small catalog, the first messages, and the
-        # structure of a small file.
+        self._check_briefly()
+
+    def _check_briefly(self) -> None:
+        """Check for damage as far as does not delay the start: a small catalog, the first messages, a small file."""
+        writer = self._writer.connection
         if catalog.count(writer) <= START_SEGMENTS:
             sqlite_integrity_check.check_catalog(writer)
             self._is_catalog_checked = True
@@ -255,7 +262,7 @@ class StorageEngine:
         while check.step(self._scanners.connection):
             if check.messages > START_MESSAGES or time.perf_counter() > ends_s:
                 return  # The check in the background does the rest.
-        if files.size_bytes() <= START_BYTES:
+        if self.files.size_bytes() <= START_BYTES:
             sqlite_integrity_check.check_structure(self._scanners.connection)
 
     def close(self) -> None:
@@ -522,20 +529,24 @@ class StorageEngine:
         when something was deleted, because free pages and the write-ahead log still contain it.
         """
         result = self._transact(connection, lambda _: work(LogWriter(connection, self.segments)), share)
-        if isinstance(change := result, Change):
-            if change.packed:  # Erasures have moved from rows into a page. Index it before the cache drops their ids.
-                self.segments.erasures.load(connection)
-                self.needs_scrub = True
-            self.cache.apply(change)
-            if change.erased:  # Cached query results may quote the erased messages.
-                self.segments.results.discard_erased(change.erased)
-            self._has_deferred |= change.is_deferred  # It has left work for the compactor, which `_write` then wakes.
-            if change.removed:
-                self.needs_scrub = True
-                self.on_removed(change.removed)
-            if change.expired_until:  # Retention has removed messages of the topic `default` up to this id.
-                self.on_expired(change.expired_until)
+        if isinstance(result, Change):
+            self._note_committed(connection, result)
         return result
+
+    def _note_committed(self, connection: sqlite3.Connection, change: Change) -> None:
+        """Update the caches with the effects of a committed transaction, and notify the watchers of its removals."""
+        if change.packed:  # Erasures have moved from rows into a page. Index it before the cache drops their ids.
+            self.segments.erasures.load(connection)
+            self.needs_scrub = True
+        self.cache.apply(change)
+        if change.erased:  # Cached query results may quote the erased messages.
+            self.segments.results.discard_erased(change.erased)
+        self._has_deferred |= change.is_deferred  # It has left work for the compactor, which `_write` then wakes.
+        if change.removed:
+            self.needs_scrub = True
+            self.on_removed(change.removed)
+        if change.expired_until:  # Retention has removed messages of the topic `default` up to this id.
+            self.on_expired(change.expired_until)
 
     def _transact(
         self, connection: sqlite3.Connection, work: Callable[[sqlite3.Connection], T], share: float = 1.0

@@ -381,8 +381,9 @@ class SqliteJournal:
             # those. But after a failure one may be unreadable, and would block retention forever. So it then waits only
             # for segments that have expired as a whole, which the compactor empties without reading them.
             stale = (segment for segment in catalog.stale(log.sql) if segment.topic == topic)
-            if any(not failure or log.pending.has_expired(segment) for segment in stale):
-                return None
+            for segment in stale:
+                if failure is None or log.pending.has_expired(segment):
+                    return None
             return retention.plan(log, until, topic)
 
         await self.engine.require_checked_catalog()
@@ -467,7 +468,8 @@ class SqliteJournal:
             sealed_bytes = files.size_bytes + self.engine.segments.history_bytes
             internal = Counter[str]()  # the messages of internal topics by tier
             for topic, tiers in catalog.topic_totals(log.sql).items():
-                internal.update({tier: sums.messages for tier, sums in tiers.items() if is_internal(topic)})
+                if is_internal(topic):
+                    internal.update({tier: sums.messages for tier, sums in tiers.items()})
             archived = objects.messages - internal[Tier.OBJECT]
             return DiskUsage(
                 messages=catalog.all_messages(log.sql) - internal.total(),

@@ -195,7 +195,8 @@ class Agreement:
                     tasks.create_task(self._ask(Identity(peer, 0)))
                 await self.ask_members()
                 # If all is known and stored, wait for a change of the members. Otherwise also retry after RETRY_S.
-                is_complete = await self._store() and not (absent or self._unanswered_members())
+                is_stored = await self._store()
+                is_complete = is_stored and not absent and not self._unanswered_members()
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(None if is_complete else RETRY_S):
                         await self._replicator.until_membership(lambda: core.in_sync.members != members)  # noqa: B023

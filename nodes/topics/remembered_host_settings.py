@@ -60,10 +60,11 @@ class KnownHost(Struct, frozen=True):
             return self if self.version > other.version else other
 
         # Otherwise take the more generous settings for each topic that either one has.
-        topics = {
-            topic: settings_in_force(topic, [self.topics.get(topic, UNDECLARED), other.topics.get(topic, UNDECLARED)])
-            for topic in {**self.topics, **other.topics}
-        }
+        topics = {}
+        for topic in {**self.topics, **other.topics}:
+            ours = self.topics.get(topic, UNDECLARED)
+            theirs = other.topics.get(topic, UNDECLARED)
+            topics[topic] = settings_in_force(topic, [ours, theirs])
         is_confirmed = self.is_confirmed and other.is_confirmed
         return KnownHost(topics, max(self.run, other.run), max(self.version, other.version), is_confirmed)
 

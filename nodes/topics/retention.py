@@ -162,16 +162,22 @@ class RetentionJob:
             for topic in self._aging:
                 tasks.create_task(self._limit_age(topic, pause_s))
 
-            # Keys expire only by a time that a wrong clock cannot have advanced: the earliest of several readings, or
-            # else one that a peer has confirmed. Both are 0 until they are known.
             while self._sizes or self._aging:
                 await self._until_writable()
                 await self._clock.read_clocks()
-                if trusted_ms := self._clock.steady_ms or self._clock.confirmed_ms:
-                    with contextlib.suppress(StoreError):  # the status reports a journal that fails
-                        await self._journal.maintenance.forget_keys(trusted_ms / 1_000)
+                await self._expire_keys()
                 self._clocks_read.notify()
                 await asyncio.sleep(pause_s)
+
+    async def _expire_keys(self) -> None:
+        """Forget old idempotency keys, by a time that a wrong clock cannot have advanced.
+
+        That is the earliest of several readings, or else one that a peer has confirmed. Both are 0 until known.
+        """
+        trusted_ms = self._clock.steady_ms or self._clock.confirmed_ms
+        if trusted_ms:
+            with contextlib.suppress(StoreError):  # the status reports a journal that fails
+                await self._journal.maintenance.forget_keys(trusted_ms / 1_000)
 
     def problem(self, topic: str) -> str:
         """Return why a limit of a topic could not be applied, or "" if all is well."""
@@ -217,13 +223,15 @@ class RetentionJob:
         If the topic is over its limit, its recent messages are first sealed into a segment, which gives their real
         size.
         """
-        if not (size := self._sizes.get(request.topic)):
+        size = self._sizes.get(request.topic)
+        if not size:
             return Excess()
         await self._agreement.ask_members()
         async with size.measuring:  # all nodes ask at about the same time, and the later ones find it cached
             await self._refresh_sizes()
             self._refresh_limits([request.topic])
-            if not (limit_bytes := size.limit_bytes):
+            limit_bytes = size.limit_bytes
+            if not limit_bytes:
                 return Excess()
 
             # Each sealing makes a file, so skip it if only a little is unsealed. An exact round, which must leave
@@ -273,13 +281,7 @@ class RetentionJob:
             if await self._round(topic, SIZE, find_excess, pause_s):
                 max_baseline_bytes = limit_bytes + size.tolerance_bytes(exact=exact)
             self._refresh_limits([topic])
-            # In a topic other than `default` (""), also limit the idempotency keys of removed messages, which could
-            # otherwise fill the disk.
-            if topic and size.limit_bytes:
-                with contextlib.suppress(StoreError):  # the status reports a journal that fails
-                    await self._journal.maintenance.forget_removed_keys(
-                        topic, max(KEY_SHARE * size.limit_bytes, KEY_BYTES)
-                    )
+            await self._limit_removed_keys(topic, size.limit_bytes)
 
             # Set the baseline. But if the limit has changed meanwhile, run another round at once instead.
             await self._refresh_sizes()
@@ -292,6 +294,13 @@ class RetentionJob:
             timeout_s = pause_s if limit_bytes else min(RETRY_S, pause_s)
             is_growing = await size.wait_for_growth(timeout_s, was_exact=exact)
             exact = not is_growing
+
+    async def _limit_removed_keys(self, topic: str, limit_bytes: int) -> None:
+        """Limit the idempotency keys of a topic's removed messages, which could fill the disk. `default` is exempt."""
+        if topic and limit_bytes:
+            key_bytes = max(KEY_SHARE * limit_bytes, KEY_BYTES)
+            with contextlib.suppress(StoreError):  # the status reports a journal that fails
+                await self._journal.maintenance.forget_removed_keys(topic, key_bytes)
 
     async def _round(self, topic: str, setting: str, find: Callable[[], Awaitable[str]], pause_s: float) -> bool:
         """Remove a topic's messages up to the id that `find` returns, and return whether any were removed.
@@ -350,7 +359,8 @@ class RetentionJob:
             raise StoreError(f"this node does not seal, so only {' or '.join(sorted(sealers))} can measure the topic")
 
         async def lowest() -> str:
-            return min([until, *await asyncio.gather(*(self._excess_at(peer, request) for peer in peers))])
+            answers = await asyncio.gather(*(self._excess_at(peer, request) for peer in peers))
+            return min([until, *answers])
 
         return await self._unless_changed(in_sync.members, lowest()) or ""
 
@@ -425,8 +435,9 @@ async def expire(
         await replicator.wait_until_stable(dict(replicator.core.replica.pending))
         if not is_valid():
             break
-        if reason := (await replicator.append(cutoffs)).reason:
-            raise StoreError(reason)
+        outcome = await replicator.append(cutoffs)
+        if outcome.reason:
+            raise StoreError(outcome.reason)
         last_cutoffs = cutoffs
         # The last step has reached `until`. Stop without planning again: older messages that arrive from now on need a
         # decision of their own.

@@ -161,15 +161,20 @@ class Archiver:
                 is_busy = False
                 with contextlib.suppress(StoreError):  # `step` has logged it, and keeps it for the report.
                     is_busy = await self.step()
-                # An idle archiver pauses for POLL_S. A new erasure ends the pause, because it must be published soon.
-                pause_ends_s = self._clock() + (0 if is_busy else POLL_S)
-                while self._clock() < pause_ends_s and erased_count == len(self._engine.erased):
-                    # Waking at every commit would be costly, so first sleep for ERASURE_S. If no erasure has come by
-                    # then, wait for the next change of the journal, or the end of the pause.
-                    seen_changes = self._engine.changes.count
-                    await asyncio.sleep(ERASURE_S)
-                    if erased_count == len(self._engine.erased):
-                        await self._engine.changes.wait(seen_changes, pause_ends_s - self._clock())
+                await self._pause(0 if is_busy else POLL_S, erased_count)
+
+    async def _pause(self, duration_s: float, erased_count: int) -> None:
+        """Wait between two rounds, but only while the number of erased ids is still `erased_count`.
+
+        A new erasure ends the pause, because it must be published soon.
+        """
+        ends_s = self._clock() + duration_s
+        while self._clock() < ends_s and erased_count == len(self._engine.erased):
+            # Waking at every commit would be costly, so first sleep for ERASURE_S.
+            seen_changes = self._engine.changes.count
+            await asyncio.sleep(ERASURE_S)
+            if erased_count == len(self._engine.erased):
+                await self._engine.changes.wait(seen_changes, ends_s - self._clock())
 
     async def _make_checkpoints(self) -> None:
         """Checkpoint the manifests periodically while this node is the uploader, without blocking its rounds."""
@@ -194,23 +199,21 @@ class Archiver:
         not read each. `last` is the previous result, or None. It saves listing the bucket while no checkpoint can be
         due.
         """
-        engine, bucket, head_number = self._engine, self._bucket, self._uploader.head.number
-
-        # The interval between checkpoints depends on the number of objects.
+        engine, bucket = self._engine, self._bucket
+        head_number = self._uploader.head.number
         object_count = await engine.in_background(lambda log: catalog.totals(log.sql, Tier.OBJECT).segments)
-        if head_number - (last or 0) < checkpoints.interval(object_count):
+        interval = checkpoints.interval(object_count)
+        if head_number - (last or 0) < interval:
             return last
 
         # One seems due, but another node may have written it. So look up the latest one in the bucket.
-        last = max(
-            (n for n in await engine.request(partial(checkpoints.numbers, bucket)) if n <= head_number), default=0
-        )
-        if head_number - last < checkpoints.interval(object_count):
+        stored_numbers = await engine.request(partial(checkpoints.numbers, bucket))
+        last = max((number for number in stored_numbers if number <= head_number), default=0)
+        if head_number - last < interval:
             return last
 
-        await engine.request(
-            partial(checkpoints.store, bucket, await local_copies.read_sum(engine, bucket, head_number))
-        )
+        combined = await local_copies.read_sum(engine, bucket, head_number)
+        await engine.request(partial(checkpoints.store, bucket, combined))
         return head_number
 
     async def _publish_erasures(self) -> None:
@@ -348,18 +351,8 @@ class Archiver:
         if is_flush and self._flushed_at is None:
             self._flushed_at = head.number
 
-        # Test once that the bucket supports create-only puts. That writes, so skip it if the bucket may be someone
-        # else's.
-        if not self._is_probed and not self._bucket.doubt:
-            await self._engine.request(self._bucket.probe)
-            self._is_probed = True
-
-        # Decide whether this node is the uploader in this round. If so, it first publishes the new erasures.
-        if self._bucket.doubt or not await self._role.leads(sample.vector):
-            self._uploader.step_down()
-        else:
-            # Only a node with all archived records may upload. That also keeps out another cluster of the same name.
-            self._is_uploader = covers(sample.vector, head.vector) and self._engine.sealing
+        await self._probe_once()
+        await self._decide_whether_to_upload(sample.vector, head)
         self._erased = len(self._engine.erased)
         has_published = self._is_uploader and await self._uploader.publish()
 
@@ -380,6 +373,20 @@ class Archiver:
         if failure:
             raise failure
         return has_published and not is_flush
+
+    async def _probe_once(self) -> None:
+        """Test that the bucket supports create-only puts. That writes, so skip it if the bucket is in doubt."""
+        if not self._is_probed and not self._bucket.doubt:
+            await self._engine.request(self._bucket.probe)
+            self._is_probed = True
+
+    async def _decide_whether_to_upload(self, vector: Mapping[int, int], head: Head) -> None:
+        """Make this node the uploader of this round if it leads, and its version `vector` covers the archive's."""
+        if self._bucket.doubt or not await self._role.leads(vector):
+            self._uploader.step_down()
+        else:
+            # Only a node with all archived records may upload. That also keeps out another cluster of the same name.
+            self._is_uploader = covers(vector, head.vector) and self._engine.sealing
 
     async def _recheck_lost(self) -> None:
         """Check whether the objects in `segments.lost`, which were found damaged or missing, still are.
@@ -502,9 +509,11 @@ class Archiver:
         head = await self._engine.in_background(lambda log: manifest_state.head(log.sql))
 
         # Track since when erasures have been waiting to be published in a manifest.
-        if not head.number or not await self._engine.in_background(
-            partial(upload_plans.has_erasures, after=head.removals)
-        ):
+        has_unpublished = False
+        if head.number:
+            find_erasures = partial(upload_plans.has_erasures, after=head.removals)
+            has_unpublished = await self._engine.in_background(find_erasures)
+        if not has_unpublished:
             self._unpublished_since_s = None
         elif self._unpublished_since_s is None:
             self._unpublished_since_s = self._clock()
@@ -546,14 +555,7 @@ class Archiver:
             # Reading the last known manifest again reveals a replaced or unmounted archive before anything is deleted.
             known = await read(head.number)
             if not known or known.head != head:
-                can_start_anew = await self._engine.in_transaction(lambda log: manifest_state.forget(log.sql))
-                if not can_start_anew:  # Messages of this node have already moved into the old archive.
-                    self._is_lost = True
-                    self._bucket.failure = (
-                        f"{self._bucket.url} is not the archive that has this node's history: its manifest "
-                        f"{head.number} is missing or differs; {self._engine.segments.advice}"
-                    )
-                    raise StoreError(self._bucket.failure)
+                await self._forget_manifests(head)
                 head = Head()
         self._is_lost = False
 
@@ -567,6 +569,21 @@ class Archiver:
             self._uploader.replaced(replaced_names)
             head = new.head
         return head
+
+    async def _forget_manifests(self, head: Head) -> None:
+        """Forget the stored manifests up to `head`, because the bucket now holds another archive.
+
+        Raises:
+            StoreError: messages of this node have already moved into the old archive.
+        """
+        is_forgotten = await self._engine.in_transaction(lambda log: manifest_state.forget(log.sql))
+        if not is_forgotten:
+            self._is_lost = True
+            self._bucket.failure = (
+                f"{self._bucket.url} is not the archive that has this node's history: its manifest "
+                f"{head.number} is missing or differs; {self._engine.segments.advice}"
+            )
+            raise StoreError(self._bucket.failure)
 
     async def _follow(self, head: Head, settled: Mapping[int, int] | None) -> tuple[bool, StoreError | None]:
         """Update this node's catalog to use the objects that the manifests list, wherever that is possible yet.
@@ -591,20 +608,8 @@ class Archiver:
             # them all, or no object is being replaced, so reset that timer.
             self._behind_since_s = None
         for group in manifest_state.in_groups(changes):
-            replaced_names = [change.listed.name for change in group if change.listed]
-            # A group that replaces no object is a new upload. Adopting it takes messages out of the node's own files,
-            # so its records must have settled. For any other group, it is enough that they have arrived.
-            available = vector if replaced_names or settled is None else settled
-
-            # A span is the range of one origin's sequence numbers that an object holds.
-            spans = (span for change in group for span in change.slot.spans)
-            has_all_records = all(available.get(span.origin, 0) >= span.upto for span in spans)
             try:
-                # Adopt the group once this node has all its records, is allowed to seal segments, and may stop using
-                # the objects that the group replaces.
-                is_due = has_all_records and engine.sealing
-                if is_due and replaced_names:
-                    is_due = await self._may_drop(replaced_names[0], head, vector)
+                is_due = await self._may_adopt(group, head, vector, settled)
                 is_adopted = is_due and await self._adopt(group)
                 if not is_adopted:
                     is_in_step = False
@@ -617,6 +622,27 @@ class Archiver:
         if changes:
             await engine.compactor.sweep()
         return is_in_step, failure
+
+    async def _may_adopt(
+        self, group: list[PendingSlot], head: Head, vector: Mapping[int, int], settled: Mapping[int, int] | None
+    ) -> bool:
+        """Check whether this node has all records of a group's objects, and may drop the objects that they replace.
+
+        `vector` is the journal's version vector. `settled` is as in `_follow`.
+        """
+        replaced_names = [change.listed.name for change in group if change.listed]
+
+        # A group that replaces no object is a new upload. Adopting it takes messages out of the node's own files, so
+        # its records must have settled. For any other group, it is enough that they have arrived.
+        available = vector if replaced_names or settled is None else settled
+        for change in group:
+            if any(available.get(span.origin, 0) < span.upto for span in change.slot.spans):
+                return False
+        if not self._engine.sealing:
+            return False
+        if not replaced_names:
+            return True
+        return await self._may_drop(replaced_names[0], head, vector)
 
     async def _may_drop(self, name: str, head: Head, vector: Mapping[int, int]) -> bool:
         """Check whether this node may stop using the object `name`, which a manifest has replaced.

@@ -171,26 +171,29 @@ class Bucket:
                 draft = f"{draft or name}.{os.urandom(4).hex()}.partial"  # several nodes may write at once
                 return _create_file(self._folder / name, self._folder / draft, data)
 
-            # In S3, the put succeeds only if the name is free. It is repeated while the bucket reports a conflict.
-            for pause_s in (0.0, *CONFLICT_PAUSES_S):
-                time.sleep(pause_s)
-                try:
-                    self._put(name, data)
-                except AlreadyExistsError:
-                    # After a 412 the object may be ours, from an attempt whose response was lost. After a 409 another
-                    # put is in flight, and may still fail.
-                    stored = self._download(name, LONG_S)
-                    if stored is not None:
-                        return stored == data
-                except BaseError:
-                    # The put may have succeeded although it failed. If not, its own error is the one to report.
-                    with contextlib.suppress(BaseError, OSError):
-                        if self._download(name, SHORT_S) == data:
-                            return True
-                    raise
-                else:
-                    return True
-            raise StoreError(f"{self.url} keeps reporting a conflict for {name}, but does not have that object")
+            return self._create_in_s3(name, data)
+
+    def _create_in_s3(self, name: str, data: bytes) -> bool:
+        """Put an object if its name is free, and return whether it now has these bytes. Retries after a conflict."""
+        for pause_s in (0.0, *CONFLICT_PAUSES_S):
+            time.sleep(pause_s)
+            try:
+                self._put(name, data)
+            except AlreadyExistsError:
+                # After a 412 the object may be ours, from an attempt whose response was lost. After a 409 another put
+                # is in flight, and may still fail.
+                stored = self._download(name, LONG_S)
+                if stored is not None:
+                    return stored == data
+            except BaseError:
+                # The put may have succeeded although it failed. If not, its own error is the one to report.
+                with contextlib.suppress(BaseError, OSError):
+                    if self._download(name, SHORT_S) == data:
+                        return True
+                raise
+            else:
+                return True
+        raise StoreError(f"{self.url} keeps reporting a conflict for {name}, but does not have that object")
 
     def delete(self, name: str) -> None:
         """Delete an object if it exists."""

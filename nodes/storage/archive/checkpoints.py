@@ -92,12 +92,14 @@ def _without_outdated(removals: Iterable[Record]) -> Iterator[Record]:
             yield record
             continue
 
-        # Hold each cut-off back until the next one of its origin and topic is known, and yield it only if it reaches
-        # further in sequence numbers or in ids. The first has no predecessor; the default makes both tests fail.
+        # Hold each cut-off back until the next one of its origin and topic is known.
         extent = msgspec.json.decode(record.msg, type=Extent)
-        earlier_upto, earlier = latest_cutoffs.get((extent.origin, record.topic), (0, record))
-        if earlier_upto > extent.upto or earlier.id > record.id:
-            yield earlier
-        latest_cutoffs[extent.origin, record.topic] = extent.upto, record
+        key = (extent.origin, record.topic)
+        if key in latest_cutoffs:
+            earlier_upto, earlier = latest_cutoffs[key]
+            reaches_further = earlier_upto > extent.upto or earlier.id > record.id
+            if reaches_further:
+                yield earlier
+        latest_cutoffs[key] = (extent.upto, record)
 
     yield from (record for _, record in latest_cutoffs.values())

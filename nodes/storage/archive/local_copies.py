@@ -48,9 +48,11 @@ async def read_sum(engine: StorageEngine, bucket: Bucket, last: int) -> ArchiveM
     manifests = [checkpoint] if checkpoint else []
 
     # Fetch the later manifests, AT_ONCE at a time. They are combined along the way, to limit the memory.
-    for start in range(checkpoint.head.number + 1 if checkpoint else 1, last + 1, AT_ONCE):
+    first = checkpoint.head.number + 1 if checkpoint else 1
+    for start in range(first, last + 1, AT_ONCE):
         numbers = range(start, min(start + AT_ONCE, last + 1))
-        manifests += await all_of(engine, (partial(manifest.require, bucket, engine.cluster_name, n) for n in numbers))
+        requests = (partial(manifest.require, bucket, engine.cluster_name, number) for number in numbers)
+        manifests += await all_of(engine, requests)
         if len(manifests) >= HELD_MANIFESTS:
             manifests = [await engine.in_thread(partial(checkpoints.combined, manifests))]
     return await engine.in_thread(partial(checkpoints.combined, manifests))
@@ -115,25 +117,10 @@ async def trim(engine: StorageEngine, bucket: Bucket, limit_bytes: int, verified
         StoreError: the bucket cannot be used, or an object and its copy are both damaged, which holds up no other.
     """
     segments = engine.segments
-    await _delete_damaged(engine, bucket, await engine.in_thread(partial(segments.folder.damaged_names, f"{HISTORY}/")))
+    damaged_names = await engine.in_thread(partial(segments.folder.damaged_names, f"{HISTORY}/"))
+    await _delete_damaged(engine, bucket, damaged_names)
 
-    def survey(log: Log) -> tuple[list[Segment], Segment | None, Counter[str]]:
-        """Look at the listed copies.
-
-        Returns: the objects with a copy, the oldest first; the newest of all objects; each topic's bytes on the disk.
-        """
-        entries = [catalog.find(log.sql, name) for name in segments.folder.names(f"{HISTORY}/")]
-        newest = None
-        if catalog.totals(log.sql, Tier.OBJECT).messages:
-            newest = next(catalog.overlapping(log.sql, "", ABOVE_ALL, newest_first=True, tiers=[Tier.OBJECT]), None)
-        listed = sorted(filter(None, entries), key=lambda segment: segment.last_id)
-        totals = catalog.topic_totals(log.sql).items()
-        used_bytes = Counter({topic: tiers[Tier.FILE].size_bytes for topic, tiers in totals if Tier.FILE in tiers})
-        for segment in listed:
-            used_bytes[segment.topic] += segment.size_bytes
-        return listed, newest, used_bytes
-
-    copies, newest, used_bytes = await engine.in_background(survey)
+    copies, newest, used_bytes = await engine.in_background(_survey)
     segments.history_bytes = sum(segment.size_bytes for segment in copies)
 
     # Choose the copies to delete, oldest first, until the rest fits the limit. `share_bytes` is the size to which the
@@ -149,6 +136,25 @@ async def trim(engine: StorageEngine, bucket: Bucket, limit_bytes: int, verified
     if newest and newest not in copies and used_bytes.total() + newest.size_bytes <= limit_bytes:
         await keep(engine, await read(engine, bucket, [newest]))
         segments.history_bytes += newest.size_bytes
+
+
+def _survey(log: Log) -> tuple[list[Segment], Segment | None, Counter[str]]:
+    """Return the objects with a local copy (oldest first), the newest of all objects, and each topic's disk usage."""
+    entries = [catalog.find(log.sql, name) for name in log.segments.folder.names(f"{HISTORY}/")]
+    copies = sorted(filter(None, entries), key=lambda segment: segment.last_id)
+
+    newest = None
+    if catalog.totals(log.sql, Tier.OBJECT).messages:
+        objects = catalog.overlapping(log.sql, "", ABOVE_ALL, newest_first=True, tiers=[Tier.OBJECT])
+        newest = next(objects, None)
+
+    used_bytes = Counter[str]()
+    for topic, totals_by_tier in catalog.topic_totals(log.sql).items():
+        if Tier.FILE in totals_by_tier:
+            used_bytes[topic] = totals_by_tier[Tier.FILE].size_bytes
+    for segment in copies:
+        used_bytes[segment.topic] += segment.size_bytes
+    return copies, newest, used_bytes
 
 
 async def _delete(engine: StorageEngine, bucket: Bucket, surplus: Sequence[Segment], verified: Collection[str]) -> None:
@@ -220,13 +226,15 @@ async def _put_back(engine: StorageEngine, bucket: Bucket, segment: Segment) -> 
     head, is_replaced = await engine.in_background(
         lambda log: (manifest_state.head(log.sql), manifest_state.unlisted(log.sql, [name]))
     )
-    following = await engine.request(partial(manifest.read, bucket, engine.cluster_name, head.number + 1))
-    if following or is_replaced:
+    unread_manifest = await engine.request(partial(manifest.read, bucket, engine.cluster_name, head.number + 1))
+    if unread_manifest or is_replaced:
         return False
 
     # Upload the copy. `create` never overwrites, so a damaged object must be deleted first.
-    (data,) = (await read(engine, bucket, [segment])).values()
-    if not await engine.request(partial(bucket.create, name, data)):  # it is True if another node was faster
+    contents = await read(engine, bucket, [segment])
+    (data,) = contents.values()
+    is_stored = await engine.request(partial(bucket.create, name, data))  # also True if another node was faster
+    if not is_stored:
         await engine.request(partial(bucket.delete, name))
         await engine.request(partial(bucket.create, name, data))
 

@@ -47,11 +47,14 @@ def note(log: Log, manifest: ArchiveManifest) -> list[str]:
     """
     # Look up the objects that these slots have held so far, before the slots are overwritten.
     query = "SELECT name FROM slots WHERE number = ? AND name <> ''"
-    replaced = [name for slot in manifest.slots for (name,) in log.sql.execute(query, (slot.number,))]
+    replaced: list[str] = []
+    for slot in manifest.slots:
+        replaced += [name for (name,) in log.sql.execute(query, (slot.number,))]
     rows = [(slot.number, slot.name, msgspec.msgpack.encode(slot.portable())) for slot in manifest.slots]
     log.sql.executemany(_NOTE, rows)
-    if (spool := head(log.sql).spool) and spool != manifest.head.spool:
-        replaced.append(spool)
+    previous_spool = head(log.sql).spool
+    if previous_spool and previous_spool != manifest.head.spool:
+        replaced.append(previous_spool)
     set_meta(log.sql, {_HEAD: msgspec.json.encode(manifest.head).decode()})
 
     # Raise the journal's own format, so that a release which knows no merged objects does not open it.

@@ -30,7 +30,7 @@ from nodes.storage.maintenance.compaction.merge_policy import FAN_IN
 from nodes.storage.maintenance.seal import backlog
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import Segment, Tier
-from nodes.storage.values import ABOVE_ALL, Cutoff, SegmentLimits
+from nodes.storage.values import ABOVE_ALL, Cutoff, SegmentLimits, Stored
 from nodes.storage.write import duplicate_records, retention
 
 QUIET_SHARE = 1 / 4  # All quiet topics together fill at most this share of a segment, as each upload rewrites them.
@@ -53,13 +53,16 @@ class Unarchived(NamedTuple):
     @classmethod
     def of(cls, log: Log, limits: SegmentLimits) -> Self:
         """Measure the rows, blocks and files of a journal."""
-        sealed = {
-            topic: max(files.messages / limits.segment_rows, files.content_bytes / limits.segment_bytes)
-            for topic, tiers in catalog.topic_totals(log.sql).items()
-            if (files := tiers.get(Tier.FILE)) and files.messages
-        }
-        unsealed = backlog.measure(log, limits).items()
-        return cls(sealed, sealed | {topic: size.segments + sealed.get(topic, 0) for topic, size in unsealed})
+        sealed: dict[str, float] = {}
+        for topic, totals_by_tier in catalog.topic_totals(log.sql).items():
+            files = totals_by_tier.get(Tier.FILE)
+            if files and files.messages:
+                sealed[topic] = max(files.messages / limits.segment_rows, files.content_bytes / limits.segment_bytes)
+
+        total = dict(sealed)
+        for topic, unsealed in backlog.measure(log, limits).items():
+            total[topic] = unsealed.segments + sealed.get(topic, 0)
+        return cls(sealed, total)
 
     @property
     def quiet(self) -> set[str]:
@@ -107,16 +110,7 @@ def collect(
     # Gather the messages within the vector: first the rows in SQLite, then those of the blocks and files.
     messages = [stored for stored in log.rows() if stored.record.sequence <= vector.get(stored.origin, 0)]
     for segment in itertools.chain(catalog.in_tier(log.sql, Tier.BLOCK), files):
-        spans = catalog.spans(log.sql, segment.name)
-        origins_within_vector = {span.origin for span in spans if span.after < vector.get(span.origin, 0)}
-        for origin in origins_within_vector:
-            reader = log.reader(segment, with_duplicates=True)
-            if not reader.segment.messages:
-                continue
-            # Nothing is removed here. A Cutoff is just a way to select one origin's rows up to a sequence number.
-            rows = reader.covered(Cutoff(origin, vector[origin], ABOVE_ALL))
-            if rows:
-                messages += reader.stored(rows)
+        messages += _messages_within(log, segment, vector)
 
     # Add what must stay of the present spool, because this journal cannot supply it: messages that it holds only under
     # a later sequence number, and those that may be in a damaged file. The keys are (origin, sequence number).
@@ -130,6 +124,22 @@ def collect(
     for (origin, _), record in sorted(records.items()):
         spooled.setdefault(origin, []).append(record)
     return spooled
+
+
+def _messages_within(log: Log, segment: Segment, vector: Mapping[int, int]) -> list[Stored]:
+    """Return the messages of a block or file whose records a version vector covers."""
+    messages: list[Stored] = []
+    spans = catalog.spans(log.sql, segment.name)
+    origins_within_vector = {span.origin for span in spans if span.after < vector.get(span.origin, 0)}
+    for origin in origins_within_vector:
+        reader = log.reader(segment, with_duplicates=True)
+        if not reader.segment.messages:
+            continue
+        # Nothing is removed here. A Cutoff is just a way to select one origin's rows up to a sequence number.
+        rows = reader.covered(Cutoff(origin, vector[origin], ABOVE_ALL))
+        if rows:
+            messages += reader.stored(rows)
+    return messages
 
 
 def up_to_vector(spooled: Spooled) -> Spooled:
@@ -201,11 +211,11 @@ def _held_later(log: Log, vector: Mapping[int, int], spooled: Spooled) -> dict[t
     by_record = {(origin, record.sequence): record for origin, records in spooled.items() for record in records}
 
     # Find the spooled records that are aliases here, each with the id of its message.
-    alias_ids = {
-        record_key: message_id
-        for record_key in by_record
-        if (message_id := duplicate_records.message_of(log, *record_key))
-    }
+    alias_ids: dict[tuple[int, int], str] = {}
+    for origin, sequence in by_record:
+        message_id = duplicate_records.message_of(log, origin, sequence)
+        if message_id:
+            alias_ids[origin, sequence] = message_id
 
     # Look up the records that hold those messages, in a view of the log without the archive's objects.
     unarchived_log = copy.copy(log)

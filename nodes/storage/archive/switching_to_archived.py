@@ -118,18 +118,7 @@ class Adoption:
                 # Later parts must not match the same local rows again.
                 files[match.file.name] = match.file.hiding(match.local_rows)
 
-        # The object inherits two things from the segments whose messages it takes over. One is the newest arrival
-        # number at this node, which tells whether clients may still retry its messages.
-        sources = [*self._dropped.values(), *(match.file for match in matches)]
-        arrivals = [match.last_arrival for match in matches] + [old.newest_arrival for old in self._dropped.values()]
-
-        # The other is whether its idempotency keys are in this node's index (`has_claims`). That holds only if every
-        # message comes from a segment whose keys are. `urgent` asks for a prompt rewrite, to remove erased text.
-        is_all_from_sources = bool(self._dropped) or not has_unmatched
-        are_keys_indexed = is_all_from_sources and all(source.has_claims for source in sources)
-        entry = segment.hiding(hidden)._replace(
-            urgent=has_erased, newest_arrival=max(arrivals, default=0), has_claims=are_keys_indexed or not segment.keyed
-        )
+        entry = self._catalog_entry(segment.hiding(hidden), matches, has_erased=has_erased, has_unmatched=has_unmatched)
 
         # The catalog keeps a message count and a checksum for each hour, with which replicas compare their logs. These
         # sums of the visible rows are those of the whole object, minus those of the hidden rows.
@@ -144,6 +133,29 @@ class Adoption:
         self._matches += matches_with_sums
         self._files |= {match.file.name: files[match.file.name] for match in matches}
         return True
+
+    def _catalog_entry(
+        self, segment: Segment, matches: list[_Match], *, has_erased: bool, has_unmatched: bool
+    ) -> Segment:
+        """Complete a new object's catalog entry with what it inherits from the segments whose messages it takes over.
+
+        `has_erased` means that the object has erased messages, and `has_unmatched` that it has some that are in no
+        local file.
+        """
+        replaced = list(self._dropped.values())
+
+        # The newest arrival number at this node tells whether clients may still retry the object's messages.
+        arrivals = [match.last_arrival for match in matches] + [old.newest_arrival for old in replaced]
+
+        # Its idempotency keys are in this node's index only if every message comes from a segment whose keys are.
+        sources = replaced + [match.file for match in matches]
+        is_all_from_sources = bool(replaced) or not has_unmatched
+        are_keys_indexed = is_all_from_sources and all(source.has_claims for source in sources)
+        return segment._replace(
+            urgent=has_erased,  # This asks for a prompt rewrite, to remove the erased text.
+            newest_arrival=max(arrivals, default=0),
+            has_claims=are_keys_indexed or not segment.keyed,
+        )
 
     def _neighbours(self, log: Log, slot: Slot, segment: Segment) -> tuple[dict[str, Segment], list[Segment]]:
         """Find the segments that may have the same ids as a new object.
@@ -293,10 +305,7 @@ def _match(file: FileReader, new_object: FileReader, identities: pa.RecordBatch)
         return None
     archived = identities.take(positions.drop_null())  # Now `local` and `archived` have the same ids, row by row.
 
-    # Nearly always both have the very same record, which these columns prove without decoding a text.
-    is_same = pc.equal(local["key"].fill_null(""), archived["key"].fill_null(""))
-    for name in ("origin", "sequence"):
-        is_same = pc.and_(is_same, pc.equal(local[name], archived[name]))
+    is_same = _are_same_records(local, archived)
     local_rows = local["row"].filter(is_same).to_pylist()
     object_rows = archived["row"].filter(is_same).to_pylist()
 
@@ -316,3 +325,14 @@ def _match(file: FileReader, new_object: FileReader, identities: pa.RecordBatch)
             else:
                 different.append(object_row)
     return _Match(file.segment, local_rows, object_rows, different, swaps, pc.max(local["arrival"]).as_py())
+
+
+def _are_same_records(local: pa.RecordBatch, archived: pa.RecordBatch) -> pa.BooleanArray:
+    """Compare two batches row by row: True where the key, the origin and the sequence number are equal.
+
+    Nearly always they are, which proves without decoding a text that both have the very same record.
+    """
+    is_same = pc.equal(local["key"].fill_null(""), archived["key"].fill_null(""))
+    for name in ("origin", "sequence"):
+        is_same = pc.and_(is_same, pc.equal(local[name], archived[name]))
+    return is_same

@@ -95,18 +95,10 @@ def oldest(
     # sealed, and would hold up the archive unless they are spooled.
     spools_unresolved = spools_unresolved and sqlite_messages.unresolved_rows_fit_segment(log, limits)
 
-    # The archive's vector promises every message up to it. So for each origin, `ceiling` stops at the last confirmed
-    # record, and before the first one that is still in SQLite, unless that goes into the spool (the shared file for the
-    # newest messages of quiet topics).
-    busy_topics = log.narrowed(lambda topic: topic not in quiet)
-    first_unsealed = sqlite_messages.first_sequences(busy_topics, head.vector, only_resolved=spools_unresolved)
-    ceiling = {origin: min(upto, first_unsealed.get(origin, upto + 1) - 1) for origin, upto in settled.items()}
+    ceiling = _highest_uploadable(log, head, settled, quiet, spools_unresolved=spools_unresolved)
     highest_vector = merged(head.vector, ceiling)
 
-    # Limit the upload to FAN_IN segments, each of which is full by its rows or, at the mean size, by its bytes.
-    totals = catalog.totals(log.sql, Tier.FILE)
-    rows_by_size = limits.segment_bytes * totals.messages // max(totals.content_bytes, 1)
-    max_rows = max(FAN_IN * min(limits.segment_rows, rows_by_size), 1)
+    max_rows = _max_upload_rows(log, limits)
     # Nothing is removed here. A Cutoff only describes the records that an unadopted object already has.
     archived = [
         Cutoff(span.origin, span.upto, slot.segment.last_id, slot.segment.topic)
@@ -125,12 +117,8 @@ def oldest(
         if vector == highest_vector:
             return None
 
-    # An upload that has all there is, and fills less than half a segment, may wait for more.
-    sources = [reader.segment for reader in readers]
-    rows = sum(source.messages for source in sources)
-    content_bytes = sum(source.share(source.content_bytes) for source in sources)
-    is_small = 2 * rows < limits.segment_rows and 2 * content_bytes < limits.segment_bytes
-    if only_full and vector == highest_vector and is_small:
+    # An upload that has all there is, and is small, may wait for more.
+    if only_full and vector == highest_vector and _is_under_half_a_segment(readers, limits):
         return None
 
     # The upload also replaces the spool, if there is one or one is needed now.
@@ -138,6 +126,38 @@ def oldest(
     if quiet or head.spool or spools_unresolved:
         new_spool = recent_messages_file.collect(log, vector, lambda topic: topic in quiet, spooled, left_out)
     return UploadPlan(readers, vector, new_spool)
+
+
+def _highest_uploadable(
+    log: Log, head: Head, settled: Mapping[int, int], quiet: Collection[str], *, spools_unresolved: bool
+) -> dict[int, int]:
+    """Return the highest sequence number of each origin that an upload may include; see `oldest` for the arguments.
+
+    The archive's vector promises every message up to it. So an upload stops at the last confirmed record, and before
+    the first one that is still in SQLite, unless that goes into the spool.
+    """
+    busy_topics = log.narrowed(lambda topic: topic not in quiet)
+    first_unsealed = sqlite_messages.first_sequences(busy_topics, head.vector, only_resolved=spools_unresolved)
+    ceiling = dict(settled)
+    for origin, last_confirmed in settled.items():
+        if origin in first_unsealed:
+            ceiling[origin] = min(last_confirmed, first_unsealed[origin] - 1)
+    return ceiling
+
+
+def _max_upload_rows(log: Log, limits: SegmentLimits) -> int:
+    """Return the number of rows in FAN_IN segments that are full by their rows or, at the mean size, by their bytes."""
+    totals = catalog.totals(log.sql, Tier.FILE)
+    rows_by_size = limits.segment_bytes * totals.messages // max(totals.content_bytes, 1)
+    return max(FAN_IN * min(limits.segment_rows, rows_by_size), 1)
+
+
+def _is_under_half_a_segment(readers: Iterable[FileReader], limits: SegmentLimits) -> bool:
+    """Check whether the visible messages of `readers` fill less than half a segment, both in rows and in bytes."""
+    sources = [reader.segment for reader in readers]
+    rows = sum(source.messages for source in sources)
+    content_bytes = sum(source.share(source.content_bytes) for source in sources)
+    return 2 * rows < limits.segment_rows and 2 * content_bytes < limits.segment_bytes
 
 
 def _readers_up_to(
@@ -152,12 +172,7 @@ def _readers_up_to(
         reader = cast("FileReader", log.reader(file, with_duplicates=True))
         ends_beyond_vector = any(span.upto > vector.get(span.origin, 0) for span in spans)
         if ends_beyond_vector:
-            # Show only the rows within the vector; the mask has one byte for each row. The Cutoff only selects rows.
-            visible = bytearray(file.length)
-            for origin in {span.origin for span in spans}:
-                for row in reader.covered(Cutoff(origin, vector.get(origin, 0), ABOVE_ALL)):
-                    visible[row] = 1
-            reader = reader.showing(file.showing(visible))
+            reader = reader.showing(file.showing(_mask_within(reader, file, spans, vector)))
 
         # Hide the rows that an object has already.
         archived_rows = [row for cutoff in archived if cutoff.topic == file.topic for row in reader.covered(cutoff)]
@@ -166,6 +181,16 @@ def _readers_up_to(
         if reader.segment.messages:
             readers.append(reader)
     return readers
+
+
+def _mask_within(reader: FileReader, file: Segment, spans: Iterable[Span], vector: Mapping[int, int]) -> bytearray:
+    """Return one byte for each row of a file: 1 if `reader` shows the row and `vector` covers it, otherwise 0."""
+    mask = bytearray(file.length)
+    for origin in {span.origin for span in spans}:
+        within_vector = Cutoff(origin, vector.get(origin, 0), ABOVE_ALL)  # It only selects rows, and removes none.
+        for row in reader.covered(within_vector):
+            mask[row] = 1
+    return mask
 
 
 def _advanced(

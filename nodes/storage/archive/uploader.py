@@ -226,13 +226,8 @@ class Uploader:
             due = [segment for segment in wasteful if not self._must_stay(segment)]
             expired = [segment for segment in due[:REMOVED] if upload_plans.has_expired(log, segment)]
             if flushed_at is not None:
-                # Dividing the number of a slot by SLOTS gives that of the manifest which added it.
-                due = [
-                    segment
-                    for segment in due
-                    if manifest_state.number_of(log.sql, segment.name) // manifest.SLOTS <= flushed_at
-                ]
-            return due, [Slot(manifest_state.number_of(log.sql, segment.name), None) for segment in expired]
+                due = [segment for segment in due if _manifest_number_of(log, segment) <= flushed_at]
+            return due, _emptied_slots(log, expired)
 
         # Do one job in each call: remove the objects that have expired whole, or else rewrite one.
         due, emptied = await self._engine.in_background(find)
@@ -270,29 +265,33 @@ class Uploader:
 
         Returns True if it has found orphans, and so has tried to create a manifest.
         """
-        engine = self._engine
-
-        # Look for candidates in the bucket's listing.
         if self.head.number and self._clock() >= self._list_at_s:
             await self._list_next_page()
         if self._strays:
             await self._judge_strays()
-
-        # Start the grace period of the candidates that no manifest lists.
         if self.head.number and self._unlisted:
-            names = set(self._unlisted)
-            orphans = await engine.in_background(lambda log: manifest_state.unlisted(log.sql, names))
-            orphans -= self._garbage.keys()
-            # Another uploader may have been paused just before it lists one of these objects. An empty manifest takes
-            # the number that it would use, so its commit fails. `replaced` then starts the grace period.
-            if not orphans or await self._commit([]):
-                self.replaced(sorted(orphans - {self.head.spool}))  # `publish` may just have listed a new spool.
-                self._unlisted -= names
-            if orphans:
+            has_found_orphans = await self._start_grace_periods()
+            if has_found_orphans:
                 return True
+        await self._delete_garbage()
+        return False
 
-        # Delete the objects whose grace period is over, unless this node still shows messages from them.
-        # Damage has kept it from switching to their successors.
+    async def _start_grace_periods(self) -> bool:
+        """Start the grace period of the objects in `_unlisted` that no manifest lists; False if there are none."""
+        names = set(self._unlisted)
+        orphans = await self._engine.in_background(lambda log: manifest_state.unlisted(log.sql, names))
+        orphans -= self._garbage.keys()
+
+        # Another uploader may have been paused just before it lists one of these objects. An empty manifest takes the
+        # number that it would use, so its commit fails.
+        if not orphans or await self._commit([]):
+            self.replaced(sorted(orphans - {self.head.spool}))  # `publish` may just have listed a new spool.
+            self._unlisted -= names
+        return bool(orphans)
+
+    async def _delete_garbage(self) -> None:
+        """Delete the objects whose grace period is over, unless this node still shows messages from them."""
+        # Damage has kept this node from switching to the successors of these objects.
         in_use = {change.listed.name for change in self.held_up if change.listed}
         due = [
             name
@@ -300,11 +299,10 @@ class Uploader:
             if self._clock() - since_s >= self._grace_s and name not in in_use
         ]
         for start in range(0, len(due), AT_ONCE):
-            names_at_once = due[start : start + AT_ONCE]
-            await local_copies.all_of(engine, [partial(self._bucket.delete, name) for name in names_at_once])
-            for name in names_at_once:
+            names = due[start : start + AT_ONCE]
+            await local_copies.all_of(self._engine, [partial(self._bucket.delete, name) for name in names])
+            for name in names:
                 del self._garbage[name]
-        return False
 
     def _may_merge(self, segment: Segment) -> bool:
         """Check whether an object may be merged.
@@ -364,8 +362,8 @@ class Uploader:
         """
         head = self.head
 
-        # The last element changes once in EXPIRED_S, which forces a new examination.
-        state = (head.spool, erased_count, self._clock() // EXPIRED_S)
+        period = self._clock() // EXPIRED_S
+        state = (head.spool, erased_count, period)
         if not head.spool or state == self._examined_spool:
             return False
         damaged = self._engine.segments.damaged
@@ -376,12 +374,10 @@ class Uploader:
             spooled = recent_messages_file.collect(log, head.vector, lambda _topic: True, present, damaged)
             ahead = set(recent_messages_file.collect_ahead(log, head.vector, present, damaged))
 
-            # The spool is current if its part within the archive's vector is unchanged, and none of its AHEAD records,
-            # the messages of internal topics beyond that vector, has been removed.
-            is_current = spooled == recent_messages_file.up_to_vector(present) and ahead.issuperset(
-                present.get(recent_messages_file.AHEAD, ())
-            )
-            return spooled, is_current
+            is_same_within_vector = spooled == recent_messages_file.up_to_vector(present)
+            # The AHEAD records are the messages of internal topics beyond the archive's vector.
+            present_ahead = present.get(recent_messages_file.AHEAD, ())
+            return spooled, is_same_within_vector and ahead.issuperset(present_ahead)
 
         spooled, is_current = await self._engine.in_background(examine)
 
@@ -514,9 +510,7 @@ class Uploader:
         added = await self._put(upload_plans.encode_merge(merge, readers, manifest_number, engine.sizes, rest))
 
         # One manifest lists the new objects, and empties the slots of the inputs.
-        emptied = await engine.in_background(
-            lambda log: [Slot(manifest_state.number_of(log.sql, segment.name), None) for segment in inputs]
-        )
+        emptied = await engine.in_background(lambda log: _emptied_slots(log, inputs))
         await self._commit([*added, *emptied], is_merge=bool(added))
         return True
 
@@ -615,3 +609,13 @@ class Uploader:
         if logs.shows_writes():
             logger.info("archived", manifest=new.head.number, objects=[slot.name for slot in changed if slot.name])
         return True
+
+
+def _manifest_number_of(log: Log, segment: Segment) -> int:
+    """Return the number of the manifest that added an object to the archive."""
+    return manifest_state.number_of(log.sql, segment.name) // manifest.SLOTS
+
+
+def _emptied_slots(log: Log, segments: Sequence[Segment]) -> list[Slot]:
+    """Return the manifest entries that remove these objects from the archive."""
+    return [Slot(manifest_state.number_of(log.sql, segment.name), None) for segment in segments]

@@ -93,7 +93,10 @@ class Files:
         self._stack = stack
         self.writer = self._connect(read_only=False)
         self.writer.connection.execute(f"PRAGMA cache_size = -{WRITER_CACHE_KB}")
-        self.readers, self.scanners, self.jobs, self.key_readers = map(self._pool, (READERS, SCANNERS, JOBS, 1))
+        self.readers = self._pool(READERS)
+        self.scanners = self._pool(SCANNERS)
+        self.jobs = self._pool(JOBS)
+        self.key_readers = self._pool(1)
         self._requests = ThreadPoolExecutor(REQUESTS, thread_name_prefix="bucket")
         stack.callback(self._requests.shutdown, cancel_futures=True)
 

@@ -158,9 +158,11 @@ class ErasureIndex:
             for suffix in self._ids.suffixes(_id_to_bytes(message_id)):
                 ids_by_page[int.from_bytes(suffix)].append(message_id)
         for number in sorted(ids_by_page):
-            if number <= page_count:  # The index may already have pages that this snapshot lacks.
-                raw_ids, details = _read(connection, number)
-                yield from (details.tombstone(_index_of(raw_ids, wanted), wanted) for wanted in ids_by_page[number])
+            if number > page_count:  # The index may already have pages that this snapshot lacks.
+                continue
+            raw_ids, details = _read(connection, number)
+            for message_id in ids_by_page[number]:
+                yield details.tombstone(_index_of(raw_ids, message_id), message_id)
 
     def with_keys(self, connection: sqlite3.Connection, keys: Collection[str]) -> Iterator[Tombstone]:
         """Yield the packed tombstones that have any of these idempotency keys.
@@ -173,14 +175,14 @@ class ErasureIndex:
 
         # An index entry is a key's hash followed by a page number. Pages beyond `page_count` are not in this snapshot.
         page_numbers = {int.from_bytes(suffix) for key in wanted for suffix in self._keys.suffixes(_hash(key))}
-        for number in sorted(filter(page_count.__ge__, page_numbers)):
+        for number in sorted(page_numbers):
+            if number > page_count:
+                break
             raw_ids, details = _read(connection, number)
-
-            # Go through the positions in the page whose keys are wanted. `compress` finds them without a Python loop.
-            for position in itertools.compress(itertools.count(), map(wanted.__contains__, details.keys)):
-                yield details.tombstone(
-                    position, _id_from_bytes(raw_ids[position * ID_BYTES : (position + 1) * ID_BYTES])
-                )
+            is_wanted = map(wanted.__contains__, details.keys)  # With `compress`, this avoids a slow Python loop.
+            for position in itertools.compress(itertools.count(), is_wanted):
+                raw_id = raw_ids[position * ID_BYTES : (position + 1) * ID_BYTES]
+                yield details.tombstone(position, _id_from_bytes(raw_id))
 
     def _ids_from(self, first: str, count: int) -> Iterator[str]:
         """Yield the distinct ids from `first` on that are in the first `count` pages, in ascending order."""

@@ -149,33 +149,38 @@ def _frames_of_size(database: Path, page_bytes: int) -> list[_LogFrame]:
         if len(data) < frame_bytes:
             return []
 
-        # The header has its salt in bytes 16 to 23, and ends with the checksum of its first 24 bytes. Find the byte
-        # order in which that checksum is right. If there is none, the header is damaged, and the salt of the first
-        # frame is used.
+        # The header has its salt in bytes 16 to 23. If it is damaged, the salt of the first frame is used.
         previous_checksum = struct.unpack(">II", header[24:])
-        byte_order = next(
-            (byte_order for byte_order in "<>" if _checksum(header[:24], (0, 0), byte_order) == previous_checksum), ""
-        )
+        byte_order = _checksum_byte_order(header)
         present_salt = header[16:24] if byte_order else data[8:16]
         # SQLite ignores all frames behind a damaged header. So list the header as if it were a damaged commit, which
         # makes `is_log_damaged` report the intact commits after it.
         if not byte_order:
             frames.append(_LogFrame(0, 0, is_commit=True, is_valid=False))
 
-        # A frame's checksum continues that of the previous frame, and covers the first 8 bytes of its header and its
-        # page. `size` is the database's size in pages for a commit frame, and otherwise 0.
         while len(data) == frame_bytes:
-            page, size, salt, *stored = _FRAME_HEADER.unpack_from(data)
+            page, database_pages, salt, *checksum_words = _FRAME_HEADER.unpack_from(data)
+            stored_checksum = tuple(checksum_words)
             if salt == present_salt:
-                is_valid = _checksum(data[:8] + data[-page_bytes:], previous_checksum, byte_order or "=") == tuple(
-                    stored
-                )
-                frames.append(_LogFrame(page, file.tell() - page_bytes, size > 0, is_valid, page_bytes))
+                # The checksum continues that of the previous frame, and covers 8 bytes of the header, and the page.
+                checksum = _checksum(data[:8] + data[-page_bytes:], previous_checksum, byte_order or "=")
+                is_valid = checksum == stored_checksum
+                is_commit = database_pages > 0  # Only a commit frame has the size of the database.
+                frames.append(_LogFrame(page, file.tell() - page_bytes, is_commit, is_valid, page_bytes))
             else:
                 frames.append(_LogFrame(0, 0, is_commit=False, is_valid=False))
-            previous_checksum = tuple(stored)
+            previous_checksum = stored_checksum
             data = file.read(frame_bytes)
     return frames
+
+
+def _checksum_byte_order(header: bytes) -> str:
+    """Return the byte order, "<" or ">", in which the checksum of a log's header is right; "" if it is damaged."""
+    content, stored_checksum = header[:24], struct.unpack(">II", header[24:])
+    for byte_order in "<>":
+        if _checksum(content, (0, 0), byte_order) == stored_checksum:
+            return byte_order
+    return ""
 
 
 def _checksum(data: bytes, start: tuple[int, ...], byte_order: str) -> tuple[int, int]:
@@ -235,15 +240,18 @@ def _values(payload: bytes) -> list[Any]:
         if serial_type in _CONSTANTS:
             values.append(_CONSTANTS[serial_type])
         elif serial_type in _INTEGER_BYTES:
-            values.append(int.from_bytes(payload[start : start + _INTEGER_BYTES[serial_type]], signed=True))
-            start += _INTEGER_BYTES[serial_type]
+            length = _INTEGER_BYTES[serial_type]
+            values.append(int.from_bytes(payload[start : start + length], signed=True))
+            start += length
         elif serial_type == _FLOAT:
             values += struct.unpack(">d", payload[start : start + 8])
             start += 8
         else:
             # The type encodes the length n: it is 12 + 2n for a BLOB, and 13 + 2n for a text.
-            string = payload[start : start + (serial_type - _FIRST_STRING) // 2]
-            values.append(string.decode() if serial_type % 2 else string)
+            length = (serial_type - _FIRST_STRING) // 2
+            is_text = serial_type % 2 == 1
+            string = payload[start : start + length]
+            values.append(string.decode() if is_text else string)
             start += len(string)
     return values
 

@@ -29,13 +29,9 @@ class SortedBytes:
             old_entries = split(chunks[chunk_index], self._width) if chunks else []
             merged = sorted(old_entries + new[start:])
             del new[start:]
-            # Replace that chunk. If it has grown to twice CHUNK_ENTRIES or more, divide it evenly into several.
-            count = max(len(merged) // CHUNK_ENTRIES, 1)
-            cuts = [len(merged) * number // count for number in range(count + 1)]
-            chunks[chunk_index : chunk_index + 1] = [
-                b"".join(merged[first:end]) for first, end in itertools.pairwise(cuts)
-            ]
-            last_entries[chunk_index : chunk_index + 1] = [merged[end - 1] for end in cuts[1:]]
+            pieces = _divided(merged)
+            chunks[chunk_index : chunk_index + 1] = [b"".join(piece) for piece in pieces]
+            last_entries[chunk_index : chunk_index + 1] = [piece[-1] for piece in pieces]
         self._state = last_entries, chunks
 
     def since(self, lowest: bytes) -> Iterator[bytes]:
@@ -52,13 +48,21 @@ class SortedBytes:
         # Begin at the first chunk whose last entry is not below the prefix, and search the bytes of each chunk.
         for chunk_index in range(bisect.bisect_left(last_entries, prefix), len(chunks)):
             chunk = chunks[chunk_index]
-            start = -1
-            while (start := chunk.find(prefix, start + 1)) >= 0:
+            start = chunk.find(prefix)
+            while start >= 0:
                 if start % self._width == 0:  # Otherwise the bytes have matched in the middle of an entry.
                     suffixes.append(chunk[start + len(prefix) : start + self._width])
+                start = chunk.find(prefix, start + 1)
             if not last_entries[chunk_index].startswith(prefix):  # The matches do not continue in the next chunk.
                 break
         return suffixes
+
+
+def _divided(entries: list[bytes]) -> list[list[bytes]]:
+    """Divide entries evenly among chunks. They stay in one unless they are twice CHUNK_ENTRIES or more."""
+    count = max(len(entries) // CHUNK_ENTRIES, 1)
+    cuts = [len(entries) * number // count for number in range(count + 1)]
+    return [entries[start:end] for start, end in itertools.pairwise(cuts)]
 
 
 def split(data: bytes, width: int) -> list[bytes]:

@@ -75,29 +75,34 @@ def decoded(messages: Iterable[Stored | Place], read_ahead: int = READ_AHEAD) ->
         if isinstance(first, Stored):
             yield first
             continue
-        # Take the next messages, too, up to a limit. The outer loop goes on after them, as it has the same iterator.
-        chunk = []
-        size = 0
-        objects = set()  # the readers of archived segments, each of which may need a fetch
-        most_objects = OBJECTS_AHEAD
-        for message in itertools.chain([first], messages):
-            chunk.append(message)
-            if isinstance(message, Stored):
-                size += len(message.record.msg) + len(message.record.fields)
-            else:
-                size += message.content_bytes()
-                if message.reader not in objects and message.reader.segment.is_archived:
-                    objects.add(message.reader)
-                    # A large segment is split into several files (runs) that cover the same time. Consecutive messages
-                    # alternate between them, so allow more, or the chunks would be tiny.
-                    if message.reader.segment.run_set:
-                        most_objects = RUNS_AHEAD
-            if len(chunk) >= read_ahead or size > LOAD_BYTES or len(objects) >= most_objects:
-                break
+        chunk = _take_chunk(itertools.chain([first], messages), read_ahead)  # The loop goes on after these messages.
         # Each reader decodes all of its rows in one call. The results are then dealt out in the original order.
         places = by_reader(message for message in chunk if isinstance(message, Place))
         records = {reader: iter(reader.stored(rows)) for reader, rows in places.items()}
         yield from [next(records[message.reader]) if isinstance(message, Place) else message for message in chunk]
+
+
+def _take_chunk(messages: Iterator[Stored | Place], max_messages: int) -> list[Stored | Place]:
+    """Take the next messages until they reach a limit: on their number, their size, or their archived segments."""
+    chunk = []
+    size_bytes = 0
+    archived_readers = set()  # Each of these may need a download.
+    max_archived = OBJECTS_AHEAD
+    for message in messages:
+        chunk.append(message)
+        if isinstance(message, Stored):
+            size_bytes += len(message.record.msg) + len(message.record.fields)
+        else:
+            size_bytes += message.content_bytes()
+            if message.reader not in archived_readers and message.reader.segment.is_archived:
+                archived_readers.add(message.reader)
+                # A large segment is split into several files (runs) that cover the same time. Consecutive messages
+                # alternate between them, so allow more, or the chunks would be tiny.
+                if message.reader.segment.run_set:
+                    max_archived = RUNS_AHEAD
+        if len(chunk) >= max_messages or size_bytes > LOAD_BYTES or len(archived_readers) >= max_archived:
+            break
+    return chunk
 
 
 def by_reader(places: Iterable[Place]) -> dict[Reader, list[int]]:

@@ -41,13 +41,8 @@ def plan(log: Log, miss: NotFetchedError, missed: Collection[str]) -> list[Fetch
     if not missed_segment:
         return []
 
-    # Choose the columns to fetch: those that were missed, none (only the indexes), or all, which is None.
     following = _following(log, course, missed_segment)
-    names: _Columns = tuple(miss.columns)
-    if course.is_scan and not miss.columns:
-        names = ()  # The scan has missed an index. Only indexes are fetched, because they may rule out the rows.
-    elif course.reads_texts:
-        names = None
+    names = _columns_to_fetch(course, miss)
 
     # A large file has several parts (series of row groups with one index), which a scan fetches one by one. Such a file
     # may be a *run*: one of a set of files that cover the same time, and are read side by side.
@@ -67,11 +62,24 @@ def plan(log: Log, miss: NotFetchedError, missed: Collection[str]) -> list[Fetch
     # Otherwise fetch the start of the next remote segments. A scan takes as many as it may. A page may end soon, so it
     # begins with one, and takes GROWTH times as many after each further miss.
     remote = list(filter(log.segments.is_remote, itertools.islice(following, 2 * MOST_SEGMENTS)))
-    earlier_misses = len({*missed} - {missed_segment.name})
-    count = MOST_SEGMENTS if course.is_scan else min(GROWTH**earlier_misses, MOST_SEGMENTS)
+    if course.is_scan:
+        count = MOST_SEGMENTS
+    else:
+        earlier_misses = len({*missed} - {missed_segment.name})
+        count = min(GROWTH**earlier_misses, MOST_SEGMENTS)
     if missed_segment.run_set:  # A read merges all runs of a set, so it needs all of them at once.
         count = max(count, sum(segment.run_set == missed_segment.run_set for segment in remote))
     return _first_fetches(log, course, names, remote[:count])
+
+
+def _columns_to_fetch(course: Course, miss: NotFetchedError) -> _Columns:
+    """Choose the columns to fetch after a miss: () for only the indexes, None for all, or those that were missed."""
+    has_missed_index = not miss.columns
+    if course.is_scan and has_missed_index:
+        return ()  # The indexes may rule out the rows.
+    if course.reads_texts:
+        return None
+    return tuple(miss.columns)
 
 
 def _first_fetches(log: Log, course: Course, names: _Columns, segments: list[Segment]) -> list[Fetch]:
@@ -137,8 +145,10 @@ def _require(course: Course, names: _Columns, reader: FileReader) -> None:
         return
 
     # Of the row groups that overlap the page's range, take the first one in the direction of the read.
-    bounds = enumerate(zip(reader.footer.first_ids, reader.footer.last_ids, strict=True))
-    groups = [group for group, (first_id, last_id) in bounds if last_id > course.after and first_id < course.before]
+    groups = []
+    for group, (first_id, last_id) in enumerate(zip(reader.footer.first_ids, reader.footer.last_ids, strict=True)):
+        if last_id > course.after and first_id < course.before:
+            groups.append(group)
     reader.require(None, groups[-1:] if course.newest_first else groups[:1])
 
 

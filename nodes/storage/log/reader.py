@@ -441,17 +441,19 @@ class Log:
         once. Reads by sequence number need every record, so they pass `with_duplicates`, which hides only the erased
         ones.
         """
-        if (key := (segment.name, with_duplicates)) not in self._readers:
-            reader = self.unexpired_reader(segment)
+        key = (segment.name, with_duplicates)
+        if key in self._readers:
+            return self._readers[key]
 
-            # A commit updates blocks itself, because they are in SQLite. Only files can have unresolved ids.
-            if not segment.is_block and reader.segment.messages:
-                bounds = segment.first_id, segment.last_id
-                if unresolved := self.pending.unresolved_between(*bounds, only_erased=with_duplicates):
-                    rows = (row for _, row in reader.find("id", Probe(unresolved)))
-                    reader = reader.showing(reader.segment.hiding(rows))
-            self._readers[key] = reader
-        return self._readers[key]
+        reader = self.unexpired_reader(segment)
+        # A commit updates blocks itself, because they are in SQLite. Only files can have unresolved ids.
+        if not segment.is_block and reader.segment.messages:
+            unresolved = self.pending.unresolved_between(segment.first_id, segment.last_id, only_erased=with_duplicates)
+            if unresolved:
+                rows = (row for _, row in reader.find("id", Probe(unresolved)))
+                reader = reader.showing(reader.segment.hiding(rows))
+        self._readers[key] = reader
+        return reader
 
     def unexpired_reader(self, segment: Segment) -> Reader:
         """Return a reader for a segment that hides the rows which pending cut-offs have expired, and nothing more."""
@@ -519,7 +521,7 @@ class Log:
         Place). Storing `course` lets the engine plan its downloads if the read needs the bucket.
         """
         self.course = course
-        after, before, newest_first, *_ = course
+        after, before, newest_first = course.after, course.before, course.newest_first
 
         def places(segment: Segment) -> Iterator[tuple[str, Place]]:
             reader = self.reader(segment)
@@ -568,21 +570,26 @@ class Log:
         if not first:
             return
         yield first
-        if not self.segments.is_remote(segment):
+        if self.segments.is_remote(segment):
+            yield from self._fetching_whole_parts(segment, places)
+        else:
             yield from places
-            return
 
-        # The segment is in the bucket. Its rows are sorted by id, so consecutive numbers are scattered over all row
-        # groups of a part (a series of row groups). Download each part at once when the read first reaches it.
+    def _fetching_whole_parts(
+        self, segment: Segment, places: Iterable[tuple[int, Place]]
+    ) -> Iterator[tuple[int, Place]]:
+        """Yield the (number, place) pairs of a segment in the bucket, and download each part on first reaching it.
+
+        Rows are sorted by id, so consecutive numbers are scattered over all row groups of a part.
+        """
         file = self.file_reader(segment)
         required_parts = set[range]()
-        for pair in places:
-            row = pair[1].row
-            part = file.part_of(file.group_of(row))
+        for number, place in places:
+            part = file.part_of(file.group_of(place.row))
             if part not in required_parts:
-                file.require_parts(range(row, row + 1))  # This raises NotFetchedError until the part is there.
+                file.require_parts(range(place.row, place.row + 1))  # raises NotFetchedError until the part is there
                 required_parts.add(part)
-            yield pair
+            yield number, place
 
 
 def within(segment: Segment, ordered_ids: Sequence[str]) -> Sequence[str]:

@@ -62,7 +62,9 @@ def read(files: SnapshotFiles, span: Span, count: int) -> tuple[Iterator[Stored]
 
     # A chunk may reach beyond the span at both ends, so cut it to (after, upto].
     upto = min(upto, span.upto)
-    records = records[_count_upto(records["sequence"], span.after) : _count_upto(records["sequence"], upto)]
+    first_row = _count_upto(records["sequence"], span.after)
+    end_row = _count_upto(records["sequence"], upto)
+    records = records[first_row:end_row]
 
     # Convert the records to Python objects lazily, a few at a time.
     pieces = (records.slice(start, CONVERTED_ROWS) for start in range(0, len(records), CONVERTED_ROWS))
@@ -129,18 +131,27 @@ def _first_records(files: SnapshotFiles, span: Span, count: int, size_bytes: int
                 merged = _sorted([*earliest, order], "number")
                 # Take the records whose running size fits, and one more, so that there is always progress. If a limit
                 # is reached, the last of them is the new end.
-                fitting = min(count, 1 + _count_upto(pc.cumulative_sum(merged["bytes"].cast(pa.int64())), size_bytes))
+                running_bytes = pc.cumulative_sum(merged["bytes"].cast(pa.int64()))
+                fitting = min(count, 1 + _count_upto(running_bytes, size_bytes))
                 if fitting <= len(merged):
                     upto = merged["number"][fitting - 1].as_py()
                 earliest = [merged.slice(0, fitting)]
 
-    # The second pass: decode the candidates that lie within the final `upto`, file by file, and sort them together.
+    return _decode_upto(candidates, upto), upto
+
+
+def _decode_upto(candidates: list[tuple[FileReader, pa.RecordBatch]], upto: int) -> pa.RecordBatch:
+    """Decode the records up to the sequence number `upto` from several files, and sort them by that number.
+
+    Each file comes with the sequence numbers and rows of its candidates, in ascending order of the numbers.
+    """
     pieces = []
     for reader, order in candidates:
-        rows = order["row"].slice(0, _count_upto(order["number"], upto)).to_pylist()
+        count = _count_upto(order["number"], upto)
+        rows = order["row"].slice(0, count).to_pylist()
         if rows:
             pieces.append(reader.records_in(sorted(rows)))
-    return _sorted(pieces, "sequence") if pieces else _NO_RECORDS, upto
+    return _sorted(pieces, "sequence") if pieces else _NO_RECORDS
 
 
 def _sorted(batches: list[pa.RecordBatch], column: str) -> pa.RecordBatch:

@@ -462,7 +462,9 @@ def _pieces(
         if part.overlaps(after, before) and shortcuts.may_match(part):
             # Take the part's rows that lie within the bounds. If all of them do, no ids need to be read.
             rows = part.rows if part.is_between(after, before) else reader.rows_between(after, before)
-            pieces.append((reader, range(max(rows.start, part.rows.start), min(rows.stop, part.rows.stop)), part))
+            first_row = max(rows.start, part.rows.start)
+            end_row = min(rows.stop, part.rows.stop)
+            pieces.append((reader, range(first_row, end_row), part))
     return pieces
 
 

@@ -81,8 +81,10 @@ def row_bytes(log: Log, topic: str) -> int:
     rows are summed here, hour by hour. Each hour's sum is cached until the hour changes.
     """
     topics = catalog.topic_totals(log.sql)
-    if topic or not count_default(log, topics):  # If `default` has no rows, this sum is 0.
-        return sum(sums.size_bytes for tier, sums in topics.get(topic, {}).items() if tier == ROWS)
+    has_default_rows = not topic and count_default(log, topics)
+    if not has_default_rows:
+        row_totals = topics.get(topic, {}).get(ROWS)
+        return row_totals.size_bytes if row_totals else 0
 
     # The `+` keeps SQLite from using an index on the topic, so it scans the range of ids.
     rows = "FROM messages WHERE id > ? AND id <= ? AND +topic = ''"
@@ -207,17 +209,20 @@ def first_sequences(log: Log, after: Mapping[int, int], *, only_resolved: bool =
     if only_resolved:
         query += f" AND {_RESOLVED}"
 
-    # Collect (origin, sequence number) candidates: the lowest row of each origin, and the start of each block's spans.
-    firsts = []
+    lowest: dict[int, int] = {}
     for origin, upto in log.vector.items():
-        if upto > after.get(origin, 0):
-            (sequence,) = log.sql.execute(query, (log.number(origin), after.get(origin, 0))).fetchone()
+        ignored_upto = after.get(origin, 0)
+        if upto > ignored_upto:
+            (sequence,) = log.sql.execute(query, (log.number(origin), ignored_upto)).fetchone()
             if sequence:
-                firsts.append((origin, sequence))
+                lowest[origin] = sequence
+
     for block in catalog.in_tier(log.sql, Tier.BLOCK):
         if block.messages and log.shows(block.topic):
-            firsts += [(span.origin, span.after + 1) for span in catalog.spans(log.sql, block.name)]
-    return dict(sorted(firsts, reverse=True))  # In descending order, the lowest number of each origin wins.
+            for span in catalog.spans(log.sql, block.name):
+                first = span.after + 1
+                lowest[span.origin] = min(first, lowest.get(span.origin, first))
+    return lowest
 
 
 def ids_between(log: Log, first: str, last: str) -> list[str]:

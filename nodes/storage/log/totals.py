@@ -76,14 +76,9 @@ def usages(log: Log, topics: Iterable[str], limits: SegmentLimits) -> dict[str, 
             messages += default_rows
             size_bytes += int(default_rows * (sqlite_messages.average_bytes(log) + schema.ROW_BYTES))
 
-        # Estimate the size of a full segment on disk: the sealed bytes, divided by the number of full segments that
-        # those messages would make. A segment is full by its rows or by its content, whichever comes first.
         sealed = [tiers[tier] for tier in SEALED if tier in tiers]
         sealed_bytes = sum(tier.visible_bytes for tier in sealed)
-        full_segments = max(
-            sum(tier.messages for tier in sealed) / limits.segment_rows,
-            sum(tier.content_bytes for tier in sealed) / limits.segment_bytes,
-        )
+        full_segments = _in_full_segments(sealed, limits)
         if full_segments:
             segment_bytes = sealed_bytes / full_segments
         else:  # Nothing is sealed yet, so the unsealed size of a message must do.
@@ -94,6 +89,13 @@ def usages(log: Log, topics: Iterable[str], limits: SegmentLimits) -> dict[str, 
             segment_bytes=min(int(segment_bytes), limits.segment_bytes),
         )
     return usage_by_topic
+
+
+def _in_full_segments(tiers: list[catalog.Totals], limits: SegmentLimits) -> float:
+    """Return how many segments the messages of some tiers would fill, by rows or by content, whichever is more."""
+    messages = sum(tier.messages for tier in tiers)
+    content_bytes = sum(tier.content_bytes for tier in tiers)
+    return max(messages / limits.segment_rows, content_bytes / limits.segment_bytes)
 
 
 def topic_growth(log: Log, from_hour: int) -> dict[str, tuple[int, int]]:
@@ -257,18 +259,20 @@ def _pending_sums(log: Log, after: str, before: str) -> Iterator[Sums]:
     if unresolved:
         segments += log.containing(unresolved, SEALED)
 
-    def covered_sums(segment: Segment) -> list[Sums]:
-        """Return the sums of the rows that the stored mask shows, and a reader hides."""
-        if log.pending.has_expired(segment):
-            return catalog.hours(log.sql, segment.name)
-        reader = log.reader(segment)
-        if reader.segment.messages == segment.messages:
-            return []
-        flags = enumerate(zip(segment.visible(), reader.visible, strict=True))
-        return reader.sums([row for row, (in_mask, in_reader) in flags if in_mask != in_reader])
-
     shown = (segment for segment in segments if log.shows(segment.topic))
     # A segment may have been added twice above, and must count once.
     affected = {segment.name: segment for segment in shown if segment.last_id > after and segment.first_id < before}
-    for sums in together(covered_sums, affected.values()):
+    for sums in together(lambda segment: _sums_of_removed_rows(log, segment), affected.values()):
         yield from sums
+
+
+def _sums_of_removed_rows(log: Log, segment: Segment) -> list[Sums]:
+    """Return the sums of a segment's rows that its stored mask still shows, although their removal is committed."""
+    if log.pending.has_expired(segment):
+        return catalog.hours(log.sql, segment.name)
+    reader = log.reader(segment)
+    if reader.segment.messages == segment.messages:
+        return []
+    flags = enumerate(zip(segment.visible(), reader.visible, strict=True))
+    removed_rows = [row for row, (in_mask, in_reader) in flags if in_mask != in_reader]
+    return reader.sums(removed_rows)

@@ -79,8 +79,10 @@ def check_sums(connection: sqlite3.Connection) -> None:
         with snapshot(connection):
             expected = connection.execute("SELECT messages, digest FROM hours WHERE hour = ?", (hour,)).fetchone()
             # Ids begin with their time. The last possible hour has no next one, so its range is open at the end.
-            end = first_id((hour + 1) * HOUR_MS) if hour < hour_of("ffffffff-ffff") else ABOVE_ALL
-            if connection.execute(_HOUR, (hour, first_id(hour * HOUR_MS), end)).fetchone() != (expected or (0, 0)):
+            has_next_hour = hour < hour_of("ffffffff-ffff")
+            end = first_id((hour + 1) * HOUR_MS) if has_next_hour else ABOVE_ALL
+            actual = connection.execute(_HOUR, (hour, first_id(hour * HOUR_MS), end)).fetchone()
+            if actual != (expected or (0, 0)):
                 begin = text_of_ms(max(hour, 0) * HOUR_MS)
                 raise UnusableError(f"messages are gone, or another program added some, in the hour from {begin} on")
 

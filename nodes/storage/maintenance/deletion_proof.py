@@ -104,7 +104,9 @@ async def may_delete_stray(journal: JobHost, location: str, read: Callable[[], A
 
     # Check again later, because peers may send the missing messages. The pause grows with the time that this check took
     # and with the number of strays, so that all checks together take 1/RECHECK_REST of the time.
-    strays[location] = clock() + max(RECHECK_S, RECHECK_REST * (len(strays) + 1) * (clock() - began_s))
+    check_s = clock() - began_s
+    pause_s = max(RECHECK_S, RECHECK_REST * (len(strays) + 1) * check_s)
+    strays[location] = clock() + pause_s
     return False
 
 

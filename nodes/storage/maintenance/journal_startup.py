@@ -98,12 +98,7 @@ def _identify(connection: sqlite3.Connection, path: Path, cluster_name: str, add
     FatalError if the journal must not be used.
     """
     journal_format, old_meta = schema.format_of(connection)
-    if journal_format not in (FORMAT_1, *FORMATS):
-        raise FatalError(f"{path} is a journal of format {journal_format!r}, not {FORMATS[0]!r} to {FORMATS[-1]!r}")
-    if old_meta.get("cluster", cluster_name) != cluster_name:
-        raise FatalError(f"{path} is a journal of cluster {old_meta['cluster']!r}, not {cluster_name!r}")
-    if "damage" in old_meta:
-        raise FatalError(f"{path}: {old_meta['damage']}; {repair_advice(path.parent)}")
+    _require_usable(path, journal_format, old_meta, cluster_name)
 
     # Bring the tables up to date. What they looked like before is noted first.
     name = old_meta.get("journal") or str(uuid.uuid4())
@@ -137,6 +132,16 @@ def _identify(connection: sqlite3.Connection, path: Path, cluster_name: str, add
         set_meta(connection, {HOLDER: old_meta.get(HOLDER, old_meta["address"])})
     set_meta(connection, {"format": journal_format, "cluster": cluster_name, "journal": name, "address": address})
     return name
+
+
+def _require_usable(path: Path, journal_format: str, meta: dict[str, str], cluster_name: str) -> None:
+    """Raise FatalError if a journal has an unknown format, belongs to another cluster, or is flagged as damaged."""
+    if journal_format not in (FORMAT_1, *FORMATS):
+        raise FatalError(f"{path} is a journal of format {journal_format!r}, not {FORMATS[0]!r} to {FORMATS[-1]!r}")
+    if meta.get("cluster", cluster_name) != cluster_name:
+        raise FatalError(f"{path} is a journal of cluster {meta['cluster']!r}, not {cluster_name!r}")
+    if "damage" in meta:
+        raise FatalError(f"{path}: {meta['damage']}; {repair_advice(path.parent)}")
 
 
 def remember_damage(connection: sqlite3.Connection, reason: str) -> None:

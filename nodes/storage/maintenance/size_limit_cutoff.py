@@ -73,11 +73,7 @@ class ExcessSearch:
         log = log.within([topic])
         tiers = SEALED if seals else tuple(Tier)  # The segments of these tiers count with their stored size.
 
-        # A file's size overstates its messages if it hides rows, or if a pending erasure or cut-off is about to. Such
-        # segments must be measured instead.
-        unresolved = log.containing(log.pending.unresolved_between("", ABOVE_ALL), tiers)
-        hiding = [*catalog.wasteful(log.sql, tiers, 0), *catalog.stale(log.sql), *unresolved]
-        self._with_hidden_rows = {segment for segment in hiding if segment.topic == topic}
+        self._with_hidden_rows = _segments_with_hidden_rows(log, topic, tiers)
 
         # One decision of retention covers at most EXPIRE_SEGMENTS, so the search ends at the id `_until`.
         in_order = catalog.overlapping(log.sql, "", ABOVE_ALL, tiers=tiers, topic=topic)
@@ -137,16 +133,8 @@ class ExcessSearch:
             if high - low == 1 or low_bytes <= tolerated_bytes:
                 break
             # Interpolation ends at once if the messages are alike. Each third step halves, in case they are not.
-            if step % 3 == 0:
-                share = 0.5
-            else:
-                removed_bytes = low_bytes - self._limit - self._tolerance / 2
-                share = removed_bytes / max(low_bytes - high_bytes, 1)
-
-            # Try the candidate at that share of the interval, but strictly inside it, so that the interval always
-            # shrinks.
-            guess = low + int(share * (high - low))
-            middle = min(max(guess, low + 1), high - 1)
+            share = 0.5 if step % 3 == 0 else self._share_in_excess(low_bytes, high_bytes)
+            middle = _index_between(low, high, share)
             middle_bytes = await self._bytes_from(candidates[middle])
             if middle_bytes > self._limit:
                 low, low_bytes = middle, middle_bytes
@@ -154,6 +142,11 @@ class ExcessSearch:
             else:
                 high, high_bytes = middle, middle_bytes
         return last_in_excess
+
+    def _share_in_excess(self, low_bytes: int, high_bytes: int) -> float:
+        """Estimate which share of an interval of ids must go, from the sizes of the topic from its two ends on."""
+        excess_bytes = low_bytes - self._limit - self._tolerance / 2
+        return excess_bytes / max(low_bytes - high_bytes, 1)
 
     def _is_whole(self, segment: Segment, start: str) -> bool:
         """Return True if all rows of a segment count for the size from an id on."""
@@ -236,6 +229,22 @@ class ExcessSearch:
         return results
 
 
+def _segments_with_hidden_rows(log: Log, topic: str, tiers: tuple[Tier, ...]) -> set[Segment]:
+    """Return the segments of a topic that hide rows, or in which a pending erasure or cut-off is about to.
+
+    The size of such a file overstates its messages, so they must be measured instead.
+    """
+    unresolved = log.containing(log.pending.unresolved_between("", ABOVE_ALL), tiers)
+    hiding = [*catalog.wasteful(log.sql, tiers, 0), *catalog.stale(log.sql), *unresolved]
+    return {segment for segment in hiding if segment.topic == topic}
+
+
+def _index_between(low: int, high: int, share: float) -> int:
+    """Return the index at a share of the way from `low` to `high`, but strictly between them."""
+    guess = low + int(share * (high - low))
+    return min(max(guess, low + 1), high - 1)
+
+
 def sparing_newest(log: Log, until: str, limits: SegmentLimits) -> str:
     """Lower `until`, the id up to which a size limit would trim the topic `default`, so that its newest minute stays.
 
@@ -252,13 +261,18 @@ def sparing_newest(log: Log, until: str, limits: SegmentLimits) -> str:
         return until
 
     # The bound reaches into that minute. Spare the whole minute only if it is small enough.
-    young = [segment for segment in log.overlapping(last_old_id, ABOVE_ALL) if segment.first_id > last_old_id]
-    young_messages, young_bytes = sqlite_messages.default_rows_after(log, last_old_id)
-    young_messages += sum(segment.messages for segment in young)
-    young_bytes += sum(segment.share(segment.content_bytes) for segment in young)
-    if young_bytes > limits.segment_bytes or young_messages > limits.segment_rows:
+    if _exceeds_a_segment(log, last_old_id, limits):
         return min(until, ids.previous(newest_id))
     return last_old_id
+
+
+def _exceeds_a_segment(log: Log, after: str, limits: SegmentLimits) -> bool:
+    """Check whether the rows of `default` and the whole segments after an id hold more than one full segment."""
+    segments = [segment for segment in log.overlapping(after, ABOVE_ALL) if segment.first_id > after]
+    messages, content_bytes = sqlite_messages.default_rows_after(log, after)
+    messages += sum(segment.messages for segment in segments)
+    content_bytes += sum(segment.share(segment.content_bytes) for segment in segments)
+    return content_bytes > limits.segment_bytes or messages > limits.segment_rows
 
 
 def _measure_as_rows(log: Log, topic: str) -> _UnsealedSizes:

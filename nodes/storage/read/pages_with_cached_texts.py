@@ -60,9 +60,12 @@ def _with_known_texts(
     # A message without a place is a row in SQLite. Those in blocks are left to the ordinary read.
     wanted = {message_id: place for message_id, place in places.items() if message_id in known}
     textless: list[tuple[Stored, int | None]] = []  # each with its checksum, which only a row has
-    textless += log.rows_without_texts([message_id for message_id, place in wanted.items() if not place])
-    for reader, rows in by_reader(place for place in wanted.values() if place and _is_in_file(place)).items():
-        textless += ((stored, None) for stored in log.file_reader(reader.segment).without_texts(rows))
+    row_ids = [message_id for message_id, place in wanted.items() if not place]
+    textless += log.rows_without_texts(row_ids)
+    places_in_files = (place for place in wanted.values() if place and _is_in_file(place))
+    for reader, rows in by_reader(places_in_files).items():
+        for stored in log.file_reader(reader.segment).without_texts(rows):
+            textless.append((stored, None))
 
     completed = {}
     for stored, crc in textless:

@@ -72,9 +72,9 @@ def _by_columns(log: Log, got: Mapping[int, int], stored: Mapping[int, int], rec
         span, span_segments, rows = _truncated_span(
             log, Span(origin, after, upto), share * records, share * CHUNK_BYTES
         )
-        if any(map(log.segments.is_remote, span_segments)) or (
-            has_aliases and duplicate_records.exist_within(log, span)
-        ):
+        if any(map(log.segments.is_remote, span_segments)):
+            return None
+        if has_aliases and duplicate_records.exist_within(log, span):
             return None
         spans.append(span)
         segments |= {segment.name: segment for segment in span_segments}
@@ -111,13 +111,8 @@ def _truncated_span(
             break
         if not log.pending.has_expired(segment):
             reached.append((first_sequence, segment))
-            # The average size of this segment's records says how many of them fit.
-            fitting = min(records, size_bytes * segment.length / (1 + segment.content_bytes))
-            # Files allow more: they are decoded one batch at a time, and a longer span reopens them less often.
-            if not segment.is_block:
-                fitting *= FILE_FACTOR
             first_unread = max(after + 1, first_sequence)
-            upto = min(upto, first_unread + int(fitting))
+            upto = min(upto, first_unread + _fitting_records(segment, records, size_bytes))
 
     # The rows in SQLite are read at once, and may lower it further.
     rows = []
@@ -131,6 +126,15 @@ def _truncated_span(
     # Leave out the segments that begin beyond the final end.
     segments = [segment for first_sequence, segment in reached if first_sequence <= upto]
     return Span(origin, after, upto), segments, rows
+
+
+def _fitting_records(segment: Segment, records: float, size_bytes: float) -> int:
+    """Estimate from their average size how many records of a segment fit the limits `records` and `size_bytes`."""
+    fitting = min(records, size_bytes * segment.length / (1 + segment.content_bytes))
+    # Files allow more: they are decoded one batch at a time, and a longer span reopens them less often.
+    if not segment.is_block:
+        fitting *= FILE_FACTOR
+    return int(fitting)
 
 
 def _file_batches(log: Log, reader: FileReader, spans: Sequence[Span]) -> Iterator[Batch]:

@@ -90,7 +90,8 @@ def next_origins(
         # topics, or the page would claim that there is more to read. The result of the call is not needed.
         _earliest(log, lacking[:COMPARED], got, stored)
     # Too many are begun already. Finish some of those first, regardless of the order of arrival.
-    return [origin for origin in begun if got[origin] < stored[origin]][:MERGED_ORIGINS], math.inf
+    unfinished = [origin for origin in begun if got[origin] < stored[origin]]
+    return unfinished[:MERGED_ORIGINS], math.inf
 
 
 def _was_read_as_alias(log: Log, record: Record, got: Mapping[int, int]) -> bool:

@@ -234,7 +234,8 @@ def check(database: Path) -> None:
             (verdict,) = connection.execute("PRAGMA quick_check(1)").fetchone()
             if verdict != "ok":
                 raise DamagedError(f"the database is damaged: {verdict.splitlines()[-1]}")
-            if (version := schema.format_of(connection)[0]) not in schema.FORMATS:
+            version, _ = schema.format_of(connection)
+            if version not in schema.FORMATS:
                 raise StoreError(f"the database has format {version}, which needs another version of Threefold")
             if not checksums.has_checksums(connection):  # Early versions have other columns.
                 return

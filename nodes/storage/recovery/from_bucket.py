@@ -92,21 +92,27 @@ async def fill(journal: SqliteJournal, bucket: Bucket, *, allows_missing: bool =
         raise StoreError(f"the object {min(missing)} is missing")
     await journal.engine.in_transaction(partial(_list_all, archive=archive))
     await journal.maintenance.forget_keys(time.time())  # Old idempotency keys must not count as in use.
-    await _hide_repeated(journal.engine, [record for records in spooled.values() for record in records], missing)
+    spooled_records = list(itertools.chain.from_iterable(spooled.values()))
+    await _hide_repeated(journal.engine, spooled_records, missing)
     await _merge_twins(journal.engine, archive.twins)
     # The AHEAD messages and some of the removals are beyond the vector, so they become records of a new origin.
-    origin = await journal.new_incarnation()
-    sequence = 0
-    for part in batched([*ahead, *archive.removals], content_bytes, max_bytes=PAGE_BYTES, max_items=PAGE_MESSAGES):
-        records = tuple(record._replace(sequence=number) for number, record in enumerate(part, sequence + 1))
-        await journal.commit([Range(origin, sequence, sequence + len(records), records)], None)
-        sequence += len(records)
+    await _commit_under_new_origin(journal, [*ahead, *archive.removals])
 
     # Apply the removals, and restore the cluster id.
     await _settle(journal.engine)
     if archive.family:
         await journal.cluster.store_cluster_id(ClusterId(archive.family, Certainty.COPIED))
     return head
+
+
+async def _commit_under_new_origin(journal: SqliteJournal, records: list[Record]) -> None:
+    """Number records from 1 under a new origin, and commit them page by page."""
+    origin = await journal.new_incarnation()
+    sequence = 0
+    for page in batched(records, content_bytes, max_bytes=PAGE_BYTES, max_items=PAGE_MESSAGES):
+        numbered = tuple(record._replace(sequence=number) for number, record in enumerate(page, sequence + 1))
+        await journal.commit([Range(origin, sequence, sequence + len(numbered), numbered)], None)
+        sequence += len(numbered)
 
 
 def _list_all(log: LogWriter, archive: ArchiveManifest) -> None:
@@ -175,8 +181,12 @@ def _overlapping(objects: Iterable[Segment]) -> list[Segment]:
         chains[-1].append(files)
         chain_end = max(chain_end, (topic, max(file.last_id for file in files)))
 
-    # A chain with only one segment overlaps nothing.
-    return [file for chain in chains if len(chain) > 1 for files in chain for file in files]
+    overlapping: list[Segment] = []
+    for chain in chains:
+        if len(chain) > 1:
+            for files in chain:
+                overlapping += files
+    return overlapping
 
 
 def _with_ids(log: Log, topic: str, message_ids: Sequence[str]) -> list[_RepeatedRows]:
@@ -192,13 +202,7 @@ def _with_ids(log: Log, topic: str, message_ids: Sequence[str]) -> list[_Repeate
 
 def _find_repeated_rows(log: Log, segment: Segment, missing: set[str]) -> _RepeatedRows:
     """Find the rows of an object whose ids a later object of its topic has, too."""
-    # Ranges of ids are exclusive: a shortened id is just below the id, and one with "~" is just above.
-    near = log.within([segment.topic]).overlapping(segment.first_id[:-1], f"{segment.last_id}~")
-    near = (other for other in near if other.is_archived and other.name not in missing)
-    if segment.run_set:  # A merge writes each id once, so the runs of a set share none.
-        near = (other for other in near if other.run_set != segment.run_set)
-    # Arrival numbers grow with each upload. The name breaks a tie, so that exactly one of two copies is hidden.
-    later = [other for other in near if (other.last_arrival, other.name) > (segment.last_arrival, segment.name)]
+    later = _later_overlapping_objects(log, segment, missing)
     if not later:
         return _RepeatedRows(segment.name, [], [])
 
@@ -218,6 +222,21 @@ def _find_repeated_rows(log: Log, segment: Segment, missing: set[str]) -> _Repea
         duplicates = log.find(others, "id", row_by_id, log.stored_reader)
         rows += sorted({row_by_id[message_id] for message_id, _ in duplicates})
     return _RepeatedRows(segment.name, rows, reader.sums(rows))
+
+
+def _later_overlapping_objects(log: Log, segment: Segment, missing: set[str]) -> list[Segment]:
+    """Return the objects of the same topic that were uploaded after `segment`, and may share ids with it."""
+    later = []
+    # Ranges of ids are exclusive: a shortened id is just below the id, and one with "~" is just above.
+    for other in log.within([segment.topic]).overlapping(segment.first_id[:-1], f"{segment.last_id}~"):
+        if not other.is_archived or other.name in missing:
+            continue
+        if segment.run_set and other.run_set == segment.run_set:  # A merge writes each id once, so its runs share none.
+            continue
+        # Arrival numbers grow with each upload. The name breaks a tie, so that exactly one of two copies is hidden.
+        if (other.last_arrival, other.name) > (segment.last_arrival, segment.name):
+            later.append(other)
+    return later
 
 
 async def _merge_twins(engine: StorageEngine, twin_ids: Iterable[str]) -> None:

@@ -74,20 +74,24 @@ def save(journal: Path) -> bool:
     if not content:
         return is_complete
 
-    # Write the new file durably: as a draft first, which is then renamed.
     earlier = list(filter(is_intact, files(journal.parent)))
-    folder = journal.parent / FOLDER
-    folder.mkdir(mode=0o700, exist_ok=True)
-    write_flushed(folder / "draft", bytes(content))
-    (folder / "draft").replace(folder / f"{secrets.token_hex(8)}.jsonl.gz")
-    flush_folder(folder)
-    flush_folder(folder.parent)
+    _write_new_file(journal.parent / FOLDER, bytes(content))
 
     # Delete the earlier files whose erasures are all in the new one.
     for file in earlier:
         if all(erasure.id in saved_ids for erasure in _in_file(file)):
             file.unlink()
     return is_complete
+
+
+def _write_new_file(folder: Path, content: bytes) -> None:
+    """Store a file of erasures durably under a random name. It is written as a draft first, and then renamed."""
+    folder.mkdir(mode=0o700, exist_ok=True)
+    draft = folder / "draft"
+    write_flushed(draft, content)
+    draft.replace(folder / f"{secrets.token_hex(8)}.jsonl.gz")
+    flush_folder(folder)
+    flush_folder(folder.parent)
 
 
 def files(data: Path) -> list[Path]:

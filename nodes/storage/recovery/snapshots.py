@@ -95,7 +95,14 @@ def install(draft: Path, journal: Path) -> None:
             connection.execute("PRAGMA journal_mode = DELETE").fetchone()  # This empties and removes the log.
             old_meta = metadata_tables.meta(connection)
 
-    # Remove the source's identity from the copy, and carry over what this node must remember.
+    _replace_identity(draft, old_meta)
+    for suffix in ("-wal", "-shm", "-journal"):  # SQLite would apply the log of a deleted database to the new one
+        Path(f"{journal}{suffix}").unlink(missing_ok=True)
+    put_in_place(draft, journal)
+
+
+def _replace_identity(draft: Path, old_meta: dict[str, str]) -> None:
+    """Remove the source's identity from a copied database, and carry over what this node must remember."""
     with connected(draft, "rw") as connection:
         connection.execute("DELETE FROM meta WHERE name IN ('journal', 'address', 'in_sync', ?)", (LABEL,))
         if "in_sync" in old_meta:
@@ -104,15 +111,10 @@ def install(draft: Path, journal: Path) -> None:
         # The holder is the address that last used the cluster id. Keep ours if the id stays the same, so that the node
         # does not take the journal for a copy from another cluster.
         if metadata_tables.HOLDER in old_meta:
-            has_same_cluster_id = (
-                metadata_tables.cluster_id(old_meta).text
-                == metadata_tables.cluster_id(metadata_tables.meta(connection)).text
-            )
-            if has_same_cluster_id:
+            old_cluster_id = metadata_tables.cluster_id(old_meta)
+            new_cluster_id = metadata_tables.cluster_id(metadata_tables.meta(connection))
+            if old_cluster_id.text == new_cluster_id.text:
                 metadata_tables.set_meta(connection, {metadata_tables.HOLDER: old_meta[metadata_tables.HOLDER]})
-    for suffix in ("-wal", "-shm", "-journal"):  # SQLite would apply the log of a deleted database to the new one
-        Path(f"{journal}{suffix}").unlink(missing_ok=True)
-    put_in_place(draft, journal)
 
 
 def make_cluster_id_provisional(journal: Path) -> None:

@@ -178,7 +178,9 @@ class _Commit:
         stands for `origin` in the tables.
         """
         # `_limits` is None while the journal may not use blocks and segments.
-        if not (self._limits and self._limits.block_rows <= len(records) <= self._limits.segment_rows):
+        if not self._limits:
+            return False
+        if not self._limits.block_rows <= len(records) <= self._limits.segment_rows:
             return False
 
         # PackedRecords is a batch in the packed form in which it was sent. It never has erasures or cut-offs.
@@ -217,13 +219,7 @@ class _Commit:
         if len(new_ids) < len(records):  # An id is stored already, or occurs twice.
             return False
 
-        # No id may be erased, or possibly be in a sealed segment. Those of this commit that may be are its suspects,
-        # and those of earlier commits are in the table `unresolved`.
-        is_any_erased = self._cache.erased.has_any(new_ids) or new_ids & self.change.erased
-        if is_any_erased or new_ids & self._suspects.ids:
-            return False
-        has_unresolved = log.sql.execute("SELECT 1 FROM unresolved").fetchone()
-        if has_unresolved and pending_removals.unresolved_among(log.sql, new_ids):
+        if self._is_any_erased_or_sealed(new_ids):
             return False
 
         # Likewise, no key may possibly be in a segment, be in use in SQLite, or belong to an erased message (`traced`).
@@ -234,6 +230,16 @@ class _Commit:
         earliest_ms, _ = key_time_bounds(keyed)
         are_unused = idempotency_keys.are_unused(log, new_keys, earliest_ms, self._now_s)
         return are_unused and not erasures.traced(log, new_keys)
+
+    def _is_any_erased_or_sealed(self, message_ids: set[str]) -> bool:
+        """Check whether one of these ids has been erased, or may be in a sealed segment."""
+        if self._cache.erased.has_any(message_ids) or message_ids & self.change.erased:
+            return True
+        # The ids that may be sealed are the suspects of this commit, and those of earlier ones in `unresolved`.
+        if message_ids & self._suspects.ids:
+            return True
+        has_unresolved = self._log.sql.execute("SELECT 1 FROM unresolved").fetchone()
+        return bool(has_unresolved and pending_removals.unresolved_among(self._log.sql, message_ids))
 
 
 def _by_topic(records: Sequence[Record]) -> list[Sequence[Record]]:

@@ -165,7 +165,8 @@ def replace(log: LogWriter, change: Change, message_ids: Sequence[str], records:
     """
     # Negating the term makes `min` choose the highest term, and then the lowest id.
     _, shown_id = min((-record.term, record.id) for _, record in records)
-    holder = records[[record.id for _, record in records].index(shown_id)]
+    record_ids = [record.id for _, record in records]
+    holder = records[record_ids.index(shown_id)]
 
     # Remove the other messages, and store the holder under the shown id.
     remove(log, change, [message_id for message_id in message_ids if message_id != shown_id])

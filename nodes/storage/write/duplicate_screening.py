@@ -81,21 +81,29 @@ def screen(log: Log, ranges: Sequence[Range], listed: Collection[int]) -> Suspec
             else:
                 ids_of_range.append(record.id)
 
-    # Look for the ids in the segments, and then for the keys.
     suspect_ids = _probe(log, log.containing(ids_for_history, SEALED), "id", ids_for_history)
-    if ids_for_recent and min(ids_for_recent) <= log.last_id:  # Usually all new ids are above all segments.
-        ids_for_recent.sort()
-        recent = catalog.recent(log.sql, meta_number(log.sql, RECENT_AFTER))
-        overlapping = (segment for segment in recent if within(segment, ids_for_recent))
-        suspect_ids |= _probe(log, overlapping, "id", ids_for_recent)
+    suspect_ids |= _ids_in_recent_segments(log, ids_for_recent)
+    return Suspects(suspect_ids, _keys_in_segments(log, new_keys, key_times_ms))
 
-    suspect_keys = set[str]()
-    if new_keys:
-        # `claims` is an index in SQLite of the keys of sealed messages. Only the segments that it lacks are opened.
-        suspect_keys = {key for key, _ in log.segments.claims.find(log.sql, new_keys)}
-        unindexed = keys.unindexed(log, new_keys, min(key_times_ms), max(key_times_ms))
-        suspect_keys |= _probe(log, unindexed, "key", new_keys)
-    return Suspects(suspect_ids, suspect_keys)
+
+def _ids_in_recent_segments(log: Log, message_ids: list[str]) -> set[str]:
+    """Return those of the ids that a recently sealed segment has, or may have. It may sort `message_ids` in place."""
+    if not message_ids or min(message_ids) > log.last_id:  # Usually all new ids are above all segments.
+        return set()
+    message_ids.sort()
+    recent = catalog.recent(log.sql, meta_number(log.sql, RECENT_AFTER))
+    overlapping = (segment for segment in recent if within(segment, message_ids))
+    return _probe(log, overlapping, "id", message_ids)
+
+
+def _keys_in_segments(log: Log, new_keys: list[str], times_ms: list[int]) -> set[str]:
+    """Return those of the keys that a sealed segment has, or may have. `times_ms` spans their times of arrival."""
+    if not new_keys:
+        return set()
+    # `claims` is an index in SQLite of the keys of sealed messages. Only the segments that it lacks are opened.
+    indexed_keys = {key for key, _ in log.segments.claims.find(log.sql, new_keys)}
+    unindexed = keys.unindexed(log, new_keys, min(times_ms), max(times_ms))
+    return indexed_keys | _probe(log, unindexed, "key", new_keys)
 
 
 def _probe(log: Log, segments: Iterable[Segment], column: str, values: Sequence[str]) -> set[str]:

@@ -161,15 +161,22 @@ def store(log: LogWriter, change: Change, number: int, erasures: Sequence[Record
         keyed = next((record for record in [*local_records, erasure] if record.key), None)
         if keyed:
             with_known_key.append((erasure.id, keyed))
-            continue
-        # No key is known. But a message with twins must have one, so it is in a segment, which a commit does not read.
-        # Keep its aliases until the compactor has read that key. In every other case, remove what SQLite has.
-        all_ids = duplicate_records.ids_of(log, erasure.id)
-        has_twins = len(all_ids) > 1
-        if local_records or not has_twins:
-            duplicate_records.remove(log, change, [erasure.id])
-        _hide_sealed(log, change, [Unresolved(message_id, is_erased=True) for message_id in all_ids])
+        else:
+            _erase_without_key(log, change, erasure.id, has_local_records=bool(local_records))
     erase_by_key(log, change, with_known_key)
+
+
+def _erase_without_key(log: LogWriter, change: Change, message_id: str, *, has_local_records: bool) -> None:
+    """Erase a message with several records whose idempotency key is unknown, and hide it under all of its ids.
+
+    A message with twins must have a key. Without records here, that key is in a segment, which a commit does not read.
+    Its aliases then stay until the compactor has read the key.
+    """
+    all_ids = duplicate_records.ids_of(log, message_id)
+    has_twins = len(all_ids) > 1
+    if has_local_records or not has_twins:
+        duplicate_records.remove(log, change, [message_id])
+    _hide_sealed(log, change, [Unresolved(erased_id, is_erased=True) for erased_id in all_ids])
 
 
 def traced(log: Log, wanted: Iterable[str]) -> set[str]:
@@ -238,7 +245,16 @@ def erase_by_key(log: LogWriter, change: Change, wanted: Sequence[tuple[str, Rec
         for erased_id in all_ids:
             trace_and_topic.setdefault(erased_id, (trace, keyed.topic))
 
-    # Store a trace for each id that has none yet, and remove the messages.
+    _store_traces_and_remove(log, change, trace_and_topic, erased_keys)
+
+
+def _store_traces_and_remove(
+    log: LogWriter,
+    change: Change,
+    trace_and_topic: dict[str, tuple[Trace, str]],
+    erased_keys: list[idempotency_keys.ErasedKey],
+) -> None:
+    """Remove the messages whose ids `trace_and_topic` has, and store the trace of each id that has none yet."""
     erased_ids = list(trace_and_topic)
     traced_ids = {tombstone.id for tombstone in tombstones.find(log, erased_ids).values() if tombstone.key}
     new = [(erased_id, *trace_and_topic[erased_id]) for erased_id in erased_ids if erased_id not in traced_ids]

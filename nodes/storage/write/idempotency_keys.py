@@ -251,21 +251,21 @@ def merge(log: LogWriter, change: Change, records: Sequence[Record]) -> None:
     messages_per_key = Counter(holder.key for holder in holders)
     log.unpack([holder.id for holder in holders if messages_per_key[holder.key] > 1])
     for record in records:
-        if messages_per_key[record.key] <= 1:
-            continue
+        if messages_per_key[record.key] > 1:
+            _merge_with_duplicates(log, change, record)
 
-        # Collect the messages that have this key and the same content. One message can have several records, one for
-        # each time that it was stored. `uses` yields a list of (origin's number, record) for each message, and the
-        # first record, the *holder*, has the content.
-        duplicate_ids: list[str] = []
-        records_of_duplicates: list[Numbered] = []
-        for message_records in uses(log, str(record.key), key_time_ms(record)):
-            _, holder = message_records[0]
-            if digest(holder) == digest(record):
-                duplicate_ids.append(holder.id)
-                records_of_duplicates += message_records
-        if len(duplicate_ids) > 1:  # The record's own message is one of them.
-            duplicate_records.replace(log, change, duplicate_ids, records_of_duplicates)
+
+def _merge_with_duplicates(log: LogWriter, change: Change, record: Record) -> None:
+    """Merge the messages in SQLite that have the key and the content of a stored record into one message."""
+    duplicate_ids: list[str] = []
+    records_of_duplicates: list[Numbered] = []
+    for message_records in uses(log, str(record.key), key_time_ms(record)):
+        _, holder = message_records[0]  # A message can have several records. The first one has the content.
+        if digest(holder) == digest(record):
+            duplicate_ids.append(holder.id)
+            records_of_duplicates += message_records
+    if len(duplicate_ids) > 1:  # The record's own message is one of them.
+        duplicate_records.replace(log, change, duplicate_ids, records_of_duplicates)
 
 
 def uses(log: LogWriter, key: str, made_ms: int) -> list[list[Numbered]]:

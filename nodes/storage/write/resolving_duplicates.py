@@ -102,15 +102,18 @@ def look_up(log: Log, entries: Sequence[Unresolved]) -> Findings:
         if entry.key not in blocked_keys and blocked_ids.isdisjoint([entry.id, *ids_by_key[entry.key]])
     ]
 
-    # Return only the copies that belong to answered entries.
+    return Findings(answered, _copies_to_apply(copies.values(), answered, entries), failure)
+
+
+def _copies_to_apply(
+    copies: Iterable[SealedCopy], answered: Sequence[Unresolved], entries: Sequence[Unresolved]
+) -> list[SealedCopy]:
+    """Select the copies that belong to the `answered` entries, or to any of all `entries` that is erased."""
     ready_keys = {entry.key for entry in answered if entry.key is not None}
     ready_ids = {entry.id for entry in answered}
     # An erased text leaves the readable segments now, even if its entry stays unresolved because of another segment.
     ready_ids.update(entry.id for entry in entries if entry.is_erased)
-    ready_copies = [
-        copy for copy in copies.values() if copy.stored.record.id in ready_ids or copy.stored.record.key in ready_keys
-    ]
-    return Findings(answered, ready_copies, failure)
+    return [copy for copy in copies if copy.stored.record.id in ready_ids or copy.stored.record.key in ready_keys]
 
 
 def apply(log: LogWriter, cache: WriterCache, findings: Findings) -> Change:
@@ -131,14 +134,31 @@ def apply(log: LogWriter, cache: WriterCache, findings: Findings) -> Change:
     erased_ids.update(copy.stored.record.id for copy in findings.copies if copy.stored.record.id in cache.erased)
     copies = _erase_unlinked(log, change, findings.copies, erased_ids)
 
-    # Decide which copies stay sealed, and which must change and therefore become rows again.
+    changing, staying = _merge_equal_ids(log, copies, erased_ids)
+
+    # Those that share their key and content with another message, stored or erased, must become rows after all.
+    changing += _with_relatives(log, staying)
+    restored = to_rows(log, change, changing)
+    _erase_or_merge(log, change, restored, erased_ids)
+
+    log.flag_urgent(erased_ids | change.erased)  # The files still contain the erased texts, and must be rewritten.
+    log.resolve(findings.entries)
+    return change
+
+
+def _merge_equal_ids(
+    log: LogWriter, copies: Sequence[SealedCopy], erased_ids: set[str]
+) -> tuple[list[SealedCopy], list[SealedCopy]]:
+    """Turn each duplicate with the id of a sealed copy into an alias of that copy, unless the copy must change.
+
+    Returns: the copies that must change, and therefore become rows again; and those that stay sealed.
+    """
     duplicate_rows = log.get([copy.stored.record.id for copy in copies])
     changing: list[SealedCopy] = []
     staying: dict[str, SealedCopy] = {}
     for copy in copies:
         record = copy.stored.record
         row = duplicate_rows.pop(record.id, None)
-
         # `row` is the duplicate in SQLite, if any. If only that has a key, the sealed message must take the key over.
         gains_key = row and row.record.key and not record.key
         if record.id in erased_ids or gains_key:
@@ -151,13 +171,12 @@ def apply(log: LogWriter, cache: WriterCache, findings: Findings) -> Change:
             if row:  # This is the usual case: the sealed message stays, and the row becomes its alias.
                 log.remove([record.id])
                 duplicate_records.swap(log, row, copy.stored)
+    return changing, list(staying.values())
 
-    # Those that share their key and content with another message, stored or erased, must become rows after all.
-    changing += _with_relatives(log, list(staying.values()))
-    restored = to_rows(log, change, changing)
 
-    # Treat the new rows as a commit would. Erase the erased ones with keys first, because that may erase further ones.
-    # Then remove the others that are erased, and merge the duplicates among the rest.
+def _erase_or_merge(log: LogWriter, change: Change, restored: Sequence[Stored], erased_ids: set[str]) -> None:
+    """Treat messages that have become rows again as a commit would: remove the erased ones, and merge duplicates."""
+    # Those with keys are erased first, because that may erase further ones.
     erased_with_key = {record.id: record for record, *_ in restored if record.key and record.id in erased_ids}
     erasures.erase_by_key(log, change, list(erased_with_key.items()))
     for record, origin, _ in restored:
@@ -168,10 +187,6 @@ def apply(log: LogWriter, cache: WriterCache, findings: Findings) -> Change:
             duplicate_records.remove(log, change, [record.id])
     surviving_with_key = [record for record, *_ in restored if record.key and record.id not in change.erased]
     idempotency_keys.merge(log, change, surviving_with_key)
-
-    log.flag_urgent(erased_ids | change.erased)  # The files still contain the erased texts, and must be rewritten.
-    log.resolve(findings.entries)
-    return change
 
 
 def to_rows(log: LogWriter, change: Change, copies: Sequence[SealedCopy]) -> list[Stored]:
@@ -186,11 +201,14 @@ def to_rows(log: LogWriter, change: Change, copies: Sequence[SealedCopy]) -> lis
         if segment.stale:
             retention.reopen(log, change, log.pending.cutoffs_of(segment))
 
-    # `add_to_twin` stores the record and returns True if its id is that of a twin. All other messages need rows.
     messages = []
-    for stored, *_ in copies:
-        if stored.record.key or not duplicate_records.add_to_twin(log, log.number(stored.origin), stored.record):
-            messages.append(stored)
+    for copy in copies:
+        record, origin, _ = copy.stored
+        if not record.key:
+            was_added_to_twin = duplicate_records.add_to_twin(log, log.number(origin), record)
+            if was_added_to_twin:
+                continue
+        messages.append(copy.stored)
 
     # Move any duplicates from blocks into rows, so that the insert notices them. `restore_rows` returns the messages
     # whose ids already have a row. Each becomes an alias of that row, and passes on its key if the row has none.

@@ -7,7 +7,7 @@ everything in SQLite. A message with several records (*aliases*) stays as long a
 
 import itertools
 import sqlite3
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Annotated
 
 import msgspec
@@ -64,13 +64,7 @@ def plan(log: Log, until: str, topic: str = "") -> list[Record]:
         return []
     log = log.within([topic])
 
-    # Lower the bound until it covers only one batch of unsealed messages, and one of segments.
-    oldest_ids, is_full_batch = _first_batch(sqlite_messages.oldest(log, until, topic))
-    bound = oldest_ids[-1] if is_full_batch else min(until, last_id(HIGHEST_MS))
-    # Ranges of ids are exclusive. An appended "~" gives a bound just above an id, and so includes it.
-    oldest_segments = list(itertools.islice(log.overlapping("", f"{bound}~"), EXPIRE_SEGMENTS))
-    if len(oldest_segments) == EXPIRE_SEGMENTS:
-        bound = min(bound, max(segment.last_id for segment in oldest_segments))
+    bound = _end_of_first_batch(log, until, topic)
 
     failures: list[StoreError] = []
 
@@ -96,6 +90,17 @@ def plan(log: Log, until: str, topic: str = "") -> list[Record]:
     return [record_of(0, origin, upto, bound, topic) for origin, upto in last_by_origin.items() if origin]
 
 
+def _end_of_first_batch(log: Log, until: str, topic: str) -> str:
+    """Lower the id `until` so far that it covers only one batch of a topic's unsealed messages, and one of segments."""
+    oldest_ids, is_full_batch = _first_batch(sqlite_messages.oldest(log, until, topic))
+    bound = oldest_ids[-1] if is_full_batch else min(until, last_id(HIGHEST_MS))
+    # Ranges of ids are exclusive. An appended "~" gives a bound just above an id, and so includes it.
+    oldest_segments = list(itertools.islice(log.overlapping("", f"{bound}~"), EXPIRE_SEGMENTS))
+    if len(oldest_segments) == EXPIRE_SEGMENTS:
+        bound = min(bound, max(segment.last_id for segment in oldest_segments))
+    return bound
+
+
 def plan_forgetting(log: Log, topic: str, position: Position) -> list[Record]:
     """Make the cut-off records that remove all of a topic's records which a reader at `position` has passed.
 
@@ -103,18 +108,8 @@ def plan_forgetting(log: Log, topic: str, position: Position) -> list[Record]:
     is the highest that the stored records may have. An origin gets none if it has no such records, or if earlier
     cut-offs remove them already. No segment is opened. The topic must not be `default`.
     """
-    # `forgotten` has the last sequence number to remove for each origin. An extent describes some stored records of the
-    # topic as (origin, after, upto, highest id), where their sequence numbers lie in (after, upto].
-    forgotten = position.vector(log.vector)
-    extents = sqlite_messages.extents(log, topic)
-    for segment in log.within([topic]).overlapping("", ABOVE_ALL):
-        extents += [(*span, segment.last_id) for span in catalog.spans(log.sql, segment.name)]
-
-    # For each extent with records to remove, note the sequence number and the id that a cut-off must reach.
-    ends_by_origin: dict[int, list[tuple[int, str]]] = {}
-    for origin, after, upto, highest_id in extents:
-        if origin and after < forgotten.get(origin, 0):
-            ends_by_origin.setdefault(origin, []).append((min(upto, forgotten[origin]), highest_id))
+    forgotten = position.vector(log.vector)  # the last sequence number to remove for each origin
+    ends_by_origin = _ends_to_reach(log, topic, forgotten)
 
     # An origin needs a new cut-off unless each of its ends is reached by an earlier one.
     cutoffs = []
@@ -129,6 +124,21 @@ def plan_forgetting(log: Log, topic: str, position: Position) -> list[Record]:
         highest_id = max(bound for _, bound in ends)
         cutoffs.append(record_of(0, origin, highest_sequence, highest_id, topic))
     return cutoffs
+
+
+def _ends_to_reach(log: Log, topic: str, forgotten: Mapping[int, int]) -> dict[int, list[tuple[int, str]]]:
+    """Return by origin the (sequence number, id) pairs that a cut-off must reach to remove the `forgotten` records."""
+    # An extent describes some stored records of the topic, whose sequence numbers lie in (after, upto].
+    extents = sqlite_messages.extents(log, topic)
+    for segment in log.within([topic]).overlapping("", ABOVE_ALL):
+        extents += [(*span, segment.last_id) for span in catalog.spans(log.sql, segment.name)]
+
+    ends_by_origin: dict[int, list[tuple[int, str]]] = {}
+    for origin, after, upto, highest_id in extents:
+        if origin and after < forgotten.get(origin, 0):
+            last_sequence = min(upto, forgotten[origin])
+            ends_by_origin.setdefault(origin, []).append((last_sequence, highest_id))
+    return ends_by_origin
 
 
 def _first_batch(messages: Iterable[tuple[str, int]]) -> tuple[list[str], bool]:

@@ -118,10 +118,10 @@ class Compactor:
                     logger.warning("segments could not be rewritten", reason=str(error))
                 self.error = str(error)
                 has_spare_work = False
-                # A failure, such as a full disk, would probably repeat. So wait FAILURE_REST times as long as the
-                # failed work took, at most LONGEST_REST_S. Tidying is due TIDY_S after `tidied_s`, hence the
-                # subtraction.
-                tidied_s = max(tidied_s, clock() + min(FAILURE_REST * (clock() - began_s), LONGEST_REST_S) - TIDY_S)
+                # A failure, such as a full disk, would probably repeat. So put off the next tidying.
+                rest_s = min(FAILURE_REST * (clock() - began_s), LONGEST_REST_S)
+                next_tidy_s = clock() + rest_s
+                tidied_s = max(tidied_s, next_tidy_s - TIDY_S)
 
             # Pause between rounds, and longer if an unreadable segment blocks the removals (`_blocked_by`). With
             # nothing left to do, sleep until the journal changes or a timer is due.
@@ -200,15 +200,22 @@ class Compactor:
             self._compactions.remove(arrival)
             self._journal.changes.note()
 
-        # Recheck all stray files, which the catalog does not list, and delete the redundant ones. Then retry for up to
-        # RELEASE_S until no running read keeps a dropped file or SQLite's write-ahead log in use.
-        # The values are the times of their next checks.
-        self._segments.strays.update(dict.fromkeys(self._segments.strays, -math.inf))
+        await self._recheck_strays()
+        await self._wait_until_space_is_free()
+
+    async def _recheck_strays(self) -> None:
+        """Check all files that the catalog does not list at once, so that the next sweep deletes the redundant ones."""
+        next_checks_s = self._segments.strays
+        next_checks_s.update(dict.fromkeys(next_checks_s, -math.inf))
         await file_checks.compare_with_folder(self._journal, 0)
-        for _ in range(int(RELEASE_S / 0.1)):
+
+    async def _wait_until_space_is_free(self) -> None:
+        """Sweep and scrub until no read keeps a dropped file or the write-ahead log in use, for up to RELEASE_S."""
+        pause_s = 0.1
+        for _ in range(int(RELEASE_S / pause_s)):
             if await self.sweep() and await self._journal.scrub():
                 return
-            await asyncio.sleep(0.1)
+            await asyncio.sleep(pause_s)
         raise StoreError("a long read, such as a backup, keeps the space in use; it is freed when that read ends")
 
     async def settle(self) -> None:
@@ -390,11 +397,7 @@ class Compactor:
             inputs = [segment for segment in listed if segment.mask or not only_wasteful]
             if not inputs:
                 return
-            if lacking_bytes := self._lacking_bytes(inputs):  # Encoding it in vain would take most of a core.
-                raise StoreError(
-                    f"disk full, so removed messages stay in {inputs[0].name}: "
-                    f"free {math.ceil(lacking_bytes / 1e6) + 1} MB on the disk of {self._segments.folder.path}"
-                )
+            self._require_room(inputs)
             with contextlib.suppress(ChangedError):  # The sealer has just finished one of them.
                 # There are several inputs only if all are empty, so the first can decide how they are rewritten.
                 merge = merge_policy.rewrite_of(inputs[0], self._journal.sizes)._replace(inputs=inputs)
@@ -404,6 +407,15 @@ class Compactor:
                 else:
                     replacement = await self._prepare(merge)
                 await replacement.finish()
+
+    def _require_room(self, inputs: list[Segment]) -> None:
+        """Raise StoreError if the disk has no room to rewrite these files. Encoding in vain takes most of a core."""
+        lacking_bytes = self._lacking_bytes(inputs)
+        if lacking_bytes:
+            raise StoreError(
+                f"disk full, so removed messages stay in {inputs[0].name}: "
+                f"free {math.ceil(lacking_bytes / 1e6) + 1} MB on the disk of {self._segments.folder.path}"
+            )
 
     async def _start_large_rewrite(self, name: str) -> None:
         """Start rewriting a large file as a merge that runs in steps, unless such a merge is running already."""

@@ -56,9 +56,14 @@ class RunPlan:
             more_rows, more_sources = heapq.heappop(runs)
             heapq.heappush(runs, (rows + more_rows, sources + more_sources))
         self.run_count = len(runs) + 1
-        # These two arrays are a table: each source that is not small, and the number of its run.
-        self._sources = pa.array([source for _, sources in runs for source in sources], pa.string())
-        self._run_numbers = pa.array([run for run, (_, sources) in enumerate(runs) for _ in sources], pa.int32())
+        # Build a table of two columns: each source that is not small, and the number of its run.
+        all_sources: list[str] = []
+        run_numbers: list[int] = []
+        for run_number, (_, sources) in enumerate(runs):
+            all_sources += sources
+            run_numbers += [run_number] * len(sources)
+        self._sources = pa.array(all_sources, pa.string())
+        self._run_numbers = pa.array(run_numbers, pa.int32())
 
     @classmethod
     def single(cls) -> "RunPlan":
@@ -106,10 +111,11 @@ def _sources_of(batch: Batch) -> pa.Array:
     """
     present = set(batch.names())
     sources = pa.nulls(len(batch), pa.string())
-    for name in (name for name in SOURCE_FIELDS if name in present):
+    for name in SOURCE_FIELDS:
         if not sources.null_count:
             break
-        if (column := batch.field(name)) is None:
+        column = batch.field(name) if name in present else None
+        if column is None:
             continue
         values = column.cast(pa.string())
         if name in DENIALS:

@@ -86,33 +86,39 @@ class MergePlanner:
             self._unseen = None
         self._is_eager = eager
 
-        # Collect the ranges of ids in which a merge may have become due: the next step of the slow pass after a start,
-        # the segments that have changed, and those that were skipped earlier and can be merged now.
         await self._add_unseen()
-        for topic, changed in journal.segments.changed[self._tier].take().items():
-            topics[topic].add(changed)
-        for segment in list(filter(self._is_replaceable, self._skipped.values())):
-            topics[segment.topic].add([IdRange(segment.first_id, segment.last_id)])
-            del self._skipped[segment.name]
+        self._add_changed()
         if not any(ranges.due or ranges.awaited for ranges in topics.values()):
             return None
 
-        # Segments with arrival numbers above `recent_after` are still receiving retries, so merges near them wait in
-        # `awaited`. It is read in the writer's thread, because a change is announced before its commit ends, and that
-        # also waits for the commit.
-        recent_after = await journal.in_writer(lambda log: meta_number(log.sql, RECENT_AFTER))
-        if recent_after != self._recent_after:  # Some segments are no longer recent.
-            self._recent_after = recent_after
-            for ranges in topics.values():
-                ranges.add(ranges.awaited)
-                ranges.awaited = []
+        await self._add_awaited()
 
-        # Return the first merge that one of the topics with due ranges has.
-        for topic in [topic for topic, ranges in topics.items() if ranges.due]:
+        due_topics = [topic for topic, ranges in topics.items() if ranges.due]
+        for topic in due_topics:
             topics[topic] = topics.pop(topic)  # The topic moves to the end of the queue.
-            if merge := await self._next_in(topic, allows_large=allows_large):
+            merge = await self._next_in(topic, allows_large=allows_large)
+            if merge:
                 return merge
         return None
+
+    def _add_changed(self) -> None:
+        """Make the ids of segments due that have changed, or that were skipped earlier and can be merged now."""
+        for topic, changed in self._journal.segments.changed[self._tier].take().items():
+            self._topics[topic].add(changed)
+        for segment in list(filter(self._is_replaceable, self._skipped.values())):
+            self._topics[segment.topic].add([IdRange(segment.first_id, segment.last_id)])
+            del self._skipped[segment.name]
+
+    async def _add_awaited(self) -> None:
+        """Make the ranges due that have waited for retries to end, if some segments are no longer recent."""
+        # This is read in the writer's thread, which waits for the commit: a change is announced before its commit ends.
+        recent_after = await self._journal.in_writer(lambda log: meta_number(log.sql, RECENT_AFTER))
+        if recent_after == self._recent_after:
+            return
+        self._recent_after = recent_after
+        for ranges in self._topics.values():
+            ranges.add(ranges.awaited)
+            ranges.awaited = []
 
     async def _next_in(self, topic: str, *, allows_large: bool) -> Merge | None:
         """Examine the due ranges of a topic, page by page, and return the first merge, or None.
@@ -135,11 +141,7 @@ class MergePlanner:
         while ranges.due:
             # Take the last due range, and let the policy choose among the replaceable segments of its first page.
             page, rest = await journal.in_background(partial(self._read_page, ids=ranges.due[-1], topic=topic))
-            self._skipped |= {segment.name: segment for segment in page if not self._is_replaceable(segment)}
-            # A large segment is a set of files (runs) that are merged only together, so one skipped file holds back
-            # all.
-            held_sets = {segment.run_set for segment in self._skipped.values() if segment.run_set}
-            mergeable = [file for file in page if file.name not in self._skipped and file.run_set not in held_sets]
+            mergeable = self._set_aside_unmergeable(page)
             choose = partial(
                 merge_policy.choose, mergeable, journal.sizes, recent_after, ids_for_large, eager=self._is_eager
             )
@@ -156,6 +158,13 @@ class MergePlanner:
             recent = [IdRange(file.first_id, last_id) for file in page if file.newest_arrival > recent_after]
             ranges.awaited = _joined(ranges.awaited + recent)
         return None
+
+    def _set_aside_unmergeable(self, page: list[Segment]) -> list[Segment]:
+        """Note the segments of a page that cannot be merged now in `_skipped`, and return those that can."""
+        self._skipped |= {segment.name: segment for segment in page if not self._is_replaceable(segment)}
+        # The files of a large segment (a set of runs) are merged only together, so one skipped file holds back all.
+        held_sets = {segment.run_set for segment in self._skipped.values() if segment.run_set}
+        return [file for file in page if file.name not in self._skipped and file.run_set not in held_sets]
 
     async def _add_unseen(self) -> None:
         """Continue the slow pass over all ids that follows a start: make the ids of the next page of segments due."""
@@ -194,17 +203,22 @@ class MergePlanner:
             elif segment.first_id > ids.first:  # Only these count, so that the rest always begins at a higher id.
                 starts_in_range.append(segment.first_id)
 
-        runs = [segment for segment in page if segment.run_set]
-        # A large segment is a set of files (runs). If the page has only some of a set, add the others. Cutting off an
-        # id's last character, or appending "~", gives an exclusive bound just below or above it.
-        if runs:
-            sets = {run.run_set for run in runs}
-            near = overlapping(min(run.first_id for run in runs)[:-1], f"{max(run.last_id for run in runs)}~")
-            page += [segment for segment in itertools.islice(near, MOST_NEAR) if segment.run_set in sets]
+        page += self._whole_sets(log, page, topic)
 
         # If the page was full, the next one begins at the last segment that it has counted.
         rest = IdRange(starts_in_range[-1], ids.last) if len(starts_in_range) > PAGE_SEGMENTS else None
         return list(dict.fromkeys(page)), rest
+
+    def _whole_sets(self, log: Log, page: list[Segment], topic: str | None) -> list[Segment]:
+        """Return the files (runs) of each large segment of which a page has at least one."""
+        runs = [segment for segment in page if segment.run_set]
+        if not runs:
+            return []
+        sets = {run.run_set for run in runs}
+        just_below = min(run.first_id for run in runs)[:-1]
+        just_above = max(run.last_id for run in runs) + "~"
+        near = catalog.overlapping(log.sql, just_below, just_above, tiers=[self._tier], topic=topic)
+        return [segment for segment in itertools.islice(near, MOST_NEAR) if segment.run_set in sets]
 
     def _find_history(self, log: Log, topic: str) -> IdRange:
         """Return the range of a topic's ids in which segments may be merged into new large ones.

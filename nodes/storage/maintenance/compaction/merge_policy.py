@@ -257,26 +257,13 @@ def _choose_large(
     Unless the merge is `eager`, the series must be balanced, and unable to grow any longer. To keep its range of ids
     narrow, it begins and ends with full segments, and skips any segment that spans a full one.
     """
-    # Leave out each segment whose range of ids contains that of the next full one, because it would widen the result.
-    # Going backwards makes the end of that next full segment known.
-    narrow: list[Segment] = []
-    end_of_next_full = ""
-    for segment in reversed(ordered):
-        if end_of_next_full and segment.last_id >= end_of_next_full:
-            continue
-        narrow.insert(0, segment)
-        if not _is_small(segment, limits):
-            end_of_next_full = segment.last_id
+    narrow = _without_wide(ordered, limits)
 
     # Try each full segment within the history as the start of a series.
     for start, first in enumerate(narrow):
         if _is_small(first, limits) or not history.first <= first.first_id <= history.last:
             continue
-        # Cut the series at the limit on its content, at that on its files, and at a long pause.
-        series = list(_fitting(narrow[start : start + LONGEST_SERIES], limits, limits.large_parts))
-        file_bytes = list(itertools.accumulate(segment.share(segment.size_bytes) for segment in series))
-        series = series[: bisect.bisect(file_bytes, limits.large_bytes)]
-        series = series[: _count_before_gap(series)]
+        series = _longest_series(narrow[start : start + LONGEST_SERIES], limits)
         is_complete = start + len(series) < len(narrow)  # It has been cut, so later segments cannot lengthen it.
 
         # The series must also end with a full segment, and within the history.
@@ -289,27 +276,42 @@ def _choose_large(
     return ()
 
 
+def _without_wide(ordered: Sequence[Segment], limits: SegmentLimits) -> list[Segment]:
+    """Leave out each segment whose range of ids contains that of the next full one, because it would widen a merge."""
+    narrow: list[Segment] = []
+    end_of_next_full = ""
+    for segment in reversed(ordered):
+        if end_of_next_full and segment.last_id >= end_of_next_full:
+            continue
+        narrow.insert(0, segment)
+        if not _is_small(segment, limits):
+            end_of_next_full = segment.last_id
+    return narrow
+
+
+def _longest_series(ordered: Sequence[Segment], limits: SegmentLimits) -> list[Segment]:
+    """Return the first segments that fit into a large one, by content and by file size, up to a long pause in time."""
+    series = list(_fitting(ordered, limits, limits.large_parts))
+    running_bytes = list(itertools.accumulate(segment.share(segment.size_bytes) for segment in series))
+    fitting_count = bisect.bisect(running_bytes, limits.large_bytes)
+    series = series[:fitting_count]
+    return series[: _count_before_gap(series)]
+
+
 def _large_around(seed: Segment, ordered: Sequence[Segment], limits: SegmentLimits, history: IdRange) -> list[Segment]:
     """Plan an eager large merge that takes `seed` and everything that overlaps it, and return its inputs.
 
     The result is empty if those segments would not end up in the next large merge anyway.
     """
-    # A chain has segments that overlap directly or through others. It counts as one segment, as if it were merged.
-    chains: list[list[Segment]] = []
-    highest_id = ""
-    for segment in ordered:
-        if segment.first_id > highest_id:
-            chains.append([])
-        chains[-1].append(segment)
-        highest_id = max(highest_id, segment.last_id)
-
-    # Represent each chain by one summed entry, and see which large merge would be chosen among those.
-    chain_of = {_sum_of(chain): chain for chain in chains}
+    # Represent each chain by one summed entry, as if it were merged, and see which large merge would be chosen then.
+    chain_of = {_sum_of(chain): chain for chain in _overlapping_chains(ordered)}
     with_seed = next(entry for entry, chain in chain_of.items() if seed in chain)
 
     series = _choose_large(list(chain_of), limits, history, eager=True)
     if series:
-        return [segment for entry in series for segment in chain_of[entry]] if with_seed in series else []
+        if with_seed not in series:
+            return []
+        return [segment for entry in series for segment in chain_of[entry]]
 
     # No series is due, but the seed's chain may be big enough to become a large segment by itself.
     is_history = history.first <= with_seed.first_id and with_seed.last_id <= history.last
@@ -317,6 +319,18 @@ def _large_around(seed: Segment, ordered: Sequence[Segment], limits: SegmentLimi
     if is_history and has_large_size and with_seed.size_bytes <= limits.large_bytes:
         return chain_of[with_seed]
     return []
+
+
+def _overlapping_chains(ordered: Sequence[Segment]) -> list[list[Segment]]:
+    """Group segments into chains, whose members overlap directly or through others."""
+    chains: list[list[Segment]] = []
+    highest_id = ""
+    for segment in ordered:
+        if segment.first_id > highest_id:
+            chains.append([])
+        chains[-1].append(segment)
+        highest_id = max(highest_id, segment.last_id)
+    return chains
 
 
 def _choose_undivided(ordered: Sequence[Segment], limits: SegmentLimits, history: IdRange) -> Sequence[Segment]:

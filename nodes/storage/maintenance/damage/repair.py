@@ -75,13 +75,13 @@ class Repairs:
             log.skipped = frozenset([*self._segments.damaged, *self._segments.lost])
             page = lookups.page(log, request.after, before, request.limit, newest_first=False)
             _, last_id = page
-            return page, [
-                f"{segment.messages:,} messages of the topic {shown_name(segment.topic)}, from "
-                f"{time_text(segment.first_id)} to {time_text(segment.last_id)}, in {segment.name}"
-                for segment in catalog.find_all(log.sql, log.skipped)
-                if segment.messages and log.shows(segment.topic) and not log.pending.has_expired(segment)
-                if segment.last_id > request.after and segment.first_id <= (last_id or before)
-            ]
+            descriptions = []
+            for segment in catalog.find_all(log.sql, log.skipped):
+                has_messages = segment.messages and log.shows(segment.topic) and not log.pending.has_expired(segment)
+                overlaps_page = segment.last_id > request.after and segment.first_id <= (last_id or before)
+                if has_messages and overlaps_page:
+                    descriptions.append(_describe_content(segment))
+            return page, descriptions
 
         failures = set[str]()
         # Retry after damage: each failure makes one more segment known as damaged, so that it is skipped, or drops a
@@ -128,6 +128,14 @@ class Repairs:
             await journal.in_transaction(partial(_swap, old=old, written=written))
             self._segments.clear_damage([name])
         await self._compactor.sweep()
+
+
+def _describe_content(segment: Segment) -> str:
+    """Say for an operator how many messages a segment has, and of which topic and time."""
+    return (
+        f"{segment.messages:,} messages of the topic {shown_name(segment.topic)}, from "
+        f"{time_text(segment.first_id)} to {time_text(segment.last_id)}, in {segment.name}"
+    )
 
 
 def _write_replacement(log: Log, old: Segment, ranges: Sequence[Range], limits: SegmentLimits) -> "list[NewSegment]":
@@ -239,7 +247,8 @@ def _covering(span: Span, ranges: Iterable[Range]) -> Iterator[list[Record]]:
     """
     reached = span.after
     for part in sorted(ranges, key=lambda part: part.after):
-        if part.origin == span.origin and part.after <= reached < min(part.upto, span.upto):
+        continues_span = part.after <= reached < min(part.upto, span.upto)
+        if part.origin == span.origin and continues_span:
             yield [record for record in part.records if reached < record.sequence <= span.upto]
             reached = part.upto
     if reached < span.upto:
@@ -261,23 +270,11 @@ def _select_lost(log: Log, old: Segment, origin: int, records: list[Record]) -> 
     first_id = min(message_ids)
     last_id = max(message_ids)
 
-    # An alias, the second record of a message that was sent twice, is stored in SQLite and never in a segment.
-    query = "SELECT sequence FROM aliases WHERE origin = ? AND sequence BETWEEN ? AND ?"
-    bounds = (log.number(origin), records[0].sequence, records[-1].sequence)
-    alias_sequences = {sequence for (sequence,) in log.sql.execute(query, bounds)}
+    alias_sequences = _alias_sequences(log, origin, records[0].sequence, records[-1].sequence)
+    sealed = _ids_in_other_segments(log, old, message_ids)
 
-    # Find the ids that other segments have. Damaged local files are skipped. A damaged object in the bucket (`lost`) is
-    # skipped only if it has another topic, so that the repair fails rather than store a message twice.
-    searched = (
-        segment
-        for segment in log.containing(message_ids, SEALED)
-        if segment.name not in log.segments.damaged
-        and (segment.topic == old.topic or segment.name not in log.segments.lost)
-    )
-    sealed = {message_id for message_id, _ in log.find(searched, "id", message_ids, log.stored_reader)}
-
-    # Find the ids that SQLite has. A row that has yet to be checked for duplicates (it is unresolved) may be just a
-    # retry of a message in the damaged segment, so it does not count.
+    # A row that has yet to be checked for duplicates (it is unresolved) may be just a retry of a message in the damaged
+    # segment, so it does not count.
     in_sqlite = set(sqlite_messages.ids_between(log, first_id, last_id))
     in_sqlite -= pending_removals.unresolved_among(log.sql, message_ids)
 
@@ -286,3 +283,25 @@ def _select_lost(log: Log, old: Segment, origin: int, records: list[Record]) -> 
     merged = duplicate_records.merged_between(log, first_id, last_id)
     excluded_ids = sealed.union(in_sqlite, erased, merged)
     return [record for record in records if record.id not in excluded_ids and record.sequence not in alias_sequences]
+
+
+def _alias_sequences(log: Log, origin: int, first: int, last: int) -> set[int]:
+    """Return those of an origin's sequence numbers from `first` to `last` that belong to aliases.
+
+    An alias, the second record of a message that was sent twice, is stored in SQLite and never in a segment.
+    """
+    query = "SELECT sequence FROM aliases WHERE origin = ? AND sequence BETWEEN ? AND ?"
+    return {sequence for (sequence,) in log.sql.execute(query, (log.number(origin), first, last))}
+
+
+def _ids_in_other_segments(log: Log, old: Segment, message_ids: list[str]) -> set[str]:
+    """Return those of the ids that a sealed segment other than the damaged one, `old`, has."""
+
+    def is_searched(segment: Segment) -> bool:
+        if segment.name in log.segments.damaged:
+            return False
+        # A damaged object of the same topic is searched, so that the repair fails rather than store a message twice.
+        return segment.topic == old.topic or segment.name not in log.segments.lost
+
+    searched = filter(is_searched, log.containing(message_ids, SEALED))
+    return {message_id for message_id, _ in log.find(searched, "id", message_ids, log.stored_reader)}

@@ -127,24 +127,10 @@ class SealingSchedule:
             # `known` has the topic's previous size, since when it has had a backlog, and when that last grew.
             known = earlier.get(topic, _Waiting(0, now_s, written_s))
             # The last write counts for this topic if its backlog has grown, or if there is no other topic.
-            topic_written_s = written_s if backlog.messages > known.messages or not has_topics else known.written_s
-            self._waiting[topic] = _Waiting(backlog.messages, known.since_s, topic_written_s)
-
-            # A large backlog is sealed in the next pause of all writes, or after BUSY_S without one. A small one
-            # normally waits until its topic has been quiet for QUIET_S.
-            if backlog.messages >= MANY:
-                due_s = min(written_s + PAUSE_S, known.since_s + BUSY_S)
-            # An internal topic is small and often rewritten, so a pause is no reason to load pyarrow for it.
-            elif is_internal(topic):
-                due_s = known.since_s + LINGER_S
-            elif has_topics:
-                wanted_s = min(topic_written_s + QUIET_S, known.since_s + LINGER_S)
-                # Make at most one small file in LINGER_S, or each pause of each topic would leave one.
-                allowed_s = self._few_sealed_s.get(topic, -math.inf) + LINGER_S
-                due_s = max(wanted_s, allowed_s)
-            else:
-                due_s = topic_written_s + QUIET_S
-            deadlines.append((due_s, topic))
+            counts_last_write = backlog.messages > known.messages or not has_topics
+            waiting = _Waiting(backlog.messages, known.since_s, written_s if counts_last_write else known.written_s)
+            self._waiting[topic] = waiting
+            deadlines.append((self._deadline_s(topic, waiting, written_s, has_topics=has_topics), topic))
 
         # A full segment, or too much in all topics together, is due at once.
         topic = largest(backlogs)
@@ -155,6 +141,26 @@ class SealingSchedule:
         if sum(backlog.rows for backlog in backlogs.values()) >= MOST_ROW_SEGMENTS:
             return now_s, max(backlogs, key=lambda topic: backlogs[topic].rows)
         return min(deadlines)
+
+    def _deadline_s(self, topic: str, waiting: _Waiting, written_s: float, *, has_topics: bool) -> float:
+        """Return when a topic's backlog is due if it does not fill a segment. See `next` for the arguments."""
+        # A large backlog is sealed in the next pause of all writes, or after BUSY_S without one.
+        if waiting.messages >= MANY:
+            return min(written_s + PAUSE_S, waiting.since_s + BUSY_S)
+
+        # An internal topic is small and often rewritten, so a pause is no reason to load pyarrow for it.
+        lingered_s = waiting.since_s + LINGER_S
+        if is_internal(topic):
+            return lingered_s
+
+        # Any other small backlog normally waits until its topic has been quiet for QUIET_S.
+        quiet_s = waiting.written_s + QUIET_S
+        if not has_topics:
+            return quiet_s
+
+        # Make at most one small file in LINGER_S, or each pause of each topic would leave one.
+        allowed_s = self._few_sealed_s.get(topic, -math.inf) + LINGER_S
+        return max(min(quiet_s, lingered_s), allowed_s)
 
     def note_sealed(self, topic: str, now_s: float, limits: SegmentLimits) -> None:
         """Note that the topic which `next` returned was sealed."""

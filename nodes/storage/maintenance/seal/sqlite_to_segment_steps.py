@@ -138,12 +138,7 @@ def write(segments: Segments, sources: list[SealInput], limits: SegmentLimits, r
     records = pa.concat_batches([source.records for source in sources])
     sources.clear()
 
-    # Sort the records by id, unless they are in order already. `order` has the former index of each one.
-    order = pa.arange(0, len(records))
-    is_unsorted = pc.less(records["id"][1:], records["id"][:-1]).true_count > 0
-    if is_unsorted:
-        order = pc.sort_indices(records["id"]).cast(pa.int64())
-        records = records.take(order)
+    records, order = _sorted_by_id(records)
 
     # A position is an index into the sorted records. File number n gets the positions from cuts[n] up to cuts[n + 1].
     cuts = ordering.straggler_cuts(records)
@@ -181,6 +176,15 @@ def write(segments: Segments, sources: list[SealInput], limits: SegmentLimits, r
         start += count
     transactions = batched(moves, _step_bytes, max_bytes=STEP_BYTES, max_items=STEP_BLOCKS)
     return Sealed(written, list(transactions))
+
+
+def _sorted_by_id(records: pa.RecordBatch) -> tuple[pa.RecordBatch, pa.Array]:
+    """Sort records by id, unless they are in order already. Return them, and the former index of each one."""
+    is_unsorted = pc.less(records["id"][1:], records["id"][:-1]).true_count > 0
+    if not is_unsorted:
+        return records, pa.arange(0, len(records))
+    order = pc.sort_indices(records["id"]).cast(pa.int64())
+    return records.take(order), order
 
 
 def list_hidden(log: LogWriter, sealed: Sealed) -> None:
@@ -251,15 +255,16 @@ def _claims(records: pa.RecordBatch, rest: Callable[[], None]) -> list[ClaimPage
         return []
     rest()
     keyed = records.filter(records["key"].is_valid()) if records["key"].null_count else records
-    keys, message_ids, texts, fields, terms, arrivals = (
-        keyed[name].to_pylist() for name in ("key", "id", "msg", "fields", "term", "arrived_ms")
-    )
+    keys = keyed["key"].to_pylist()
+    message_ids = keyed["id"].to_pylist()
+    fingerprints = list(map(fingerprint_of, keyed["msg"].to_pylist(), keyed["fields"].to_pylist()))
+    terms = keyed["term"].to_pylist()
 
     # A key expires from the message's arrival on. An `arrived_ms` of 0 stands for the time in its id.
-    times_ms = [
-        arrived_ms or id_ms for arrived_ms, id_ms in zip(arrivals, times_of(keyed["id"]).to_pylist(), strict=True)
-    ]
-    return claims.pages_of_columns(keys, message_ids, list(map(fingerprint_of, texts, fields)), terms, times_ms)
+    arrivals_ms = keyed["arrived_ms"].to_pylist()
+    id_times_ms = times_of(keyed["id"]).to_pylist()
+    times_ms = [arrived_ms or id_ms for arrived_ms, id_ms in zip(arrivals_ms, id_times_ms, strict=True)]
+    return claims.pages_of_columns(keys, message_ids, fingerprints, terms, times_ms)
 
 
 def _step_bytes(move: Move) -> int:

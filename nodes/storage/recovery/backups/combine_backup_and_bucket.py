@@ -87,9 +87,8 @@ async def _join_once(draft: Path, bucket: Bucket, verified: set[str], *, tolerat
             erasures = [record for record in archive.removals if record.term == ERASURE]
             # If the bucket has not moved on since the backup, the draft only needs a check of its objects.
             if not await _has_moved_on(engine, bucket, archive, draft_manifest):
-                return CheckedDraft(
-                    draft, None, await _unreadable(engine, bucket, draft_manifest.objects, verified), erasures
-                )
+                unreadable = await _unreadable(engine, bucket, draft_manifest.objects, verified)
+                return CheckedDraft(draft, None, unreadable, erasures)
 
             # Otherwise build a second draft from the bucket. If damage prevents that and loss is tolerated, use the
             # first one.
@@ -100,11 +99,11 @@ async def _join_once(draft: Path, bucket: Bucket, verified: set[str], *, tolerat
             except DamagedError:
                 if not tolerates_loss:
                     raise
-                return CheckedDraft(
-                    draft, None, await _unreadable(engine, bucket, draft_manifest.objects, verified), erasures
-                )
+                unreadable = await _unreadable(engine, bucket, draft_manifest.objects, verified)
+                return CheckedDraft(draft, None, unreadable, erasures)
             objects = database_inspection.manifest_of(continued).objects
-            return CheckedDraft(continued, head, await _unreadable(engine, bucket, objects, verified), erasures)
+            unreadable = await _unreadable(engine, bucket, objects, verified)
+            return CheckedDraft(continued, head, unreadable, erasures)
         except StoreError as error:
             raise ArchiveError(str(error)) from error
 
@@ -139,30 +138,30 @@ async def _continue(saved: SqliteJournal, bucket: Bucket, path: Path) -> Head:
     with contextlib.closing(SqliteJournal(path, meta["cluster"], meta["address"], remote=bucket)) as journal:
         head = await from_bucket.fill(journal, bucket, allows_missing=True)
         journal.maintenance.sealing = True
-        unsealed = 0
-
-        # Copy each origin's records beyond the archive's vector, and seal whenever a segment's worth has gathered.
-        for origin, upto in saved.opened.vector.items():
-            after = head.vector.get(origin, 0)
-            while after < upto:
-                records = await saved.load(origin, after, upto)
-                await journal.commit([records], None)
-                after = records.upto
-                unsealed += len(records.records)
-                if unsealed >= journal.engine.sizes.segment_rows:
-                    await journal.engine.sealer.seal_all()
-                    unsealed = 0
+        await _copy_records_beyond(head, saved, journal)
         with contextlib.suppress(DamagedError):  # The check of the objects reports it.
             await journal.engine.compactor.settle()
 
         # The new journal takes over the backup's cluster id.
-        identity = {
-            name: meta[name]
-            for name in (metadata_tables.CLUSTER_ID, metadata_tables.CERTAINTY, metadata_tables.HOLDER)
-            if name in meta
-        }
+        identity_names = (metadata_tables.CLUSTER_ID, metadata_tables.CERTAINTY, metadata_tables.HOLDER)
+        identity = {name: meta[name] for name in identity_names if name in meta}
         await journal.engine.update(partial(metadata_tables.set_meta, values=identity))
     return head
+
+
+async def _copy_records_beyond(head: Head, source: SqliteJournal, target: SqliteJournal) -> None:
+    """Copy each origin's records beyond the archive's vector, and seal whenever a segment's worth has gathered."""
+    unsealed = 0
+    for origin, upto in source.opened.vector.items():
+        after = head.vector.get(origin, 0)
+        while after < upto:
+            page = await source.load(origin, after, upto)
+            await target.commit([page], None)
+            after = page.upto
+            unsealed += len(page.records)
+            if unsealed >= target.engine.sizes.segment_rows:
+                await target.engine.sealer.seal_all()
+                unsealed = 0
 
 
 async def _unreadable(

@@ -133,10 +133,7 @@ def back_up(
         replaced = [database for database in dict.fromkeys([destination, folder / PARTIAL]) if database.exists()]
         unneeded = _unneeded(draft, replaced, earlier, lost=lost if gaps else (), objects=objects, memory=memory)
 
-        # Label the draft, and put it in place.
-        with connected(draft, "rw") as connection:
-            final_label = msgspec.structs.replace(label, is_partial=bool(gaps))
-            metadata_tables.set_meta(connection, {LABEL: msgspec.json.encode(final_label).decode()})
+        _store_label(draft, msgspec.structs.replace(label, is_partial=bool(gaps)))
         manifest = manifest_of(draft)
         put_in_place(draft, destination)
         if gaps:
@@ -150,6 +147,12 @@ def back_up(
             (folder / VERIFIED).touch(mode=0o600)
             (folder / VERIFIED).write_text(last_verified)
     return manifest, len(copied)
+
+
+def _store_label(database: Path, label: BackupLabel) -> None:
+    """Write the description of a backup into its database."""
+    with connected(database, "rw") as connection:
+        metadata_tables.set_meta(connection, {LABEL: msgspec.json.encode(label).decode()})
 
 
 def unlisted_files(database: Path) -> list[Path]:
@@ -184,7 +187,10 @@ def _updating(folder: Path) -> Iterator[tuple[Path, set[str]]]:
                     segments.remove(name)
                 if not target.exists():
                     Path(f"{target}.lock").unlink()
-                for emptied in (segments.path / catalog.HISTORY, segments.path, *([folder] if is_new else [])):
+                folders = [segments.path / catalog.HISTORY, segments.path]
+                if is_new:
+                    folders.append(folder)
+                for emptied in folders:
                     with contextlib.suppress(OSError):  # It has other files.
                         emptied.rmdir()
             raise
@@ -234,8 +240,11 @@ def _unneeded(
     except loss_check.LackingError as error:
         raise OccupiedError(f"{error}, so use another folder") from error
 
-    # A file that this run has written itself needs no proof. Copies of objects may go if there is a bucket.
-    return redundant | (unlisted - earlier) | (copies if objects else set())
+    written_in_this_run = unlisted - earlier  # These need no proof.
+    unneeded = redundant | written_in_this_run
+    if objects:  # Copies of objects may go only if there is a bucket.
+        unneeded |= copies
+    return unneeded
 
 
 def _content(source: Path, name: str, objects: ArchivedObjects | None) -> bytes:
@@ -293,11 +302,7 @@ def _segments_to_skip(backup: Path) -> tuple[set[str], str]:
     folder = segments_of(backup)
     backed_up_ns = backup.stat().st_mtime_ns
 
-    # Order the names so that they begin after the one that was verified last, and wrap around.
-    cursor_file = backup.with_name(VERIFIED)
-    cursor = cursor_file.read_text(errors="replace") if cursor_file.exists() else ""
-    names = sorted(sizes)
-    in_turn = [name for name in names if name > cursor] + [name for name in names if name <= cursor]
+    in_turn = _in_order_of_verification(backup, sorted(sizes))
 
     # The first ones, up to the budget, are verified. The others are skipped if they look unchanged.
     trusted = set()
@@ -313,3 +318,12 @@ def _segments_to_skip(backup: Path) -> tuple[set[str], str]:
             if status.st_size == sizes[name] and status.st_mtime_ns <= backed_up_ns:
                 trusted.add(name)
     return trusted, last_verified if trusted else ""
+
+
+def _in_order_of_verification(backup: Path, names: list[str]) -> list[str]:
+    """Rotate the sorted names of a backup's segments, so that they begin after the one that was verified last."""
+    cursor_file = backup.with_name(VERIFIED)
+    last_verified = cursor_file.read_text(errors="replace") if cursor_file.exists() else ""
+    later = [name for name in names if name > last_verified]
+    earlier = [name for name in names if name <= last_verified]
+    return later + earlier

@@ -122,20 +122,13 @@ class _Comparison:
         """
         old, new = self._old, self._new
 
-        # The sums are (hour, messages, checksum total). An hour has changed if the new state lacks its old sums.
-        old_sums = totals.stored_hours(old)
-        new_sums = await new.in_background(totals.stored_hours)
-        changed = {hour for hour, _, _ in set(old_sums) - set(new_sums)}
-        changed.update(hour for hour, _, _ in await new.in_background(lambda log: catalog.total_hours(log.sql, lost)))
-
-        # Note for each hour how many fewer messages the new state has.
-        self._missing.update({hour: messages for hour, messages, _ in old_sums})
-        self._missing.subtract({hour: messages for hour, messages, _ in new_sums})
+        changed = await self._compare_hours(lost)
 
         # Each old row in a changed hour must still be there, or have been removed.
         for rows in _batches(stored for stored in old.rows() if hour_of(stored.record.id) in changed):
             by_id = {stored.record.id: stored for stored in rows}
-            await self._require_removed([by_id[message_id] for message_id in await self._unknown(by_id.keys())])
+            unknown_ids = await self._unknown(by_id.keys())
+            await self._require_removed([by_id[message_id] for message_id in unknown_ids])
 
         # The same goes for the old blocks and files that are no longer listed. Those that pass are redundant.
         redundant = set[str]()
@@ -153,9 +146,25 @@ class _Comparison:
                 raise UnprovenError(str(error)) from error
         return redundant
 
+    async def _compare_hours(self, lost: Collection[str]) -> set[int]:
+        """Return the hours whose sums have changed, or that the unreadable files `lost` touch.
+
+        It also notes in `_missing` how many fewer messages the new state has in each hour.
+        """
+        old_sums = totals.stored_hours(self._old)
+        new_sums = await self._new.in_background(totals.stored_hours)
+        lost_sums = await self._new.in_background(lambda log: catalog.total_hours(log.sql, lost))
+        changed = {hour for hour, _, _ in set(old_sums) - set(new_sums)}
+        changed.update(hour for hour, _, _ in lost_sums)
+
+        self._missing.update({hour: messages for hour, messages, _ in old_sums})
+        self._missing.subtract({hour: messages for hour, messages, _ in new_sums})
+        return changed
+
     async def _check_segment(self, segment: Segment, changed: set[int]) -> None:
         """Verify that the new state has, or has removed, an old segment's messages in the `changed` hours."""
-        sums = [hour_sums for hour_sums in catalog.hours(self._old.sql, segment.name) if hour_sums[0] in changed]
+        all_sums = catalog.hours(self._old.sql, segment.name)
+        sums = [(hour, messages, digest) for hour, messages, digest in all_sums if hour in changed]
         if not sums:
             return
 
@@ -169,10 +178,14 @@ class _Comparison:
         # Otherwise look up its ids hour by hour. The bounds are exclusive, just below and just above the hour.
         reader = self._old.stored_reader(segment)
         for hour, _, _ in sums:
-            after, before = ids.previous(ids.first_id(hour * HOUR_MS)), f"{last_id_of(hour)}~"
-            for row_by_id in map(dict, _batches(reader.by_id(after, before, newest_first=False))):
-                if unknown := await self._unknown(row_by_id.keys()):
-                    await self._require_removed(reader.stored(sorted(row_by_id[message_id] for message_id in unknown)))
+            after = ids.previous(ids.first_id(hour * HOUR_MS))
+            before = f"{last_id_of(hour)}~"
+            for batch in _batches(reader.by_id(after, before, newest_first=False)):
+                row_by_id = dict(batch)
+                unknown_ids = await self._unknown(row_by_id.keys())
+                if unknown_ids:
+                    rows = sorted(row_by_id[message_id] for message_id in unknown_ids)
+                    await self._require_removed(reader.stored(rows))
 
     async def _unknown(self, message_ids: Collection[str]) -> set[str]:
         """Return the ids that are neither stored nor erased in the new state.

@@ -10,7 +10,7 @@ import os
 import shutil
 import tempfile
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -163,9 +163,8 @@ def _prepare(source: Path | str, journal: Path, staging: Path, options: RestoreO
 
     # Count or apply the erasures that are later than the source.
     if checked.erasures or kept_erasures.files(data_folder):
-        with open_copied_database.opened(
-            checked.draft, segments_of(checked.draft), Bucket(url) if url else None
-        ) as opened:
+        bucket = Bucket(url) if url else None
+        with open_copied_database.opened(checked.draft, segments_of(checked.draft), bucket) as opened:
             outcome.erased = asyncio.run(_later_erasures(opened.engine, data_folder, checked.erasures, options))
         outcome.manifest = database_inspection.manifest_of(checked.draft)
     return checked.draft, outcome
@@ -276,24 +275,28 @@ async def _later_erasures(
     # A wipe or a restore saves the old journal's erasures in files in the data folder. UNDONE names those files whose
     # messages an earlier restore has brought back on purpose, so they are ignored.
     undone = engine.meta_at_opening.get(kept_erasures.UNDONE, "").split()
-    topics: dict[str, str] = {}  # by id
+
+    def all_erasures() -> Iterator[Record]:
+        return itertools.chain(kept_erasures.read(data, ignoring=undone), archived)
 
     # Of the erasures that the draft lacks, count only those whose messages it has.
-    for page in kept_erasures.lacking(engine, itertools.chain(kept_erasures.read(data, ignoring=undone), archived)):
+    topic_by_id: dict[str, str] = {}
+    for page in kept_erasures.lacking(engine, all_erasures()):
+        erased_ids = [erasure.id for erasure in page]
         unknown = set[str]()
         # If the look-up fails, all count, because a repair may bring their messages back.
         with contextlib.suppress(StoreError):
-            unknown = await engine.in_background(partial(Log.unknown, message_ids=[erasure.id for erasure in page]))
-        topics |= {erasure.id: erasure.topic for erasure in page if erasure.id not in unknown}
+            unknown = await engine.in_background(partial(Log.unknown, message_ids=erased_ids))
+        topic_by_id |= {erasure.id: erasure.topic for erasure in page if erasure.id not in unknown}
 
     if options.replace:
-        await kept_erasures.apply(engine, itertools.chain(kept_erasures.read(data, ignoring=undone), archived))
+        await kept_erasures.apply(engine, all_erasures())
         with contextlib.suppress(StoreError):  # Reads hide the messages nevertheless.
             await engine.compactor.settle()
     else:
         names = " ".join(file.name for file in kept_erasures.files(data))
         await engine.update(partial(metadata_tables.set_meta, values={kept_erasures.UNDONE: names}))
-    return Counter(topic for topic in topics.values() if not is_internal(topic))
+    return Counter(topic for topic in topic_by_id.values() if not is_internal(topic))
 
 
 def _set_aside(journal: Path) -> Path | None:

@@ -94,12 +94,30 @@ class ArchiveRepair:
         if self._archive.head == known.head:
             followed = await draft.engine.in_background(lambda log: manifest_state.followed(log.sql))
             self.emptied = {slot.number for slot in known.slots if not slot.segment and slot.number in followed}
+        gone = await self._check_objects(backups, downloads=downloads)
+        if self._copied:
+            self._report.remedies.append(f"{counted(len(self._copied), 'object')} will be uploaded again from copies")
+        if self.emptied and not self._report.damage:
+            self._report.damage.append(f"an earlier repair of {bucket.url} was interrupted")
+
+        # Return the draft's objects that leave the archive and overlap a lost one. Those are the lost objects
+        # themselves, and the inputs of a merge whose result is lost, which the node would otherwise drop in exchange
+        # for nothing.
+        staying = {slot.name for slot in self._archive.slots if slot.number not in self.emptied}
+        listed = await draft.listed()
+        leaving = [old for old in listed.values() if old.is_archived and old.name not in staying]
+        return [old for old in leaving if _overlaps_any(old, gone)]
+
+    async def _check_objects(self, backups: Sequence[Salvage], *, downloads: bool) -> list[Segment]:
+        """Report each missing or damaged object, and look for a copy. Return those of which there is none."""
+        draft, bucket = self._draft, self._bucket
         present = set(bucket.names(HISTORY))
 
         def is_intact(name: str) -> bool:
-            return name in present and (not downloads or catalog.is_intact(name, self.download(name)))
+            if name not in present:
+                return False
+            return not downloads or catalog.is_intact(name, self.download(name))
 
-        # Check the objects in batches. `gone` collects the lost ones of which there is no copy.
         gone = []
         for start in range(0, len(self._archive.slots), local_copies.AT_ONCE):
             batch = self._archive.slots[start : start + local_copies.AT_ONCE]
@@ -113,21 +131,7 @@ class ArchiveRepair:
                 elif slot.segment:
                     gone.append(slot.segment)
                     self.emptied.add(slot.number)
-        if self._copied:
-            self._report.remedies.append(f"{counted(len(self._copied), 'object')} will be uploaded again from copies")
-        if self.emptied and not self._report.damage:
-            self._report.damage.append(f"an earlier repair of {bucket.url} was interrupted")
-
-        # Return the draft's objects that leave the archive and overlap a lost one. Those are the lost objects
-        # themselves, and the inputs of a merge whose result is lost, which the node would otherwise drop in exchange
-        # for nothing.
-        staying = {slot.name for slot in self._archive.slots if slot.number not in self.emptied}
-        return [
-            old
-            for old in (await draft.listed()).values()
-            if old.is_archived and old.name not in staying
-            if any(IdRange(old.first_id, old.last_id).overlaps(lost.first_id, lost.last_id) for lost in gone)
-        ]
+        return gone
 
     async def add_strays(self, *, has_peers: bool) -> None:
         """Read the objects that no manifest lists, and add to the draft those of their messages that it lacks.
@@ -149,26 +153,30 @@ class ArchiveRepair:
         if not self._is_lost(self._archive.head.number + 1):
             return
 
-        # Append to the draft those messages of each unlisted object that it lacks.
         for name in filter(manifest.is_object_name, names):
-            if name in listed or manifest.number_in(name) in recent:
-                continue
-            count = 0
-            try:
-                for batch in draft.in_batches(unlisted_objects.download(bucket, name)):
+            if name not in listed and manifest.number_in(name) not in recent:
+                await self._add_stray(name)
+
+    async def _add_stray(self, name: str) -> None:
+        """Append to the draft those messages of one unlisted object that it lacks, and report them, or any damage."""
+        draft, bucket = self._draft, self._bucket
+        count = 0
+        try:
+            for batch in draft.in_batches(unlisted_objects.download(bucket, name)):
+                lacking = await draft.engine.in_background(partial(deletion_proof.lacking, messages=batch))
+                if lacking:
                     # `append` gives them a new origin. Under their own, they would leave holes in the version vector.
-                    if lacking := await draft.engine.in_background(partial(deletion_proof.lacking, messages=batch)):
-                        count += await draft.append(stored.record for stored in lacking)
-            except DamagedError:
-                # If the object itself is intact, the damage is in the log, and the object stays for now.
-                if unlisted_objects.is_intact(name, self.download(name)):
-                    continue
-                self._damaged_strays.append(name)
-                self._report.damage.append(f"{bucket.url}/{name} is damaged, and no manifest lists it")
-            if count:
-                self._report.damage.append(
-                    f"{bucket.url}/{name} is in no manifest, and has {counted(count, 'record')} that the log lacks"
-                )
+                    count += await draft.append(stored.record for stored in lacking)
+        except DamagedError:
+            # If the object itself is intact, the damage is in the log, and the object stays for now.
+            if unlisted_objects.is_intact(name, self.download(name)):
+                return
+            self._damaged_strays.append(name)
+            self._report.damage.append(f"{bucket.url}/{name} is damaged, and no manifest lists it")
+        if count:
+            self._report.damage.append(
+                f"{bucket.url}/{name} is in no manifest, and has {counted(count, 'record')} that the log lacks"
+            )
 
     def move_damaged_strays(self, aside: Path) -> None:
         """Move the unlisted objects that cannot be read from the bucket into a folder."""
@@ -194,36 +202,40 @@ class ArchiveRepair:
 
         Call this after the draft has been installed. If it is interrupted, the next repair finds the remaining steps.
         """
-        bucket = self._bucket
-
-        # Replace the lost manifests by one checkpoint, and write again the first and the last one if they are lost.
         if self._rebuilt:
-            kept = [self._unmasked(slot) for slot in self._rebuilt.slots if slot.number not in self.emptied]
-            whole = checkpoints.combined([replace(self._rebuilt, slots=kept)])
-            self._overwrite(whole, CHECKPOINTS)
-            if whole.head.number > 1 and self._is_lost(1):  # A new node reads it before it looks for a checkpoint.
-                self._overwrite(replace(whole, head=replace(whole.head, number=1), slots=[], removals=[]))
-            if self._is_lost(whole.head.number):  # With the same head, all nodes recognise their archive.
-                self._overwrite(whole)
-
-        # Append a manifest that empties the slots of the lost objects.
+            self._replace_lost_manifests(self._rebuilt)
         if self.emptied:
-            head = replace(self._archive.head, number=self._archive.head.number + 1, token=secrets.token_hex(8))
-            emptied = [Slot(number, None) for number in sorted(self.emptied)]
-            if not manifest.commit(bucket, replace(self._archive, head=head, slots=emptied, removals=[], twins={})):
-                raise StoreError(f"another node has changed {bucket.url} meanwhile: repeat this command")
+            self._remove_lost_objects()
+
+    def _replace_lost_manifests(self, rebuilt: ArchiveManifest) -> None:
+        """Write one checkpoint in place of the lost manifests, and the first and the last one if they are lost."""
+        kept = [self._unmasked(slot) for slot in rebuilt.slots if slot.number not in self.emptied]
+        whole = checkpoints.combined([replace(rebuilt, slots=kept)])
+        self._overwrite(whole, CHECKPOINTS)
+        if whole.head.number > 1 and self._is_lost(1):  # A new node reads it before it looks for a checkpoint.
+            first_head = replace(whole.head, number=1)
+            self._overwrite(replace(whole, head=first_head, slots=[], removals=[]))
+        if self._is_lost(whole.head.number):  # With the same head, all nodes recognise their archive.
+            self._overwrite(whole)
+
+    def _remove_lost_objects(self) -> None:
+        """Append a manifest that empties the slots of the lost objects."""
+        head = replace(self._archive.head, number=self._archive.head.number + 1, token=secrets.token_hex(8))
+        emptied = [Slot(number, None) for number in sorted(self.emptied)]
+        removal = replace(self._archive, head=head, slots=emptied, removals=[], twins={})
+        if not manifest.commit(self._bucket, removal):
+            raise StoreError(f"another node has changed {self._bucket.url} meanwhile: repeat this command")
 
     async def _still_listed(self, suspects: list[Slot]) -> list[Slot]:
         """Leave out the objects that a serving peer has replaced since the manifests were read."""
         if not suspects or self._rebuilt:
             return suspects
 
-        # If a further manifest exists (it is not "lost"), read the archive's state again.
         self._latest = self._latest or self._archive
-        if not self._is_lost(self._latest.head.number + 1):
-            self._latest = await local_copies.read_sum(
-                self._draft.engine, self._bucket, manifest.numbers(self._bucket)[-1]
-            )
+        has_newer_manifest = not self._is_lost(self._latest.head.number + 1)
+        if has_newer_manifest:
+            last_number = manifest.numbers(self._bucket)[-1]
+            self._latest = await local_copies.read_sum(self._draft.engine, self._bucket, last_number)
         listed = {slot.name for slot in self._latest.slots}
         return [slot for slot in suspects if slot.name in listed]
 
@@ -303,3 +315,9 @@ class ArchiveRepair:
         self._bucket.delete(manifest.name_of(new.head.number, folder))
         manifest.commit(self._bucket, new, folder)
         manifest.read(self._bucket, self._cluster, new.head.number, folder)
+
+
+def _overlaps_any(segment: Segment, others: Sequence[Segment]) -> bool:
+    """Check whether a segment's range of ids overlaps that of any of the others."""
+    id_range = IdRange(segment.first_id, segment.last_id)
+    return any(id_range.overlaps(other.first_id, other.last_id) for other in others)

@@ -8,7 +8,7 @@ import bisect
 import contextlib
 import itertools
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from functools import cache, partial
 
 from common import ids
@@ -89,18 +89,16 @@ class DatabaseRebuild:
             # it, so `bisect` returns that number.
             return bisect.bisect(range(1, 2**48), 0, key=lambda sequence: not peer_has(origin, sequence))
 
-        # Read the messages of those files, listed or not, that have records beyond the peer's.
+        # Find the files, listed or not, that have records beyond the peer's.
         entries = remains.catalog() or []
         unlisted = self._local_files - {entry.segment.name for entry in entries}
         entries += [entry for entry, _ in external_segment_files.intact_files(draft.original, sorted(unlisted))]
-        sealed = (
-            stored
-            for segment, spans, _ in entries
-            if any(span.upto > peer_upto(span.origin) for span in spans)
-            for stored in standalone_files.messages_of(
-                segment, external_segment_files.content_of(draft.original, segment.name)
-            )
-        )
+
+        def sealed_messages() -> Iterator[Stored]:
+            for segment, spans, _ in entries:
+                if any(span.upto > peer_upto(span.origin) for span in spans):
+                    data = external_segment_files.content_of(draft.original, segment.name)
+                    yield from standalone_files.messages_of(segment, data)
 
         # Keep the erasures that the peer lacks.
         await self._keep_identity()
@@ -114,7 +112,7 @@ class DatabaseRebuild:
         cutoffs = remains.cutoffs() or []
         count += await draft.append(
             record
-            for record, origin, _ in itertools.chain(sealed, remains.messages())
+            for record, origin, _ in itertools.chain(sealed_messages(), remains.messages())
             if not origin or record.sequence > peer_upto(origin)
             if not any(cutoff.origin == origin and cutoff.covers(record) for cutoff in cutoffs)
         )
@@ -163,24 +161,13 @@ class DatabaseRebuild:
         listed = await draft.listed()
         was_removed = await self._infer_removals(listed.values()) if backups else lambda _stored: False
 
-        # Take the rows of the old database, the intact unlisted files, and the readable parts of damaged files.
-        # `absorb` stores only the messages that the draft neither has nor has removed.
-        count = (await draft.absorb(remains.messages())).total()
-        for entry, data in external_segment_files.intact_files(
-            draft.original, sorted(set(self._intact) - listed.keys())
-        ):
-            count += (await draft.absorb(standalone_files.messages_of(entry.segment, data))).total()
-        for segment, _, _ in remains.catalog() or ():
-            if segment.name not in listed and segment.name not in self._intact:
-                data = external_segment_files.content_of(draft.original, segment.name)
-                count += (await draft.absorb(standalone_files.messages_of(segment, data))).total()
+        count = await self._absorb_remains(listed)
         self._report.remedies.append(f"{counted(count, 'record')} will come from the intact parts of the old journal")
 
         # Then take from one backup after another, until nothing is known to be lost. None from `_losses` means unknown.
         def backed_up(backup: Salvage) -> Iterable[Stored]:
-            return itertools.filterfalse(
-                was_removed, external_segment_files.backed_up(backup, lambda old: old.name not in listed)
-            )
+            messages = external_segment_files.backed_up(backup, lambda old: old.name not in listed)
+            return itertools.filterfalse(was_removed, messages)
 
         for backup in backups:
             if await self._losses() == []:
@@ -209,20 +196,40 @@ class DatabaseRebuild:
             f"The newest kept message of each topic: {', '.join(newest) or 'none'}"
         )
 
+    async def _absorb_remains(self, listed: Collection[str]) -> int:
+        """Store the messages of the old database and of the files that are not `listed`, and return how many were new.
+
+        Of a damaged file, only the readable parts are taken.
+        """
+        draft, remains = self._draft, self._remains
+        added = await draft.absorb(remains.messages())
+        intact_unlisted = sorted(set(self._intact).difference(listed))
+        for entry, data in external_segment_files.intact_files(draft.original, intact_unlisted):
+            added += await draft.absorb(standalone_files.messages_of(entry.segment, data))
+        for segment, _, _ in remains.catalog() or ():
+            if segment.name not in listed and segment.name not in self._intact:
+                data = external_segment_files.content_of(draft.original, segment.name)
+                added += await draft.absorb(standalone_files.messages_of(segment, data))
+        return added.total()
+
     def _has_lost_files(self, entries: Sequence[Entry]) -> bool:
         """Check whether files of the old catalog are gone, and cannot have been replaced by a later merge.
 
         A replacement is possible only if the old database is outdated, and an unlisted file overlaps the missing one.
         """
         gone = [entry.segment for entry in entries if entry.segment.name not in self._intact]
-        if not (gone and self._is_outdated):
-            return bool(gone)
+        if not gone:
+            return False
+        if not self._is_outdated:
+            return True
         unlisted = self._local_files - {entry.segment.name for entry in entries}
         later = [entry.segment for entry, _ in external_segment_files.intact_files(self._draft.original, unlisted)]
-        return not all(
-            any(new.topic == old.topic and new.first_id <= old.last_id and old.first_id <= new.last_id for new in later)
-            for old in gone
-        )
+
+        def may_be_replaced(old: Segment) -> bool:
+            same_topic = (new for new in later if new.topic == old.topic)
+            return any(new.first_id <= old.last_id and old.first_id <= new.last_id for new in same_topic)
+
+        return not all(map(may_be_replaced, gone))
 
     async def _infer_removals(self, listed: Collection[Segment]) -> Callable[[Stored], bool]:
         """Return a function that tells whether a message in a backup was probably removed since, and must not return.
@@ -239,14 +246,7 @@ class DatabaseRebuild:
         # Each topic is sealed in order. So if no segment is lost, a message that the segments lack, although they have
         # later ones of its origin, must have been removed.
         if self._seems_whole and listed:
-            spans = await self._draft.engine.in_background(
-                lambda log: [
-                    (segment.topic, span) for segment in listed for span in catalog.spans(log.sql, segment.name)
-                ]
-            )
-
-            # The pairs are in ascending order, so the highest number of each topic and origin wins.
-            sealed_upto = dict(sorted(((topic, span.origin), span.upto) for topic, span in spans))
+            sealed_upto = await self._draft.engine.in_background(lambda log: _highest_sequences(log, listed))
             self._report.doubts.append(
                 "backups add only what is newer than the segments, because whatever else these lack was erased or has "
                 "expired. If segment files were deleted too, use `threefold restore --replace BACKUP` instead"
@@ -254,7 +254,9 @@ class DatabaseRebuild:
 
         def was_removed(stored: Stored) -> bool:
             record, origin, _ = stored
-            return record.id in erased or bool(origin and record.sequence <= sealed_upto.get((record.topic, origin), 0))
+            if record.id in erased:
+                return True
+            return bool(origin) and record.sequence <= sealed_upto.get((record.topic, origin), 0)
 
         return was_removed
 
@@ -272,7 +274,9 @@ class DatabaseRebuild:
         """
         erased, is_complete = self._remains.erasures()
         if not is_complete:
-            erased += [erasure for backup in backups for erasure in backup.erasures()[0]]
+            for backup in backups:
+                erased_in_backup, _ = backup.erasures()
+                erased += erased_in_backup
             self._report.doubts.append(
                 "the list of erasures is damaged, so erased messages may return: after the start, repeat the "
                 "erasures since the last backup"
@@ -322,8 +326,19 @@ class DatabaseRebuild:
         # The counts do not say which topic has lost messages in which hour, so each loss gets the whole range of time.
         missing_by_topic -= Counter({topic: size.messages for topic, size in sizes.items()})
         is_exact = missing_by_topic.total() == missing_by_hour.total() and not self._remains.has_pending_removals()
-        times = min(missing_by_hour) * HOUR_MS, (max(missing_by_hour) + 1) * HOUR_MS - 1
-        return [Loss(topic, *times, messages, is_exact) for topic, messages in sorted(missing_by_topic.items())]
+        first_ms = min(missing_by_hour) * HOUR_MS
+        last_ms = (max(missing_by_hour) + 1) * HOUR_MS - 1
+        return [Loss(topic, first_ms, last_ms, count, is_exact) for topic, count in sorted(missing_by_topic.items())]
+
+
+def _highest_sequences(log: Log, segments: Iterable[Segment]) -> dict[tuple[str, int], int]:
+    """Return the highest sequence number in some segments, by topic and origin."""
+    highest: dict[tuple[str, int], int] = {}
+    for segment in segments:
+        for span in catalog.spans(log.sql, segment.name):
+            key = (segment.topic, span.origin)
+            highest[key] = max(span.upto, highest.get(key, span.upto))
+    return highest
 
 
 def _shares_messages(log: Log, segment: Segment, data: bytes) -> bool:

@@ -115,39 +115,19 @@ class RepairPlan:
         backups = [Salvage(path) for path in available.backups]
 
         remains = None
-        if reason := await self._copy_database(intact):
+        reason = await self._copy_database(intact)
+        if reason:
             report.damage.insert(0, f"{journal}: {reason}")
             remains = self._salvage()
         with self._opened() as opened:
             draft = DraftJournal(journal, opened)
             draft.link(intact)
             if not remains:
-                # The database is intact. If listed files are missing while unlisted ones exist, it may be outdated.
-                files = {name for name, segment in (await draft.listed()).items() if not segment.is_archived}
-                if files.difference(names) and any(not name.startswith(HISTORY) for name in intact - files):
-                    report.doubts.append(f"the SQLite file may be older than its segments. If so, {LOST_ERASURES}")
-                await self._mend_segments(draft, backups)
-                await self._add_strays(draft, intact)
-                await self._catch_up(draft, backups, opened.opened.vector)
+                await self._keep_database(draft, backups, names, intact)
             elif available.find_peer:
-                # The database is damaged, and a peer will send most of the log.
-                peer_has = available.find_peer()
-                await DatabaseRebuild(draft, remains, intact, report).for_rejoining(peer_has)
-                report.omissions += [
-                    f"the backup in {backup.path.parent} has records that the serving peer lacks: when this host is "
-                    "in sync again, stop it, and repeat this command"
-                    for backup in backups
-                    if backup.path.parent in available.named
-                    if not all(peer_has(origin, upto) for origin, upto in backup.vector.items())
-                ]
+                await self._prepare_rejoining(draft, backups, remains, intact, available.find_peer())
             else:
-                # The database is damaged, and there is no peer.
-                rebuild = DatabaseRebuild(draft, remains, intact, report, is_outdated=self._is_outdated)
-                backups = self._of_this_log(backups, remains, intact)
-                await rebuild.list_segments(available.bucket, backups)
-                await self._mend_segments(draft, backups)
-                await rebuild.add_rest(backups)
-                await self._catch_up(draft, backups, remains.vector)
+                await self._rebuild_database(draft, backups, remains, intact)
 
             # In all cases, look at unlisted objects, check the result, and note the files that it no longer uses.
             if self._archive:
@@ -156,6 +136,45 @@ class RepairPlan:
                 await opened.maintenance.check_database()
             listed = await draft.listed()
             self._unused = [name for name in names if name not in listed or not draft.folder.has(name)]
+
+    async def _keep_database(
+        self, draft: DraftJournal, backups: Sequence[Salvage], names: Sequence[str], intact: set[str]
+    ) -> None:
+        """Complete a draft that is a copy of the intact database. `names` are all segment files on the disk."""
+        # If listed files are missing while unlisted ones exist, the database may be outdated.
+        listed = await draft.listed()
+        files = {name for name, segment in listed.items() if not segment.is_archived}
+        if files.difference(names) and any(not name.startswith(HISTORY) for name in intact - files):
+            self.report.doubts.append(f"the SQLite file may be older than its segments. If so, {LOST_ERASURES}")
+        await self._mend_segments(draft, backups)
+        await self._add_strays(draft, intact)
+        await self._catch_up(draft, backups, draft.journal.opened.vector)
+
+    async def _prepare_rejoining(
+        self, draft: DraftJournal, backups: Sequence[Salvage], remains: Salvage, intact: set[str], peer_has: PeerHas
+    ) -> None:
+        """Fill the draft with only what the serving peer lacks, and report the named backups that have more."""
+        await DatabaseRebuild(draft, remains, intact, self.report).for_rejoining(peer_has)
+        for backup in backups:
+            if backup.path.parent not in self._available.named:
+                continue
+            peer_has_all = all(peer_has(origin, upto) for origin, upto in backup.vector.items())
+            if not peer_has_all:
+                self.report.omissions.append(
+                    f"the backup in {backup.path.parent} has records that the serving peer lacks: when this host is "
+                    "in sync again, stop it, and repeat this command"
+                )
+
+    async def _rebuild_database(
+        self, draft: DraftJournal, backups: Sequence[Salvage], remains: Salvage, intact: set[str]
+    ) -> None:
+        """Fill the draft of a host without peers from the segments, the archive, the old database and the backups."""
+        rebuild = DatabaseRebuild(draft, remains, intact, self.report, is_outdated=self._is_outdated)
+        backups = self._of_this_log(backups, remains, intact)
+        await rebuild.list_segments(self._available.bucket, backups)
+        await self._mend_segments(draft, backups)
+        await rebuild.add_rest(backups)
+        await self._catch_up(draft, backups, remains.vector)
 
     @property
     def changes_bucket(self) -> bool:
@@ -190,7 +209,8 @@ class RepairPlan:
         for segment in listed:
             if segment.is_archived or draft.folder.has(segment.name):
                 continue
-            if not (file := segments_of(self._journal) / segment.name).exists():
+            file = segments_of(self._journal) / segment.name
+            if not file.exists():
                 self.report.damage.append(f"{file} is missing")
             if not segments.copy_from_backup(draft, segment.name, backups, self.report):
                 damaged.append(segment)
@@ -325,9 +345,11 @@ class RepairPlan:
         """Return the backups that share an origin with the journal. Another log's messages must not be mixed in."""
 
         def is_related(backup: Salvage) -> bool:
-            # If nothing is left to compare with, any backup is accepted. Otherwise look for a common origin in what
-            # remains of the version vector, and then in the intact segment files.
-            if not (remains.vector or intact) or remains.vector.keys() & backup.vector.keys():
+            has_nothing_to_compare = not remains.vector and not intact
+            if has_nothing_to_compare:
+                return True
+            common_origins = remains.vector.keys() & backup.vector.keys()
+            if common_origins:
                 return True
             files = external_segment_files.intact_files(self._journal, sorted(intact))
             return any(span.origin in backup.vector for entry, _ in files for span in entry.spans)

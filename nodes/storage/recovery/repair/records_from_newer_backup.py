@@ -77,25 +77,17 @@ class CatchUp:
 
         # Take the backup's newer records and removals, but only if it was made from this data folder.
         if not covers(original_vector, self._backup.vector):
-            if source := self._other_source():
+            source = self._other_source()
+            if source:
                 report.omissions.append(
                     f"{self._name} has newer records that the log lacks. They are not taken, because it was made from "
                     f"{source}, and the erasures of a copy must not reach its original. {IMPORT_ADVICE}"
                 )
                 return
-            undone = await self._undone_erasures()
-            try:
-                await self._replicate(undone)
-            except (DamagedError, sqlite3.DatabaseError) as error:
-                if is_full(error):
-                    raise
-                report.omissions.append(
-                    f"{self._name} is newer than the log, but parts of it are damaged or missing, so messages may be "
-                    "lost, and erased ones may return. `threefold backup --verify` names those parts"
-                )
-            await self._add_removals(undone)
+            await self._take_newer_records()
 
-        if older := await self._add_messages():
+        older = await self._add_messages()
+        if older:
             report.omissions.append(
                 f"{self._name} has {counted(older, 'older record')} that the log lacks. A repair does not take such "
                 f"records, because it cannot rule out that they were erased. {IMPORT_ADVICE}"
@@ -106,6 +98,20 @@ class CatchUp:
             with contextlib.suppress(StoreError):  # Reads apply the removals that stay pending.
                 await self._draft.engine.compactor.settle()
             self._describe()
+
+    async def _take_newer_records(self) -> None:
+        """Copy the backup's newer records and its removals into the draft. Damage in it is reported, not raised."""
+        undone = await self._undone_erasures()
+        try:
+            await self._replicate(undone)
+        except (DamagedError, sqlite3.DatabaseError) as error:
+            if is_full(error):
+                raise
+            self._report.omissions.append(
+                f"{self._name} is newer than the log, but parts of it are damaged or missing, so messages may be "
+                "lost, and erased ones may return. `threefold backup --verify` names those parts"
+            )
+        await self._add_removals(undone)
 
     def _other_source(self) -> str:
         """Describe where the backup was made if its label shows that this was not this data folder.
@@ -183,9 +189,8 @@ class CatchUp:
         listed = await draft.listed()
         vector = await draft.vector()
         skipped_count = 0
-        for batch in draft.in_batches(
-            external_segment_files.backed_up(self._backup, lambda segment: segment.name not in listed)
-        ):
+        backed_up = external_segment_files.backed_up(self._backup, lambda segment: segment.name not in listed)
+        for batch in draft.in_batches(backed_up):
             lacking = await draft.engine.in_background(partial(deletion_proof.lacking, messages=batch))
 
             # The origin 0 means that a message's numbering is damaged, so it cannot be shown to be newer.

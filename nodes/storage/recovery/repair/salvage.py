@@ -88,12 +88,12 @@ class Salvage:
         The rows are read both from their table and from its index. Either copy counts if it matches the table's
         checksum. Otherwise only the rows on which both agree are used. Packed pages have checksums of their own.
         """
-        # Collect the intact pages of packed erasures. If there are pages, the rows are in a table of another name.
-        packed = {
-            number: page
-            for number, values in raw_pages.rows(self.path)
-            if (page := packed_erasure_records.salvage(number, values))
-        }
+        # If there are pages of packed erasures, the rows are in a table of another name.
+        packed = {}
+        for page_number, values in raw_pages.rows(self.path):
+            page = packed_erasure_records.salvage(page_number, values)
+            if page:
+                packed[page_number] = page
         is_packed = bool(packed or self._select("SELECT 1 FROM sqlite_master WHERE name = 'erasure_rows'"))
         select = f"SELECT origin, sequence, id FROM {'erasure_rows' if is_packed else 'erasures'}"  # noqa: S608
 
@@ -102,13 +102,16 @@ class Salvage:
         index = self._select(f"{select} INDEXED BY erasures_by_id ORDER BY id")
         confirmed = [rows for rows in (table, index) if self._has_checksum("erasures", rows)]
 
+        trusted_rows = confirmed[0] if confirmed else set(table) & set(index)
+
         # Complete each row to a tombstone with its topic and the trace of its idempotency key.
         traces = {message_id: trace for message_id, *trace in self._table("erased_keys", "*") or ()}
-        topics = dict(row for row in self._select("SELECT id, topic FROM erased_topics") if _is_topic(row[1]))
-        numbered = [
-            (number, sequence, Tombstone(message_id, topics.get(message_id, ""), *traces.get(message_id, ())))
-            for number, sequence, message_id in (confirmed[0] if confirmed else set(table) & set(index))
-        ]
+        topic_rows = self._select("SELECT id, topic FROM erased_topics")
+        topics = {message_id: topic for message_id, topic in topic_rows if _is_topic(topic)}
+        numbered = []
+        for number, sequence, message_id in trusted_rows:
+            tombstone = Tombstone(message_id, topics.get(message_id, ""), *traces.get(message_id, ()))
+            numbered.append((number, sequence, tombstone))
         numbered += [erased for page in packed.values() for erased in page]
 
         # The tables refer to an origin by a number. Translate it, with 0 for one that is not known.

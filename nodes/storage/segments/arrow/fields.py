@@ -93,20 +93,26 @@ def split(fields: pa.Array) -> tuple[FieldArrays, list[int]]:
         lists = pc.coalesce(pa.array(replaced, lists.type), lists)
         members = lists.flatten().dictionary_encode()
 
-    # Parse each distinct member once, and then look up the results for all members.
+    return _parse_members(members, lists.value_parent_indices()), inexact_rows
+
+
+def _parse_members(members: pa.DictionaryArray, rows: pa.Array) -> FieldArrays:
+    """Split members such as `b":"x"` into names and values. `rows` has the message to which each one belongs.
+
+    Each distinct member is parsed only once.
+    """
     pairs = pc.split_pattern(members.dictionary, '":', max_splits=1)
     names = pc.list_element(pairs, 0)
     tokens = pc.list_element(pairs, 1)
     is_text = pc.starts_with(tokens, '"')
     unquoted = pc.utf8_slice_codeunits(pc.if_else(is_text, tokens, ""), 1, -1)
     values = pc.if_else(is_text, _unescape(unquoted), tokens)
-    arrays = FieldArrays(
-        rows=lists.value_parent_indices(),
+    return FieldArrays(
+        rows=rows,
         names=_unescape(names).dictionary_encode().take(members.indices),
         values=values.dictionary_encode().take(members.indices),
         is_text=is_text.take(members.indices),
     )
-    return arrays, inexact_rows
 
 
 def gathered(sources: Sequence[tuple[FieldArrays, Sequence[int]]], order: pa.Array) -> FieldArrays:
@@ -122,14 +128,7 @@ def gathered(sources: Sequence[tuple[FieldArrays, Sequence[int]]], order: pa.Arr
 
     # Take the wanted rows of each source, and number them on from those of the sources before it.
     for members, rows in sources:
-        piece = members
-        # Unless `rows` is 0, 1, 2, ... and includes every row that has fields, some must be dropped or renumbered.
-        if len(members.rows) and max(members.rows[-1].as_py(), rows[-1]) >= len(rows):
-            # Renumber the rows by their position in `rows`; the others get null, and their fields are dropped. Encoding
-            # the names again removes those from the dictionary that only the dropped fields had.
-            new_rows = pc.index_in(members.rows, pa.array(rows, pa.int64())).cast(pa.int64())
-            piece = members._replace(rows=new_rows).filter(new_rows.is_valid())
-            piece = piece._replace(names=piece.names.dictionary_decode().dictionary_encode())
+        piece = _fields_of_rows(members, rows)
         pieces.append(piece._replace(rows=pc.add(piece.rows, pa.scalar(start, pa.int64()))))
         start += len(rows)
     joined = FieldArrays(*map(pa.concat_arrays, zip(*pieces, strict=True)))
@@ -141,6 +140,19 @@ def gathered(sources: Sequence[tuple[FieldArrays, Sequence[int]]], order: pa.Arr
     joined = joined._replace(rows=pc.inverse_permutation(order).take(joined.rows))
     by_row = pc.sort_indices(joined.rows)  # It is stable, so the fields of a message keep their order.
     return FieldArrays(*(array.take(by_row) for array in joined))
+
+
+def _fields_of_rows(members: FieldArrays, rows: Sequence[int]) -> FieldArrays:
+    """Return only the fields of the messages in the ascending `rows`, which are numbered from 0 in the result."""
+    if not len(members.rows):
+        return members
+    highest_row = max(members.rows[-1].as_py(), rows[-1])
+    if highest_row < len(rows):  # `rows` is 0, 1, 2, ..., and includes every row that has fields.
+        return members
+    new_rows = pc.index_in(members.rows, pa.array(rows, pa.int64())).cast(pa.int64())  # null for the other rows
+    selected = members._replace(rows=new_rows).filter(new_rows.is_valid())
+    # Encoding the names again removes those from the dictionary that only the dropped fields had.
+    return selected._replace(names=selected.names.dictionary_decode().dictionary_encode())
 
 
 def join(members: FieldArrays, count: int) -> pa.Array:

@@ -179,12 +179,15 @@ class FileBatch(Batch):
         It searches the raw bytes of the Parquet pages, which is faster than decoding their values. The mask is returned
         unchanged if the values are probably decoded already, or if it selects so few texts that reading them is cheap.
         """
-        if column in self._arrays or (column == "msg" and (self._texts or mask.true_count <= RARE_ROWS)):
+        if column in self._arrays:
+            return mask
+        if column == "msg" and (self._texts or mask.true_count <= RARE_ROWS):
             return mask
 
         # Split the mask by row group, and clear it in each group that lacks the word.
         masks = {group: mask[rows] for group, rows in self._group_slices.items()}
-        for group in self.reader.groups_lacking(column, [group for group in masks if masks[group].true_count], word):
+        selected_groups = [group for group, group_mask in masks.items() if group_mask.true_count]
+        for group in self.reader.groups_lacking(column, selected_groups, word):
             masks[group] = constant(len(masks[group]), value=False)
         return pa.concat_arrays(list(masks.values()))
 
@@ -239,10 +242,7 @@ class FileBatch(Batch):
 
         if not any(map(len, corrections)):
             if index:
-                # Once the whole part has been checked without a correction, the levels in its index can be used, too.
-                corrections_of_part = map(reader.corrected_levels, reader.groups_of(index.rows))
-                if all(correction is not None and len(correction) == 0 for correction in corrections_of_part):
-                    index.confirm_levels()
+                self._confirm_index_if_all_checked(index)
             return self._column("level")
 
         # Combine the corrected row groups with the stored levels of the others.
@@ -251,6 +251,14 @@ class FileBatch(Batch):
             for group, correction in zip(groups, corrections, strict=True)
         ]
         return self._visible(pa.concat_arrays(arrays), reader.footer.starts[groups[0]])
+
+    def _confirm_index_if_all_checked(self, index: PartIndex) -> None:
+        """Allow the use of the levels in a part's index if all its row groups were checked, and none was corrected."""
+        for group in self.reader.groups_of(index.rows):
+            correction = self.reader.corrected_levels(group)
+            if correction is None or len(correction) > 0:
+                return
+        index.confirm_levels()
 
     def field(self, name: str) -> pa.Array | None:
         """Return the values of a field, from its column or from the overflow."""
@@ -339,10 +347,10 @@ class FileBatch(Batch):
 
     def _slice_of_group(self, array: pa.Array, group: int) -> pa.Array:
         """Given a column of one whole row group, return only the elements that belong to this batch and are visible."""
-        # These four are row numbers of the file: the bounds of the group, and of its overlap with this batch.
-        base, end = self.reader.footer.starts[group : group + 2]
-        start, stop = max(base, self._rows.start), min(end, self._rows.stop)
-        array = array[start - base : stop - base]
+        group_start, group_end = self.reader.footer.starts[group : group + 2]
+        start = max(group_start, self._rows.start)
+        stop = min(group_end, self._rows.stop)
+        array = array[start - group_start : stop - group_start]
         return array if self._mask is None else array.filter(self.reader.mask()[start:stop])
 
     def _file_rows_of(self, rows: Sequence[int]) -> list[int]:
@@ -368,17 +376,21 @@ class FileBatch(Batch):
         reader = self.reader
 
         # Split the mask by row group, and keep the groups in which it selects something.
-        masks = {
-            group: group_mask for group, rows in self._group_slices.items() if (group_mask := mask[rows]).true_count
-        }
-        if name in self._arrays or not masks or 2 * len(masks) > len(self._group_slices):
+        masks = {}
+        for group, rows in self._group_slices.items():
+            group_mask = mask[rows]
+            if group_mask.true_count:
+                masks[group] = group_mask
+        needs_most_groups = 2 * len(masks) > len(self._group_slices)
+        if name in self._arrays or not masks or needs_most_groups:
             return self._stored_column(name).filter(mask)
 
         reader.require([name], list(masks))  # in one round trip to the bucket
-        arrays = (
-            self._slice_of_group(reader.scanned_column(name, [group]), group).filter(masks[group]) for group in masks
-        )
-        return pa.concat_arrays(list(map(widened, arrays)))
+        arrays = []
+        for group, group_mask in masks.items():
+            values = self._slice_of_group(reader.scanned_column(name, [group]), group)
+            arrays.append(widened(values.filter(group_mask)))
+        return pa.concat_arrays(arrays)
 
     def _stored_column(self, name: str) -> pa.Array:
         if name not in self._arrays:
