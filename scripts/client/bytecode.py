@@ -20,17 +20,21 @@ def keep_out_of_users_installation() -> None:
     sys.dont_write_bytecode = True
     os.environ["PYTHONDONTWRITEBYTECODE"] = "1"  # for child processes
 
-    # Go through the cache folders of all loaded modules. In those of the user, delete what belongs to root.
-    cached = (getattr(module, "__cached__", None) for module in list(sys.modules.values()))
-    for folder in {Path(file).parent for file in cached if file}:
-        if folder.name != "__pycache__" or folder.is_symlink() or not _belongs_to_user(folder.parent):
-            continue
-        with suppress(OSError):  # The folder may be missing or read-only.
-            for file in folder.glob("*.pyc"):
-                if not _belongs_to_user(file):
-                    file.unlink(missing_ok=True)
-            if not _belongs_to_user(folder):
-                folder.rmdir()
+    cached_files = (getattr(module, "__cached__", None) for module in list(sys.modules.values()))
+    for folder in {Path(file).parent for file in cached_files if file}:
+        is_cache_folder = folder.name == "__pycache__" and not folder.is_symlink()
+        if is_cache_folder and _belongs_to_user(folder.parent):
+            _delete_roots_bytecode(folder)
+
+
+def _delete_roots_bytecode(folder: Path) -> None:
+    """Delete the `.pyc` files that root owns in a cache folder, and the folder itself if root has created it."""
+    with suppress(OSError):  # The folder may be missing or read-only.
+        for file in folder.glob("*.pyc"):
+            if not _belongs_to_user(file):
+                file.unlink(missing_ok=True)
+        if not _belongs_to_user(folder):
+            folder.rmdir()
 
 
 def _belongs_to_user(path: Path) -> bool:

@@ -654,7 +654,9 @@ class Client:
 
         # NOW is the position at the end of the log. It also applies with `after`, where it separates the stored
         # messages from the live ones.
-        start = next(given for given in (position, since, NOW) if given is not None)
+        start = since if position is None else position
+        if start is None:
+            start = NOW
         return map(Message.of, self._follow(start, after, search_parameters(query, contains, fields, more)))
 
     def events(
@@ -710,14 +712,23 @@ class Client:
         while batch := list(itertools.islice(stored, PAGE_MESSAGES)):
             # A message that has just arrived may have an old time, and so be in this batch or a later one. So before
             # the batch is yielded, collect the ids of all that have arrived since `position`.
-            first_id = batch[0]["id"]
-            has_more = True
-            while has_more:
-                page = self._page(position, {**search, "limit": str(PAGE_MESSAGES)})
-                arrived_ids.update(new["id"] for new in page["messages"] if first_id <= new["id"] <= newest_id)
-                position = page["next"]
-                has_more = page["more"]
+            new_ids, position = self._ids_arrived_since(position, search, batch[0]["id"], newest_id)
+            arrived_ids |= new_ids
             yield from (message for message in batch if message["id"] not in arrived_ids)
+
+    def _ids_arrived_since(
+        self, position: str, search: Parameters, lowest_id: str, highest_id: str
+    ) -> tuple[set[str], str]:
+        """Return the ids in a range of the matches that arrived after `position`, and the position after all these."""
+        arrived_ids: set[str] = set()
+        while True:
+            page = self._page(position, {**search, "limit": str(PAGE_MESSAGES)})
+            for message in page["messages"]:
+                if lowest_id <= message["id"] <= highest_id:
+                    arrived_ids.add(message["id"])
+            position = page["next"]
+            if not page["more"]:
+                return arrived_ids, position
 
     def _events_since(self, position: str, search: Parameters) -> Iterator[dict[str, Any]]:
         """Yield the matching messages that arrive after `position`, each with the position at which to resume after it.

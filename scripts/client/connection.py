@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from http import HTTPStatus
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple, NoReturn, TypeVar
 from urllib.parse import unquote_to_bytes, urlsplit
 
 import urllib3
@@ -344,11 +344,16 @@ class Connection:
         endpoints = {server.url: server for server in (*self._endpoints, endpoint)}
         if len(endpoints) == 1:
             return contextlib.nullcontext()
+
+        def answers_health_check(url: str) -> bool:
+            status = self._health(endpoints[url])
+            return status is not None and status not in NO_SERVER  # A proxy sends those if its server is down.
+
+        other_urls = [url for url in endpoints if url != endpoint.url]
         return failover.Attempt(
             endpoint.url,
-            [url for url in endpoints if url != endpoint.url],
-            # A server counts as answering unless its health check gets no response (None), or a proxy's 502 to 504.
-            lambda url: self._health(endpoints[url]) not in (None, *NO_SERVER),
+            other_urls,
+            answers_health_check,
             head_start_s=failover.SLOW_LINK_S if is_slow else self._head_start_s,
             may_repeat=may_repeat,
             has_proxy=bool(endpoint.proxy),
@@ -485,36 +490,32 @@ def _document(response: urllib3.BaseHTTPResponse, parse_float: Callable[[str], o
         document = None
 
     # Threefold's own errors all have "type", "title", "status" and "message". A 404 without these comes from a proxy or
-    # another program. A batch with some invalid messages gets a 400 with "results", and is no failure.
+    # another program.
     is_our_error = isinstance(document, dict) and document.keys() >= PROBLEM_MEMBERS
     if status == HTTPStatus.NOT_FOUND and not is_our_error:
         raise NoServerError(
             f"a proxy or another program answered with 404 instead of Threefold: {response.data[:80]!r}"
         )
     if not isinstance(document, dict):  # a proxy may answer with anything
-        document = {"message": f"the response has no JSON object: {response.data[:80]!r}"}
-    elif is_success or (status == HTTPStatus.BAD_REQUEST and "results" in document):
-        return document
+        _raise_failure(response, {"message": f"the response has no JSON object: {response.data[:80]!r}"})
+    is_partly_invalid_batch = status == HTTPStatus.BAD_REQUEST and "results" in document
+    if not (is_success or is_partly_invalid_batch):
+        _raise_failure(response, document)
+    return document
 
-    # It is a failure. Find its reason, and add advice where the cause is known.
-    reason = str(document.get("message") or "the server gave no reason")
-    if location := response.get_redirect_location():
-        reason = f"the server redirects to {redacted(location)}; give the client the new URL"
-    if status == HTTPStatus.UNAUTHORIZED and os.path.lexists(ADMIN_TOKEN):
-        reason += (
-            f". Set FACADE_TOKEN. The admin token of this machine's own host is in {ADMIN_TOKEN}, "
-            "which `sudo threefold` uses only if its output goes to a terminal"
-        )
 
-    # Raise a refusal if a retry cannot help. AGAIN has the statuses for which it can.
+def _raise_failure(response: urllib3.BaseHTTPResponse, document: dict[str, Any]) -> NoReturn:
+    """Raise UnavailableError for a failed response if a retry may help, and otherwise RefusedError."""
+    status = response.status
+    reason = _reason_with_advice(response, document)
     if "X-Https-Required" in response.headers:
         raise RefusedError(status, reason) from HttpsRequiredError()
-    if not is_success and status not in AGAIN:
+
+    # A successful status gets here only if the body is not JSON, as from a proxy.
+    is_worth_retrying = status < HTTPStatus.MULTIPLE_CHOICES or status in AGAIN
+    if not is_worth_retrying:
         raise RefusedError(status, reason, document.get("position"), Suggestion.of(document))
-    try:
-        retry_after_s = urllib3.Retry().get_retry_after(response) or 0.0
-    except (exceptions.InvalidHeader, ValueError, OverflowError):
-        retry_after_s = 0.0
+
     # The statuses in NOT_DONE (408, 429, 503) mean that nothing was stored, unless the response names messages.
     names_messages = "uuid" in document or "results" in document
     raise UnavailableError(
@@ -522,8 +523,29 @@ def _document(response: urllib3.BaseHTTPResponse, parse_float: Callable[[str], o
         problem_type=str(document.get("type", "")),
         may_be_stored=status not in NOT_DONE or names_messages,
         results=document.get("results", ()),
-        retry_after_s=retry_after_s,
+        retry_after_s=_retry_after_s(response),
     )
+
+
+def _reason_with_advice(response: urllib3.BaseHTTPResponse, document: dict[str, Any]) -> str:
+    """Return the server's reason for a failure, with advice after a redirect or for a missing token."""
+    reason = str(document.get("message") or "the server gave no reason")
+    if location := response.get_redirect_location():
+        reason = f"the server redirects to {redacted(location)}; give the client the new URL"
+    if response.status == HTTPStatus.UNAUTHORIZED and os.path.lexists(ADMIN_TOKEN):
+        reason += (
+            f". Set FACADE_TOKEN. The admin token of this machine's own host is in {ADMIN_TOKEN}, "
+            "which `sudo threefold` uses only if its output goes to a terminal"
+        )
+    return reason
+
+
+def _retry_after_s(response: urllib3.BaseHTTPResponse) -> float:
+    """Return the seconds that the header Retry-After asks for, or 0 if it is missing or invalid."""
+    try:
+        return urllib3.Retry().get_retry_after(response) or 0.0
+    except (exceptions.InvalidHeader, ValueError, OverflowError):
+        return 0.0
 
 
 def _context(ca_file: str | ssl.SSLContext | None) -> ssl.SSLContext | None:
@@ -549,13 +571,7 @@ def _failure(error: Exception) -> UnavailableError:
     is_proxy = isinstance(error, exceptions.ProxyError)
     error = getattr(error, "original_error", error)  # A ProxyError wraps the actual error.
 
-    # urllib3's own text names its pools and connections, so prefer that of the cause, or the last argument.
-    if error.__cause__:
-        reason = str(error.__cause__)
-    elif error.args:
-        reason = str(error.args[-1])
-    else:
-        reason = str(error)
+    reason = _readable_reason(error)
     if isinstance(error.__cause__, ConnectionRefusedError) and not is_proxy:
         failure = UnavailableError(
             "connection refused: the server (`threefold serve`) is stopped or still starting, or the URL is wrong"
@@ -576,6 +592,15 @@ def _failure(error: Exception) -> UnavailableError:
     has_not_connected = isinstance(error, exceptions.ConnectTimeoutError | exceptions.NewConnectionError)
     is_unsent = has_not_connected or is_plain_port or _is_untrusted(error)
     return UnavailableError(reason, may_be_stored=not is_unsent)
+
+
+def _readable_reason(error: Exception) -> str:
+    """Return the text of an error's cause or last argument, because urllib3's own names its pools and connections."""
+    if error.__cause__:
+        return str(error.__cause__)
+    if error.args:
+        return str(error.args[-1])
+    return str(error)
 
 
 def split_urls(text: str) -> list[str]:

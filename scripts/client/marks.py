@@ -39,7 +39,7 @@ def post(
     seconds_or_text = duration.total_seconds() if isinstance(duration, timedelta) else duration
     body: dict[str, object] = {"kind": kind, "service": service, "state": state, "for": seconds_or_text}
     body |= {name: value for name, value in limits.items() if value not in (None, False, ())}
-    answer = connection.answer("POST", path, json.dumps(body).encode(), {"Content-Type": "application/json"})[0]
+    answer, _headers = connection.answer("POST", path, json.dumps(body).encode(), {"Content-Type": "application/json"})
     made = MadeMarks(answer["marks"])
     made.outside_query = answer.get("outside_query", 0)
     made.note = answer.get("note", "")

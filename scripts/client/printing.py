@@ -97,27 +97,25 @@ class MessageFormatter:
         row = styled(message["time"], _DIM) + "  "
         row += _leading_columns(shown, styled)
 
-        # Append the text piece by piece, with each matching span in red.
-        copied = 0  # The row has this many characters of the text.
-        for start, end in shown.spans:
-            row += styled(shown.text[copied:start]) + styled(shown.text[start:end], _BOLD_RED)
-            copied = end
-        row += styled(shown.text[copied:])
+        row += _highlighted_text(shown, styled)
 
         # Then the topic, the fields, and notes on what is left out.
         if message.get("topic", "default") != "default":
             row += styled(f"  @topic={message['topic']}", _DIM)
         for name, value in shown.fields.items():
-            # A single word needs no quotes. Any other value is written as JSON, which shows where it ends.
-            is_word = isinstance(value, str) and value.isprintable() and " " not in value
-            spelling = value if is_word else self.to_json(value, ensure_ascii=not sys.stdout.isatty())
             style = _BOLD_RED if name in matches.get("fields", ()) else _DIM
-            row += styled(f"  {name}={spelling}", style)
+            row += styled(f"  {name}={self._field_text(value)}", style)
         if shown.omitted:
             row += styled(f"  ({shown.omitted})", _DIM)
         if matches.get("incomplete"):
             row += styled("  (not fully highlighted)", _DIM)
         return row
+
+    def _field_text(self, value: object) -> str:
+        """Return a single word as it is, and any other value as JSON, which shows where the value ends."""
+        if isinstance(value, str) and value.isprintable() and " " not in value:
+            return value
+        return self.to_json(value, ensure_ascii=not sys.stdout.isatty())
 
 
 def _leading_columns(shown: ShownMessage, styled: Callable[[str, str], str]) -> str:
@@ -140,6 +138,17 @@ def _leading_columns(shown: ShownMessage, styled: Callable[[str, str], str]) -> 
     if shown.failed_status and shown.level and shown.level not in _LEVEL_STYLES:
         columns += styled(shown.failed_status, status_style) + " "
     return columns
+
+
+def _highlighted_text(shown: ShownMessage, styled: Callable[[str, str], str]) -> str:
+    """Return the text of a message, with each span that matches the search coloured red by `styled`."""
+    text = ""
+    previous_end = 0
+    for start, end in shown.spans:
+        text += styled(shown.text[previous_end:start], "")
+        text += styled(shown.text[start:end], _BOLD_RED)
+        previous_end = end
+    return text + styled(shown.text[previous_end:], "")
 
 
 def has_colour() -> bool:

@@ -62,17 +62,28 @@ def fitted_row(
         useful = {name: value for name, value in fields.items() if name in matches or not _repeats(cause, value)}
 
     # If the text shows no match, append an excerpt of the first line that does.
-    if text and not spans_in(text, stored) and (match := _first_match(lines, stored)):
-        text = f"{text.removesuffix('…')} … {match.removeprefix('…')}"
+    if text and not spans_in(text, stored):
+        matching_line = _first_match(lines, stored)
+        if matching_line:
+            text = f"{text.removesuffix('…')} … {matching_line.removeprefix('…')}"
 
-    # Fill the rest of the row with fields, and note what is left out, as in "+12 lines, +3 fields".
+    # Fill the rest of the row with fields.
     room = max(shutil.get_terminal_size().columns, ROW_CHARACTERS) - FRAME_CHARACTERS
     fitting = _choose_fields(useful, matches, room - len(text))
 
-    counts = {"line": len(lines) - 1, "field": len(fields) - len(fitting)}
-    omitted = ", ".join(f"+{count} {noun}{'' if count == 1 else 's'}" for noun, count in counts.items() if count)
+    omitted = _omission_note(lines=len(lines) - 1, fields=len(fields) - len(fitting))
     service = excerpt_of(service, 0, VALUE_CHARACTERS)
     return ShownMessage(text, spans_in(text, stored), fitting, level, service, omitted, failed_status_of(fields))
+
+
+def _omission_note(*, lines: int, fields: int) -> str:
+    """Say how many lines and fields a row leaves out, as in "+12 lines, +1 field". Return "" if none."""
+    parts = []
+    for count, noun in ((lines, "line"), (fields, "field")):
+        if count:
+            plural = "" if count == 1 else "s"
+            parts.append(f"+{count} {noun}{plural}")
+    return ", ".join(parts)
 
 
 def main_line(lines: list[str]) -> str:
@@ -141,27 +152,44 @@ def _choose_fields(fields: dict[str, Any], matches: dict[str, list[list[int]]], 
     Key fields, such as a path or a status, and those in `matches` are always shown. The others are added as long as
     they fit into `room` characters.
     """
-    # A lower rank is more important: key fields come first, then those that match, and then the ordinary ones.
-    ranks: dict[str, FieldRank] = {}
-    for name, value in fields.items():
-        rank = rank_of(name, str(value))
-        if rank < FieldRank.MATCHED and rank in ranks.values():  # a row has one key field of each kind
-            rank = FieldRank.ORDINARY
-        ranks[name] = min(rank, FieldRank.MATCHED) if name in matches else rank
-
+    ranks = _rank_fields(fields, matches)
     fitting = {}
     for name in sorted(ranks, key=ranks.__getitem__):
-        value = fields[name]
-
-        # Shorten a long value around the start of its first match, which is matches[name][0][0].
-        if isinstance(value, str) or len(str(value)) > VALUE_CHARACTERS:
-            spelling = value if isinstance(value, str) else json.dumps(value, default=str)
-            value = excerpt_of(spelling, matches[name][0][0] if matches.get(name) else 0, VALUE_CHARACTERS)
+        value = _shortened_value(fields[name], matches.get(name))
         length = len(f"  {name}={value}")
-        if ranks[name] < FieldRank.ORDINARY or length <= room:
+        is_always_shown = ranks[name] < FieldRank.ORDINARY
+        if is_always_shown or length <= room:
             fitting[name] = value
             room -= length
     return fitting
+
+
+def _rank_fields(fields: dict[str, Any], matches: dict[str, list[list[int]]]) -> dict[str, FieldRank]:
+    """Rank each field, the lowest first: key fields, then those that match the search, and then all others."""
+    ranks: dict[str, FieldRank] = {}
+    for name, value in fields.items():
+        rank = rank_of(name, str(value))
+        is_key_field = rank < FieldRank.MATCHED
+        if is_key_field and rank in ranks.values():  # A row has only one key field of each rank.
+            rank = FieldRank.ORDINARY
+        if name in matches:
+            rank = min(rank, FieldRank.MATCHED)
+        ranks[name] = rank
+    return ranks
+
+
+def _shortened_value(value: object, spans: list[list[int]] | None) -> object:
+    """Cut a long value down to the text around the first of its matching `spans`, or else to its start."""
+    if isinstance(value, str):
+        text = value
+    elif len(str(value)) > VALUE_CHARACTERS:
+        text = json.dumps(value, default=str)
+    else:
+        return value
+    match_start = 0
+    if spans:
+        match_start, _match_end = spans[0]
+    return excerpt_of(text, match_start, VALUE_CHARACTERS)
 
 
 def excerpt_of(text: str, match_start: int, characters: int) -> str:

@@ -260,7 +260,9 @@ def _near_matches(messages: Iterable[tuple[Json, bool]], lines: int) -> Iterator
             first, *others = *held, message
             # Between two matches, `lines` messages after the one and `lines` before the other are shown.
             has_gap = distance is not None and distance > 2 * lines
-            yield first | {"gap": True} if has_gap else first
+            if has_gap:
+                first = first | {"gap": True}
+            yield first
             yield from others
             held.clear()
             distance = 0

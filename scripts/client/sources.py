@@ -127,9 +127,14 @@ def _declined_items(listed: Mapping[str, Any]) -> DeclinedItems:
 
 def _source(listed: Mapping[str, Any]) -> Source:
     """Convert one source in the server's JSON, and ignore the members that this client does not know."""
-    known = {each.name: listed[each.name] for each in fields(Source) if each.name in listed}
+    known = _known_members(listed, Source)
     known["lacks"] = tuple(listed.get("lacks", ()))
     known["last_seen"] = datetime.fromisoformat(listed["last_seen"])
-    if remedy := listed["remedy"]:
-        known["remedy"] = Remedy(**{each.name: remedy[each.name] for each in fields(Remedy) if each.name in remedy})
+    if listed["remedy"]:
+        known["remedy"] = Remedy(**_known_members(listed["remedy"], Remedy))
     return Source(**known)
+
+
+def _known_members(document: Mapping[str, Any], result_type: type[Source | Remedy]) -> dict[str, Any]:
+    """Return the members of a JSON object for which the dataclass `result_type` has a field."""
+    return {member.name: document[member.name] for member in fields(result_type) if member.name in document}

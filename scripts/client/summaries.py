@@ -226,11 +226,7 @@ def read_counts(connection: Connection, parameters: Parameters, on_progress: OnP
         if "hint" not in notes and (is_first_part or has_results):
             notes |= {name: part[name] for name in PROPERTIES if name in part}
 
-        # Add up the messages and values that the parts could not use.
-        if "unmatched" in part:
-            notes["unmatched"] = notes.get("unmatched", 0) + part["unmatched"]
-        if "skipped" in part:
-            notes["skipped"] = dict(Counter(notes.get("skipped", {})) + Counter(part["skipped"]))
+        _add_unused_counts(notes, part)
 
         # Continue at the part's cursor. After the last part, `remaining` becomes None.
         remaining = following(remaining, part["next"], headers)
@@ -239,6 +235,15 @@ def read_counts(connection: Connection, parameters: Parameters, on_progress: OnP
     if steps:  # If anything has matched, only a hint that was accepted above counts.
         part = {name: value for name, value in part.items() if name not in PROPERTIES}
     return part | notes | {"counts": list(steps.values())}
+
+
+def _add_unused_counts(totals: dict[str, Any], part: dict[str, Any]) -> None:
+    """Add to `totals` the numbers of messages (`unmatched`) and values (`skipped`) that a part could not use."""
+    if "unmatched" in part:
+        totals["unmatched"] = totals.get("unmatched", 0) + part["unmatched"]
+    if "skipped" in part:
+        skipped_before = Counter(totals.get("skipped", {}))
+        totals["skipped"] = dict(skipped_before + Counter(part["skipped"]))
 
 
 def _merge_step_parts(first: dict[str, Any], second: dict[str, Any], top: int) -> dict[str, Any]:

@@ -54,15 +54,17 @@ def machine_zone() -> MachineZone:
     # The file may be a copy of a zone's file. Then find the zone by its content, and prefer the declared name.
     content = _read(Path(setting)) if is_file else b""
     zone = _parse_zone(content)
-    if zone and (names := _equivalent_zone_names(content)):
+    names = _equivalent_zone_names(content) if zone else []
+    if names:
         declared = _read(Path(TIMEZONE)).decode(errors="replace").strip()
         return MachineZone(declared if declared in names else names[0])
 
     # No name was found. Use the current offset, which ends an ISO timestamp, as in "+02:00".
     offset = datetime.now(UTC).astimezone(zone).isoformat()[-6:]
 
-    # The offset is exact if the zone has had only one lately, or if TZ is a fixed rule or a name of UTC.
-    if (zone and len(_recent_offsets(zone)) == 1) or _FIXED_RULE.fullmatch(setting) or _UTC_NAME.fullmatch(setting):
+    has_one_offset = zone and len(_recent_offsets(zone)) == 1
+    is_exact = has_one_offset or _FIXED_RULE.fullmatch(setting) or _UTC_NAME.fullmatch(setting)
+    if is_exact:
         return MachineZone(offset)
     origin = setting if is_file else f"TZ={setting}"
     return MachineZone(

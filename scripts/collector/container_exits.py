@@ -108,12 +108,15 @@ class ContainerFacts:
         elif text.startswith("Started "):
             self._stopping.discard(container_id)
         elif "oom" in text.lower() or "Failed with result" in text:
-            # "libpod" is Podman's prefix in the names of cgroups. Docker's names are in its settings files.
-            name = (
-                self._podman_name(container_id) if engine == "libpod" else _container_name(self._settings(container_id))
-            )
+            name = self._name_of(engine, container_id)
             return {"name": name} if name else {}
         return {}
+
+    def _name_of(self, engine: str, container_id: str) -> str:
+        """Look up a container's name. `engine` is the prefix of its cgroup, which is "libpod" for Podman."""
+        if engine == "libpod":
+            return self._podman_name(container_id)
+        return _container_name(self._settings(container_id))
 
     def _facts_from_docker(self, fields: dict[str, Any]) -> Facts:
         """Return the facts for an entry in which dockerd logs the exit or restart of a container; else no facts.
@@ -130,7 +133,8 @@ class ContainerFacts:
         # dockerd logs a container's exit as the containerd event "/tasks/delete".
         is_exit = " topic=/tasks/delete" in text
         match = _IN_DOCKERS_LINE.search(text)
-        if not match or not (is_exit or 'msg="restarting container"' in text):
+        is_restart = 'msg="restarting container"' in text
+        if not match or not (is_exit or is_restart):
             return {}
 
         container_id = match[1]
@@ -174,16 +178,19 @@ class ContainerFacts:
         if container_id in self._stopping:
             return {"stopped": True}
 
-        # Root (user id 0) uses the system's storage. Other users have theirs in their home folder.
-        folder = Path(self._podman_folder)
-        if user := int(fields["_UID"]):
-            folder = Path(pwd.getpwuid(user).pw_dir, ROOTLESS_PODMAN_FOLDER)
+        folder = self._podman_storage(user_id=int(fields["_UID"]))
         state = _podman_state(folder / "db.sql", container_id)
         # Podman sets "stoppedByUser" before the exit, and clears it when it prepares the next start. So the flag
         # describes this exit only if the container has not been prepared or started again since.
         logged_s = _entry_time_s(fields)
         is_same_run = _epoch_seconds(state["startedTime"]) <= logged_s and state["state"] in _PODMAN_RUN_STATES
         return {"stopped": bool(state.get("stoppedByUser"))} if is_same_run else {}
+
+    def _podman_storage(self, user_id: int) -> Path:
+        """Return the folder with a user's Podman containers: the system's for root, and else one in the home folder."""
+        if user_id == 0:
+            return Path(self._podman_folder)
+        return Path(pwd.getpwuid(user_id).pw_dir, ROOTLESS_PODMAN_FOLDER)
 
 
 def _has_saved_exit(state: dict[str, Any], logged_s: float) -> bool:

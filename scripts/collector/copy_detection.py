@@ -116,10 +116,18 @@ def is_proven(file: OpenFile, stream: Stream, *, is_compared: bool = False) -> b
     if may_be_other_output or not _has_rotated_name_of(file, stream) or not has_distinctive_content(file):
         return False
 
-    # Only its name says that it is a copy. But the next generation of a log may begin with the same banner, and a job
-    # may print the same each day. So its length and its time must fit, too.
+    return _length_and_time_fit(file, stream, is_compared=is_compared)
+
+
+def _length_and_time_fit(file: OpenFile, stream: Stream, *, is_compared: bool) -> bool:
+    """Check whether a file has the length and the modification time that a rotated copy of a stream would have.
+
+    A rotated name is not enough: the next generation of a log may begin with the same banner, and a job may print the
+    same each day. `is_compared` says that all common bytes are known to be equal, and not just the samples.
+    """
     if file.length() >= stream.length:
         return is_compared and file.length() == stream.length and not _is_older(file, stream.mtime_ns)
+
     # It is shorter, so it may be a copy that was made before the last lines were written. But it cannot be older than
     # the stream was when the collector first saw it.
     if _is_older(file, stream.first_mtime_ns):
@@ -235,16 +243,12 @@ def _may_be_copy(file: OpenFile, stream: Stream, labels: Container[str]) -> bool
     """
     if not file.name.pattern:
         return True  # No pattern asks for it, so it can only be of use as a copy.
-    # Compressors and `cp -p` keep the original's modification time, which is then earlier than the copy's creation.
-    is_backdated = not file.birth_ns or file.mtime_ns < file.birth_ns
-    if (file.compression or is_backdated) and _has_same_time(file, stream):
+    if _has_preserved_time(file, stream):
         return True
 
-    is_live = file.name.is_matched and not file.compression
-    has_name_of_log = is_live and file.name.label == stream.label
-    if has_name_of_log or file.name.path == stream.path:
-        # The file has the log's own name, so it has replaced the log. It is the same log only if it is a longer version
-        # with unique bytes, as after rsync. It never is if the stream was truncated and then given up.
+    if _has_replaced_log(file, stream):
+        # It is the same log only if it is a longer version with unique bytes, as after rsync. It never is if the stream
+        # was truncated and then given up.
         if stream.gone_at and stream.was_truncated:
             return False
         return file.length() > stream.length and is_unique(file, stream.length)
@@ -259,6 +263,21 @@ def _may_be_copy(file: OpenFile, stream: Stream, labels: Container[str]) -> bool
     # A worker's log that a rotation has deleted must not wait any longer, or its archive would get a stream, too.
     is_deleted_worker_log = _is_written_alongside(file, stream) and file.is_deleted()
     return stream.was_truncated or not is_deleted_worker_log
+
+
+def _has_preserved_time(file: OpenFile, stream: Stream) -> bool:
+    """Check whether a file has taken over a stream's modification time, as compressors and `cp -p` make it do."""
+    is_backdated = not file.birth_ns or file.mtime_ns < file.birth_ns
+    if file.compression or is_backdated:
+        return _has_same_time(file, stream)
+    return False
+
+
+def _has_replaced_log(file: OpenFile, stream: Stream) -> bool:
+    """Check whether a file has the name of a stream's log, or the path at which the stream was last seen."""
+    is_live = file.name.is_matched and not file.compression
+    has_name_of_log = is_live and file.name.label == stream.label
+    return has_name_of_log or file.name.path == stream.path
 
 
 def _is_numbered(file: OpenFile) -> bool:

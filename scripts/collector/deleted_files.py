@@ -41,17 +41,26 @@ class DeletedFiles:
             by_device.setdefault(file.device, []).append(file)
         surplus: list[OpenFile] = []
         for files in by_device.values():
-            budget = self._budget_of(files[0])
-            sizes = {file: file.disk_bytes() for file in files}
-            held = sum(sizes.values())
+            surplus += self._surplus_among(files)
+        return surplus
 
-            # False sorts before True, so the files that are larger than the whole budget come first.
-            for file in sorted(files, key=lambda file: (sizes[file] <= budget, file.mtime_ns)):
-                if held <= budget:
-                    break
-                held -= sizes[file]  # also if it is spared for now, so that no newer file goes in its place
-                if self._clock() - self._progress[file].reached_s >= STALLED_S:
-                    surplus.append(file)
+    def _surplus_among(self, files: list[OpenFile]) -> list[OpenFile]:
+        """Choose which of the deleted files of one file system to give up, so that the others fit its budget."""
+        budget = self._budget_of(files[0])
+        sizes = {file: file.disk_bytes() for file in files}
+        oldest_first = sorted(files, key=lambda file: file.mtime_ns)
+        too_large = [file for file in oldest_first if sizes[file] > budget]
+        others = [file for file in oldest_first if sizes[file] <= budget]
+
+        surplus = []
+        held_bytes = sum(sizes.values())
+        for file in too_large + others:
+            if held_bytes <= budget:
+                break
+            held_bytes -= sizes[file]  # also if it is spared for now, so that no newer file goes in its place
+            is_stalled = self._clock() - self._progress[file].reached_s >= STALLED_S
+            if is_stalled:
+                surplus.append(file)
         return surplus
 
     def _note_progress(self, deleted: Mapping[OpenFile, Stream]) -> None:

@@ -90,12 +90,7 @@ class Delivery:
 
         Raises StateError, and whatever `post` raises. The request then stays pending for the next call.
         """
-        # A refused request that is certainly not stored gives way to another one. Its source offers it again later.
-        other = self._next_request() if self._pending and self._may_withdraw else None
-        if self._pending and other:
-            self._sources[self._pending["source"]].withdraw(_batch_of(self._pending))
-            self._pending = other
-        self._may_withdraw = False
+        self._make_way_after_refusal()
 
         if not self._pending:
             self._pending = self._next_request()
@@ -120,20 +115,36 @@ class Delivery:
                 self._may_withdraw = True
             raise
 
-        # A real acknowledgement has one result for each chunk. The source uses these to advance its position.
+        self._acknowledge(pending, answer)
+        return True
+
+    def _make_way_after_refusal(self) -> None:
+        """Replace a refused request that is certainly not stored, if another is ready. Its source offers it again."""
+        if self._pending and self._may_withdraw:
+            other = self._next_request()
+            if other:
+                self._sources[self._pending["source"]].withdraw(_batch_of(self._pending))
+                self._pending = other
+        self._may_withdraw = False
+
+    def _acknowledge(self, pending: dict[str, Any], answer: dict[str, Any]) -> None:
+        """Apply a server's answer to the pending request: advance its source's position, and delete the request.
+
+        Raises UnavailableError if the answer lacks a result for each chunk.
+        """
         if len(answer.get("chunks", ())) != len(pending["chunks"]):
             raise UnavailableError("the response is not that of a Threefold server")
         self._sources[pending["source"]].acknowledge(_batch_of(pending), answer["chunks"])
         self._report_problems(pending, answer)
         self._refused_at.pop(pending["query"], None)
         self._clear_pending()
+
         self.stored += answer["stored"]
         self.dropped += answer.get("dropped", 0)
         self._requests += 1
         if self._requests % GROW_AFTER == 0:  # a refusal may have lowered the size of requests, so it grows again
             self._most_bytes = min(2 * self._most_bytes, REQUEST_BYTES)
         self._state.commit()  # moves the position and deletes the request, together
-        return True
 
     def _next_request(self) -> dict[str, Any] | None:
         """Build a request from the next source that has a batch, and put it into the state. Return None if none has.
@@ -146,8 +157,10 @@ class Delivery:
 
         # Ask each source at most once. The one that is asked moves to the back, so that the sources take turns.
         for _ in self._sources:
+            name = self._turns[0]
             self._turns.rotate(-1)
-            if batch := self._sources[name := self._turns[-1]].read(self._most_bytes, refused):
+            batch = self._sources[name].read(self._most_bytes, refused)
+            if batch:
                 request = {"source": name, "key": new_key(), "at": self._now(), **batch._asdict()}
                 request["query"] = batch.query or self._query
                 self._state.set("pending", request)
@@ -164,7 +177,8 @@ class Delivery:
         other options gets the current query string.
         """
         if status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE and self._most_bytes > FEWEST_BYTES:
-            self._most_bytes, self._requests = self._most_bytes // 2, 0
+            self._most_bytes //= 2
+            self._requests = 0
             self._reports.warn("a server or a proxy refuses large requests, so smaller ones are sent")
             if self._may_be_stored:
                 self._reports.doubt("the refused request was tried before, so its lines may be stored twice")

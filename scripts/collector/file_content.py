@@ -201,14 +201,7 @@ class OpenFile:
         The text may start after a hole of NULs, which a writer without O_APPEND leaves when its file is truncated.
         """
         if self._first_sample is None:
-            start = 0
-            if self.read(0, len(HOLE)) == HOLE:
-                if not self.compression:
-                    with suppress(OSError):  # skips whole blocks of the hole without reading them
-                        start = os.lseek(self._descriptor, 0, os.SEEK_DATA)
-                # Skip the remaining NULs, up to the first other byte.
-                while (block := self.read(start, BLOCK_BYTES)).startswith(b"\0"):
-                    start += len(block) - len(block.lstrip(b"\0"))
+            start = self._text_start()
 
             # Read the prefix of the text, up to the next hole. `size` is no limit for a compressed file's content.
             count = PREFIX_BYTES if self.compression else max(0, min(PREFIX_BYTES, self.size - start))
@@ -217,6 +210,21 @@ class OpenFile:
             self._pieces = _checksums_of_pieces(prefix)
             self.free_decompressor()
         return self._first_sample
+
+    def _text_start(self) -> int:
+        """Return the offset of the first byte after a hole of NULs at the start of the file, or 0 if it has none."""
+        if self.read(0, len(HOLE)) != HOLE:
+            return 0
+        start = 0
+        if not self.compression:
+            with suppress(OSError):  # skips whole blocks of the hole without reading them
+                start = os.lseek(self._descriptor, 0, os.SEEK_DATA)
+        while True:
+            block = self.read(start, BLOCK_BYTES)
+            leading_nuls = len(block) - len(block.lstrip(b"\0"))
+            if not leading_nuls:
+                return start
+            start += leading_nuls
 
     def prefix(self) -> str:
         """Return a fingerprint of the file's start: its first sample, then short checksums of the next pieces.

@@ -107,16 +107,7 @@ class Listing:
         scanned: dict[str, _Entries] = {}
         owners: dict[str, str] = {}  # the source that gets each path
         for pattern in self._patterns:
-            # Find the pattern's files. REPEAT suffixes only tell equal patterns apart, and a final `**` means `**/*`.
-            candidates: list[Name] = []
-            text = pattern.rstrip(REPEAT)
-            folder_pattern, name_pattern = os.path.split(f"{text}/*" if text.endswith("/**") else text)
-            # The last folder before any wildcard is scanned, too, so that `has_changed` notices new folders in it.
-            before_wildcard = re.split(r"[*?[]", text)[0]
-            base = os.path.dirname(before_wildcard)
-            self._scan(base, scanned)
-            for folder in self._matching_folders(base, PurePath(folder_pattern).relative_to(base).parts, pattern):
-                candidates += self._files_in_folder(folder, name_pattern, pattern, scanned)
+            candidates = self._files_of_pattern(pattern, scanned)
             included = [name for name in candidates if not self._is_excluded(name.path, name.label, pattern)]
             names += included
 
@@ -136,6 +127,22 @@ class Listing:
         # skipped above, so `owners` has just their paths.
         if self._only is not None:
             return [name._replace(is_matched=True) for name in names if name.path in owners]
+        return names
+
+    def _files_of_pattern(self, pattern: str, scanned: dict[str, _Entries]) -> list[Name]:
+        """Return the files that match a pattern and their rotated copies, before any exclusions are applied."""
+        text = pattern.rstrip(REPEAT)  # These suffixes only tell equal patterns of different sources apart.
+        folder_pattern, name_pattern = os.path.split(f"{text}/*" if text.endswith("/**") else text)
+
+        # The last folder before any wildcard is scanned, too, so that `has_changed` notices new folders in it.
+        before_wildcard = re.split(r"[*?[]", text)[0]
+        base = os.path.dirname(before_wildcard)
+        self._scan(base, scanned)
+
+        names: list[Name] = []
+        parts_below_base = PurePath(folder_pattern).relative_to(base).parts
+        for folder in self._matching_folders(base, parts_below_base, pattern):
+            names += self._files_in_folder(folder, name_pattern, pattern, scanned)
         return names
 
     def neighbours(self, folder: str, changed_after_ns: int) -> list[str]:
@@ -172,7 +179,12 @@ class Listing:
 
         # Files that are not excluded can only be missing because an earlier source has taken them.
         included = [name for name in files if not self._is_excluded(name.path, name.label, pattern)]
-        reason_type = "taken" if included else "excluded" if files else "absent"
+        if included:
+            reason_type = "taken"
+        elif files:
+            reason_type = "excluded"
+        else:
+            reason_type = "absent"
         if (pattern, reason_type) in self._reported:
             return
         self._reported.add((pattern, reason_type))
@@ -180,10 +192,7 @@ class Listing:
         if included:
             reason = f"the files that match {text} belong to an earlier source: {owners[included[0].path]}"
         elif files:
-            # Name the exclusions that match any of these files.
-            spellings = [spelling for name in files for spelling in _names_for_exclusion(name.path, name.label)]
-            causes = [repr(cause) for cause in self._excluded[pattern] if fnmatch.filter(spellings, cause)]
-            reason = f"every file that matches {text} is excluded by {' or '.join(dict.fromkeys(causes))}"
+            reason = f"every file that matches {text} is excluded by {self._describe_exclusions(pattern, files)}"
         elif matched:
             reason = f"no file matches {text} yet, only folders or broken links, such as {matched[0].label}"
         else:
@@ -191,6 +200,14 @@ class Listing:
 
         # The warning begins with the source and the option that asked for the pattern, where these are known.
         self._reports.warn(": ".join(filter(None, (*self._origins[pattern], reason))))
+
+    def _describe_exclusions(self, pattern: str, files: list[Name]) -> str:
+        """List those exclusions of a pattern that match any of these files, as in `'*.gz' or 'debug.log'`."""
+        spellings: list[str] = []
+        for name in files:
+            spellings += _names_for_exclusion(name.path, name.label)
+        matching = [repr(exclusion) for exclusion in self._excluded[pattern] if fnmatch.filter(spellings, exclusion)]
+        return " or ".join(dict.fromkeys(matching))
 
     def _matching_folders(self, base: str, parts: Sequence[str], pattern: str) -> Iterator[str]:
         """Yield the folders below `base` that match `parts`, the components of a glob such as ("*", "log").
@@ -242,7 +259,8 @@ class Listing:
         folder.
         """
         # A file's path has its links resolved, and its label does not. Joining with "" adds a final slash.
-        real_folder, label_folder = os.path.join(os.path.realpath(folder), ""), os.path.join(folder, "")
+        real_folder = os.path.join(os.path.realpath(folder), "")
+        label_folder = os.path.join(folder, "")
         matches = _name_expression(name_pattern).match
         for entry in self._scan(folder, scanned):
             if not matches(entry.name):

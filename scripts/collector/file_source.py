@@ -80,12 +80,8 @@ class Files(Source):
         """
         unread = self._unread()
 
-        # Each batch is a numbered turn. A log that has not had a turn gets 0, and a log with nothing unread is
-        # forgotten.
-        self._turns = {stream.label: self._turns.get(stream.label, 0) for stream in unread.values()}
-        this_turn = max(self._turns.values(), default=0) + 1
-        # The log that has waited longest goes first, so that a busy one cannot starve it. Its oldest file goes first.
-        in_order = sorted(unread, key=lambda file: (self._turns[unread[file].label], file.mtime_ns))
+        in_order = self._longest_waiting_first(unread)
+        this_turn = max(self._turns.values(), default=0) + 1  # Each batch is a numbered turn.
 
         batch = Batch([], [])
         room_bytes = most_bytes
@@ -115,6 +111,14 @@ class Files(Source):
                 room_bytes -= _batch_cost(data) + len(chunk["head"]) + CHUNK_COST
                 self._turns[stream.label] = this_turn
         return batch if batch.chunks else None
+
+    def _longest_waiting_first(self, unread: Mapping[OpenFile, Stream]) -> list[OpenFile]:
+        """Sort files by their log's last turn, so that a busy log cannot starve another, and then the oldest first.
+
+        This also updates `_turns`: a log that has not had a turn gets 0, and one with nothing unread is forgotten.
+        """
+        self._turns = {stream.label: self._turns.get(stream.label, 0) for stream in unread.values()}
+        return sorted(unread, key=lambda file: (self._turns[unread[file].label], file.mtime_ns))
 
     def acknowledge(self, batch: Batch, results: list[dict[str, Any]]) -> None:
         """Advance each stream of a stored batch by the bytes that the server took, and apply the rest of its result.
@@ -182,15 +186,7 @@ class Files(Source):
         if self._offered.get(stream) == [stream.length, end]:
             return b"", {}  # a server has left this rest as an incomplete entry, and nothing has changed since
 
-        # Each chunk carries the file's first lines, from which the server learns its encoding and any column names.
-        # They are cached for a compressed file, which cannot seek back. Only one file at a time keeps its decompressor,
-        # to bound the memory.
-        header = self._headers.get(file) or file.read(stream.start, min(HEADER_BYTES, most_bytes))
-        if file.compression:
-            if self._decompressing and self._decompressing is not file:
-                self._decompressing.free_decompressor()
-                self._headers.clear()
-            self._headers[file], self._decompressing = header, file
+        header = self._header_of(file, stream, most_bytes)
 
         data = file.read(stream.offset, min(most_bytes, stream.length - stream.offset))
         if not self._tracker.verify(file):  # it was truncated, so `data` may belong to another stream
@@ -222,20 +218,35 @@ class Files(Source):
             chunk["cut"] = stream.cut
         return data, chunk
 
+    def _header_of(self, file: OpenFile, stream: Stream, most_bytes: int) -> bytes:
+        """Return a file's first bytes, from which the server learns its encoding and any column names.
+
+        They are cached for a compressed file, which cannot seek back. That file also becomes the only one that keeps
+        its decompressor, which bounds the memory.
+        """
+        header = self._headers.get(file) or file.read(stream.start, min(HEADER_BYTES, most_bytes))
+        if file.compression:
+            if self._decompressing and self._decompressing is not file:
+                self._decompressing.free_decompressor()
+                self._headers.clear()
+            self._headers[file] = header
+            self._decompressing = file
+        return header
+
     def _add_file_time(self, chunk: Chunk, file: OpenFile, stream: Stream) -> None:
         """Add the file's modification time to a chunk, where it tells the server when the lines were written.
 
         `changed_ns` is for a backlog, which was already there when the file was first seen. `written_ns` is for lines
         that the collector has seen arriving.
         """
-        # A time is sent only if it is positive and fits a signed 64-bit integer.
-        if chunk["backlog"] and 0 < stream.first_mtime_ns < 2**63:
+        if chunk["backlog"] and _is_valid_time(stream.first_mtime_ns):
             chunk["changed_ns"] = stream.first_mtime_ns
         # What a file has at first may be a copy of old lines. Only further growth shows that a program writes to it.
         if stream.offset == 0:
             self._first_mtimes_ns.setdefault(stream, file.mtime_ns)
         has_grown = file.mtime_ns != self._first_mtimes_ns.get(stream)  # also if an earlier run has read its start
-        if has_grown and not chunk["backlog"] and chunk["end"] != "limit" and 0 < file.mtime_ns < 2**63:
+        reaches_end_of_file = chunk["end"] != "limit"
+        if has_grown and not chunk["backlog"] and reaches_end_of_file and _is_valid_time(file.mtime_ns):
             chunk["written_ns"] = file.mtime_ns
 
     def _end_state(self, file: OpenFile, stream: Stream) -> str:
@@ -248,14 +259,25 @@ class Files(Source):
 
         # More lines are unlikely if the file was deleted or rotated away, or if this is a run with `--once`. So an
         # unfinished entry is given less time then.
-        is_retired = not (self._follows and file.is_listed and file.name.is_matched)
-        if file.compression or quiet_s >= (DELETED_S if is_retired else UNFINISHED_S):
+        expects_more = self._follows and file.is_listed and file.name.is_matched
+        close_after_s = UNFINISHED_S if expects_more else DELETED_S
+        if file.compression or quiet_s >= close_after_s:
             return "close"
-
-        # A short pause is enough after a line break. Two bytes are read, because UTF-16 may end a line with "\n\0".
-        if quiet_s >= MID_LINE_S or (quiet_s >= PAUSE_S and b"\n" in file.read(max(0, stream.length - 2), 2)):
+        if quiet_s >= MID_LINE_S:
+            return "pause"
+        if quiet_s >= PAUSE_S and _ends_with_line_break(file, stream):
             return "pause"
         return "open"
+
+
+def _is_valid_time(time_ns: int) -> bool:
+    """Check whether a time can be sent to a server: it must be positive, and fit a signed 64-bit integer."""
+    return 0 < time_ns < 2**63
+
+
+def _ends_with_line_break(file: OpenFile, stream: Stream) -> bool:
+    """Check the last two bytes of a stream for a line break, because in UTF-16 a NUL byte may follow it."""
+    return b"\n" in file.read(max(0, stream.length - 2), 2)
 
 
 def _decoded_bytes(data: str) -> int:

@@ -74,7 +74,8 @@ class FirstUse:
         tail_start = max(start, file.old_bytes - BLOCK_BYTES)
         tail = file.read(tail_start, file.old_bytes - tail_start)
         end = tail.rfind(b"\n") + 1
-        if end and tail[end : end + 1] == b"\0" and end % 2:  # the second byte of a line end in UTF-16
+        splits_utf16_character = end % 2 == 1 and tail[end : end + 1] == b"\0"
+        if splits_utf16_character:
             end += 1
         if not end and tail_start > start:  # the last line is longer than a block, so its start is not known
             return file.old_bytes
@@ -103,12 +104,13 @@ class FirstUse:
         if pattern not in self.since or not file.old_bytes or self._was_wanted_before(file):
             return False
 
-        # Compare the time from which lines are wanted with the time of the pattern's first use. If they are about the
-        # same, the user has asked only for lines from now on.
-        since_ns, used_ns = self.since[pattern] * 10**9, self._used_ns[pattern]
-        if pattern in self._new_patterns and since_ns > used_ns - NOW_TOLERANCE_NS:
+        since_ns = self.since[pattern] * 10**9
+        first_use_ns = self._used_ns[pattern]
+        wants_only_new_lines = since_ns > first_use_ns - NOW_TOLERANCE_NS
+        if pattern in self._new_patterns and wants_only_new_lines:
             return True  # Skip all that it had, even if a busy program has written to it since that moment.
         # Otherwise, skip a file whose last write precedes `--since`. The exception is a plain file that was created
         # after the first use: somebody has copied it here to have it read. An archive of old lines may also be created
         # later, but by a rotation.
-        return file.mtime_ns < since_ns and (file.birth_ns < used_ns or bool(file.compression))
+        was_copied_here = file.birth_ns >= first_use_ns and not file.compression
+        return file.mtime_ns < since_ns and not was_copied_here

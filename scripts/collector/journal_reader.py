@@ -139,13 +139,10 @@ class BootReader:
         if not self._is_following or time.monotonic() < self._watch_at_s:
             return
         self._watch_at_s = time.monotonic() + WATCH_S
-        # Each file's header has the number of its last entry, and `_numbers` has the last that journalctl printed.
-        # Compare the headers from the previous call (`_watched`), since journalctl has had time to print their entries.
+        # Check the headers from the previous call (`_watched`), since journalctl has had time to print their entries.
         # Those that are unchanged since it began to follow (`_headers`) need no check.
         changed = self._watched - (self._headers or set())
-        is_stuck = any(
-            header.last_number > self._numbers.get((header.last_boot, header.sequence), 0) for header in changed
-        )
+        is_stuck = any(self._has_unprinted_entries(header) for header in changed)
 
         # The lock ensures that this kills the journalctl that follows, and not one that was started afterwards.
         with self._lock:
@@ -154,6 +151,11 @@ class BootReader:
                 self._journal.kill()
         with suppress(OSError, ValueError):
             self._watched = set(self._read_headers(self._journal.files()).values())
+
+    def _has_unprinted_entries(self, header: Header) -> bool:
+        """Check whether a journal file's header names a later entry than the last one that journalctl has printed."""
+        last_printed = self._numbers.get((header.last_boot, header.sequence), 0)
+        return header.last_number > last_printed
 
     def _survey(self) -> _Survey | None:
         """Find out which boots the journal has, and which is the latest. Return None if its files have no entries.
@@ -178,7 +180,8 @@ class BootReader:
         # The latest boot is the running one. If the journal does not have that, it is the last boot of the newest file.
         latest = running_boot()
         if latest not in boots:
-            latest = headers[max(headers, key=_recency_key)].last_boot
+            newest_file = max(headers, key=_recency_key)
+            latest = headers[newest_file].last_boot
         if self._start:
             is_one_machine = len(set(map(machine_of, files))) == 1
             self._convert_start(self._start, boots, latest if is_one_machine else "")
@@ -268,11 +271,7 @@ class BootReader:
             with self._tolerating_damage(boot):
                 first_entries[boot] = self._first_entry(boot)
 
-        # A boot that has a position, but no entries any more, was vacuumed.
-        for boot in self._positions.keys() - {latest}:
-            is_empty = boot in first_entries and not first_entries[boot]
-            if boot not in survey.boots or is_empty:
-                self._report_gone(boot, [first for first in first_entries.values() if first])
+        self._end_vacuumed_boots(survey, first_entries)
 
         # The latest boot goes last whatever its clock says, and it does not end, because it is followed afterwards.
         in_order = sorted((boot == latest, first.time_us, boot) for boot, first in first_entries.items() if first)
@@ -283,6 +282,14 @@ class BootReader:
                 if not is_latest and boot in self._positions:
                     self._end_boot(boot)
         return True
+
+    def _end_vacuumed_boots(self, survey: _Survey, first_entries: dict[str, Cursor | None]) -> None:
+        """End each earlier boot that has a position but no entries any more, and report what was not read of it."""
+        remaining = [first for first in first_entries.values() if first]
+        for boot in self._positions.keys() - {survey.latest}:
+            is_empty = boot in first_entries and not first_entries[boot]
+            if boot not in survey.boots or is_empty:
+                self._report_gone(boot, remaining)
 
     @contextmanager
     def _tolerating_damage(self, boot: str) -> Iterator[None]:
@@ -380,7 +387,8 @@ class BootReader:
             if cursor.content_hash == last.content_hash and len(consumed) >= position.rank:
                 return []
         if consumed:
-            self._report_gap(last, consumed[0][1])
+            _entry, first_unread = consumed[0]
+            self._report_gap(last, first_unread)
         return consumed
 
     def _is_vacuumed(self, cursor: Cursor) -> bool:
@@ -443,7 +451,9 @@ class BootReader:
         place = f"after {datetime.fromtimestamp(last.time_us / 1e6, UTC):%Y-%m-%dT%H:%M:%SZ} in the boot {last.boot}"
         if not following or following.sequence != last.sequence:
             self._reports.doubt(f"{name} was vacuumed, or cleared by a reboot: entries {place} may be missing")
-        elif (missing := following.number - last.number - 1) > 0:
+            return
+        missing = following.number - last.number - 1
+        if missing > 0:
             self._reports.loss(f"{name} was vacuumed: {missing} entries {place} are lost")
 
 

@@ -211,18 +211,22 @@ class Journal(QueuedSource[Position]):
         elif self._options and (self._options.is_new or not is_sending):
             # If the previous run has left a request, wait until that is acknowledged, because it moves the saved
             # positions. A journal that is read for the first time has no such request.
-            start = Start(*self._progress.start) if self._progress.start else None
-            self._reader = BootReader(
-                self._journalctl, self, self._reports, positions=self._positions, ends=self._ends, start=start
-            )
-            # Convert `--since` to positions right away. After a kill, the saved time would select other entries if the
-            # clock had been set back.
-            if start and start.since_us:
-                self._reader.place()
-            self._active_s = time.monotonic()
-            self._thread = threading.Thread(target=self._run, args=[self._reader], daemon=True)
-            self._thread.start()
+            self._start_reader()
         self._apply_changes()
+
+    def _start_reader(self) -> None:
+        """Create the reader at the saved positions, and run it in a thread."""
+        start = Start(*self._progress.start) if self._progress.start else None
+        self._reader = BootReader(
+            self._journalctl, self, self._reports, positions=self._positions, ends=self._ends, start=start
+        )
+        # Convert `--since` to positions right away. After a kill, the saved time would select other entries if the
+        # clock had been set back.
+        if start and start.since_us:
+            self._reader.place()
+        self._active_s = time.monotonic()
+        self._thread = threading.Thread(target=self._run, args=[self._reader], daemon=True)
+        self._thread.start()
 
     def read(self, most_bytes: int, refused: Container[str] = ()) -> Batch | None:
         """The next batch; None if nothing is due.
@@ -234,26 +238,29 @@ class Journal(QueuedSource[Position]):
             return None
         leftover_bytes = sum(map(len, self._leftover)) * 3 // 4  # they are in Base64
 
-        # `is_final` means that the leftover entries must be sent alone, instead of waiting for a continuation.
         if self._entries:
             next_entry, _position = self._entries[0]
-            is_final = leftover_bytes > min(LEFT_SHARE * most_bytes, most_bytes - len(next_entry))
+            must_go_alone = leftover_bytes > min(LEFT_SHARE * most_bytes, most_bytes - len(next_entry))
         else:
-            is_final = self._has_ended() or time.monotonic() - self._active_s >= PAUSE_S
-        if self._leftover and is_final:
-            # They may not all fit, because a response with status 413 may have lowered the limit.
-            running_bytes = accumulate(len(entry) * 3 // 4 for entry in self._leftover)
-            fitting = len([size for size in running_bytes if size <= most_bytes])
-            entries = self._leftover[: max(1, fitting)]
+            must_go_alone = self._has_ended() or time.monotonic() - self._active_s >= PAUSE_S
+        if self._leftover and must_go_alone:
+            return self._leftover_batch(most_bytes)
+        if not self._entries:
+            return None
+        return super().read(most_bytes - leftover_bytes)
 
-            # This batch takes nothing from the queue and advances no position, hence the empty list below.
-            self._sent = 0
+    def _leftover_batch(self, most_bytes: int) -> Batch:
+        """Build a batch of only the leftover entries. It takes nothing from the queue, and advances no position."""
+        # They may not all fit, because a response with status 413 may have lowered the limit.
+        running_bytes = accumulate(len(entry) * 3 // 4 for entry in self._leftover)  # they are in Base64
+        fitting = len([size for size in running_bytes if size <= most_bytes])
+        entries = self._leftover[: max(1, fitting)]
+        self._sent = 0
 
-            # `backlog_end_us` is non-zero while entries from before the collector's first start are being sent.
-            backlog = len(entries) if self._progress.backlog_end_us else 0
-            chunk = {"entries": entries, "fields": _FIELDS, "backlog": backlog, "is_history": self._progress.is_history}
-            return Batch([chunk], {_BOOTS: {self._folder: []}}, self._query)
-        return super().read(most_bytes - leftover_bytes) if self._entries else None
+        # `backlog_end_us` is non-zero while entries from before the collector's first start are being sent.
+        backlog = len(entries) if self._progress.backlog_end_us else 0
+        chunk = {"entries": entries, "fields": _FIELDS, "backlog": backlog, "is_history": self._progress.is_history}
+        return Batch([chunk], {_BOOTS: {self._folder: []}}, self._query)
 
     def acknowledge(self, batch: Batch, results: list[dict[str, Any]]) -> None:
         """Save how far a stored batch has reached in each boot, and which of its entries must be sent again.

@@ -65,7 +65,9 @@ class NewFiles:
             return  # a stream that has lost its file may still continue in this one
         if not is_wanted:
             self._leave_unread(file, similar)
-        elif repeated := self._longest_repeated(file, similar):
+            return
+        repeated = self._longest_repeated(file, similar)
+        if repeated:
             self._decide_repeat(file, repeated)
         else:
             self._begin_stream(file)
@@ -141,13 +143,17 @@ class NewFiles:
         elif is_longer or not original:
             self._begin_stream(file)  # There is no rotation to wait for, so it is stored as a separate log.
         elif self._waited_s(file, stream) >= copy_detection.rotation_timeout_s(file, stream):
-            # No rotation came in time, so the file is stored. Report a doubt if the repetition is hardly a coincidence.
-            if file.length() >= SAMPLE_BYTES and has_distinctive_content(file) and not is_unique(file, file.length()):
-                self._assignments.reports.doubt(
-                    f"{file.name.path} repeats {stream.path}, but it has too few times to prove that it is a copy, "
-                    "so it is stored, too"
-                )
-            self._begin_stream(file)
+            self._doubt_if_likely_copy(file, stream)
+            self._begin_stream(file)  # No rotation came in time, so the file is stored.
+
+    def _doubt_if_likely_copy(self, file: OpenFile, stream: Stream) -> None:
+        """Report that a file may be stored twice, if it repeats too much of a stream for that to be a coincidence."""
+        is_substantial = file.length() >= SAMPLE_BYTES and has_distinctive_content(file)
+        if is_substantial and not is_unique(file, file.length()):
+            self._assignments.reports.doubt(
+                f"{file.name.path} repeats {stream.path}, but it has too few times to prove that it is a copy, "
+                "so it is stored, too"
+            )
 
     def _is_proven_copy(self, file: OpenFile, stream: Stream) -> bool:
         """Check whether a file is certainly a copy of a stream, so that skipping it loses nothing.

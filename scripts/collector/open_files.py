@@ -33,16 +33,19 @@ class OpenFiles:
 
     def relist(self, *, is_urgent: bool) -> None:
         """Open new files and update the names of the others, if a folder may have changed."""
-        if not (is_urgent or self._clock() >= self._list_at_s or self._listing.has_changed()):
+        is_due = is_urgent or self._clock() >= self._list_at_s or self._listing.has_changed()
+        if not is_due:
             return
         self._list_at_s = self._clock() + LIST_S
 
-        # A file with several names keeps the first, but a name that a pattern matches beats a merely rotated one. The
-        # comparison relies on True > False.
+        # A file with several names keeps the first, but a name that a pattern matches beats a merely rotated one.
         listed: dict[OpenFile, Name] = {}
         for name in self._listing.names():
             file = self._open_listed(name)
-            if file and (file not in listed or name.is_matched > listed[file].is_matched):
+            if not file:
+                continue
+            earlier_name = listed.get(file)
+            if earlier_name is None or (name.is_matched and not earlier_name.is_matched):
                 listed[file] = name
 
         # An open file that is no longer listed keeps its last name.

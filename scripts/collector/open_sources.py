@@ -44,7 +44,9 @@ def open_inputs(plan: Plan, state: State, reports: Reports, stack: ExitStack) ->
 
     Raises Error if a syslog address cannot be bound.
     """
-    now_s, follows, again = time.time(), not plan.general.once, plan.general.again
+    now_s = time.time()
+    follows = not plan.general.once
+    again = plan.general.again
     listeners: list[Syslog] = []
     # First bind the syslog listeners, and gather the journal folders and the file patterns of all sources.
     journals: dict[str, JournalOptions] = {}  # by folder
@@ -54,12 +56,14 @@ def open_inputs(plan: Plan, state: State, reports: Reports, stack: ExitStack) ->
     since_s: dict[str, float] = {}  # by the name of a source
     docker_folders = tuple(source.docker_dir for source in plan.sources.values() if source.docker_dir)
     for name, source in plan.sources.items():
-        if (age_s := source.since_s()) is not None and age_s < now_s and not again:
+        age_s = source.since_s()
+        if age_s is not None and age_s < now_s and not again:
             since_s[name] = now_s - age_s
         if source.syslog:
             listener = Syslog(source.addresses(), reports, query=source.source_query())
             listeners.append(stack.enter_context(closing(listener)))
-        if (folder := source.journal_folder()) is not None:
+        folder = source.journal_folder()
+        if folder is not None:
             since_us = int(since_s.get(name, 0) * 10**6)
             journals[folder] = JournalOptions(
                 source.source_query(), since_us, uses_unit_names=source.unit_names, docker_folders=docker_folders
@@ -67,8 +71,9 @@ def open_inputs(plan: Plan, state: State, reports: Reports, stack: ExitStack) ->
 
         # Several sources may have the same pattern. Each repetition gets one more REPEAT suffix, to be a distinct key.
         for pattern, option in source.options_by_pattern().items():
-            owners[pattern + REPEAT * uses[pattern]] = name  # a later source gets what the earlier ones exclude
-            origins[pattern + REPEAT * uses[pattern]] = Origin(name, option)
+            key = pattern + REPEAT * uses[pattern]
+            owners[key] = name  # a later source gets what the earlier ones exclude
+            origins[key] = Origin(name, option)
             uses[pattern] += 1
     for source in plan.sources.values():
         if (source.docker or source.docker_dir) and not again:
@@ -135,16 +140,21 @@ def _warn_of_ignored_since(plan: Plan, state: State, reports: Reports) -> None:
     if plan.general.again and any(source.since for source in plan.sources.values()):
         reports.warn("--since has no effect with --again, which reads the files from their start")
 
-    # Both maps give the --since of each pattern or journal, in seconds. The first source wins, so it is applied last.
     first_ages: dict[str, float | None] = state.load("first since", {})
-    ages: dict[str, float | None] = {}
-    for source in reversed(plan.sources.values()):
-        ages |= dict.fromkeys(source.file_patterns(), source.since_s())
-        if (folder := source.journal_folder()) is not None:
-            ages[folder or "the journal"] = source.since_s()
-
-    # `setdefault` records the age of a new pattern, and returns the saved age of a known one.
-    for name, age_s in ages.items():
-        if first_ages.setdefault(name, age_s) != age_s and age_s is not None:
+    for name, age_s in _since_by_input(plan).items():
+        if name not in first_ages:
+            first_ages[name] = age_s
+        elif age_s is not None and age_s != first_ages[name]:
             reports.warn(f"this --since has no effect on {name}: it counts only at the first start with this --state")
     state.set("first since", first_ages)
+
+
+def _since_by_input(plan: Plan) -> dict[str, float | None]:
+    """Return the `--since` of each file pattern and journal in seconds, or None where it has none."""
+    ages: dict[str, float | None] = {}
+    for source in reversed(plan.sources.values()):  # The first source wins, so it is applied last.
+        ages |= dict.fromkeys(source.file_patterns(), source.since_s())
+        folder = source.journal_folder()
+        if folder is not None:
+            ages[folder or "the journal"] = source.since_s()
+    return ages

@@ -136,11 +136,13 @@ class Settings:
         """The absolute patterns of all files, each with the option that stands for it, or ""."""
         patterns = {}
         for given in self.patterns:
-            if os.path.isdir(path := _absolute(given)):
+            path = _absolute(given)
+            if os.path.isdir(path):
                 raise ValueError(f"{given} is a folder; name its files, such as '{path}/*.log'")
 
             # The path of an existing file is meant literally, even if it has a character such as `[`.
-            patterns[glob.escape(path) if os.path.lexists(path) else path] = ""
+            pattern = glob.escape(path) if os.path.lexists(path) else path
+            patterns[pattern] = ""
         if self.docker or self.docker_dir:
             folder = glob.escape(_absolute(self.docker_dir or DOCKER_FOLDER))
             patterns[f"{folder}/{DOCKER_LOGS}"] = "--docker-dir" if self.docker_dir else "--docker"

@@ -104,8 +104,10 @@ def _describe_problem(sample: _Sample) -> str:
     is_undated = 2 * sample.undated >= sample.records
     undated = f"{sample.undated} {of_all} have no readable time"
 
-    # The best remedy is the built-in format that most records would fit. The loop runs once, or never if none fits.
-    for (name, is_detectable), count in sample.remedies.most_common(1):
+    # The best remedy is the built-in format that most records would fit.
+    if sample.remedies:
+        best_format, count = sample.remedies.most_common(1)[0]
+        name, is_detectable = best_format
         if 2 * count >= sample.records:
             fit = f"{undated}, and {count}" if is_undated else f"{count} {of_all}"
             setting = ", or set detect_formats = true in the server's [storage]" if is_detectable else ""

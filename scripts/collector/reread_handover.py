@@ -74,12 +74,16 @@ class Handover:
             stream.offset = offset
             self._tracker.streams.save(stream)
         if self._tracker.is_settled():  # Every file has its stream now, so the handover files are no longer needed.
-            with suppress(StateError, OSError):  # the next call tries again
-                self._state.commit()
-                for path in self._received:
-                    path.unlink(missing_ok=True)
-                self._received.clear()
-                self._stored.clear()
+            self._delete_handover_files()
+
+    def _delete_handover_files(self) -> None:
+        """Save the new offsets, and then delete the files that they came from. After a failure, `take` tries again."""
+        with suppress(StateError, OSError):
+            self._state.commit()
+            for path in self._received:
+                path.unlink(missing_ok=True)
+            self._received.clear()
+            self._stored.clear()
 
     def _load_file(self, path: Path) -> None:
         """Load the streams of a handover file. A damaged file is reported, and is not read again."""
@@ -99,10 +103,12 @@ class Handover:
 
             # `_stored` has that run's streams by topic and log name. A rotation may have renamed the file since, so the
             # name is taken without a suffix such as `.1`, and the content decides which stream is the same.
-            stored_streams = self._stored.get((self._topics.get(stream.pattern, ""), unrotated(stream.label)), ())
+            topic = self._topics.get(stream.pattern, "")
+            stored_streams = self._stored.get((topic, unrotated(stream.label)), ())
             further = [stored for stored in stored_streams if stream.offset < stored.offset <= stream.length]
             with suppress(OSError):  # the tracker reports an unreadable file
-                if offsets := [stored.offset for stored in further if _has_stored_lines(stored, stream, file)]:
+                offsets = [stored.offset for stored in further if _has_stored_lines(stored, stream, file)]
+                if offsets:
                     yield stream, max(offsets)
 
 

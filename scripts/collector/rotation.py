@@ -191,7 +191,8 @@ class Tracker:
         copy has only 600. If 700 were already stored (`offset`), 200 are lost.
         """
         for stream in self._assignments.unreported - self._assignments.searches.keys():
-            if (gap := stream.gap) and not stream.is_refused:
+            gap = stream.gap
+            if gap and not stream.is_refused:
                 lost = gap.end - max(gap.start, stream.offset)
                 if lost > 0:
                     self._reports.loss(f"{gap.cause}: at least {lost} bytes are lost")

@@ -24,7 +24,7 @@ from ..client.idempotency_keys import new_key
 from ..client.zones import machine_zone
 from .delivery import Delivery
 from .heartbeat import Heartbeat
-from .open_sources import open_inputs
+from .open_sources import Inputs, open_inputs
 from .options import Settings
 from .parsing_advice import POINTER
 from .problem_reports import RETRYING, STORED_AGAIN, Reports
@@ -56,21 +56,15 @@ def collect(connection: Connection, settings: Settings | Plan) -> int:
     """
     plan = settings if isinstance(settings, Plan) else plan_of(vars(settings))
     general = plan.general
-    with suppress(ValueError, OSError):  # every log stays open, so the limit on open files is raised to its maximum
-        _soft_limit, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
-        resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
+    _raise_open_file_limit()
 
     # Open the state and the inputs, and build the loop. `--again` uses a state that is never saved.
     with ExitStack() as stack:
-        state = stack.enter_context(closing((UnsavedState if general.again else State)(general.state_folder())))
+        state_type = UnsavedState if general.again else State
+        state = stack.enter_context(closing(state_type(general.state_folder())))
         stack.callback(state.finish)
         reports = Reports(state)
-        # The journal's times need no zone.
-        needs_zone = any(
-            not source.tz and (source.file_patterns() or source.syslog) for source in plan.sources.values()
-        )
-        if needs_zone and (warning := machine_zone().warning):
-            reports.doubt(warning)
+        _warn_of_unknown_zone(plan, reports)
         inputs = open_inputs(plan, state, reports, stack)
         delivery = Delivery({**inputs.sources, "reports": reports}, state, reports, general.query())
         heartbeat_s = None if general.again else general.heartbeat_s()  # it would hide a dead regular collector
@@ -101,23 +95,47 @@ def collect(connection: Connection, settings: Settings | Plan) -> int:
             state.set("has pointed to sources", True)
         loop.run(once=general.once)
 
-        # Print the final advice and the totals, and choose the exit code.
-        inputs.advice.judge_short_logs(wait_s=0)
-        if general.once:
-            reports.say(POINTER)
-        has_drop = delivery.dropped or any(source.drop for source in plan.sources.values())
-        reports.say(f"{delivery.stored} records stored" + (f", {delivery.dropped} dropped" if has_drop else ""))
-        is_drained = delivery.is_drained()
+        return _finish(plan, inputs, delivery, reports)
 
-        # After `--again`, the user erases the earlier records, which is safe only if all lines were stored anew.
-        # `leave` saves the offsets for the regular collector, and returns False if no file was read.
-        if general.again and not is_drained:
-            reports.say("error: --again was interrupted, so erase nothing yet; a repeat starts from the beginning")
-        elif general.again and not inputs.handover.leave():
+
+def _raise_open_file_limit() -> None:
+    """Allow this process as many open files as the system permits, because every log stays open."""
+    with suppress(ValueError, OSError):
+        _soft_limit, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+        resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
+
+
+def _warn_of_unknown_zone(plan: Plan, reports: Reports) -> None:
+    """Warn if a source relies on this machine's time zone, and that cannot be determined. Journals need no zone."""
+    sources_without_zone = [source for source in plan.sources.values() if not source.tz]
+    if any(source.file_patterns() or source.syslog for source in sources_without_zone):
+        warning = machine_zone().warning
+        if warning:
+            reports.doubt(warning)
+
+
+def _finish(plan: Plan, inputs: Inputs, delivery: Delivery, reports: Reports) -> int:
+    """Print the final advice and the totals of a run, and return its exit code."""
+    general = plan.general
+    inputs.advice.judge_short_logs(wait_s=0)
+    if general.once:
+        reports.say(POINTER)
+    totals = f"{delivery.stored} records stored"
+    if delivery.dropped or any(source.drop for source in plan.sources.values()):
+        totals += f", {delivery.dropped} dropped"
+    reports.say(totals)
+
+    # After `--again`, the user erases the earlier records, which is safe only if all lines were stored anew.
+    is_drained = delivery.is_drained()
+    if general.again and not is_drained:
+        reports.say("error: --again was interrupted, so erase nothing yet; a repeat starts from the beginning")
+    elif general.again:
+        has_read_files = inputs.handover.leave()  # This saves the offsets for the regular collector.
+        if not has_read_files:
             reports.say("error: --again has found no file with content, so erase nothing")
             return 1
-        is_incomplete = general.once and (reports.has_failures or not is_drained)
-        return 1 if is_incomplete else 0
+    is_incomplete = general.once and (reports.has_failures or not is_drained)
+    return 1 if is_incomplete else 0
 
 
 class _Loop:
@@ -161,13 +179,20 @@ class _Loop:
         try:
             self._post_nothing(general)
             for query, name in queries.items():
-                if query != general and (error := self._refusal(query)):
-                    reason = str(error).removeprefix(f"{error.status}: ")
-                    if error.status == HTTPStatus.BAD_REQUEST and self._is_too_old(general, query):
-                        reason = f"--drop and --since need a server newer than release 0.4.0; {reason}"
-                    raise RefusedError(error.status, f"{name}: {reason}" if name else reason) from error
+                if query != general:
+                    self._check_source(name, query, general)
         except UnavailableError as error:
             self._reports.warn(f"{error}{RETRYING}", "delivery")
+
+    def _check_source(self, name: str, query: str, general: str) -> None:
+        """Raise RefusedError with the `name` of a source, if a server refuses that source's query string."""
+        error = self._refusal(query)
+        if not error:
+            return
+        reason = str(error).removeprefix(f"{error.status}: ")
+        if error.status == HTTPStatus.BAD_REQUEST and self._is_too_old(general, query):
+            reason = f"--drop and --since need a server newer than release 0.4.0; {reason}"
+        raise RefusedError(error.status, f"{name}: {reason}" if name else reason) from error
 
     def run(self, *, once: bool) -> None:
         """Poll the sources and send their batches, until a signal ends it; with `once`, until they are drained.

@@ -32,13 +32,8 @@ class KnownHosts:
         self._clock = clock
         self._due_s = clock()
 
-        # Find the trusted CAs that a Threefold cluster has made for itself. Only then are its hosts known to be
-        # reachable directly, and not behind a proxy.
-        authorities = sorted(
-            certificate["serialNumber"]
-            for certificate in connection.authorities()
-            if (("organizationName", ORGANIZATION),) in certificate["subject"]
-        )
+        # Only with the cluster's own CA are its hosts known to be reachable directly, and not behind a proxy.
+        authorities = _cluster_authorities(connection)
         self._is_enabled = bool(authorities)
         # Other URLs or another CA may mean another cluster, whose lines and token must not go to the saved hosts.
         self._given = {"urls": sorted(connection.urls), "authorities": authorities}
@@ -72,7 +67,10 @@ class KnownHosts:
         known = self._connection.urls
         kept = [url for url in known if url not in removed]
         urls = list(dict.fromkeys([*kept, *current]))[:MAX_URLS]
-        if urls != known and self._use(urls):
+        if urls == known:
+            return
+        is_accepted = self._use(urls)
+        if is_accepted:
             self._reports.say(f"the hosts have changed; sending to {self._connection!r}")
             self._state.set("hosts", {"given": self._given, "urls": urls})
             with suppress(StateError):  # The delivery reports it, and commits again.
@@ -86,6 +84,13 @@ class KnownHosts:
             self._reports.warn(f"cannot use the hosts of the cluster: {error}", "hosts")
             return False
         return True
+
+
+def _cluster_authorities(connection: Connection) -> list[str]:
+    """Return the sorted serial numbers of those trusted CAs that a Threefold cluster has made for itself."""
+    our_organization = (("organizationName", ORGANIZATION),)  # as `ssl` represents one part of a subject
+    certificates = [each for each in connection.authorities() if our_organization in each["subject"]]
+    return sorted(certificate["serialNumber"] for certificate in certificates)
 
 
 def _https_urls(value: object) -> list[str]:

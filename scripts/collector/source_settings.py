@@ -169,23 +169,29 @@ def _parse_table(table: dict[str, Any], folder: str, *, misplaced: tuple[str, ..
             raise ValueError(f"unknown key {key!r}; {_suggestion(key)}")
         values[key] = _field_assignments(value) if key == "field" else _checked_value(_OPTIONS[key], value)
 
-    # Make the paths absolute. An empty path stays empty.
+    _make_paths_absolute(values, folder)
+    return values
+
+
+def _make_paths_absolute(values: Values, folder: str) -> None:
+    """Replace the relative paths and patterns among `values` by ones that start at `folder`."""
+
     def resolved(path: str, start: str) -> str:
-        return path and os.path.join(start, os.path.expanduser(path))
+        return os.path.join(start, os.path.expanduser(path)) if path else path
+
+    def resolved_pattern(pattern: str) -> str:
+        path = resolved(pattern, folder)
+        if os.path.lexists(path):
+            return path  # `Settings` escapes the path of an existing file itself.
+        return resolved(pattern, glob.escape(folder))
 
     for key in values.keys() & {"state", "journal_dir", "docker_dir"}:
         values[key] = resolved(values[key], folder)
     if "patterns" in values:
-        # The folder's name is no pattern. `Settings` escapes the path of an existing file itself.
-        values["patterns"] = [
-            resolved(text, folder if os.path.lexists(resolved(text, folder)) else glob.escape(folder))
-            for text in values["patterns"]
-        ]
-
+        values["patterns"] = [resolved_pattern(pattern) for pattern in values["patterns"]]
     # These globs may also be bare file names, which stay as they are.
     for key in values.keys() & {"exclude", "recheck"}:
         values[key] = [resolved(text, glob.escape(folder)) if is_path(text) else text for text in values[key]]
-    return values
 
 
 def _suggestion(key: str) -> str:
@@ -231,8 +237,10 @@ def _field_assignments(value: object) -> list[str]:
         # Floats are refused, because the version 1.10 would become 1.1.
         elif "=" in name or not isinstance(inner, str | int):
             raise ValueError(f'the field {name!r} needs a name without = and a text, such as env = "prod"')
+        elif isinstance(inner, bool):
+            texts.append(f"{name}={str(inner).lower()}")
         else:
-            texts.append(f"{name}={str(inner).lower() if isinstance(inner, bool) else inner}")
+            texts.append(f"{name}={inner}")
     return texts
 
 

@@ -116,19 +116,22 @@ class State:
 
         For a dictionary that an earlier entry has with the same keys, only the changed members are written.
         """
-        # All three are keyed by name. `decoded` has all new values, so that the next commit can be compared with them.
-        whole_values, changed_members, decoded = {}, {}, {}
+        whole_values = {}
+        changed_members = {}
+        decoded = {}  # all new values, so that the next commit can be compared with them
         for name, text in texts.items():
             if text == self._not_in_sqlite.get(name):
                 continue
             earlier = self._appended.get(name)
-            value = decoded[name] = json.loads(text)
+            value = json.loads(text)
+            decoded[name] = value
             if isinstance(earlier, dict) and isinstance(value, dict) and earlier.keys() == value.keys():
                 changed_members[name] = {key: value[key] for key in value if value[key] != earlier[key]}
             else:
                 whole_values[name] = value
 
-        if not self._recent.append(_as_json([whole_values, changed_members]).encode()):
+        was_appended = self._recent.append(_as_json([whole_values, changed_members]).encode())
+        if not was_appended:
             return False
         self._not_in_sqlite |= texts
         self._appended |= decoded
@@ -148,7 +151,8 @@ class State:
                     self._db.execute("DELETE FROM state WHERE name = ?", (name,))
                 else:
                     self._db.execute("REPLACE INTO state VALUES (?, ?)", (name, text))
-        self._not_in_sqlite, self._needs_checkpoint = {}, False
+        self._not_in_sqlite = {}
+        self._needs_checkpoint = False
         self._appended.clear()
         for name, text in texts.items():
             if text == "null":
@@ -204,9 +208,7 @@ def _open_sqlite(folder: Path, lock_s: float) -> tuple[sqlite3.Connection, dict[
     try:
         _create_folder(folder, 0o700)
         _create_file(path)  # SQLite gives its write-ahead log the owner of this file
-        for file in folder.glob("state.sqlite*"):
-            if not os.access(file, os.R_OK | os.W_OK, effective_ids=True) and file.exists():
-                os.close(os.open(file, os.O_RDWR))  # raises the reason, which SQLite would not name
+        _require_write_access(folder)
         db = sqlite3.connect(path, timeout=lock_s)
     except (OSError, sqlite3.Error) as error:
         raise _unusable_folder(folder, error) from error
@@ -228,6 +230,14 @@ def _open_sqlite(folder: Path, lock_s: float) -> tuple[sqlite3.Connection, dict[
         db.close()
         raise StateError(f"{path} was written by a newer release; upgrade this collector")
     return db, values, {name: zlib.crc32(text.encode()) for name, text in texts.items()}
+
+
+def _require_write_access(folder: Path) -> None:
+    """Raise OSError if one of SQLite's files cannot be read and written. SQLite itself would not say why."""
+    for file in folder.glob("state.sqlite*"):
+        is_accessible = os.access(file, os.R_OK | os.W_OK, effective_ids=True)
+        if not is_accessible and file.exists():
+            os.close(os.open(file, os.O_RDWR))
 
 
 def _create_folder(folder: Path, mode: int = 0o777) -> None:

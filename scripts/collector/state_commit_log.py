@@ -39,13 +39,15 @@ class RecentChanges:
         entries = []
 
         # `_end` is where the valid frames end. Stop at unused space, or at a frame that is torn or has an older seed.
-        while (start := self._end + _HEADER.size) <= len(data):
+        while self._end + _HEADER.size <= len(data):
+            start = self._end + _HEADER.size
             length, checksum = _HEADER.unpack_from(data, self._end)
             piece = data[start : start + length]
             if not length or zlib.crc32(piece, self._checksum) != checksum:
                 break
             entries.append(decompressor.decompress(piece))
-            self._checksum, self._end = checksum, start + length
+            self._checksum = checksum
+            self._end = start + length
         return entries
 
     def clear(self, seed: int) -> None:
@@ -71,9 +73,10 @@ class RecentChanges:
             self._compressor = zlib.compressobj(wbits=_RAW_DEFLATE)  # later pieces must not refer to this one
             return False
 
-        # Advance the end, and schedule a flush unless one is already scheduled.
-        self._checksum, self._end = checksum, self._end + written
-        self._flush_at_s = self._flush_at_s or time.monotonic() + FLUSH_S
+        self._checksum = checksum
+        self._end += written
+        if not self._flush_at_s:  # No flush is scheduled yet.
+            self._flush_at_s = time.monotonic() + FLUSH_S
         return True
 
     def flush_if_due(self) -> None:

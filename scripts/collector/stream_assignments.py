@@ -79,9 +79,11 @@ class Assignments:
 
     def assign(self, file: OpenFile, stream: Stream) -> bool:
         """Read `stream` from `file` from now on. Return False if the file turns out not to contain the whole stream."""
-        if not stream.is_archived_in(file) and not stream.grow_with(file):
+        has_whole_stream = stream.is_archived_in(file) or stream.grow_with(file)
+        if not has_whole_stream:
             return False
-        if deleted_file := self.file_of.get(stream):  # only a stream whose file is deleted moves while it has one
+        deleted_file = self.file_of.get(stream)  # only a stream whose file is deleted moves while it has one
+        if deleted_file:
             del self.stream_of[deleted_file]
             self.close(deleted_file)
 
@@ -119,9 +121,11 @@ class Assignments:
 
         # A version is a size and a modification time. If it has changed, the file must have only grown.
         file.refresh(self.clock())
-        if file.version != stream.version and (stream.is_rewritten_in(file) or not stream.grow_with(file)):
-            self.lose_to_truncation(file, written_s)
-            return False
+        if file.version != stream.version:
+            has_only_grown = not stream.is_rewritten_in(file) and stream.grow_with(file)
+            if not has_only_grown:
+                self.lose_to_truncation(file, written_s)
+                return False
         # A frozen stream has grown nevertheless, which happens only if a pattern matches the copy. So a program now
         # writes to it as its log, and its records get this file's path (label).
         if stream.is_frozen and stream.length > length_before and not file.compression:
@@ -140,7 +144,8 @@ class Assignments:
         if not stream.is_moved:
             stream.is_moved = True
             self.streams.save(stream)
-        if not self.follow(file) or not self.is_abandoned(file):
+        is_intact = self.follow(file)
+        if not is_intact or not self.is_abandoned(file):
             # It was truncated, which `follow` has dealt with, or its program may still be writing to it.
             self.deleted.pop(file, None)
         elif not stream.unsent_bytes:
@@ -214,13 +219,16 @@ class Assignments:
             stream.is_moved = True
         # This old rotated file was skipped, but a pattern matches it now, so it is read from its start.
         if stream.is_passed_over and file.name.is_matched:
-            stream.is_passed_over, stream.offset = False, stream.start
+            stream.is_passed_over = False
+            stream.offset = stream.start
             stream.set_label(file.name.label)
 
         # The pattern decides the topic. A stream that has moved to a file of another log's name keeps its pattern.
         if file.name.label == stream.label or not stream.pattern:
             stream.pattern = file.name.pattern
-        stream.path, stream.identity, stream.version = file.name.path, file.identity, file.version
+        stream.path = file.name.path
+        stream.identity = file.identity
+        stream.version = file.version
         stream.created_ns = file.birth_ns
         stream.is_compressed = bool(file.compression)
         file.forget_first_sample()

@@ -40,8 +40,9 @@ class Catalog:
             saved.pop("created_ns", None)  # that of 0.4.0 has another meaning than the one in the context
             family = saved.pop("family")  # only 0.4.0 uses it
 
-            # The later dictionaries win. So `is_moved` is derived from the paths only if it was not saved.
-            self._index(loaded_stream({"is_moved": saved["path"] != family} | saved | contexts.get(saved["id"], {})))
+            saved.setdefault("is_moved", saved["path"] != family)  # 0.4.0 did not save it
+            context = contexts.get(saved["id"], {})
+            self._index(loaded_stream(saved | context))
 
     def __iter__(self) -> Iterator[Stream]:
         return iter(self._by_id.values())

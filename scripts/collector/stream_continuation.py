@@ -164,15 +164,14 @@ class MissingStreams:
         pairs: list[_PossibleCopy] = []
 
         def add_pairs(file: OpenFile) -> None:
-            streams = [
-                stream
-                for stream in copy_detection.originals_of(file, assignments.streams)
-                if assignments.needs_file(stream)
-            ]
+            originals = copy_detection.originals_of(file, assignments.streams)
+            streams = [stream for stream in originals if assignments.needs_file(stream)]
             if not streams or file.is_being_compressed(assignments.clock()):
                 return
-            continued = (stream for stream in streams if copy_detection.continues(file, stream))
-            pairs.extend(_PossibleCopy(copy_detection.rank(file, stream), file, stream) for stream in continued)
+            for stream in streams:
+                if copy_detection.continues(file, stream):
+                    rank = copy_detection.rank(file, stream)
+                    pairs.append(_PossibleCopy(rank, file, stream))
 
         assignments.each(add_pairs, assignments.undecided)
         # Logs that begin alike may fit several files. The likeliest pair goes first, and excludes the others.
@@ -217,7 +216,8 @@ class MissingStreams:
             if file and not file.name.pattern and stream.path != last_path:
                 rotated.setdefault(os.path.dirname(last_path), []).append(stream)
         for folder, streams in rotated.items():
-            self._open_later_rotations(folder, streams, min(searches[stream].seen_ns for stream in streams) - TICK_NS)
+            last_seen_ns = min(searches[stream].seen_ns for stream in streams)
+            self._open_later_rotations(folder, streams, after_ns=last_seen_ns - TICK_NS)
 
     def _open_later_rotations(self, folder: str, rotated: list[Stream], after_ns: int) -> None:
         """Open the further rotated copies of logs that were rotated more than once since they were last seen.

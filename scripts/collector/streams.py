@@ -158,11 +158,7 @@ class Stream:
         # the start (`digest`); and checksums of samples (`marks`). They are computed first, and kept only at the end.
         prefix = file.prefix() if prefix_bytes(self.prefix) < PREFIX_BYTES else self.prefix
         digest = self._digest_of(file, length)
-        # A new sample ends at each power of two that the file has passed, and one at its end.
-        ends: list[int] = []
-        if length > self.length:
-            exponents = range(max(self.length, SAMPLE_BYTES).bit_length(), length.bit_length())
-            ends = sorted({*(2**exponent for exponent in exponents), length})
+        ends = _new_sample_ends(self.length, length)
         new_samples = _sample_checksums(file, ends)
         # The file may be truncated at any moment. This check comes last, so that it vouches for the samples.
         if len(new_samples) < len(ends) or not self.is_still_in(file):
@@ -172,10 +168,7 @@ class Stream:
         self._set_prefix(max(self.prefix, prefix, key=len))
         self.digest = digest
 
-        # Keep the latest samples. Of the older ones, keep only those that end at a power of two, which has one bit set.
-        samples = self.marks + new_samples
-        at_powers_of_two = [sample for sample in samples[:-RECENT_SAMPLES] if sample.end.bit_count() == 1]
-        self.marks = at_powers_of_two + samples[-RECENT_SAMPLES:]
+        self.marks = _thinned_samples(self.marks + new_samples)
         return True
 
     def shorten_to(self, file: OpenFile) -> None:
@@ -253,6 +246,22 @@ class Stream:
     def _digest_of(self, file: OpenFile, length: int) -> RangeChecksum:
         covers_all = not file.compression and length <= DIGEST_BYTES
         return _extend_checksum(self.digest, file, length if covers_all else min(length, COMPARED_BYTES))
+
+
+def _new_sample_ends(old_length: int, new_length: int) -> list[int]:
+    """Return where the new samples of a grown file end: at each power of two that it has passed, and at its end."""
+    if new_length <= old_length:
+        return []
+    exponents = range(max(old_length, SAMPLE_BYTES).bit_length(), new_length.bit_length())
+    powers_of_two = {2**exponent for exponent in exponents}
+    return sorted(powers_of_two | {new_length})
+
+
+def _thinned_samples(samples: list[RangeChecksum]) -> list[RangeChecksum]:
+    """Keep the latest samples, and of the older ones only those that end at a power of two, which has one bit set."""
+    older = samples[:-RECENT_SAMPLES]
+    latest = samples[-RECENT_SAMPLES:]
+    return [sample for sample in older if sample.end.bit_count() == 1] + latest
 
 
 def _extend_checksum(covered: RangeChecksum, file: OpenFile, end: int) -> RangeChecksum:

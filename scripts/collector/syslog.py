@@ -149,21 +149,22 @@ class Syslog(QueuedSource[str]):
 
     def _listen(self, host: str, port: int) -> None:
         """Bind a UDP socket and a TCP socket to an address, and register the handler of each with the selector."""
-        # UDP gets a large receive buffer for bursts. TCP may rebind its address right after a restart.
-        for socket_type, option, value in (
-            (socket.SOCK_DGRAM, socket.SO_RCVBUF, KERNEL_BYTES),
-            (socket.SOCK_STREAM, socket.SO_REUSEADDR, 1),
-        ):
-            self._listeners.append(
-                listener := socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET, socket_type)
-            )
-            listener.setsockopt(socket.SOL_SOCKET, option, value)
-            listener.setblocking(False)
-            listener.bind((host, port))
-            if socket_type == socket.SOCK_STREAM:
-                listener.listen(CONNECTIONS)
-            handler = self._accept if socket_type == socket.SOCK_STREAM else self._receive_datagrams
-            self._selector.register(listener, selectors.EVENT_READ, handler)
+        family = socket.AF_INET6 if ":" in host else socket.AF_INET
+
+        udp = socket.socket(family, socket.SOCK_DGRAM)
+        self._listeners.append(udp)  # at once, so that `close` finds it after a failure
+        udp.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, KERNEL_BYTES)  # a large buffer for bursts
+        udp.setblocking(False)
+        udp.bind((host, port))
+        self._selector.register(udp, selectors.EVENT_READ, self._receive_datagrams)
+
+        tcp = socket.socket(family, socket.SOCK_STREAM)
+        self._listeners.append(tcp)
+        tcp.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)  # to bind again right after a restart
+        tcp.setblocking(False)
+        tcp.bind((host, port))
+        tcp.listen(CONNECTIONS)
+        self._selector.register(tcp, selectors.EVENT_READ, self._accept)
 
     def _run(self) -> None:
         """Call the handlers of the readable sockets in the listener's thread, as long as the queue has room.
@@ -195,17 +196,21 @@ class Syslog(QueuedSource[str]):
                 time.sleep(WAIT_S)
             return
 
-        # The connections are ordered by their last activity, so the first is the most silent. Warn once per CROWDED_S.
         if len(self._connections) >= CONNECTIONS:
-            if time.monotonic() >= self._crowded_until_s:
-                self._crowded_until_s = time.monotonic() + CROWDED_S
-                self._reports.doubt(
-                    f"over {CONNECTIONS} syslog connections: the most silent are closed, and may lose lines"
-                )
-            self._disconnect(next(iter(self._connections)))
+            self._close_most_silent()
         connection.setblocking(False)
         self._connections[connection] = Framer(), address[0]
         self._selector.register(connection, selectors.EVENT_READ, self._receive)
+
+    def _close_most_silent(self) -> None:
+        """Close the connection that has been silent for longest, and warn about that once per CROWDED_S."""
+        if time.monotonic() >= self._crowded_until_s:
+            self._crowded_until_s = time.monotonic() + CROWDED_S
+            self._reports.doubt(
+                f"over {CONNECTIONS} syslog connections: the most silent are closed, and may lose lines"
+            )
+        most_silent = next(iter(self._connections))  # They are ordered by their last activity.
+        self._disconnect(most_silent)
 
     def _receive_datagrams(self, listener: socket.socket) -> None:
         """Queue up to READS datagrams, until the queue is full. BlockingIOError ends this when no more have arrived."""

@@ -57,7 +57,8 @@ class Discovery:
 
         With `--once`, the search runs in this thread, and its report is sent right away.
         """
-        if not self._interval_s or (self._thread and self._thread.is_alive()):
+        is_searching = self._thread and self._thread.is_alive()
+        if not self._interval_s or is_searching:
             return
         if self._clock() >= self._search_at_s:
             if not self._plan.general.once:
@@ -65,15 +66,20 @@ class Discovery:
                 self._thread.start()
                 return
             self._search(self._interval_s)
-        if self._unsent and self._clock() >= self._send_at_s:
-            try:
-                post(self._plan.general.query(), self._unsent)
-            except Error as error:
-                self._send_at_s = self._clock() + RETRY_S
-                if isinstance(error, RefusedError):  # The delivery reports an outage.
-                    self._reports.warn(f"the list of logs that are not collected is not stored: {error}", NAME)
-            else:
-                self._unsent = None
+        self._send_report_if_due(post)
+
+    def _send_report_if_due(self, post: Post) -> None:
+        """Send the report that the last search has left, if any. After a failure, wait RETRY_S before trying again."""
+        if not self._unsent or self._clock() < self._send_at_s:
+            return
+        try:
+            post(self._plan.general.query(), self._unsent)
+        except Error as error:
+            self._send_at_s = self._clock() + RETRY_S
+            if isinstance(error, RefusedError):  # The delivery reports an outage.
+                self._reports.warn(f"the list of logs that are not collected is not stored: {error}", NAME)
+        else:
+            self._unsent = None
 
     def _search(self, interval_s: float) -> None:
         """Search for uncovered logs, prepare a report in `_unsent`, and schedule the next search.
@@ -86,13 +92,8 @@ class Discovery:
             if paths == self._paths and self._clock() < self._refresh_at_s:
                 return
 
-            # If the journal is collected, leave out the logs whose lines are all in it.
             if any(source.journal_folder() is not None for source in self._plan.sources.values()):
-                # The files of `--recheck` were found to be copies before, so less evidence is needed for them. Here
-                # `is_excluded` only tests whether a path matches one of these patterns.
-                known = {path for path in paths if is_excluded(path, self._rechecked)}
-                copies = find_copies(self._machine, logs, known)
-                logs = [log for log in logs if copies.get(log.path) in (None, Evidence.PARTIAL)]
+                logs = self._without_journal_copies(logs)
             self._unsent = self._request(logs)
             self._paths = paths
             self._refresh_at_s = self._clock() + REFRESH_S
@@ -100,6 +101,14 @@ class Discovery:
             self._reports.warn(f"the search for logs that are not collected has failed: {error}", NAME)
         finally:
             self._search_at_s = self._clock() + interval_s
+
+    def _without_journal_copies(self, logs: list[LogFile]) -> list[LogFile]:
+        """Leave out the logs whose lines are all in the journal."""
+        # The files of `--recheck` were found to be copies before, so less evidence is needed for them. Here
+        # `is_excluded` only tests whether a path matches one of these patterns.
+        known = {log.path for log in logs if is_excluded(log.path, self._rechecked)}
+        copies = find_copies(self._machine, logs, known)
+        return [log for log in logs if log.path not in copies or copies[log.path] == Evidence.PARTIAL]
 
     def _uncovered(self) -> list[LogFile]:
         """The live text logs that are neither collected nor excluded by the user."""
@@ -147,17 +156,9 @@ class Discovery:
 
         Those beyond REPORT_BYTES are only counted.
         """
-        # The newest file of each pattern comes first, so that a program with many files hides no other.
-        seen = Counter[str]()
-        ranks = {}
-        for log in sorted(logs, key=lambda log: -log.modified_s):
-            ranks[log] = seen[log.pattern]
-            seen[log.pattern] += 1
-
-        # Take the logs by rank (0 for the newest of its pattern, 1 for the next), until the report is full.
         listed = []
         size = 0
-        for log in sorted(ranks, key=ranks.__getitem__):
+        for log in _patterns_in_turn(logs):
             entry = {"file": log.path, "pattern": log.pattern}
             size += len(json.dumps(entry))
             if size > REPORT_BYTES:
@@ -173,3 +174,16 @@ class Discovery:
         }
         chunk = entries_chunk([json.dumps(record).encode()], {SERVICE: NAME})
         return json.dumps({"key": new_key(), "chunks": [chunk]}).encode()
+
+
+def _patterns_in_turn(logs: Sequence[LogFile]) -> list[LogFile]:
+    """Sort logs so that the newest of each pattern comes first, then the second newest of each, and so on.
+
+    If the list is then truncated, a program with many files hides no other.
+    """
+    seen = Counter[str]()
+    rank_in_pattern = {}
+    for log in sorted(logs, key=lambda log: -log.modified_s):
+        rank_in_pattern[log] = seen[log.pattern]
+        seen[log.pattern] += 1
+    return sorted(rank_in_pattern, key=rank_in_pattern.__getitem__)

@@ -104,7 +104,6 @@ def commit_snapshot(
     if any(is_fenced(table, file.file_path) for file in added):
         raise OvertakenError
     with _TransactionWithoutRebase(table) as transaction:
-        # Make the snapshot. Its operation is a replacement for a merge, an overwrite if files go, and else an append.
         update = transaction.update_snapshot(snapshot_properties=dict(summary))
         snapshot: _SnapshotProducer  # type: ignore[type-arg]
         if is_merge:
@@ -121,14 +120,9 @@ def commit_snapshot(
         if properties:
             transaction.set_properties(dict(properties))
 
-        # An expiry was planned from the tags and branches as they were loaded, so the commit must fail if any has
-        # changed.
+        # An expiry was planned from the tags and branches as they were loaded.
         if expired_ids or expired_refs or stale_log_entries:
-            unchanged = _AssertUnchangedRefs.model_validate(
-                {"ref": "main", "snapshot-id": table.metadata.current_snapshot_id}
-            )
-            unchanged._refs = table.metadata.refs
-            transaction._requirements += (unchanged,)
+            _require_unchanged_refs(table, transaction)
 
         # Add the removals to the same transaction.
         if stale_log_entries:
@@ -137,6 +131,13 @@ def commit_snapshot(
             transaction._apply((RemoveSnapshotRefUpdate.model_validate({"ref-name": name}),))
         if expired_ids:
             transaction._apply((RemoveSnapshotsUpdate.model_validate({"snapshot-ids": list(expired_ids)}),))
+
+
+def _require_unchanged_refs(table: Table, transaction: Transaction) -> None:
+    """Make a transaction fail at its commit if any tag or branch has changed since the table was loaded."""
+    unchanged = _AssertUnchangedRefs.model_validate({"ref": "main", "snapshot-id": table.metadata.current_snapshot_id})
+    unchanged._refs = table.metadata.refs
+    transaction._requirements += (unchanged,)
 
 
 def fence_of(table: Table) -> int:

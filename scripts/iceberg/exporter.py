@@ -122,13 +122,19 @@ class IcebergExporter:
             if digests[day] != applied.get(day):
                 self.deleted += writer.delete(message_ids)
 
-        if self.deleted and (names := sorted(self._table.refs().keys() - {MAIN_BRANCH})):
-            self._say_once(f"warning: erased rows may stay in these tags or branches: {', '.join(names)}")
+        if self.deleted:
+            self._warn_of_other_refs()
 
         # After a restore from a backup, the cluster may lack erasures that it had before. Remember these days, to warn
         # when their messages return to the table.
         lost = start.lost_erasures(digests)
         return replace(checkpoint, erasure_digests=digests, highest_erased_id=highest_id, lost_erasures=lost)
+
+    def _warn_of_other_refs(self) -> None:
+        """Warn if the table has tags or further branches, because rows are deleted only from the main branch."""
+        names = sorted(self._table.refs().keys() - {MAIN_BRANCH})
+        if names:
+            self._say_once(f"warning: erased rows may stay in these tags or branches: {', '.join(names)}")
 
     def _warn_of_returning_rows(self, lost_erasures: Mapping[int, str], new_ids: pa.Array) -> None:
         """Warn if rows about to be appended may have been erased before, by erasures that the cluster has lost.
@@ -140,10 +146,13 @@ class IcebergExporter:
         suspects = []
         for day, highest_id in sorted(lost_erasures.items()):
             highest_id_of_day = min(highest_id, ids.first_id((day + 1) * DAY_MS))
-            if len(of_day := ids_between(new_ids, ids.first_id(day * DAY_MS), highest_id_of_day)):
+            of_day = ids_between(new_ids, ids.first_id(day * DAY_MS), highest_id_of_day)
+            if len(of_day):
                 suspects.append(of_day)
         if suspects:
-            first, last = ids.time_text(suspects[0][0].as_py()), ids.time_text(suspects[-1][-1].as_py())
+            of_first_day, of_last_day = suspects[0], suspects[-1]
+            first = ids.time_text(of_first_day[0].as_py())
+            last = ids.time_text(of_last_day[-1].as_py())
             self._say_once(
                 f"warning: up to {sum(map(len, suspects))} erased messages from {first} to {last} return to the table, "
                 "because the cluster has lost erasures; repeat these with `threefold erase`, and export again"

@@ -62,14 +62,15 @@ class Start(NamedTuple):
         """
         lost: dict[int, str] = {}
         for checkpoint in (*self.earlier, *self.of_other_logs):
-            # In the same log, erasures are lost if a day has none any more. In another log, any difference counts.
-            days = [day for day in checkpoint.erasure_digests if day not in digests]
-            if checkpoint in self.of_other_logs:  # Within one log, a digest changes only by further erasures.
+            if checkpoint in self.of_other_logs:  # Any difference counts.
                 days = [day for day, digest in checkpoint.erasure_digests.items() if digests.get(day) != digest]
+            else:  # Within one log, a digest changes only by further erasures, so only a missing day counts.
+                days = [day for day in checkpoint.erasure_digests if day not in digests]
 
             # Merge the losses recorded earlier with those found now, and keep the highest bound for each day.
             highest_id = checkpoint.highest_erased_id or ids.first_id(ids.now_ms())
-            for day, bound in (*checkpoint.lost_erasures.items(), *dict.fromkeys(days, highest_id).items()):
+            found_now = [(day, highest_id) for day in days]
+            for day, bound in (*checkpoint.lost_erasures.items(), *found_now):
                 lost[day] = max(bound, lost.get(day, ""))
         return lost
 
@@ -90,11 +91,14 @@ def find_start(feed: ClusterFeed, writer: TableWriter) -> Start:
     # The log must be read again. A checkpoint's key names a cluster id and a selection of topics. A checkpoint is from
     # another log if it has another id, or is ahead of this log.
     cluster_id, selection = parse_property(writer.key)
-    keys_of_other_logs = [
-        key
-        for key, each in checkpoints.items()
-        if parse_property(key)[0] != cluster_id or feed.is_behind(each.position)
-    ]
+    keys_of_other_logs = []
+    same_topics = []
+    for key, each in checkpoints.items():
+        its_cluster_id, its_selection = parse_property(key)
+        if its_cluster_id != cluster_id or feed.is_behind(each.position):
+            keys_of_other_logs.append(key)
+        if its_selection == selection:
+            same_topics.append(key)
     start = Start(
         Checkpoint(),
         earlier=[each for key, each in checkpoints.items() if key not in keys_of_other_logs],
@@ -102,31 +106,38 @@ def find_start(feed: ClusterFeed, writer: TableWriter) -> Start:
     )
 
     # A cluster that has a new id, after a wipe or a restore elsewhere, continues the export of its predecessor.
-    same_topics = [key for key in checkpoints if parse_property(key)[1] == selection]
     if not same_topics:
         return start
 
     # Judge by the writer's own checkpoint, or else by the newest one for the same topics.
     key = writer.key if checkpoint else max(same_topics, key=lambda key: checkpoints[key].sequence_number)
-    position = checkpoints[key].position
-    notices = []
-    if key in keys_of_other_logs:
-        notices.append(LOG_WENT_BACK)
-    if not checkpoints[key].is_proven:
-        notices.append(TABLE_WENT_BACK)
-
-        # After a certain rollback, the table is complete only up to the position that its history still has.
-        if _shows_rollback(feed, checkpoints[key]):
-            position = writer.position_in_history(key) or NOTHING_READ
-        elif feed.has_gap_after(NOTHING_READ):
-            notices.append(RETENTION_UNCHECKED)
-
-        # A rollback may bring back erased rows. They cannot be deleted again if the cluster has forgotten these
-        # erasures, as after a restore or a wipe.
-        has_lost_erasures = any(each.lost_erasures for each in checkpoints.values())
-        if has_lost_erasures or (key in keys_of_other_logs and checkpoints[key].erasure_digests):
-            notices.append(ERASURES_UNDONE)
+    position, notices = _judge_checkpoint(feed, writer, checkpoints, key, is_of_other_log=key in keys_of_other_logs)
     return start._replace(unproven_position=position, notices=notices)
+
+
+def _judge_checkpoint(
+    feed: ClusterFeed, writer: TableWriter, checkpoints: Mapping[str, Checkpoint], key: str, *, is_of_other_log: bool
+) -> tuple[str, list[str]]:
+    """Return the position up to which the table is believed complete, and why the checkpoint `key` is not trusted."""
+    checkpoint = checkpoints[key]
+    position = checkpoint.position
+    notices = [LOG_WENT_BACK] if is_of_other_log else []
+    if checkpoint.is_proven:
+        return position, notices
+
+    notices.append(TABLE_WENT_BACK)
+    # After a certain rollback, the table is complete only up to the position that its history still has.
+    if _shows_rollback(feed, checkpoint):
+        position = writer.position_in_history(key) or NOTHING_READ
+    elif feed.has_gap_after(NOTHING_READ):
+        notices.append(RETENTION_UNCHECKED)
+
+    # A rollback may bring back erased rows. They cannot be deleted again if the cluster has forgotten these erasures,
+    # as after a restore or a wipe.
+    has_lost_erasures = any(each.lost_erasures for each in checkpoints.values())
+    if has_lost_erasures or (is_of_other_log and checkpoint.erasure_digests):
+        notices.append(ERASURES_UNDONE)
+    return position, notices
 
 
 def _shows_rollback(feed: ClusterFeed, unproven: Checkpoint) -> bool:

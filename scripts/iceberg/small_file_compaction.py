@@ -26,8 +26,11 @@ def plan_merges(table: Table, now_ms: int) -> Iterator[list[FileScanTask]]:
     by_day_and_cluster = defaultdict(list)
     for task in table.scan().plan_files():
         clusters = [(bounds or {}).get(_CLUSTER_FIELD) for bounds in (task.file.lower_bounds, task.file.upper_bounds)]
-        if task.file.file_size_in_bytes < TARGET_BYTES / 2 and task.file.spec_id == table.metadata.default_spec_id:
-            by_day_and_cluster[task.file.partition[0], *clusters].append(task)
+        is_small = task.file.file_size_in_bytes < TARGET_BYTES / 2
+        has_current_partitioning = task.file.spec_id == table.metadata.default_spec_id
+        if is_small and has_current_partitioning:
+            day = task.file.partition[0]
+            by_day_and_cluster[day, *clusters].append(task)
 
     # Today still gains files, so it waits for more of them than a past day does.
     for (day, *_), tasks in by_day_and_cluster.items():
@@ -49,7 +52,8 @@ def merge(table: Table, tasks: Sequence[FileScanTask]) -> None:
     def check() -> None:
         """Raise OvertakenError unless the table still has these files, with the same deletions applied to them."""
         of_day = table.scan(data_files.time_filter(day * DAY_MS, (day + 1) * DAY_MS - 1)).plan_files()
-        if data_files.paths_of(task for task in of_day if task.file.file_path in paths) != data_files.paths_of(tasks):
+        remaining = [task for task in of_day if task.file.file_path in paths]
+        if data_files.paths_of(remaining) != data_files.paths_of(tasks):
             raise OvertakenError
 
     check()  # The table may have been refreshed since the plan was made.

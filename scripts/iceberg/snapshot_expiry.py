@@ -41,12 +41,15 @@ def is_due(table: Table, expired: snapshot_retention.Expired) -> bool:
     if needs_first_fence or expired.refs or snapshot_retention.stale_log_entries(table):
         return True
 
-    # The newest snapshot, which comes first, has this property if it was made by an expiry.
-    if main_history and main_history[0].summary and main_history[0].summary[PLAN_PROPERTY]:
-        # An expiry adds a snapshot. Expiring only the one that this displaces would keep an idle table busy for ever.
-        kept_count = snapshot_retention.min_snapshots(table, table.metadata.refs[MAIN_BRANCH])
-        return bool(expired.snapshot_ids - {snapshot.snapshot_id for snapshot in main_history[: kept_count + 1]})
-    return bool(expired.snapshot_ids)
+    newest = main_history[0] if main_history else None
+    is_newest_an_expiry = newest and newest.summary and newest.summary[PLAN_PROPERTY]
+    if not is_newest_an_expiry:
+        return bool(expired.snapshot_ids)
+
+    # An expiry adds a snapshot. Expiring only the one that this displaces would keep an idle table busy for ever.
+    kept_count = snapshot_retention.min_snapshots(table, table.metadata.refs[MAIN_BRANCH])
+    kept_or_displaced = {snapshot.snapshot_id for snapshot in main_history[: kept_count + 1]}
+    return bool(expired.snapshot_ids - kept_or_displaced)
 
 
 def expire(table: Table, expired_ids: set[int], expired_refs: Collection[str] = ()) -> None:
@@ -174,12 +177,12 @@ class Sweep:
         oldest_version = min((int(match[1]) if match else 0 for match in logged), default=0)
         for name, path in self._present.items():
             match = METADATA_FILE.fullmatch(name)
+            if not match or int(match[1]) >= oldest_version:
+                continue
             # A table that was renamed shares its folder with the next one of its old name.
-            if (
-                match
-                and int(match[1]) < oldest_version
-                and str(metadata.table_uuid).encode() in (self._read(path) or b"")
-            ):
+            content = self._read(path) or b""
+            is_of_this_table = str(metadata.table_uuid).encode() in content
+            if is_of_this_table:
                 yield path
 
     def _listed(self) -> Iterator[tuple[str, str]]:

@@ -46,22 +46,28 @@ def find_expired(table: Table, now_ms: int, keep_ms: int) -> Expired:
             expired_refs.add(name)
             continue
 
-        # A tag keeps only its own snapshot. A branch also keeps a minimum number of ancestors, and the young ones.
         kept.add(ref.snapshot_id)
-        if ref.snapshot_ref_type == SnapshotRefType.TAG:
+        if ref.snapshot_ref_type == SnapshotRefType.TAG:  # A tag keeps only its own snapshot.
             continue
-        kept.update(snapshot.snapshot_id for snapshot in ancestors[: min_snapshots(table, ref)])
-        if ref.max_snapshot_age_ms:
-            oldest_ms = now_ms - ref.max_snapshot_age_ms
-            kept.update(snapshot.snapshot_id for snapshot in ancestors if snapshot.timestamp_ms >= oldest_ms)
-        # A branch without any retention settings keeps all snapshots that are not also on main. The short `keep_ms` is
-        # meant for the exporter's many commits, and not for somebody's own branch.
-        elif not ref.min_snapshots_to_keep:
-            kept.update(snapshot.snapshot_id for snapshot in ancestors if snapshot.snapshot_id not in main_ids)
+        kept |= _kept_by_branch(table, ref, now_ms, main_ids)
 
     # A snapshot expires if it was replaced long enough ago, and no ref keeps it.
     replaced = {snapshot_id for snapshot_id, time_ms in _replaced_ms(table).items() if time_ms <= now_ms - keep_ms}
     return Expired(replaced - kept, expired_refs)
+
+
+def _kept_by_branch(table: Table, branch: SnapshotRef, now_ms: int, main_ids: set[int]) -> set[int]:
+    """Return the ids of the snapshots that a branch keeps: a minimum number of its newest, and the young ones."""
+    ancestors = history(table, branch)
+    kept = ancestors[: min_snapshots(table, branch)]
+    if branch.max_snapshot_age_ms:
+        oldest_ms = now_ms - branch.max_snapshot_age_ms
+        kept += [snapshot for snapshot in ancestors if snapshot.timestamp_ms >= oldest_ms]
+    elif not branch.min_snapshots_to_keep:
+        # A branch without any retention settings keeps all snapshots that are not also on main. The exporter's short
+        # retention is meant for its own many commits, and not for somebody's branch.
+        kept += [snapshot for snapshot in ancestors if snapshot.snapshot_id not in main_ids]
+    return {snapshot.snapshot_id for snapshot in kept}
 
 
 def min_snapshots(table: Table, branch: SnapshotRef) -> int:
@@ -79,10 +85,8 @@ def stale_log_entries(table: Table, expired_ids: Collection[int] = ()) -> int:
     if not isinstance(table.catalog, MetastoreCatalog):  # A REST server keeps the log, and no request can change it.
         return 0
 
-    # `newest_gone` is the highest sequence number whose snapshot no longer exists, or 0 if all exist.
     by_id = {snapshot.snapshot_id: snapshot for snapshot in table.snapshots()}
-    numbers = {snapshot.sequence_number for snapshot in by_id.values()}
-    newest_gone = next((number for number in range(table.last_sequence_number, 0, -1) if number not in numbers), 0)
+    newest_gone = _newest_missing_number(table)
 
     # Find the last gap. An entry without a snapshot goes with all before it. If an entry does not follow its parent,
     # entries may be missing before it, and then only the earlier ones go.
@@ -101,6 +105,15 @@ def stale_log_entries(table: Table, expired_ids: Collection[int] = ()) -> int:
                 stale_count = index
         previous = snapshot
     return stale_count
+
+
+def _newest_missing_number(table: Table) -> int:
+    """Return the highest sequence number whose snapshot no longer exists, or 0 if all exist."""
+    existing = {snapshot.sequence_number for snapshot in table.snapshots()}
+    for number in range(table.last_sequence_number, 0, -1):
+        if number not in existing:
+            return number
+    return 0
 
 
 def _replaced_ms(table: Table) -> dict[int, int]:

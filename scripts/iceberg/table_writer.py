@@ -136,7 +136,8 @@ class TableWriter:
                 deleted += matches
                 removed.append(task.file)
                 for rows in data_files.read(self._table, [task]):
-                    added += self._write(rows.filter(pc.invert(data_files.is_among(rows, self.cluster, message_ids))))
+                    is_erased = data_files.is_among(rows, self.cluster, message_ids)
+                    added += self._write(rows.filter(pc.invert(is_erased)))
         if removed:
             self._commit(None, message_ids, candidates, added=added, removed=removed)
         return deleted

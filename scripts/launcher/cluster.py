@@ -126,15 +126,19 @@ class Cluster:
         self._server = server
         self.settings = config.load(self.path, config.with_server(environ, server))
 
-        # If processes of this configuration are running, the `--engine` on their command line wins.
-        running = [arguments for arguments, _ in processes.running() if str(self.path) in arguments]
-        engines = (arguments[arguments.index("--engine") + 1] for arguments in running if "--engine" in arguments)
-        self.engine = next(engines, engine or self.settings.storage.engine)
+        self.engine = self._running_engine(default=engine or self.settings.storage.engine)
         self.specs = (*self._all_specs(), *more)
         self._nodes = [spec for spec in self.specs if spec.name.startswith("logging-")]
         self._known: dict[CommandLineKey, psutil.Process] = {}  # by _identity
         self._started: dict[str, int] = {}  # the id of each process that was started here
         self.transport = SingleTransport(process.keyring_of(self.settings, self.path.parent, keyring.OPERATOR))
+
+    def _running_engine(self, default: str) -> str:
+        """Return the `--engine` with which the processes of this configuration run, or `default` if none does."""
+        for arguments, _process in processes.running():
+            if str(self.path) in arguments and "--engine" in arguments:
+                return arguments[arguments.index("--engine") + 1]
+        return default
 
     def up(self, progress: Progress) -> None:
         """Start all processes that do not run, and wait until all are ready.
@@ -208,19 +212,23 @@ class Cluster:
             for name in names:
                 locks.enter_context(recovery.locked_for_removal(self.folder / name))
             for name in names:
-                try:
-                    has_kept_all = recovery.keep_erasures(self.folder / name)
-                except OSError as error:
-                    reason = "the disk is full: free some space" if recovery.is_disk_full(error) else explained(error)
-                    raise FatalError(
-                        f"nothing was removed, because the erasures of {name} cannot be saved in "
-                        f"{self.folder.resolve()}: {reason}, and repeat this command"
-                    ) from error
-                if not has_kept_all:
-                    warn(f"not all erasures of {name} could be kept, so a restore may bring erased messages back")
+                self._keep_erasures(name, warn)
             if len(specs) == len(self._nodes):
                 names += recovery.EMBEDDED_FILES  # else the next start would adopt an earlier version's messages
             return [path for name in names for path in recovery.remove(self.folder / name)]
+
+    def _keep_erasures(self, name: str, warn: Progress) -> None:
+        """Save the erasures of the journal with this file name for a later restore. Raises FatalError."""
+        try:
+            has_kept_all = recovery.keep_erasures(self.folder / name)
+        except OSError as error:
+            reason = "the disk is full: free some space" if recovery.is_disk_full(error) else explained(error)
+            raise FatalError(
+                f"nothing was removed, because the erasures of {name} cannot be saved in "
+                f"{self.folder.resolve()}: {reason}, and repeat this command"
+            ) from error
+        if not has_kept_all:
+            warn(f"not all erasures of {name} could be kept, so a restore may bring erased messages back")
 
     def verify(self) -> list[Verified]:
         """Let each logging node that answers compare its journal with those of the others, and repair it.
@@ -274,8 +282,8 @@ class Cluster:
             try:
                 reports[node.address] = ask(gate, node.address, request, Report, timeout_s=CONFIRM_S)
             except PeerError as error:
-                # An earlier release refuses the unknown request as invalid. Any other error is a failure.
-                if not (isinstance(error, RefusedError) and error.code == Code.INVALID):
+                is_earlier_release = isinstance(error, RefusedError) and error.code == Code.INVALID
+                if not is_earlier_release:
                     reason = f"{node.address} has not stored the confirmation: {error.reason}"
                     raise FatalError(f"{reason}; the command is safe to repeat") from error
                 reports[node.address] = None
@@ -435,13 +443,7 @@ class Cluster:
 
     def _start(self, specs: list[ProcessSpec], progress: Progress) -> None:
         """Start processes that do not run, and wait until they are ready."""
-        # Start nothing if the data folder is a copy of another, or if an address is in use.
-        advice = f"delete {self.folder / copy_detection.FILE}"
-        copy_detection.check_and_record_home(self.folder.resolve(), self.settings, (), advice=advice)
-        for spec in specs:
-            for address in filter(None, (spec.address, spec.member)):
-                if reason := processes.why_taken(address):
-                    raise FatalError(f"{spec.name} cannot start: {reason}")
+        self._check_can_start(specs)
 
         # Start all processes before waiting for any, so that they come up in parallel.
         try:
@@ -459,6 +461,16 @@ class Cluster:
             self.end(specs)
             progress("interrupted: the processes that were started have been stopped")
             raise
+
+    def _check_can_start(self, specs: list[ProcessSpec]) -> None:
+        """Raise FatalError if the data folder is a copy of another, or if an address of these processes is in use."""
+        advice = f"delete {self.folder / copy_detection.FILE}"
+        copy_detection.check_and_record_home(self.folder.resolve(), self.settings, (), advice=advice)
+        for spec in specs:
+            for address in filter(None, (spec.address, spec.member)):
+                reason = processes.why_taken(address)
+                if reason:
+                    raise FatalError(f"{spec.name} cannot start: {reason}")
 
     def _has_started(self, spec: ProcessSpec) -> bool:
         """True if a process is ready; raises FatalError if it has ended."""

@@ -20,7 +20,8 @@ def provide_collector_token(file: Path, token_file: Path | None) -> None:
         raise FatalError("--collector-token needs a host that checks tokens: add --require-token")
     stored = load(token_file)
     with contextlib.suppress(OSError, ValueError):
-        if digest_of(read_text(file).strip()) in (token.sha256 for token in stored.token):
+        saved_digest = digest_of(read_text(file).strip())
+        if any(token.sha256 == saved_digest for token in stored.token):
             return
     secret = new_secret()
     write_private(file, secret + "\n")  # first, so that a wrong path changes no token

@@ -43,12 +43,8 @@ def choose_folder(path: Path, given: Path | None, journal: str) -> Path:
             continue
         journals = [file.name for file in other.glob("journal-*.sqlite")]
         # On a new machine, `restore` and `serve` without --data can only mean the same log.
-        if (
-            not given
-            and other / data_folder_lookup.SUBFOLDER == default
-            and journals == [journal]
-            and not default.exists()
-        ):
+        is_parent_of_default = other / data_folder_lookup.SUBFOLDER == default
+        if not given and is_parent_of_default and journals == [journal] and not default.exists():
             # This file makes later starts and commands choose the same folder.
             (other / data_folder_lookup.SERVED_HERE).touch()
             log.info("serving the restored log", data=str(other))

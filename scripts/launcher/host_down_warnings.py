@@ -44,7 +44,8 @@ class PeerWatch:
 
         # Report the silent hosts of a finished probe, except those that have been removed meanwhile.
         if self._probing and self._probing.done():
-            if error := self._probing.exception():  # This must not stop the host.
+            error = self._probing.exception()
+            if error:  # This must not stop the host.
                 log.warning("cannot probe the other hosts", reason=str(error))
             else:
                 self._report([host for host in self._probing.result() if host in roster.active])

@@ -107,18 +107,8 @@ class HostsClient:
             stored = None
             journal_id = NO_ID
 
-        if stored:  # This host restarts in its cluster.
-            roster = stored
-            for peer in running:
-                check_same_cluster(stored, peers, journal_id, peer)
-                roster = roster.merged(peer.shared.hosts)
-            silent = tuple(peer for peer in new_peers if peer not in answers and peer not in roster.active)
-            if silent:
-                log.warning(
-                    "some hosts in --peers are not in this cluster; each joins when it starts with --peers",
-                    peers=silent,
-                )
-            return replace(roster, invited=silent)
+        if stored:
+            return _restarted_roster(stored, running, peers, new_peers, journal_id)
 
         if running:  # This host joins their cluster.
             roster = Roster(this_host)
@@ -154,7 +144,8 @@ class HostsClient:
         others = [peer for peer in others if peer not in profiles or profiles[peer].cluster_id == roster.cluster_id]
         if not others:
             return
-        if self._rosters(others, roster.entries):
+        confirmations = self._rosters(others, roster.entries)
+        if confirmations:
             return
         # None has stored the entry. It is enough that one of them still runs.
         has_answered = any(peer in profiles for peer in others)
@@ -211,7 +202,8 @@ class HostsClient:
                 raise FatalError(f"{host} was not removed: {reason}")
 
         # Send the new roster to the remaining hosts, of which at least one must store it, and then to the removed one.
-        if not self._rosters(after.active, after.entries):
+        confirmations = self._rosters(after.active, after.entries)
+        if not confirmations:
             raise FatalError(f"no remaining host has confirmed the removal of {host}: run the command again")
         self._rosters([host], after.entries)  # if it is down, it finds out when it starts again
         return host, after
@@ -363,6 +355,32 @@ class HostsClient:
         return _ask_each(
             hosts, lambda host: ask(self._transport, ports_of(host).node, request, Report, timeout_s=ASK_S)
         )
+
+
+def _restarted_roster(
+    stored: Roster,
+    running: Sequence[RunningPeer],
+    peers: Sequence[str],
+    new_peers: Sequence[str],
+    journal_id: ClusterId,
+) -> Roster:
+    """Return the roster of a host that restarts in its cluster: the `stored` one, merged with those of running peers.
+
+    `peers` are the hosts in `--peers`, and `new_peers` are those of them that `stored` does not know. Any of these that
+    stay silent are listed as invited. Raises FatalError if a running peer belongs to another cluster.
+    """
+    roster = stored
+    for peer in running:
+        check_same_cluster(stored, peers, journal_id, peer)
+        roster = roster.merged(peer.shared.hosts)
+
+    answering = {peer.address for peer in running}
+    silent = tuple(peer for peer in new_peers if peer not in answering and peer not in roster.active)
+    if silent:
+        log.warning(
+            "some hosts in --peers are not in this cluster; each joins when it starts with --peers", peers=silent
+        )
+    return replace(roster, invited=silent)
 
 
 def _most_certain_id(profiles: Iterable[Profile]) -> str:

@@ -47,12 +47,7 @@ class RemovalWatch:
         self._file.refresh()
         roster = self._file.roster
         with contextlib.suppress(FatalError):  # too many hosts, which the registry reports
-            # `_asking` is the future of the request in the background. If it has finished, keep its result.
-            if self._asking and self._asking.done():
-                asked = self._asking
-                self._asking = None  # This comes first, because `result` may raise.
-                self._answered_s = time.monotonic()
-                self._heard = asked.result().entries
+            self._collect_answers()
             merged = roster.merged(self._heard)
             if merged.active:  # If all hosts were removed, the registries are about to keep one of them.
                 roster = merged
@@ -65,6 +60,14 @@ class RemovalWatch:
             self._has_doubt = False
             self._asking = self._thread.submit(self._client_of(roster).current, roster)
         return roster
+
+    def _collect_answers(self) -> None:
+        """If the request in the background has finished, keep the entries that the hosts have answered."""
+        if self._asking and self._asking.done():
+            asked = self._asking
+            self._asking = None  # This comes first, because `result` may raise.
+            self._answered_s = time.monotonic()
+            self._heard = asked.result().entries
 
     def close(self) -> None:
         """Wait for the thread."""

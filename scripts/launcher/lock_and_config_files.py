@@ -74,7 +74,9 @@ def keep_earlier_limits(folder: Path, roster: Roster) -> None:
         # Save the limits of each topic ("" is the default topic) as those of every other node.
         default = {key: storage[key] for key in LIMIT_KEYS}
         topics = {"": default, **tables.get("topics", {})}
-        if peers := [node for node in roster.nodes if node != ports_of(roster.own).node]:
+        this_node = ports_of(roster.own).node
+        peers = [node for node in roster.nodes if node != this_node]
+        if peers:
             write_private(folder / EARLIER_LIMITS, json.dumps(dict.fromkeys(peers, topics)))
 
 
@@ -130,12 +132,14 @@ def update(path: Path, text: str) -> None:
         FatalError: it cannot be written.
     """
     with contextlib.suppress(OSError, ValueError):
-        if not path.stat().st_mode & (stat.S_IRWXG | stat.S_IRWXO) and read_text(path).strip() == text:
+        is_private = not path.stat().st_mode & (stat.S_IRWXG | stat.S_IRWXO)
+        if is_private and read_text(path).strip() == text:
             return
     try:
         write_private(path, text + "\n")
     except FatalError as error:
-        if getattr(error.__cause__, "errno", 0) not in (errno.ENOSPC, errno.EDQUOT):
+        is_disk_full = getattr(error.__cause__, "errno", 0) in (errno.ENOSPC, errno.EDQUOT)
+        if not is_disk_full:
             raise
         try:
             path.with_name(f"{path.name}.new").unlink(missing_ok=True)  # the draft of `write_private`

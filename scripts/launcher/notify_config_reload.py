@@ -30,7 +30,8 @@ class NotifyRelay:
 
     def check(self) -> None:
         """Rewrite the copy if `[notify]` has changed, or has become invalid. After a failure, the next call retries."""
-        edited, is_invalid = self._config.current, self._config.is_invalid
+        edited = self._config.current
+        is_invalid = self._config.is_invalid
         settings = replace(edited, notify={name: self._resolved(table) for name, table in edited.notify.items()})
         if (settings, is_invalid) == self._written:
             return
@@ -47,7 +48,8 @@ class NotifyRelay:
             self._failure = str(error)
         else:
             log.info("using these destinations of alerts", names=sorted(settings.notify))
-            self._written, self._failure = (settings, is_invalid), ""
+            self._written = (settings, is_invalid)
+            self._failure = ""
 
     def _resolved(self, table: config.NotifySettings) -> config.NotifySettings:
         return replace(table, **lock_and_config_files.absolute_files(asdict(table), self._source))

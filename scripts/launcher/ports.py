@@ -65,16 +65,20 @@ def _loopback(port: int) -> str:
 
 def write_config(path: Path, *, nodes: int = 3, registries: int = 1, messages_nodes: int = 1, more: str = "") -> None:
     """Write a config.toml for a separate cluster on free ports, with `more` tables; its data goes beside it."""
-    # A logging node needs three ports. So after the messages nodes, `others` has `nodes` addresses each for the logging
-    # nodes, their Hazelcast members and their metrics, and then those of the registries.
-    facade, *others = free_addresses(1 + messages_nodes + 3 * nodes + registries)
-    messages, others = others[:messages_nodes], others[messages_nodes:]
+    # A logging node needs three ports: its own, and those of its Hazelcast member and of its metrics.
+    addresses = iter(free_addresses(1 + messages_nodes + 3 * nodes + registries))
+    facade = next(addresses)
+    messages = list(itertools.islice(addresses, messages_nodes))
+    logging_nodes = list(itertools.islice(addresses, nodes))
+    members = list(itertools.islice(addresses, nodes))
+    metrics = list(itertools.islice(addresses, nodes))
+    registry_addresses = list(addresses)
     path.write_text(
-        f"[service_ips]\nmessages-service = {_toml(messages)}\nlogging-service = {_toml(others[:nodes])}\n"
+        f"[service_ips]\nmessages-service = {_toml(messages)}\nlogging-service = {_toml(logging_nodes)}\n"
         f'[hazelcast]\nhazelcast-cluster-name = "threefold-{path.parent.name}"\n'
-        f"hazelcast-clients = {_toml(others[nodes : 2 * nodes])}\n"
-        f"[metrics]\nlogging-service = {_toml(others[2 * nodes : 3 * nodes])}\n"
-        f'[registry]\naddresses = {_toml(others[3 * nodes :])}\n[facade]\naddress = "{facade}"\n{more}'
+        f"hazelcast-clients = {_toml(members)}\n"
+        f"[metrics]\nlogging-service = {_toml(metrics)}\n"
+        f'[registry]\naddresses = {_toml(registry_addresses)}\n[facade]\naddress = "{facade}"\n{more}'
     )
 
 

@@ -97,14 +97,18 @@ def owner(address: str) -> str:
         for connection in psutil.net_connections("tcp"):
             # `laddr` is (host, port), or an empty tuple. The pid is None if this user may not see the process.
             if connection.pid and connection.status == psutil.CONN_LISTEN and connection.laddr[1:2] == (port,):
-                process = psutil.Process(connection.pid)
-                lineage = [process, *process.parents()]  # a member of Hazelcast belongs to its node
-                for arguments in (ancestor.cmdline() for ancestor in lineage):
-                    if "--config" in arguments and "-m" in arguments:
-                        folder = Path(arguments[arguments.index("--config") + 1]).parent
-                        return f"belongs to the cluster in {folder}, process {process.pid}"
-                return f"is taken by {process.name()}, process {process.pid}"
+                return _describe_listener(psutil.Process(connection.pid))
     return "is taken by another process"
+
+
+def _describe_listener(process: psutil.Process) -> str:
+    """Name the cluster to which a listening process belongs, or else its program."""
+    for ancestor in (process, *process.parents()):  # a member of Hazelcast belongs to its node
+        arguments = ancestor.cmdline()
+        if "--config" in arguments and "-m" in arguments:
+            config_file = Path(arguments[arguments.index("--config") + 1])
+            return f"belongs to the cluster in {config_file.parent}, process {process.pid}"
+    return f"is taken by {process.name()}, process {process.pid}"
 
 
 def exit_status(pid: int) -> int | None:

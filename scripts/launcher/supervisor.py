@@ -79,11 +79,15 @@ class Supervisor:
             if child.process is None:
                 if now_s >= child.since_s:
                     self._start(name, child)
-            elif (status := child.process.poll()) is not None:
-                # A negative status means that a signal has killed it, which is worth a restart even now.
-                if is_starting and status > 0:
-                    raise FatalError(f"{name} could not start; its error is above")
-                self._schedule(name, child, f"exit status {status}" if status >= 0 else f"signal {-status}")
+                continue
+            status = child.process.poll()
+            if status is None:  # It still runs.
+                continue
+            # A negative status means that a signal has killed it, which is worth a restart even now.
+            if is_starting and status > 0:
+                raise FatalError(f"{name} could not start; its error is above")
+            reason = f"exit status {status}" if status >= 0 else f"signal {-status}"
+            self._schedule(name, child, reason)
         if os.getpid() == 1:
             self._reap_orphans()
 

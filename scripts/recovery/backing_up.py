@@ -141,9 +141,7 @@ def _explain_failure(error: Exception, folder: Path, command: Commands, *, full:
 
     # The folder has a backup that must not be replaced, such as one with later records than the log (Behind).
     if isinstance(error, backups.OccupiedError):
-        # Suggest the first of FOLDER-2, FOLDER-3 and so on that does not exist yet.
-        others = (f"{folder.resolve()}-{number}" for number in itertools.count(2))
-        text = f"{error}: {command('backup', next(itertools.filterfalse(os.path.exists, others)), *flags)}"
+        text = f"{error}: {command('backup', _unused_sibling(folder), *flags)}"
         if isinstance(error, backups.BehindError):
             text += f". Or add those records to the log: stop the host, and run {command('repair', '--from', folder)}"
         return text
@@ -163,6 +161,12 @@ def _explain_failure(error: Exception, folder: Path, command: Commands, *, full:
         sources = ["--from", str(folder)] if (folder / recovery.DATABASE).exists() else []
         return f"{error}. Nothing was saved or deleted. Stop the host, and run {command('repair', *sources)}"
     return f"{explained(error)}. Check that this user can read the journal and write to {folder}, and run {again}"
+
+
+def _unused_sibling(folder: Path) -> str:
+    """Return the first of FOLDER-2, FOLDER-3 and so on that does not exist yet."""
+    candidates = (f"{folder.resolve()}-{number}" for number in itertools.count(2))
+    return next(itertools.filterfalse(os.path.exists, candidates))
 
 
 def _is_full(folder: Path) -> bool:

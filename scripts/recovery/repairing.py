@@ -54,11 +54,7 @@ def run(
         address = settings.service_ips.logging_service[number - 1]
         peers = [] if without_peers else _peers(cluster, address)
 
-        # Rebuild this command's line, so that the advice can tell the operator what to run next.
-        options = [word for folder in folders for word in ("--from", folder)]
-        options += ["--node", str(node)] if node else []
-        options += [flag for flag, is_set in (("--quick", quick), ("--without-peers", without_peers)) if is_set]
-        command = shlex.join(["threefold", "repair", "--data", str(cluster.folder), *options])
+        command = _command_line(cluster.folder, folders, node, quick=quick, without_peers=without_peers)
 
         # Gather the places from which lost data may come back, and plan the repair.
         backups, denied = _backups(cluster.folder, folders)
@@ -88,11 +84,8 @@ def run(
             # Another host may still have what this repair would give up, so refuse it. If objects are missing from the
             # archive's bucket and this host has copies of them, first offer to upload these again.
             if peers and (plan.drops_objects or plan.report.losses):
-                if (
-                    plan.drops_objects
-                    and not dry_run
-                    and (yes or click.confirm("Upload this host's copies?", err=True))
-                ):
+                may_upload = plan.drops_objects and not dry_run
+                if may_upload and (yes or click.confirm("Upload this host's copies?", err=True)):
                     click.echo(f"uploaded {counted(plan.put_back_objects(), 'object')} again")
                 raise FatalError(_peers_advice(command, is_archived=plan.drops_objects))
             if dry_run:
@@ -118,6 +111,20 @@ def run(
             raise FatalError(f"cannot repair {cluster.folder}: {explained(error)}. {advice}") from error
     if not all(results):
         sys.exit(1)
+
+
+def _command_line(data: Path, folders: Sequence[str], node: int | None, *, quick: bool, without_peers: bool) -> str:
+    """Rebuild the command line of this repair, so that the advice can tell the operator what to run next."""
+    words = ["threefold", "repair", "--data", str(data)]
+    for folder in folders:
+        words += ["--from", folder]
+    if node:
+        words += ["--node", str(node)]
+    if quick:
+        words.append("--quick")
+    if without_peers:
+        words.append("--without-peers")
+    return shlex.join(words)
 
 
 def _stopped_nodes(cluster: Cluster, node: int | None) -> list[int]:
@@ -200,29 +207,42 @@ def _backups(data: Path, named: Sequence[str]) -> tuple[list[Path], list[str]]:
                 f"{folder} has no {recovery.DATABASE}: expected a folder made by `threefold backup FOLDER`"
             )
 
-    # The data folder records where the last backup and the last full one went. Add those that can be opened.
-    denied = []
-    try:
-        last = last_backup.read(data)
-    except PermissionError as error:
-        last = None
-        denied.append(explained(error))
-    except DamagedError as error:
-        last = None
-        warn(f"{error}: name the last backup with --from")
-    for folder in map(Path, dict.fromkeys([last.folder, last.full_folder or last.folder] if last else [])):
-        try:
-            (folder / recovery.DATABASE).open("rb").close()
-            folders.append(folder)
-        except PermissionError as error:
-            denied.append(explained(error))
-        except OSError:
-            warn(f"cannot read the backup in {folder}: mount it, or use --from")
+    recorded, denied = _recorded_backups(data)
+    folders += recorded
     for reason in denied:
         warn(f"a backup is not used, because {reason}")
 
     databases = (folder / name for folder in folders for name in (recovery.DATABASE, recovery.PARTIAL))
     return [database for database in dict.fromkeys(databases) if database.is_file()], denied
+
+
+def _recorded_backups(data: Path) -> tuple[list[Path], list[str]]:
+    """Return the folders of the last backup and the last full one that can be opened, and any errors of permission.
+
+    The folder `data` records where these backups went. Any other failure to read them only causes a warning.
+    """
+    try:
+        last = last_backup.read(data)
+    except PermissionError as error:
+        return [], [explained(error)]
+    except DamagedError as error:
+        warn(f"{error}: name the last backup with --from")
+        return [], []
+    if not last:
+        return [], []
+
+    readable = []
+    denied = []
+    for name in dict.fromkeys([last.folder, last.full_folder or last.folder]):
+        folder = Path(name)
+        try:
+            (folder / recovery.DATABASE).open("rb").close()
+            readable.append(folder)
+        except PermissionError as error:
+            denied.append(explained(error))
+        except OSError:
+            warn(f"cannot read the backup in {folder}: mount it, or use --from")
+    return readable, denied
 
 
 def _require_all_backups(report: RepairReport, denied: Sequence[str], command: str) -> None:

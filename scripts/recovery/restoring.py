@@ -139,22 +139,25 @@ class RestoreCommand:
         # A provisional cluster id may be replaced by that of the cluster which this host then joins. That is wanted
         # with --merge. It also applies to a restore from the configured archive, which is this cluster's own even if
         # the cluster has got a new id after losing all disks. A journal without an id (no `family`) needs nothing.
-        if (merges or (self._is_bucket and self._is_configured_archive())) and recovery.cluster_id_of(journal).family:
+        may_take_other_id = merges or (self._is_bucket and self._is_configured_archive())
+        if may_take_other_id and recovery.cluster_id_of(journal).family:
             recovery.make_cluster_id_provisional(journal)
         elif not merges and self._has_joined():
             # Otherwise the node would take itself for a newcomer, and wait for all its peers at the start.
             recovery.mark_as_former_member(journal)
 
-        # Record the restore: the marker lets `serve` find this log, and `setup --refill` needs to know up to when it is
-        # complete.
         if not merges:
-            write_flushed(self._cluster.folder / RESTORE_MARKER, b"")
-            origin = (
-                self._source if self._is_bucket else os.fsencode(Path(self._source).resolve()).decode(errors="replace")
-            )
-            until_ms = max(self._backup_ms, outcome.archive_until_ms or 0)
-            last_restore.write(self._cluster.folder, last_restore.LastRestore(origin, until_ms, ids.now_ms()))
+            self._record_restore(outcome)
         return outcome
+
+    def _record_restore(self, outcome: backups.Restored) -> None:
+        """Write the marker by which `serve` finds this log, and tell `setup --refill` up to when it is complete."""
+        write_flushed(self._cluster.folder / RESTORE_MARKER, b"")
+        origin = self._source
+        if not self._is_bucket:
+            origin = os.fsencode(Path(self._source).resolve()).decode(errors="replace")
+        until_ms = max(self._backup_ms, outcome.archive_until_ms or 0)
+        last_restore.write(self._cluster.folder, last_restore.LastRestore(origin, until_ms, ids.now_ms()))
 
     def _restore_unchecked(self, damage: Exception) -> None:
         """Copy a backup with a damaged database, and raise the FatalError that names its repair."""
@@ -194,8 +197,10 @@ class RestoreCommand:
                 f"To get the newer messages, run {self._retry('--replace', '--partial')}"
             )
 
-        manifest, label = recovery.manifest_of(database), backups.label_of(database)
-        if manifest.cluster != (name := self._settings.hazelcast.cluster_name):
+        manifest = recovery.manifest_of(database)
+        label = backups.label_of(database)
+        name = self._settings.hazelcast.cluster_name
+        if manifest.cluster != name:
             raise FatalError(
                 f"{self._source} is a backup of cluster {manifest.cluster!r}, but hazelcast-cluster-name is {name!r}: "
                 f"change that setting, and run {self._retry()}"
@@ -213,7 +218,7 @@ class RestoreCommand:
             raise FatalError(f"{self._source} was made without --full, so it needs its bucket: run {self._retry()}")
         if self._needs_bucket:
             self._url = self._settings.archive.url or label.archive_url
-        elif not {"--without-archive", "--merge"}.intersection(self._flags):
+        elif "--without-archive" not in self._flags and "--merge" not in self._flags:
             self._url = self._settings.archive.url
         return database
 

@@ -51,9 +51,10 @@ def verify(folder: Path, path: Path) -> None:
     repair_advice = f"Stop the host, run {command('repair', '--from', folder)}, and back up again"
     if rehearsed.gaps:
         show_gaps(rehearsed.gaps)
-        state, advice = (
-            ("is partial", repair_advice) if label.is_partial else ("would not restore whole", new_backup_advice)
-        )
+        if label.is_partial:
+            state, advice = "is partial", repair_advice
+        else:
+            state, advice = "would not restore whole", new_backup_advice
         raise FatalError(
             f"the backup in {folder} {state}: it lacks {lost_messages(rehearsed.gaps):,} of "
             f"{counted(rehearsed.manifest.messages, 'message')}. {advice}. "

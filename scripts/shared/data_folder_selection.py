@@ -63,7 +63,8 @@ def installed_data(path: Path) -> Path | None:
     if is_configured and path.resolve() != host.config_file.resolve():
         return None
     running = set(filter(data_folder_lookup.is_running, data_folder_lookup.folders_of(path, os.environ)))
-    if running - {host.data.resolve()} or _has_launched(_launcher_folder(path)):
+    other_running_hosts = running - {host.data.resolve()}
+    if other_running_hosts or _has_launched(_launcher_folder(path)):
         return None
     return host.data
 
@@ -161,12 +162,14 @@ def host_config(path: Path, data: Path | None) -> Path:
     if data:
         return served_config(path, data)
     installed = installed_data(path)
-    running = list(filter(data_folder_lookup.is_running, [installed] if installed else _hosts_started_with(path)))
+    hosts = [installed] if installed else _hosts_started_with(path)
+    running = [host for host in hosts if data_folder_lookup.is_running(host)]
     if not running:
         return path
-    is_edited = path.exists() and path.stat().st_mtime > (running[0] / CONFIG).stat().st_mtime
+    served_file = running[0] / CONFIG
+    is_edited = path.exists() and path.stat().st_mtime > served_file.stat().st_mtime
     if len(running) == 1 and not is_edited:
-        return running[0] / CONFIG
+        return served_file
     click.echo(f"note: this is about the next start. For a running host, add {_data_options(running)}", err=True)
     return path
 
@@ -265,8 +268,9 @@ def _prepare_copy(folder: Path, path: Path, command: str) -> None:
     name the original's archive, the copy's own archive URL is selected if it has one.
     """
     originals = _originals_of(folder, path)
-    for original in originals if command in CHANGES_FILES else ():
-        copy_detection.check_no_shared_files(folder, original)
+    if command in CHANGES_FILES:
+        for original in originals:
+            copy_detection.check_no_shared_files(folder, original)
 
     # Nothing is left to do if it is not a copy, or if the user has chosen the archive by a variable.
     if not originals or config.variable_of("archive", "url") in map(str.upper, os.environ):
@@ -274,8 +278,9 @@ def _prepare_copy(folder: Path, path: Path, command: str) -> None:
 
     # Each start records the folder's path and archive. If the path is this one, the copy has run here, and the record
     # is its own. Otherwise use the archive in the user's configuration.
-    if copy_detection.is_at_home(folder) and (its_home := copy_detection.read(folder)):
-        _set("archive", "url", its_home.archive_url)
+    own_record = copy_detection.read(folder) if copy_detection.is_at_home(folder) else None
+    if own_record:
+        _set("archive", "url", own_record.archive_url)
     elif config.is_set(path, os.environ, "archive", "url"):
         _set("archive", "url", config.load(path, os.environ).archive.url)
 
@@ -310,9 +315,7 @@ def _rebuild_settings(folder: Path, path: Path) -> None:
         if isinstance(error.__cause__, PermissionError):
             raise
         click.echo(f"note: without {folder / roster.FILE}, this command knows of no other hosts", err=True)
-        # The names of the journal's files still have the port of its node.
-        ports = {match[1] for name in os.listdir(folder) if (match := re.match(r"journal-(\d+)\.sqlite", name))}  # noqa: PTH208
-        nodes = [f"127.0.0.1:{port}" for port in sorted(ports)]
+        nodes = _nodes_named_by_journals(folder)
     else:
         _set("serve", "host", host)
         nodes = [roster.ports_of(host).node]
@@ -331,6 +334,16 @@ def _rebuild_settings(folder: Path, path: Path) -> None:
         ):
             if value and not config.is_set(path, os.environ, table, key):
                 _set(table, key, value)
+
+
+def _nodes_named_by_journals(folder: Path) -> list[str]:
+    """Return a loopback address for each journal in a folder, with the port that is part of its files' names."""
+    ports = set()
+    for name in os.listdir(folder):  # noqa: PTH208
+        match = re.match(r"journal-(\d+)\.sqlite", name)
+        if match:
+            ports.add(match[1])
+    return [f"127.0.0.1:{port}" for port in sorted(ports)]
 
 
 def _set(table: str, key: str, value: object) -> None:
@@ -369,11 +382,8 @@ def _without_running_host(path: Path, command: str) -> Path:
         if answering and command in USES_NODES:
             return answering[0] / CONFIG
         # If a registry answers that belongs to no host, it is that of `cluster up` or was started by hand.
-        if (
-            not answering
-            and (command in USES_NODES or _last_used_s(folder))
-            and data_folder_lookup.has_registry(settings)
-        ):
+        may_mean_launcher = not answering and (command in USES_NODES or _last_used_s(folder))
+        if may_mean_launcher and data_folder_lookup.has_registry(settings):
             return path
 
     # Nothing suitable answers. Refuse if the user probably means another host, or if the command cannot work.

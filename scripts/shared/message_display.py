@@ -48,13 +48,8 @@ def brief(message: dict[str, Any]) -> ShownMessage:
     source = source_of(Builtin.SERVICE, stored.text, stored.fields)
     service = next(iter(source.values()), "")
 
-    # `source` has the field from which the service comes, and `repeated` the fields that only state the level.
-    repeated = {
-        name
-        for name in level_fields(tuple(shown.fields))
-        if level and level_of("", {name: shown.fields[name]}) == level
-    }
-    fields = {name: value for name, value in shown.fields.items() if name not in repeated and name not in source}
+    repeated = _fields_stating_level(shown.fields, level) | set(source)  # `source` has the field of the service.
+    fields = {name: value for name, value in shown.fields.items() if name not in repeated}
 
     # Choose one line of the text. JSON whose members are stored as fields is left out, because the fields show it.
     lines = without_colours(_readable_trace(shown.text) or shown.text).strip().splitlines() or [""]
@@ -64,6 +59,13 @@ def brief(message: dict[str, Any]) -> ShownMessage:
     if cause := root_cause(stored.text, stored.fields):
         message = message | {"error": {"line": cause.line, "summary": cause.summary}}
     return fitted_row(message, text, fields, level=level, service=service, lines=lines)
+
+
+def _fields_stating_level(fields: dict[str, Any], level: str) -> set[str]:
+    """Return the names of the fields that say nothing but this level, such as `severity=ERROR` for "error"."""
+    if not level:
+        return set()
+    return {name for name in level_fields(tuple(fields)) if level_of("", {name: fields[name]}) == level}
 
 
 def _readable_trace(text: str) -> str:

@@ -113,7 +113,8 @@ def cluster(status: dict[str, Any], form: Format) -> None:
 
 def _log_summary(status: dict[str, Any]) -> str:
     """Lines with the size of the log, its retention and its last backup; "" from a server of an earlier version."""
-    if not (log := status.get("log")):
+    log = status.get("log")
+    if not log:
         return ""
     units = {"retention_days": "days", "retention_gb": "GB"}
     limits = " or ".join(f"{log[key]:g} {unit}" for key, unit in units.items() if log[key])
@@ -164,12 +165,7 @@ def top(
 
     Their difference gives each node's requests per second. On a terminal, `update` replaces the previous table.
     """
-    # `served` is a node's running total of requests.
-    served = {node["address"]: node["served"] for node in before["logging_nodes"]}
-    nodes = [
-        {**node, "rate": round((node["served"] - served.get(node["address"], 0)) / seconds, 1)}
-        for node in after["logging_nodes"]
-    ]
+    nodes = _nodes_with_rates(before, after, seconds)
     if form != "table":
         _print_json({**after, "logging_nodes": nodes})
         return
@@ -187,6 +183,17 @@ def top(
         update(Group(*tables))
     else:
         rows(columns, cells)
+
+
+def _nodes_with_rates(before: dict[str, Any], after: dict[str, Any], seconds: float) -> list[dict[str, Any]]:
+    """Return the logging nodes of the status `after`, each with its requests per second since `before` as "rate"."""
+    # "served" is a node's running total of requests.
+    served_before = {node["address"]: node["served"] for node in before["logging_nodes"]}
+    nodes = []
+    for node in after["logging_nodes"]:
+        requests = node["served"] - served_before.get(node["address"], 0)
+        nodes.append({**node, "rate": round(requests / seconds, 1)})
+    return nodes
 
 
 def is_healthy(status: dict[str, Any]) -> bool:

@@ -247,13 +247,7 @@ class Sender:
                     return
                 # Further lines get a moment to join the batch, unless somebody waits for the queue.
                 self._changed.wait_for(lambda: self._waiters or len(self._queue) >= BATCH, GATHER_S)
-                # The lines are copied. They stay in the queue until their outcome is known.
-                batch: list[bytes] = []
-                batch_bytes = 0
-                while len(batch) < min(len(self._queue), BATCH) and batch_bytes < BATCH_BYTES:
-                    line = self._queue[len(batch)]
-                    batch.append(line)
-                    batch_bytes += len(line)
+                batch = self._peek_batch()
                 finished_before = self._finished
                 self._began_s = time.monotonic()
 
@@ -267,24 +261,29 @@ class Sender:
                     self.lost += len(batch) - stored
                     self._remove(len(batch))
 
+    def _peek_batch(self) -> list[bytes]:
+        """Return the oldest lines that fill a batch. They stay in the queue. The caller holds the lock."""
+        batch: list[bytes] = []
+        batch_bytes = 0
+        while len(batch) < min(len(self._queue), BATCH) and batch_bytes < BATCH_BYTES:
+            line = self._queue[len(batch)]
+            batch.append(line)
+            batch_bytes += len(line)
+        return batch
+
     def _deliver(self, batch: list[bytes], finished_before: int) -> int:
         """Send a batch until a server stores or refuses it, and return how many of its lines are stored.
 
         `_finished` counts the lines that have left the queue, and `finished_before` is its value when the batch was
         made. If the two differ, an exit or a `close` has given up and dropped the queue, so retrying stops.
         """
-        # If records were lost since the log was last told, a further record after the batch says so.
         lost = self.lost
-        notices = []
-        if lost > self._lost_in_log:
-            record = logging.LogRecord("threefold", logging.WARNING, "", 0, "", (), None)
-            text = f"{lost - self._lost_in_log} log records before this one were lost"
-            notices.append(line_of(record, text, self._fields))
+        notices = self._loss_notices(lost)
 
         pauses = BACKOFF.pauses()
         while self._finished == finished_before:
             try:
-                are_stored = self._store(batch + notices, 0.0)
+                are_stored = self._store(batch + notices, retry_s=0.0)
             except UnavailableError as error:
                 self._report("unavailable", f"cannot store log records, retrying: {error}")
                 retry_after_s = min(error.retry_after_s, LONGEST_RETRY_AFTER_S)
@@ -294,11 +293,19 @@ class Sender:
                     self._changed.wait_for(lambda: self._finished != finished_before, max(next(pauses), retry_after_s))
             else:
                 self._has_given_up = False
-                # The losses count as reported only if the notice, which follows the batch, was stored too.
-                if all(are_stored[len(batch) :]):
+                are_notices_stored = all(are_stored[len(batch) :])
+                if are_notices_stored:
                     self._lost_in_log = lost
                 return sum(are_stored[: len(batch)])
         return 0
+
+    def _loss_notices(self, lost: int) -> list[bytes]:
+        """Return one line that reports those of the `lost` records that the log does not mention yet, if any."""
+        unreported = lost - self._lost_in_log
+        if unreported <= 0:
+            return []
+        record = logging.LogRecord("threefold", logging.WARNING, pathname="", lineno=0, msg="", args=(), exc_info=None)
+        return [line_of(record, f"{unreported} log records before this one were lost", self._fields)]
 
     def _store(self, lines: list[bytes], retry_s: float) -> list[bool]:
         """Send lines, and return for each whether it is stored. Only UnavailableError is raised, to be retried."""

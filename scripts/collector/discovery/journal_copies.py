@@ -67,9 +67,8 @@ def find_copies(machine: Machine, logs: Sequence[LogFile], known: Collection[str
         is_output = any(map(PurePath(log.path).match, outputs))
         recent = lines[-COMPARED_LINES:]
         if is_output or all(map(_SYSLOG_LINE.match, recent)):  # The daemon may have been removed, or be another one.
-            matches = [_has_message(journal, line) for line in _lines_since(journal.start_s, recent, log.modified_s)]
             assumed_share = 1.0 if is_output else 0.0  # Without lines to compare, the configuration decides.
-            share = sum(matches) / len(matches) if matches else assumed_share
+            share = _share_in_journal(journal, recent, log.modified_s, default=assumed_share)
             # If nearly all lines are in the journal, the file is a copy. It is a partial one if only some are, or if
             # the daemon also writes lines from other machines into it, which the journal does not get.
             if share >= 1 - TOLERANCE:
@@ -88,6 +87,18 @@ def find_copies(machine: Machine, logs: Sequence[LogFile], known: Collection[str
         if log.path == AUDIT and _has_audit(machine, log.modified_s):
             copies[log.path] = Evidence.SYSLOG
     return copies
+
+
+def _share_in_journal(journal: _Journal, lines: Sequence[str], modified_s: float, *, default: float) -> float:
+    """Return the share of a syslog file's last lines whose messages are in the journal, from 0 to 1.
+
+    Lines from before the journal's start do not count. If no others remain, the result is `default`.
+    """
+    comparable = _lines_since(journal.start_s, lines, modified_s)
+    if not comparable:
+        return default
+    in_journal = [line for line in comparable if _has_message(journal, line)]
+    return len(in_journal) / len(comparable)
 
 
 def receives_from_network(machine: Machine) -> bool:
@@ -164,16 +175,30 @@ def _lines_since(start_s: float, lines: Sequence[str], modified_s: float) -> Seq
     # because it was written at `modified_s`.
     year = datetime.fromtimestamp(modified_s).astimezone().year
     for index in reversed(range(len(lines) - 1)):
-        if match := _SYSLOG_LINE.match(lines[index]):
-            with suppress(ValueError):
-                # The timestamp is either "2024-05-01T12:00:00+02:00" or "May  1 12:00:00".
-                if match["time"][0].isdigit():
-                    written = datetime.fromisoformat(match["time"])
-                else:
-                    written = datetime.strptime(f"{year} {match['time']}", "%Y %b %d %H:%M:%S").astimezone()
-                if not start_s <= written.timestamp() <= modified_s + 86_400:  # A later date is one of last year.
-                    return lines[index + 1 :]
+        written_s = _syslog_time_s(lines[index], year)
+        if written_s is None:
+            continue
+        is_from_last_year = written_s > modified_s + 86_400
+        if written_s < start_s or is_from_last_year:
+            return lines[index + 1 :]
     return lines
+
+
+def _syslog_time_s(line: str, year: int) -> float | None:
+    """Return the time of a syslog line in seconds since 1970, or None if it has no valid one.
+
+    The timestamp is either "2024-05-01T12:00:00+02:00", or "May  1 12:00:00" in the given `year`.
+    """
+    match = _SYSLOG_LINE.match(line)
+    if not match:
+        return None
+    timestamp = match["time"]
+    try:
+        if timestamp[0].isdigit():
+            return datetime.fromisoformat(timestamp).timestamp()
+        return datetime.strptime(f"{year} {timestamp}", "%Y %b %d %H:%M:%S").astimezone().timestamp()
+    except ValueError:
+        return None
 
 
 def _has_message(journal: _Journal, line: str) -> bool:

@@ -130,9 +130,12 @@ def pattern_for(path: str) -> str:
     parts = [_undated(part) if _DATED_FOLDER.fullmatch(part) else glob.escape(part) for part in folder.split("/")]
     # In /var/log itself, a family would match the files of a syslog daemon that is installed later.
     # Outside a folder for logs, it could match a database's files.
-    has_own_folder = folder != LOGS and not {"log", "logs"}.isdisjoint(parts)
-    families = [family for family in FAMILIES if has_own_folder and matches_path(family, name)]
-    return "/".join([*parts, families[0] if families else _undated(name)])
+    is_below_log_folder = "log" in parts or "logs" in parts
+    if is_below_log_folder and folder != LOGS:
+        for family in FAMILIES:
+            if matches_path(family, name):
+                return "/".join([*parts, family])
+    return "/".join([*parts, _undated(name)])
 
 
 def _undated(name: str) -> str:

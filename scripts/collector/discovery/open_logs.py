@@ -72,15 +72,20 @@ def _written_files(machine: Machine, process: str) -> Iterator[tuple[str, str, i
             if path.startswith(_SYSTEM_FOLDERS) or not path.isprintable():
                 continue
             number = Path(link).name
-            # The kernel shows the open flags in octal, as in "flags: 0102001". Skip a file that is only being read.
-            flags_line = re.search(r"(?m)^flags:\s*([0-7]+)", machine.read(f"/proc/{process}/fdinfo/{number}"))
-            flags = int(flags_line[1], 8) if flags_line else os.O_RDONLY
-            if flags & os.O_ACCMODE == os.O_RDONLY:
+            flags = _open_flags(machine, process, number)
+            is_only_read = (flags & os.O_ACCMODE) == os.O_RDONLY
+            if is_only_read:
                 continue
             # The path leads elsewhere if the file has been deleted, or if the process runs in a container.
             status = machine.path(link).stat()
             if stat.S_ISREG(status.st_mode) and os.path.samestat(status, target.stat()):
                 yield path, number, flags
+
+
+def _open_flags(machine: Machine, process: str, descriptor: str) -> int:
+    """Return the flags with which a process has opened a descriptor. The kernel shows them as "flags: 0102001"."""
+    flags_line = re.search(r"(?m)^flags:\s*([0-7]+)", machine.read(f"/proc/{process}/fdinfo/{descriptor}"))
+    return int(flags_line[1], base=8) if flags_line else os.O_RDONLY
 
 
 def _is_log(machine: Machine, path: str, descriptors: list[tuple[str, int]]) -> bool:
@@ -91,19 +96,19 @@ def _is_log(machine: Machine, path: str, descriptors: list[tuple[str, int]]) -> 
     if _DATA_PATH.search(path):
         return False
 
-    # Sample the start and the end of the file. `seek(0, SEEK_END)` returns its size.
     try:
         with machine.path(path).open("rb") as file:
             first_bytes = file.read(SAMPLE_BYTES)
-            file.seek(max(0, file.seek(0, os.SEEK_END) - SAMPLE_BYTES))
+            size = file.seek(0, os.SEEK_END)
+            file.seek(max(0, size - SAMPLE_BYTES))
             last_bytes = file.read(SAMPLE_BYTES)
     except OSError:
         return False
     # A database's log may be mostly text between short binary headers, so a single control byte rules it out.
     # `copytruncate` can leave NUL bytes at the start of a real log.
-    if b"\n" not in first_bytes + last_bytes or any(
-        _CONTROL_BYTE.search(sample.lstrip(b"\0")) for sample in (first_bytes, last_bytes)
-    ):
+    has_line_break = b"\n" in first_bytes + last_bytes
+    is_binary = any(_CONTROL_BYTE.search(sample.lstrip(b"\0")) for sample in (first_bytes, last_bytes))
+    if is_binary or not has_line_break:
         return False
 
     # It is text. Now look for a sign that it is a log.

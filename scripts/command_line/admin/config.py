@@ -7,6 +7,7 @@ import json
 import os
 import sys
 from pathlib import Path
+from typing import Any
 
 import click
 import msgspec
@@ -56,7 +57,27 @@ def show(context: click.Context, path: Path, form: Format | None, data: Path | N
 
     If a host runs and the file has not changed since its start, these are the values of that host.
     """
-    path = data_folder_selection.config_to_inspect(path, data)
+    rows = _setting_rows(data_folder_selection.config_to_inspect(path, data), data)
+
+    # The output format may stand before or after the command's name.
+    match form or context.find_root().params.get("form"):
+        case "json":
+            click.echo(json.dumps(rows))
+        case "ndjson":
+            click.echo("\n".join(map(json.dumps, rows)))
+        case _:
+            cells = []
+            for row in rows:
+                name = f"[{row['table']}] {row['key']}"
+                cells.append([name, json.dumps(row["value"]), printable(str(row["source"]), sys.stdout)])
+            output.rows(("key", "value", "source"), cells)
+
+
+def _setting_rows(path: Path, data: Path | None) -> list[dict[str, Any]]:
+    """Return each effective setting with its table, key and value, and the source that has set it.
+
+    `path` is the configuration file, and `data` is `--data`. The values of secrets are hidden.
+    """
     host_path = data_folder_selection.host_config(path, data)
 
     # Collect what each possible source sets: the file's text, the environment, and the two merged with the defaults.
@@ -69,38 +90,22 @@ def show(context: click.Context, path: Path, form: Format | None, data: Path | N
         settings = config.load(host_path, os.environ)
         click.echo(f"note: these are the settings with which the host of {host_path.parent} was started", err=True)
 
-    # Make a row for each effective setting, with the source that has the highest precedence. Secrets are hidden.
+    def source_of(table: str, key: str, value: object) -> str:
+        if (table, key) in variables:
+            return variables[table, key]
+        if value != configured.get(table, {}).get(key):
+            return f"file:{host_path}"  # The running host has another value, such as an address from --host.
+        table_in_file = in_file.get(table, {})
+        if isinstance(table_in_file, dict) and key in table_in_file:
+            return f"file:{file}"
+        return "default"
+
     rows = []
     for table, keys in config.by_heading(msgspec.to_builtins(settings)).items():
-        table_in_file = in_file.get(table, {})
         for key, value in keys.items():
-            if (table, key) in variables:
-                source = variables[table, key]
-            elif value != configured.get(table, {}).get(key):
-                source = f"file:{host_path}"  # The running host has another value, such as an address from --host.
-            elif isinstance(table_in_file, dict) and key in table_in_file:
-                source = f"file:{file}"
-            else:
-                source = "default"
             shown = config.HIDDEN if value and config.is_secret(table, key) else value
-            rows.append({"table": table, "key": key, "value": shown, "source": source})
-
-    # The output format may stand before or after the command's name.
-    match form or context.find_root().params.get("form"):
-        case "json":
-            click.echo(json.dumps(rows))
-        case "ndjson":
-            click.echo("\n".join(map(json.dumps, rows)))
-        case _:
-            cells = [
-                [
-                    f"[{setting['table']}] {setting['key']}",
-                    json.dumps(setting["value"]),
-                    printable(str(setting["source"]), sys.stdout),
-                ]
-                for setting in rows
-            ]
-            output.rows(("key", "value", "source"), cells)
+            rows.append({"table": table, "key": key, "value": shown, "source": source_of(table, key, value)})
+    return rows
 
 
 @main.command()

@@ -83,7 +83,8 @@ def main(path: Path, names: tuple[str, ...] = (), table: str | None = None, **ta
 
     With --iceberg, it adds the new messages to a table, and deletes the erased ones there.
     """
-    settings, topics = config.load(path, os.environ), _parse_topics(names)
+    settings = config.load(path, os.environ)
+    topics = _parse_topics(names)
     if table is not None:
         export_table = _table_export(table, **table_options)
         with connected(settings, path.parent) as client:
@@ -123,17 +124,11 @@ def main(path: Path, names: tuple[str, ...] = (), table: str | None = None, **ta
 def import_command(path: Path, name: str = DEFAULT, *, mask: bool = False) -> None:
     """Import the NDJSON of `threefold export` from stdin. Messages keep their ids, so it is safe to repeat."""
     settings = config.load(path, os.environ)
-    if (topic := stored_name(name)) not in settings.all_topics or not name:
+    topic = stored_name(name)
+    if not name or topic not in settings.all_topics:
         raise click.UsageError(_undeclared(name, settings.all_topics))
 
-    # An import bypasses the configured filters, so say which of them will not apply.
-    has_masks = any(filters.has_masks for filters in settings.filters.values())
-    if mask and not has_masks:
-        raise click.UsageError(f'--mask needs masks in {path}, such as mask_keys = ["password"] under [storage]')
-    if has_masks and not mask:
-        click.echo("warning: this import stores secrets as they are. Add --mask to apply your masks", err=True)
-    if any(filters.drop for filters in settings.filters.values()):
-        click.echo("note: an import drops no messages", err=True)
+    _check_filters(settings, path, mask=mask)
     masked = _make_masker(settings) if mask else None
     with (
         connected(settings, path.parent) as client,
@@ -144,6 +139,17 @@ def import_command(path: Path, name: str = DEFAULT, *, mask: bool = False) -> No
         lines = itertools.chain.from_iterable(arriving_lines(progress.chunks(sys.stdin.buffer), longest=LINE_BYTES))
         count = import_lines(client, lines, progress.count, topic=topic, declared=oldest, masked=masked)
     click.echo(f"imported {count} messages", err=True)
+
+
+def _check_filters(settings: config.Config, path: Path, *, mask: bool) -> None:
+    """Say which of the configured masks and drops an import bypasses. Refuse `--mask` if there are no masks."""
+    has_masks = any(filters.has_masks for filters in settings.filters.values())
+    if mask and not has_masks:
+        raise click.UsageError(f'--mask needs masks in {path}, such as mask_keys = ["password"] under [storage]')
+    if has_masks and not mask:
+        click.echo("warning: this import stores secrets as they are. Add --mask to apply your masks", err=True)
+    if any(filters.drop for filters in settings.filters.values()):
+        click.echo("note: an import drops no messages", err=True)
 
 
 def _make_masker(settings: config.Config) -> Callable[[Message], Message]:
@@ -428,12 +434,17 @@ def _parse_messages(lines: Iterable[str | bytes], topic: str, oldest: dict[str, 
                     oldest[message.topic] = ""
                 yield message
         except (msgspec.MsgspecError, InvalidMessageError, UnicodeDecodeError) as error:
-            # Prefer the explanation that the input is not text at all to the decoder's error.
-            reason = why_no_text(line) if isinstance(line, bytes) else ""
-            reason = reason or f"is not a valid message: {without_pattern(error)}"
-            if "truncated" in reason:
-                reason += " (`jq -c .` puts each JSON object on one line)"
-            raise FatalError(f"line {number} {reason}; {EXPECTED_FORMAT}") from error
+            raise FatalError(f"line {number} {_why_invalid(line, error)}; {EXPECTED_FORMAT}") from error
+
+
+def _why_invalid(line: str | bytes, error: Exception) -> str:
+    """Say why a line could not be decoded. If it is not text at all, that helps more than the decoder's `error`."""
+    reason = why_no_text(line) if isinstance(line, bytes) else ""
+    if not reason:
+        reason = f"is not a valid message: {without_pattern(error)}"
+    if "truncated" in reason:
+        reason += " (`jq -c .` puts each JSON object on one line)"
+    return reason
 
 
 def _parse_topics(names: Iterable[str]) -> tuple[str, ...]:

@@ -76,8 +76,11 @@ def _show(name: str, description: FormatDescription) -> None:
     for key, value in msgspec.to_builtins(description).items():
         if value and key in FormatDescription.__struct_fields__:
             click.echo(f"{key} = {config.as_toml(value)}")
-    if isinstance(description, BuiltinDescription) and description.names:
+    if not isinstance(description, BuiltinDescription):
+        return
+    if description.names:
         click.echo(f"# [storage] detect_formats applies it to a service, file or image {', '.join(description.names)}")
-    for example in description.examples if isinstance(description, BuiltinDescription) else ():
+    for example in description.examples:
         click.echo("\n# " + example.text.replace("\n", "\n# "))
-        click.echo(f"# gives {' '.join(f'{field}={json.dumps(value)}' for field, value in example.fields.items())}")
+        assignments = [f"{field}={json.dumps(value)}" for field, value in example.fields.items()]
+        click.echo(f"# gives {' '.join(assignments)}")

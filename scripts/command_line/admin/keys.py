@@ -81,7 +81,7 @@ def make(names: tuple[str, ...], replace: bool, path: Path) -> None:
     settings = config.load(path, os.environ)
     folder = _folder(settings, path)
     for name in map(_validated_name, names or all_names(settings)):
-        host = name.rpartition(":")[0]
+        host, _, _port = name.rpartition(":")
         # A name such as 0.0.0.0:5002 is not the address of one process. Only a facade may listen at such an address.
         if host in hostport.EVERYWHERE and host != hostport.split(settings.facade.address)[0]:
             raise FatalError(f"{name} names no single process: use the address at which others reach it")

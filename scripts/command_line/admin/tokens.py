@@ -176,7 +176,8 @@ def append(file: Path, name: str, scopes: Sequence[Scope], topics: Sequence[str]
     Raises:
         FatalError: the name is invalid or taken, or the topics are invalid or too many.
     """
-    content, topics = _load_or_empty(file), tuple(dict.fromkeys(topics))
+    content = _load_or_empty(file)
+    topics = tuple(dict.fromkeys(topics))
     known = content.token
     if not re.match(NAME, name):
         raise FatalError(f"{name!r} is not a valid token name: use letters, digits, dots and hyphens, as in ci-2")
@@ -208,16 +209,20 @@ def _client(folder: Path | None) -> Client:
 
 def _list_cluster(client: Client) -> None:
     """Fetch the tokens of the whole cluster from a server, and print them in the selected output format."""
-    response, form = client.tokens(), click.get_current_context().obj.form
+    response = client.tokens()
+    form = click.get_current_context().obj.form
     tokens = response["tokens"]
     notify("warning", response.get("warning", ""))
     if form != "table":
         output.listing({"tokens": tokens}, "tokens", form)
         return
     columns = ("name", "scopes", "topics", "state", "changed", "changed_by")
+    rows = []
     for token in tokens:
-        token.update(scopes=",".join(token["scopes"]), topics=",".join(token["topics"] or ["(all)"]))
-    output.rows(columns, [[token[column] or "-" for column in columns] for token in tokens])
+        token["scopes"] = ",".join(token["scopes"])
+        token["topics"] = ",".join(token["topics"] or ["(all)"])
+        rows.append([token[column] or "-" for column in columns])
+    output.rows(columns, rows)
 
 
 def _revoked_hashes(folders: Sequence[Path]) -> set[str]:

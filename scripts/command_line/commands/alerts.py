@@ -110,7 +110,8 @@ def add(terminal: Terminal, /, name: str, query: str | None, **rule: Any) -> Non
 
     # Store the rule first, so that a failed preview costs only a warning.
     client = terminal.client()
-    alert, preview = client.put_alert(name, query, **rule), None
+    alert = client.put_alert(name, query, **rule)
+    preview = None
     if terminal.form == "table":
         click.echo(printable(f"{alert['change']} {name}: fires {_describe_condition(alert)}", sys.stdout))
     try:
@@ -124,14 +125,20 @@ def add(terminal: Terminal, /, name: str, query: str | None, **rule: Any) -> Non
     elif preview and alert.get("changes"):
         _print_digest(preview)
     elif preview:
-        click.echo(_preview_text(preview))
-        _print_firings(preview.get("firings", [])[-PREVIEW_LINES:], preview["notifications"])
-        if alert.get("new") and preview["notifications"]:
-            click.echo("the rule learns these kinds from the log, and reports only further ones")
-        if "senders" in preview:
-            click.echo("\n".join(_sender_lines(preview["senders"], has_groups=bool(alert["by"]))))
+        _print_preview(alert, preview)
     notify("warning", (preview or alert).get("warning", ""))
     notify("hint", preview.get("hint", "") if preview else "")
+
+
+def _print_preview(alert: dict[str, Any], preview: dict[str, Any]) -> None:
+    """Print how often a rule would have fired, its latest firings, and the senders that an absence rule watches."""
+    click.echo(_preview_text(preview))
+    latest_firings = preview.get("firings", [])[-PREVIEW_LINES:]
+    _print_firings(latest_firings, total=preview["notifications"])
+    if alert.get("new") and preview["notifications"]:
+        click.echo("the rule learns these kinds from the log, and reports only further ones")
+    if "senders" in preview:
+        click.echo("\n".join(_sender_lines(preview["senders"], has_groups=bool(alert["by"]))))
 
 
 @alerts.command("list")
@@ -163,27 +170,33 @@ def show(terminal: Terminal, name: str) -> None:
         output.record(alert, terminal.form)
         return
 
-    # First a line for each fact that is set: the columns of the list, and some further ones.
-    facts = dict(zip(_COLUMNS, _cells(alert), strict=True))
-    facts |= {"labels": _pairs_text(alert.get("labels", {})), "runbook": alert.get("runbook", "")}
-    facts["title"] = alert.get("title", "")
-    facts |= {
-        key.replace("_", " "): alert.get(key, "") for key in ("last_matched", "changed", "changed_by", "muted_by")
-    }
-    lines = [f"{fact}: {text}" for fact, text in facts.items() if text]
+    lines = _fact_lines(alert) + _group_lines(alert)
+    click.echo("\n".join(map(_one_line, lines)))
 
-    # Then the groups: firing, stopped, muted and retired.
+
+def _fact_lines(alert: dict[str, Any]) -> list[str]:
+    """Return a line "NAME: VALUE" for each fact that a rule has: the columns of the list, and some further ones."""
+    facts = dict(zip(_COLUMNS, _cells(alert), strict=True))
+    facts["labels"] = _pairs_text(alert.get("labels", {}))
+    for key in ("runbook", "title", "last_matched", "changed", "changed_by", "muted_by"):
+        facts[key.replace("_", " ")] = alert.get(key, "")
+    return [f"{fact}: {text}" for fact, text in facts.items() if text]
+
+
+def _group_lines(alert: dict[str, Any]) -> list[str]:
+    """Return a line for each firing, stopped, muted and retired group of a rule."""
     groups = alert.get("groups", [])
-    lines += (f"firing since {row['since'] or '-'}  {_pairs_text(row['group'] | row['values'])}" for row in groups)
+    lines = [f"firing since {row['since'] or '-'}  {_pairs_text(row['group'] | row['values'])}" for row in groups]
     if groups and alert["firing"] != len(groups):  # The server lists only some of the firing groups.
         lines.append(f"and {alert['firing'] - len(groups):,} more")
     if "stopped" in alert:
-        lines += _last_seen_lines("already stopped, and not watched", alert["stopped"], len(alert["stopped"]["groups"]))
+        stopped = alert["stopped"]
+        lines += _last_seen_lines("already stopped, and not watched", stopped, len(stopped["groups"]))
     for row in alert.get("muted_groups", ()):
         lines.append(f"muted until {row['until']}{_by(row.get('muted_by'))}  {_pairs_text(row['group'])}")
     for row in alert.get("retired_groups", ()):
         lines.append(f"retired at {row['retired']}{_by(row.get('retired_by'))}  {_pairs_text(row['group'])}")
-    click.echo("\n".join(map(_one_line, lines)))
+    return lines
 
 
 @alerts.command()
@@ -391,12 +404,15 @@ def _arguments(rule: dict[str, Any]) -> dict[str, Any]:
 
 def _describe_condition(alert: dict[str, Any]) -> str:
     """Describe when a rule fires, such as "above 100 in 5m, by host, cooldown 10m"."""
-    details = alert | {"by": ",".join(alert["by"]), "topic": ",".join(alert["topic"] or ())}
-    options_in_use = filter(details.get, ("every", "for", "delay", "by", "cooldown", "topic", "remind", "severity"))
-
-    # The rule's "kind" is any, above or absent. Three further types show only in a member of their own, where
-    # "computed" means that the query has `stats`.
-    rule_type = next(filter(alert.get, ("computed", "new", "changes")), alert["kind"])
+    # The rule's "kind" is any, above or absent. Three further types show only in a member of their own.
+    if alert.get("computed"):  # The query has `stats`.
+        rule_type = "computed"
+    elif alert.get("new"):
+        rule_type = "new"
+    elif alert.get("changes"):
+        rule_type = "changes"
+    else:
+        rule_type = alert["kind"]
     condition = _CONDITIONS[rule_type].format(**alert)
     if alert.get("per_kind"):
         condition += ", per kind"
@@ -408,16 +424,25 @@ def _describe_condition(alert: dict[str, Any]) -> str:
         condition += ", with regressions"
     if alert.get("skip_ignored"):
         condition += ", without ignored kinds"
-    return ", ".join([condition, *(f"{name} {details[name]}" for name in options_in_use)])
+    return ", ".join([condition, *_option_texts(alert)])
+
+
+def _option_texts(alert: dict[str, Any]) -> list[str]:
+    """Return a text such as "cooldown 10m" for each option that a rule uses."""
+    values = alert | {"by": ",".join(alert["by"]), "topic": ",".join(alert["topic"] or ())}
+    names = ("every", "for", "delay", "by", "cooldown", "topic", "remind", "severity")
+    return [f"{name} {values[name]}" for name in names if values.get(name)]
 
 
 def _preview_text(preview: dict[str, Any]) -> str:
     """Summarise a preview, such as "in the last day it would have fired 3 times, with 12 matches"."""
-    fired, matches = preview["notifications"], preview["matches"]
-    is_whole = datetime.fromisoformat(preview["to"]) - datetime.fromisoformat(preview["from"]) >= timedelta(days=1)
-    span = (
-        "in the last day" if is_whole else f"from {preview['from']} to {preview['to']}, which is all that was searched,"
-    )
+    fired = preview["notifications"]
+    matches = preview["matches"]
+    searched = datetime.fromisoformat(preview["to"]) - datetime.fromisoformat(preview["from"])
+    if searched >= timedelta(days=1):
+        span = "in the last day"
+    else:
+        span = f"from {preview['from']} to {preview['to']}, which is all that was searched,"
     about = "about " if preview["approximate"] else ""
     times = "time" if fired == 1 else "times"
     noun = "match" if matches == 1 else "matches"
@@ -443,10 +468,14 @@ def _print_firings(latest: list[dict[str, Any]], total: int) -> None:
     if 0 < len(latest) < total:
         click.echo(f"the last {len(latest)}:")
     for firing in latest:
-        span = f"{firing['from']} to {firing['to'] or 'now'}" if firing["to"] != firing["from"] else firing["from"]
+        span = firing["from"]
+        if firing["to"] != firing["from"]:
+            span = f"{firing['from']} to {firing['to'] or 'now'}"
         line = f"  {span}  {_pairs_text(firing['group'] | firing['values'])}".rstrip()
         worse = {name: value for name, value in firing.get("worst", {}).items() if value != firing["values"][name]}
-        click.echo(f"{line}  (worst: {_pairs_text(worse)})" if worse else line)
+        if worse:
+            line += f"  (worst: {_pairs_text(worse)})"
+        click.echo(line)
 
 
 def _sender_lines(senders: dict[str, Any], *, has_groups: bool) -> list[str]:
@@ -465,7 +494,9 @@ def _sender_lines(senders: dict[str, Any], *, has_groups: bool) -> list[str]:
     if not any(senders[key]["count"] for key in titles):
         lines = [f"nothing has matched since {senders['from']}"]
     elif has_groups:
-        lines = [line for key, title in titles.items() for line in _last_seen_lines(title, senders[key], PREVIEW_LINES)]
+        lines = []
+        for key, title in titles.items():
+            lines += _last_seen_lines(title, senders[key], PREVIEW_LINES)
     else:
         (sender,) = senders["watched"]["groups"]
         state = "already stopped, so it will fire" if sender["overdue"] else "watched"

@@ -72,26 +72,40 @@ def changes(
         # This raises an exception if a corrected query is to run in place of this one, and otherwise returns.
         query_corrections.run_instead(answer.suggestion, answer.hint)
 
-    # Print JSON, or say why there is no change, or list the changes: as plain rows in a pipe, with their queries, or as
-    # a table.
     if terminal.form != "table":
         output.listing(document, "changes", terminal.form)
-    elif not (answer.changes or answer.messages):
+    elif answer.changes:
+        _print_changes(answer.changes, with_queries=queries)
+    else:
+        _say_why_empty(answer)
+    _print_notes(answer)
+
+
+def _say_why_empty(answer: Changes) -> None:
+    """Explain an answer that lists no change."""
+    if not answer.messages:
         notify("note", "no message matches in this range")
-    elif answer.hidden and not (answer.changes or answer.approximate):
+    elif answer.approximate:
+        click.echo("no change was found in what was examined")
+    elif answer.hidden:
         click.echo("only ignored kinds have changed")
-    elif not answer.changes:
-        click.echo("no change was found in what was examined" if answer.approximate else "nothing has changed")
-    elif not (queries or sys.stdout.isatty()):
-        listed = [change for row in answer.changes for change in (row, *row.preceded_by)]
-        output.rows(COLUMNS, [[*_cells(change), _example(change), change.query] for change in listed])
-    elif queries:
-        _print_details(answer.changes)
+    else:
+        click.echo("nothing has changed")
+
+
+def _print_changes(listed: Sequence[Change], *, with_queries: bool) -> None:
+    """Print the changes: in detail with their queries, as a table on a terminal, or else as plain rows."""
+    if with_queries:
+        _print_details(listed)
+        note_zone()
+    elif sys.stdout.isatty():
+        _print_table(listed)
         note_zone()
     else:
-        _print_table(answer.changes)
-        note_zone()
-    _print_notes(answer)
+        rows = []
+        for change in listed:
+            rows += [[*_cells(line), _example(line), line.query] for line in (change, *change.preceded_by)]
+        output.rows(COLUMNS, rows)
 
 
 def _print_notes(answer: Changes) -> None:
@@ -124,15 +138,21 @@ def _print_table(listed: Sequence[Change]) -> None:
         if change.important:
             finding.stylize("red")
         if change.also:
-            # Related changes are folded into this row, as in "+3 more, also in api, web".
-            elsewhere = sorted({other.service or "-" for other in change.also if other.service != change.service})
-            where = f", also in {_visible(', '.join(elsewhere))}" if elsewhere else ""
-            title.append(f"  +{len(change.also) + change.more_also} more{where}", "dim")
+            title.append(f"  {_related_note(change)}", "dim")
         table.add_row(began, finding, service, title, summary)
         for line in change.preceded_by:
             began, _, service, title, summary = map(Text, _cells(line))
             table.add_row(began, "  rare", service, title, summary, style="dim")
     output.PlainConsole().print(table)
+
+
+def _related_note(change: Change) -> str:
+    """Summarise the related changes that are folded into a row, as in "+3 more, also in api, web"."""
+    note = f"+{len(change.also) + change.more_also} more"
+    other_services = {other.service or "-" for other in change.also if other.service != change.service}
+    if other_services:
+        note += f", also in {_visible(', '.join(sorted(other_services)))}"
+    return note
 
 
 def _print_details(listed: Sequence[Change]) -> None:

@@ -87,7 +87,11 @@ def compare(
             # Without a query, everything matches, so the findings only say whose share of all messages has grown.
             notify("note", "these are shares, which also grow when others fall silent; try `threefold changes`")
 
-    # The remaining notes go to stderr, in every output format.
+    _print_notes(comparison, top)
+
+
+def _print_notes(comparison: Comparison, top: int) -> None:
+    """Print the server's hints and notes on stderr, and say whether findings were left out."""
     notify_about_query(comparison.hint, 0, comparison.suggestion)
     for note in comparison.notes:
         notify("note", note)

@@ -110,10 +110,17 @@ def count(terminal: Terminal, /, search: Parameters, top: int, tz: str | None, b
     else:
         click.echo(counts.messages)
 
-    # The rest are notes on stderr about what the numbers leave out, or why they may mislead.
+    _print_notes(counts, dimensions, numeric_field, top=top, sort=document.get("sort"))
+
+
+def _print_notes(counts: Counts, dimensions: Sequence[str], numeric_field: str, *, top: int, sort: str | None) -> None:
+    """Say on stderr what the numbers of a count leave out, or why they may mislead.
+
+    `numeric_field` is that of `--of`, and `sort` is the statistic by which the server has sorted the groups, if any.
+    """
     notify_about_query(counts.hint, counts.unmatched, counts.suggestion)
     if any(step.more_values for step in counts.steps):
-        chosen = f"values with the highest {document['sort']}" if "sort" in document else "most frequent values"
+        chosen = "most frequent values" if sort is None else f"values with the highest {sort}"
         notify("note", f"only the {top} {chosen} are listed; --top raises the limit")
     _report_groups(counts.steps, dimensions)
     if any(step.approximate_percentiles for step in counts.steps):
@@ -143,32 +150,37 @@ def fields(terminal: Terminal, /, search: Parameters, top: int, *, full: bool, *
         # This raises an exception if a corrected query is to run in place of this one, and otherwise returns.
         query_corrections.run_instead(summary.suggestion, summary.hint)
     if terminal.form == "table":
-        cells = []
-
         # A terminal hides bookkeeping fields, unless the user has named them or given --full.
         hides_bookkeeping = sys.stdout.isatty() and not (full or given["name"])
-        names_in_query = re.findall(r"[\w.@]+", str(search.get("q", "")))
-        for name, field in summary.fields.items():
-            if (
-                hides_bookkeeping
-                and name not in names_in_query
-                and is_bookkeeping(name, next(iter(field.values), None))
-            ):
-                continue
-            # The values read like "GET (120), POST (~30), …": "~" marks an estimate, and "…" that there are further
-            # values.
-            tilde = "~" if field.approximate else ""
-            values = [f"{cell(value)} ({tilde}{number})" for value, number in field.values.items()]
-            more = ["…"] if sum(field.values.values()) < field.messages else []
-            cells.append([cell(name), str(field.messages), ", ".join(values + more)])
-        output.rows(("field", "messages", "top values"), cells)
-        if hidden := len(summary.fields) - len(cells):
-            notify("note", f"--full also lists the bookkeeping fields ({hidden})")
+        _print_fields(summary, str(search.get("q", "")), hides_bookkeeping=hides_bookkeeping)
     else:
         output.listing(document, "fields", terminal.form)
     notify_about_query(summary.hint, summary.unmatched, summary.suggestion)
     if summary.approximate:
         notify("note", f"approximate: these are the most frequent fields of the newest {summary.messages:,} matches")
+
+
+def _print_fields(summary: Fields, query_text: str, *, hides_bookkeeping: bool) -> None:
+    """Print a row for each field with its most frequent values. A field that the query names is never hidden."""
+    names_in_query = re.findall(r"[\w.@]+", query_text)
+    rows = []
+    for name, field in summary.fields.items():
+        may_hide = hides_bookkeeping and name not in names_in_query
+        top_value = next(iter(field.values), None)
+        if may_hide and is_bookkeeping(name, top_value):
+            continue
+        # The values read like "GET (120), POST (~30), …", where "~" means an estimate.
+        tilde = "~" if field.approximate else ""
+        values = [f"{cell(value)} ({tilde}{number})" for value, number in field.values.items()]
+        has_further_values = sum(field.values.values()) < field.messages
+        if has_further_values:
+            values.append("…")
+        rows.append([cell(name), str(field.messages), ", ".join(values)])
+    output.rows(("field", "messages", "top values"), rows)
+
+    hidden = len(summary.fields) - len(rows)
+    if hidden:
+        notify("note", f"--full also lists the bookkeeping fields ({hidden})")
 
 
 def notify_about_values(skipped: Mapping[str, int], approximate: Sequence[str]) -> None:
@@ -302,13 +314,14 @@ def _report_groups(steps: Sequence[Step], dimensions: Sequence[str]) -> None:
     groups = [group for step in steps for group in groups_of(step)]
     has_more = any(step.more_values for step in steps)  # than --top allows
     for index, name in enumerate(dimensions):
-        values = {value for group in groups if (value := group.values[index])}
+        values = {group.values[index] for group in groups}
+        texts = [value for value in values if value]
         if "," in name:
             notify("note", f"--by takes the first of these fields that a message has; for all, use --group {name}")
-        if not values and not has_more:
+        if not texts and not has_more:
             notify("note", f"no matching message has a value for {name}; `threefold fields` lists the fields")
         # The shape of a path has `*` for its ids, as in /orders/*.
-        elif has_more and is_field(name) and any("/*" in shape_of(value) for value in values):
+        elif has_more and is_field(name) and any("/*" in shape_of(text) for text in texts):
             notify("note", f"'@shape({name})' counts paths that differ only in an id together")
 
 
@@ -325,7 +338,8 @@ def _report_shifts(
     # A note reads like "rt of /cart is 5 times higher since about TIME (p50 1.5, before 0.3)".
     for shift in changes[:NAMED_SHIFTS]:
         group = f" of {', '.join(map(_label, shift.values))}" if shift.values else ""
-        times = f"{shift.factor:.0f} times {'higher' if shift.after > shift.before else 'lower'}"
+        direction = "higher" if shift.after > shift.before else "lower"
+        times = f"{shift.factor:.0f} times {direction}"
         since = onset(shift, around(shift.time)).astimezone(zone).isoformat()
         until = f" until the step at {shift.until.astimezone(zone).isoformat()}" if shift.until else ""
         figures = f"{shift.statistic} {_format_number(shift.after)}, before {_format_number(shift.before)}"
@@ -345,10 +359,12 @@ def _group_rows(step: Step, dimensions: int) -> Iterator[tuple[list[str], int, M
     groups = groups_of(step)
     for group in groups:
         yield list(map(_label, group.values)), group.messages, group.stats
-    if (rest := step.messages - sum(group.messages for group in groups)) > 0:
+    rest = step.messages - sum(group.messages for group in groups)
+    if rest > 0:
         # The remaining messages have no value, unless groups were cut off, in which case they may have others.
         label = "(other)" if step.more_values or step.approximate else "(none)"
-        yield [label] * dimensions, rest, step.rest.stats if step.rest else {}
+        rest_stats = step.rest.stats if step.rest else {}
+        yield [label] * dimensions, rest, rest_stats
 
 
 def _label(value: str | None) -> str:

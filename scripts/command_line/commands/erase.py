@@ -167,7 +167,8 @@ def _erase_matches(
     """
     preview = client.preview_erasure(text, since=since, until=until, at_most=at_most)
     # JSON output must be a single document, so the preview is left out if --yes goes on to print a result.
-    if not (form == "json" and yes and preview["messages"] and "refusal" not in preview):
+    will_print_result = yes and preview["messages"] and "refusal" not in preview
+    if form != "json" or not will_print_result:
         _print_preview(preview, form)
     notify("note", _matched_fields(preview))
     if "refusal" in preview:
@@ -178,11 +179,7 @@ def _erase_matches(
     if yes and preview["broad"]:
         raise ApiError("nothing was erased: the query requires nothing of a message, so confirm it without --yes")
     if not yes:
-        if not sys.stdin.isatty():
-            raise ApiError("nothing was erased: confirm on a terminal, or add --yes")
-        if preview["broad"]:
-            notify("note", "the query requires nothing of a message, so it may match nearly all of them")
-        click.confirm(f"Erase {_count_text(preview['messages'])} permanently?", abort=True, err=True)
+        _ask_for_confirmation(preview)
 
     # With --yes this is True. Otherwise it is the server's token for the preview that the user has confirmed.
     confirm = yes or preview["confirmation"]
@@ -191,6 +188,15 @@ def _erase_matches(
             text, confirm=confirm, since=since, until=until, at_most=at_most, on_progress=on_progress
         )
     output.outcome(form, f"erased {_count_text(erased)}", {"kind": "erasure", "state": "complete", "erased": erased})
+
+
+def _ask_for_confirmation(preview: dict[str, Any]) -> None:
+    """Ask whether to erase the messages of a preview, and abort unless the user agrees. That needs a terminal."""
+    if not sys.stdin.isatty():
+        raise ApiError("nothing was erased: confirm on a terminal, or add --yes")
+    if preview["broad"]:
+        notify("note", "the query requires nothing of a message, so it may match nearly all of them")
+    click.confirm(f"Erase {_count_text(preview['messages'])} permanently?", abort=True, err=True)
 
 
 def _print_preview(preview: dict[str, Any], form: Format) -> None:

@@ -81,7 +81,9 @@ def error(
             if service is not None:
                 terms.append(service_term(service or None))
             row = _only_kind(client, query, " ".join(terms))
-            kind, excepted, service = row["kind"], row.get("except", ()), kind_tables.only_service(row)
+            kind = row["kind"]
+            excepted = row.get("except", ())
+            service = kind_tables.only_service(row)
             occurrence_id = row["example"]["id"] if row["example"] else ""
         try:
             page = client.error(
@@ -137,27 +139,30 @@ def _only_kind(client: Client, query: str, further_terms: str) -> Json:
 def _page_lines(page: Json, *, is_full: bool) -> Iterator[str]:
     """Yield the page for people to read. Click removes the styles unless it prints to a terminal."""
     yield click.style(_visible(page["title"]), bold=True)
-    services = dict.fromkeys(source["service"] for source in page["sources"] if source["service"])
-    times = f", from {_time(page['first'])} to {_time(page['last'])}" if page["messages"] else ""
-    yield from _facts(
-        {
-            "state": "; ".join([page["state"], *map(kind_tables.mark_text, page["marks"][:NAMED])]),
-            "services": _listed(list(services)),
-            "messages": f"{page['messages']:,}{times}",
-            "trend": kind_tables.bars(page["trend"]["counts"])
-            if page["trend"] and any(page["trend"]["counts"])
-            else "",
-            "users": "" if page["users"] is None else f"{page['users']:,}",
-            **{
-                name: _listed([f"{entry['value']} ({entry['messages']:,})" for entry in page[name]])
-                for name in ("releases", "environments", "hosts")
-            },
-            "query": page["query"],
-        }
-    )
-    if occurrence := page["occurrence"]:
+    yield from _facts(_overview(page))
+    occurrence = page["occurrence"]
+    if occurrence:
         yield from _occurrence_lines(page, occurrence, is_full=is_full)
         yield from _related_lines(page["related"], occurrence["message"]["id"])
+
+
+def _overview(page: Json) -> dict[str, str]:
+    """Return the facts at the top of an error's page, by their labels. One that is not known is empty."""
+    marks = [kind_tables.mark_text(mark) for mark in page["marks"][:NAMED]]
+    services = dict.fromkeys(source["service"] for source in page["sources"] if source["service"])
+    times = f", from {_time(page['first'])} to {_time(page['last'])}" if page["messages"] else ""
+    has_trend = page["trend"] and any(page["trend"]["counts"])
+    facts = {
+        "state": "; ".join([page["state"], *marks]),
+        "services": _listed(list(services)),
+        "messages": f"{page['messages']:,}{times}",
+        "trend": kind_tables.bars(page["trend"]["counts"]) if has_trend else "",
+        "users": "" if page["users"] is None else f"{page['users']:,}",
+    }
+    for name in ("releases", "environments", "hosts"):
+        facts[name] = _listed([f"{entry['value']} ({entry['messages']:,})" for entry in page[name]])
+    facts["query"] = page["query"]
+    return facts
 
 
 def _occurrence_lines(page: Json, occurrence: Json, *, is_full: bool) -> Iterator[str]:
@@ -180,17 +185,29 @@ def _occurrence_lines(page: Json, occurrence: Json, *, is_full: bool) -> Iterato
     if is_full:
         yield from (_visible(f"  {name}={value}") for name, value in message.get("fields", {}).items())
 
-    # The chain of exceptions, from the root cause on. A single exception needs no label.
-    for number, exception in enumerate(stack["exceptions"] if stack else ()):
-        label = "Which led to " if number else "Root cause: " if len(stack["exceptions"]) > 1 else ""
-        line = ": ".join(filter(None, (exception["type"], exception["message"])))
+    if stack:
+        yield from _exception_lines(stack["exceptions"], has_frames=bool(has_frames), is_full=is_full)
+
+
+def _exception_lines(exceptions: Sequence[Json], *, has_frames: bool, is_full: bool) -> Iterator[str]:
+    """Yield a chain of exceptions from the root cause on, each with its frames. `has_frames` says that any has some."""
+    for number, exception in enumerate(exceptions):
+        if len(exceptions) == 1:
+            label = ""
+        elif number == 0:
+            label = "Root cause: "
+        else:
+            label = "Which led to "
+        title = ": ".join(filter(None, (exception["type"], exception["message"])))
         yield ""
-        yield from (click.style(part, fg="red") for part in _indented(label + line, 0))
+        for line in _indented(label + title, 0):
+            yield click.style(line, fg="red")
         yield from _frame_lines(exception["frames"], is_full=is_full)
 
-        # Show the raw trace on request, or if nothing could be parsed from it.
-        if is_full or not (has_frames or line):
-            yield from (click.style(part, dim=True) for part in _indented(exception["text"], 2))
+        was_parsed = has_frames or title
+        if is_full or not was_parsed:
+            for line in _indented(exception["text"], 2):
+                yield click.style(line, dim=True)
 
 
 def _frame_lines(frames: Sequence[Json], *, is_full: bool) -> Iterator[str]:
@@ -204,28 +221,38 @@ def _frame_lines(frames: Sequence[Json], *, is_full: bool) -> Iterator[str]:
         for frame in run:
             # A frame's further lines, such as its source code, are indented more deeply.
             first, *others = (line.strip() for line in frame["text"].split("\n"))
-            lines = [*_indented(first, 2), *(part for line in others for part in _indented(line, 6))]
-            yield from (click.style(line, dim=not in_app) for line in lines)
+            lines = list(_indented(first, 2))
+            for other in others:
+                lines += _indented(other, 6)
+            for line in lines:
+                yield click.style(line, dim=not in_app)
 
 
 def _related_lines(related: Json, occurrence_id: str) -> Iterator[str]:
     """Yield one line for each related message, with an arrow before the occurrence itself."""
     yield _heading("Lines of the same request" if related["by"] == "trace" else "Lines before it from the same source")
     for message in related["messages"]:
-        # Show only the start of the first line, and add the message's exception unless that is already visible.
-        text = message.get("text", message["msg"]).strip().partition("\n")[0]
-        if len(text) > RELATED_CHARACTERS:
-            text = f"{text[:RELATED_CHARACTERS]}…"
-        if "error" in message and message["error"]["line"] not in text:
-            text += f"  [{message['error']['summary']}]"
+        text = _one_line_summary(message)
 
         # Cutting three digits turns the microseconds into milliseconds.
         clock = f"{datetime.fromisoformat(message['time']).astimezone():%H:%M:%S.%f}"[:-3]
         is_occurrence = message["id"] == occurrence_id
         line = f"{clock} {message.get('level', '-'):<5} {message.get('service', '-')}  {text}"
-        yield click.style(f"{'>' if is_occurrence else ' '} {_visible(line)}", bold=is_occurrence)
+        arrow = ">" if is_occurrence else " "
+        yield click.style(f"{arrow} {_visible(line)}", bold=is_occurrence)
     if related["more"]:
         yield _visible(f"  There are more: threefold read -- {shlex.quote(related['query'])}")
+
+
+def _one_line_summary(message: Json) -> str:
+    """Return the start of a message's first line, followed by its exception unless that is already visible."""
+    whole_text: str = message.get("text", message["msg"])
+    text, _, _further_lines = whole_text.strip().partition("\n")
+    if len(text) > RELATED_CHARACTERS:
+        text = f"{text[:RELATED_CHARACTERS]}…"
+    if "error" in message and message["error"]["line"] not in text:
+        text += f"  [{message['error']['summary']}]"
+    return text
 
 
 def _command_for(page: Json, message_id: str) -> str:

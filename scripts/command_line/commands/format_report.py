@@ -47,7 +47,8 @@ class FormatReport:
 
         # If no format has read the record, count those that would fit. That is slow, so only the first records are
         # tried.
-        if FORMAT_FIELD not in fields and name != "access" and self._tried < TRIED_RECORDS:
+        was_read = FORMAT_FIELD in fields or name == "access"
+        if not was_read and self._tried < TRIED_RECORDS:
             self._tried += 1
             self._fitting.update(other.name for other in fitting_formats(self._formats.catalog, text))
         return remarks

@@ -99,9 +99,11 @@ def _series(steps: Sequence[Step], name: str) -> dict[tuple[str | None, ...], li
     is_grouped = any(step.groups or step.by for step in steps)
     series = defaultdict(list)
     for step in steps:
-        for group in groups_of(step) if is_grouped else [Group((), step.messages, step.stats)]:
-            if step.time and group.stats.get(name, 0) > 0:
-                series[group.values].append(_Point(step.time, group.stats[name], group.stats["count"]))
+        groups = groups_of(step) if is_grouped else [Group((), step.messages, step.stats)]
+        for group in groups:
+            value = group.stats.get(name, 0)
+            if step.time and value > 0:
+                series[group.values].append(_Point(step.time, value, group.stats["count"]))
     return series
 
 
@@ -118,10 +120,7 @@ def _changes(points: Sequence[_Point]) -> Iterator[_LevelChange]:
         before = _typical(usual[-COMPARED_STEPS:] or points[:1])
         end = start  # The streak is points[start:end].
         if sum(point.numbers for point in usual) >= NUMBERS:
-            # With the exponent -1 the ratio is inverted, so a fall to a third is a factor of 3, too.
-            exponent = 1 if points[start].value > before else -1
-            while end < len(points) and (points[end].value / before) ** exponent >= FACTOR:
-                end += 1
+            end = _end_of_streak(points, start, before)
 
         # A streak that rests on too few numbers may be chance. Its first point then counts as usual.
         streak = points[start:end]
@@ -132,6 +131,18 @@ def _changes(points: Sequence[_Point]) -> Iterator[_LevelChange]:
         else:
             usual.append(points[start])
             start += 1
+
+
+def _end_of_streak(points: Sequence[_Point], start: int, usual_value: float) -> int:
+    """Return the index after the points from `start` on that are all far above `usual_value`, or all far below it."""
+    is_rise = points[start].value > usual_value
+    for index in range(start, len(points)):
+        ratio = points[index].value / usual_value
+        factor = ratio if is_rise else ratio**-1
+        is_far = factor >= FACTOR
+        if not is_far:
+            return index
+    return len(points)
 
 
 def _typical(points: Sequence[_Point]) -> float:

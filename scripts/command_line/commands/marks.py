@@ -87,12 +87,14 @@ def list_marks(terminal: Terminal) -> None:
     if terminal.form != "table":
         output.listing({"marks": listed}, "marks", terminal.form)
         return
-    texts, times = ("id", "state", "topic", "service", "author"), ("time", "until")
-    rows = [
-        [*(mark[name] or "" for name in texts), *(kind_tables.minute_of(mark[name]) for name in times)]
-        for mark in listed
-    ]
+    texts = ("id", "state", "topic", "service", "author")
+    times = ("time", "until")
     columns = [*texts, *times]
+    rows = []
+    for mark in listed:
+        row = [mark[name] or "" for name in texts]
+        row += [kind_tables.minute_of(mark[name]) for name in times]
+        rows.append(row)
     # Programs may rely on the columns above, so the others appear only once some mark needs them.
     if any(kind_tables.environment_of(mark) or mark.get("next_release") for mark in listed):
         columns += ["environment", "next_release"]

@@ -66,12 +66,16 @@ def patterns(
     else:
         output.listing(document, "patterns", terminal.form)
 
-    # The rest are notes on stderr about an empty or incomplete answer.
+    _print_notes(summary, top, given["new_since"])
+
+
+def _print_notes(summary: Patterns, top: int, new_since: str | None) -> None:
+    """Print on stderr why the list is empty or incomplete. `top` and `new_since` are the values of those options."""
     notify_about_query(summary.hint, summary.unmatched, summary.suggestion)
-    if given["new_since"] and summary.messages and not summary.patterns:
+    if new_since and not summary.messages:
+        notify("note", f"no message matches since {new_since}")
+    elif new_since and not summary.patterns:
         notify("note", f"none of {summary.messages:,} messages is of a new kind; values in texts are not compared")
-    elif given["new_since"] and not summary.messages:
-        notify("note", f"no message matches since {given['new_since']}")
     if summary.more_patterns:
         notify("note", f"only {top} patterns are listed; --top raises the limit")
     if summary.approximate:

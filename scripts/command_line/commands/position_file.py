@@ -90,15 +90,7 @@ def _load(file: Path) -> str:
             position, so that the user has probably misunderstood the option.
     """
     if not os.path.exists(file):  # noqa: PTH110 (Path.exists raises for a long text)
-        if str(file) in (NOW, "-") or re.fullmatch(re.escape(PREFIX) + r"[\w-]{20,}", str(file)):
-            raise FatalError(
-                "--position-file takes the name of a file; to start now, first run `echo now > log.position`"
-            )
-
-        # If the name parses as a time, the user has meant `--since 1h`. If not, this block ends silently.
-        with contextlib.suppress(ValueError, OverflowError):
-            times.ns_of_typed(str(file), time.time_ns(), "local")
-            raise FatalError(f"--position-file (--since) takes a file; for a time, use `read --from {file}`")
+        _require_file_name(str(file))
         return BEGINNING
     if not file.is_file():  # such as /dev/null, which must not be replaced
         raise FatalError(f"{file} is not a regular file: use a separate file, such as log.position")
@@ -111,6 +103,18 @@ def _load(file: Path) -> str:
     except (ValueError, InvalidMessageError) as error:
         raise FatalError(f"{file} does not contain a position: use a separate file, such as log.position") from error
     return text
+
+
+def _require_file_name(name: str) -> None:
+    """Raise FatalError if the value of `--position-file` looks like a position or a time instead of a file's name."""
+    looks_like_position = re.fullmatch(re.escape(PREFIX) + r"[\w-]{20,}", name)
+    if name in (NOW, "-") or looks_like_position:
+        raise FatalError("--position-file takes the name of a file; to start now, first run `echo now > log.position`")
+    try:
+        times.ns_of_typed(name, time.time_ns(), "local")
+    except (ValueError, OverflowError):
+        return  # It is not a time.
+    raise FatalError(f"--position-file (--since) takes a file; for a time, use `read --from {name}`")
 
 
 def _save(file: Path, position: str) -> None:

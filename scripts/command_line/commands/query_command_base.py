@@ -37,12 +37,7 @@ class QueryCommand(click.Command):
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Parse the command line, in which a word such as `-cron` belongs to the query."""
-        takes_value = {
-            name
-            for option in self.params
-            if isinstance(option, click.Option) and not option.is_flag
-            for name in option.opts
-        }
+        takes_value = self._options_with_value()
         # Sort the arguments into options and words, and give click the words after a `--`.
         options: list[str] = []
         words: list[str] = []
@@ -70,6 +65,14 @@ class QueryCommand(click.Command):
         if query_corrections.HAS_RUN not in ctx.meta:  # Otherwise the command as it was typed has said it.
             self._report_repeats(named)
         return rest
+
+    def _options_with_value(self) -> set[str]:
+        """Return all names of this command's options that need a value, such as "-n" and "--limit"."""
+        names: set[str] = set()
+        for option in self.params:
+            if isinstance(option, click.Option) and not option.is_flag:
+                names.update(option.opts)
+        return names
 
     def _normalise_options(self, arguments: Sequence[str], takes_value: set[str]) -> list[Option]:
         """Normalise option arguments into tuples, so that `-fn5 --until=1h` gives ("-f",), ("-n", "5"), ("--to", "1h").
@@ -109,11 +112,25 @@ class QueryCommand(click.Command):
         for option in self.params:
             name = option.opts[0]
 
-            # The distinct values in the order of their last use, so that the one that counts comes last.
-            values = list(dict.fromkeys(given[-1] for given in reversed(named) if given[0] == name))[::-1]
-            if len(values) > 1 and not option.multiple and name not in ("-o", "--token", "--data", "--ca-file"):
+            if option.multiple or name in ("-o", "--token", "--data", "--ca-file"):
+                continue
+            values = _distinct_values(name, named)
+            if len(values) > 1:
                 advice = f"; for all of them, use --group {','.join(values)}" if name in ("--by", "--group") else ""
                 notify("note", f"{name} {values[0]} is ignored, because only the last {name} counts{advice}")
+
+
+def _distinct_values(name: str, options: Sequence[Option]) -> list[str]:
+    """Return the distinct values that were given for the option `name`, in the order of their last use."""
+    values: list[str] = []
+    for option in options:
+        option_name, value = option[0], option[-1]
+        if option_name != name:
+            continue
+        if value in values:
+            values.remove(value)
+        values.append(value)
+    return values
 
 
 class SearchCommand(QueryCommand):
@@ -163,14 +180,19 @@ class SearchCommand(QueryCommand):
             # This raises an exception if a corrected query is to run in place of this one, and otherwise returns.
             query_corrections.run_instead(error.suggestion, str(error))
 
-            # Show up to EXCERPT characters on each side of the error, on one line. `cell_len` is the width on the
-            # screen.
-            line = re.sub(r"\s", " ", text)
-            before, after = line[: error.position][-EXCERPT:], line[error.position :][:EXCERPT]
-            lines = [reasons(str(error), error.suggestion), f"  {before}{after}", f"  {' ' * cell_len(before)}^"]
+            lines = [reasons(str(error), error.suggestion), *_excerpt_with_caret(text, error.position)]
             if error.suggestion:
                 lines.append(f"try: {query_corrections.text_of(error.suggestion)}")
             raise ApiError("\n".join(lines)) from error
+
+
+def _excerpt_with_caret(query_text: str, position: int) -> list[str]:
+    """Return two lines: up to EXCERPT characters of a query on each side of `position`, and a caret below that."""
+    line = re.sub(r"\s", " ", query_text)
+    before = line[:position][-EXCERPT:]
+    after = line[position:][:EXCERPT]
+    indent = " " * cell_len(before)  # `cell_len` is the width on the screen.
+    return [f"  {before}{after}", f"  {indent}^"]
 
 
 def _is_time(text: str) -> bool:

@@ -56,14 +56,23 @@ def text_of(suggestion: Suggestion) -> str:
     config_file, _ = take_option("--config", sys.orig_argv)  # It is no longer in sys.argv.
     before = ["--config", config_file] if config_file else []
 
-    # Repeat the program's own options, but only those that were typed. A repeatable option has a tuple of values.
-    if program := context.parent:
-        for option in program.command.params:
-            if program.get_parameter_source(str(option.name)) is ParameterSource.COMMANDLINE:
-                given = program.params[str(option.name)]
-                for value in given if isinstance(given, tuple) else [given]:
-                    before += [option.opts[0], str(value)]
+    if context.parent:
+        before += _typed_options(context.parent)
     return command_line([*before, str(command.name), *arguments])
+
+
+def _typed_options(context: click.Context) -> list[str]:
+    """Return the options that were typed for a command, as arguments such as ["--url", "http://logs:5000"]."""
+    arguments = []
+    for option in context.command.params:
+        name = str(option.name)
+        if context.get_parameter_source(name) is not ParameterSource.COMMANDLINE:
+            continue
+        given = context.params[name]
+        values = given if isinstance(given, tuple) else [given]  # A repeatable option has a tuple.
+        for value in values:
+            arguments += [option.opts[0], str(value)]
+    return arguments
 
 
 def _corrected(context: click.Context, suggestion: Suggestion) -> tuple[click.Command, list[str]]:

@@ -87,8 +87,7 @@ def read(
         # The default limit does not apply here, because each run is meant to catch up with the log.
         most = limit if _is_given("limit") and not everything else None
 
-        # `print_new` prints the messages, and returns whether more are waiting.
-        if position_file.print_new(
+        has_more = position_file.print_new(
             client,
             expanded(file),
             search,
@@ -96,7 +95,8 @@ def read(
             limit=most,
             report=notify_about_query,
             is_brief=terminal.is_brief,
-        ):
+        )
+        if has_more:
             notify("note", f"output was cut at the limit of {limit}; run the command again for more")
         return
 
@@ -186,16 +186,20 @@ def tail(
         notify("note", f"these are the newest {count:,} matches; `read --all` prints all")
 
     # Print the stored matches, and with -f continue with those that arrive after `position`.
-    arriving: Iterable[dict[str, Any]] = ()
-    if follow and context:
-        arriving = arriving_context(terminal.client(FOLLOW_S).page_since, position, search, context)
-    elif follow:
-        arriving = terminal.client(FOLLOW_S).events(search=search, position=position)
+    arriving = _arriving_matches(terminal, search, position, context) if follow else ()
     # A message that arrived during the search may be in both parts.
     shown = {message["id"] for message in newest}
     with contextlib.suppress(KeyboardInterrupt):
         messages = itertools.chain(newest, (message for message in arriving if message["id"] not in shown))
         output.messages(messages, form, with_context=context > 0, is_brief=terminal.is_brief)
+
+
+def _arriving_matches(terminal: Terminal, search: Parameters, position: str, context: int) -> Iterable[dict[str, Any]]:
+    """Return the endless stream of matches that arrive after `position`, each with `context` messages around it."""
+    client = terminal.client(FOLLOW_S)
+    if context:
+        return arriving_context(client.page_since, position, search, context)
+    return client.events(search=search, position=position)
 
 
 @click.command()

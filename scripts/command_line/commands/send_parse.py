@@ -98,7 +98,8 @@ class ParsingSender:
         """
         # Wait for the first bytes, so that an empty input needs no request for the formats.
         remaining = iter(chunks)
-        if (first := next(filter(None, remaining), None)) is None:
+        first = next((chunk for chunk in remaining if chunk), None)
+        if first is None:
             return
         self._inference = replace(self._inference, formats=self._formats().within({PATH: path}))
         file = LogFile(self._inference, self.counts, gathers=False)
@@ -107,7 +108,7 @@ class ParsingSender:
         dated_at = time.monotonic()  # when that line was read
         try:
             for number, lines in enumerate(text_lines(chain([first], remaining))):
-                if not number and lines[0].strip() in ("{", "["):
+                if number == 0 and lines[0].strip() in ("{", "["):
                     raise ApiError("the input is indented JSON: pass it through `jq -c`, or post it to /v1/ingest")
                 # Lines without a time inherit that of the last dated line, but not once STALE_S has passed.
                 if latest and time.monotonic() - dated_at > STALE_S:

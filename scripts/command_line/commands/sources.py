@@ -80,19 +80,7 @@ def sources(terminal: Terminal, /, search: Parameters, top: int, **given: str | 
 
 def _print_table(listed: Sequence[Source]) -> None:
     """Print one row for each source: aligned for a terminal, and otherwise as plain rows."""
-    rows = [
-        [
-            _escaped(source.service or "-"),
-            _escaped(source.file or source.container or "-"),
-            str(source.lines),
-            f"{source.last_seen.astimezone():%Y-%m-%d %H:%M:%S}",
-            _escaped(source.format or "-"),
-            _percent(source.level_share),
-            _percent(source.time_share),
-            source.remedy.kind if source.remedy else "-",
-        ]
-        for source in listed
-    ]
+    rows = [_cells(source) for source in listed]
     if not sys.stdout.isatty():
         output.rows(COLUMNS, rows)
         return
@@ -102,6 +90,20 @@ def _print_table(listed: Sequence[Source]) -> None:
     for row in rows:
         table.add_row(*row)
     output.PlainConsole().print(table)
+
+
+def _cells(source: Source) -> list[str]:
+    """Return the cells of a source's row, in the order of COLUMNS."""
+    return [
+        _escaped(source.service or "-"),
+        _escaped(source.file or source.container or "-"),
+        str(source.lines),
+        f"{source.last_seen.astimezone():%Y-%m-%d %H:%M:%S}",
+        _escaped(source.format or "-"),
+        _percent(source.level_share),
+        _percent(source.time_share),
+        source.remedy.kind if source.remedy else "-",
+    ]
 
 
 def _remedies(listed: Sequence[Source]) -> Iterator[str]:

@@ -60,17 +60,19 @@ def _rule_warnings(client: Client) -> list[str]:
 def top(terminal: Terminal, seconds: float | None) -> None:
     """Show load, errors and latency of each node, and slow queries, every second. Exit codes are those of `status`."""
     client = terminal.client()
-    before, at_s = client.cluster(), time.monotonic()
-    ends_s = at_s + (seconds or float("inf"))  # after the first answer: a table is shown at least once
+    before = client.cluster()
+    before_s = time.monotonic()
+    ends_s = before_s + (seconds or float("inf"))  # after the first answer: a table is shown at least once
     pause = threading.Event()
 
     # Each table shows the difference between two consecutive answers. Ctrl-C ends the loop normally.
     with contextlib.suppress(KeyboardInterrupt), _updating() as update:
-        while (left_s := ends_s - time.monotonic()) > 0:
-            pause.wait(min(REFRESH_S, left_s))
-            after, now_s = client.cluster(), time.monotonic()
-            output.top(before, after, now_s - at_s, terminal.form, update)
-            before, at_s = after, now_s
+        while (remaining_s := ends_s - time.monotonic()) > 0:
+            pause.wait(min(REFRESH_S, remaining_s))
+            after = client.cluster()
+            after_s = time.monotonic()
+            output.top(before, after, after_s - before_s, terminal.form, update)
+            before, before_s = after, after_s
     sys.exit(0 if output.is_healthy(before) else DEGRADED)
 
 

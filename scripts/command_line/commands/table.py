@@ -88,7 +88,8 @@ def _aligned_lines(result: Table) -> Iterator[str]:
     for index, name in enumerate(result.columns):
         texts = [cell(name), *(_rounded(row[index]) for row in result.rows)]
         width = min(max(map(cell_len, texts)), WIDEST_COLUMN)
-        justify = str.ljust if any(isinstance(row[index], str) for row in result.rows) else str.rjust
+        has_texts = any(isinstance(row[index], str) for row in result.rows)
+        justify = str.ljust if has_texts else str.rjust
 
         # `justify` counts characters, so correct the width for those that take two cells on the screen, or none.
         columns.append([justify(text, width + len(text) - cell_len(text)) for text in texts])
