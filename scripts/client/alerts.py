@@ -39,8 +39,10 @@ def request(
 
     # A preview reads stored messages, and a test waits for the destinations, so both get a longer timeout.
     if action in ("test", "preview"):
-        return connection.answer(method, path, data, headers, may_repeat=action != "test", timeout_s=SLOW_S)[0]
-    return connection.answer(method, path, data, headers)[0]
+        answer, _ = connection.answer(method, path, data, headers, may_repeat=action != "test", timeout_s=SLOW_S)
+    else:
+        answer, _ = connection.answer(method, path, data, headers)
+    return answer
 
 
 def _encoded(body: Mapping[str, object]) -> bytes:

@@ -770,7 +770,11 @@ class Client:
         # The server reports a loss in the header X-Truncated, or later in the stream by a flag on a message.
         path = self._path_since(position, search)
         lines = self._connection.lines(path, {"Accept": LINES}, lambda headers: report_once(headers.get("X-Truncated")))
-        for message in map(json.JSONDecoder(parse_float=self._connection.parse_float).decode, filter(None, lines)):
+        decoder = json.JSONDecoder(parse_float=self._connection.parse_float)
+        for line in lines:
+            if not line:
+                continue
+            message = decoder.decode(line)
             report_once(message.get("truncated"))
             yield message
 

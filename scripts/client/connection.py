@@ -441,7 +441,9 @@ class Connection:
 
         There is no lock, because a fork could copy it while it is held.
         """
-        if (pool := self._pools.get(key := (os.getpid(), proxy))) is None:
+        key = (os.getpid(), proxy)
+        pool = self._pools.get(key)
+        if pool is None:
             options: dict[str, Any] = {
                 "retries": False,
                 "maxsize": 8,

@@ -167,11 +167,10 @@ class Attempt:
             try:
                 # The successor is the URL of a server to try instead, or "". While connecting, any server that answers
                 # will do. Once the request is sent, its own server must also fail a health check.
-                successor = (
-                    self._successor_if_silent(request_socket)
-                    if request_socket
-                    else self._check(self._others).first(HEALTH_S)
-                )
+                if request_socket:
+                    successor = self._successor_if_silent(request_socket)
+                else:
+                    successor = self._check(self._others).first(HEALTH_S)
             except _NoThreadError:
                 # Health checks need threads, and Python starts none while it exits. So give up without a successor,
                 # unless the server's machine still answers a new connection.
@@ -223,11 +222,10 @@ class Attempt:
         with self._changed:
             if self._has_ended or self._socket is not request_socket:
                 return
-            reason = (
-                "the server has stopped answering"
-                if request_socket
-                else f"no connection within {self._head_start_s:g} s"
-            )
+            if request_socket:
+                reason = "the server has stopped answering"
+            else:
+                reason = f"no connection within {self._head_start_s:g} s"
             self._abandoned = AbandonedError(reason, may_be_stored=request_socket is not None)
             self._abandoned.successor = successor
             self._has_ended = True

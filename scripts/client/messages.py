@@ -98,11 +98,9 @@ def field_value(value: object) -> Value:
     """
     if isinstance(value, str | int) or (isinstance(value, float) and math.isfinite(value)):
         return value
-    return (
-        json.dumps(value, default=text_of, ensure_ascii=False)
-        if isinstance(value, list | dict | tuple)
-        else text_of(value)
-    )
+    if isinstance(value, list | dict | tuple):
+        return json.dumps(value, default=text_of, ensure_ascii=False)
+    return text_of(value)
 
 
 def encoded(value: object) -> bytes:

@@ -140,8 +140,11 @@ def search_parameters(
     """
     parameters = {name: value for name, value in (("q", query), ("contains", contains)) if value}
 
-    # If `fields` is not a mapping, as in `read(fields="a,b")`, it is the value of a field that is named "fields".
-    for name, value in {**(fields if isinstance(fields, Mapping) else {"fields": fields}), **more}.items():
+    if not isinstance(fields, Mapping):  # As in `read(fields="a,b")`, it is the value of a field with that name.
+        wanted: dict[str, Value | None] = {"fields": fields, **more}
+    else:
+        wanted = {**fields, **more}
+    for name, value in wanted.items():
         if value is not None:
             stored = field_value(value)
             # `str.__str__` gives the plain text of a subclass, such as an enum, whose own `__str__` may give its name.

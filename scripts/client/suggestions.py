@@ -68,7 +68,9 @@ def corrected_arguments(suggestion: Suggestion, options: Sequence[Option]) -> li
     words = [word for option in (*kept, *changed.items()) for word in option]
     if suggestion == "*":
         return words
-    return [*words, "--", str(suggestion)] if suggestion.startswith("-") else [str(suggestion), *words]
+    if suggestion.startswith("-"):
+        return [*words, "--", str(suggestion)]
+    return [str(suggestion), *words]
 
 
 def command_line(arguments: Sequence[str]) -> str:

@@ -162,14 +162,13 @@ class Fields:
     @classmethod
     def of(cls, document: Mapping[str, Any]) -> Self:
         """Convert a response of `GET /v1/fields`."""
-        fields = {
-            field["name"]: Field(
-                field["messages"],
-                {top["value"] + ("…" if top.get("truncated") else ""): top["messages"] for top in field["values"]},
-                field.get("approximate", False),
-            )
-            for field in document["fields"]
-        }
+        fields = {}
+        for field in document["fields"]:
+            counts = {}
+            for top in field["values"]:
+                ellipsis = "…" if top.get("truncated") else ""
+                counts[top["value"] + ellipsis] = top["messages"]
+            fields[field["name"]] = Field(field["messages"], counts, field.get("approximate", False))
         return cls(
             document["messages"],
             fields,

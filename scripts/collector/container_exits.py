@@ -70,14 +70,15 @@ class ContainerFacts:
 
     def added_to(self, entry: bytes) -> bytes:
         """Return a journal entry (JSON) with any `collector.container.*` fields that apply to it added."""
-        program = _PROGRAM.search(entry)
-        if not program:
+        match = _PROGRAM.search(entry)
+        if not match:
             return entry
+        program = match[1]
         with suppress(*_ERRORS):  # The entry must be stored in any case.
             fields = json.loads(entry)
-            if program[1] == b"dockerd":
+            if program == b"dockerd":
                 facts = self._facts_from_docker(fields)
-            elif program[1] == b"podman":
+            elif program == b"podman":
                 facts = self._facts_from_podman(fields)
             else:
                 facts = self._facts_from_system(fields)

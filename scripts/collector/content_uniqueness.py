@@ -91,7 +91,8 @@ def _ends_with_recent_time(file: OpenFile, length: int) -> bool:
     start = file.first_sample().start
     if not start < length <= start + SEARCHED_BYTES:
         return False
-    last_line = file.read(start, length - start).replace(b"\0", b"").rstrip().rpartition(b"\n")[2]
+    text = file.read(start, length - start).replace(b"\0", b"")  # without its NULs, UTF-16 reads like ASCII
+    _earlier_lines, _, last_line = text.rstrip().rpartition(b"\n")
     file.free_decompressor()
 
     # This is the line's date in seconds since 1970, or 0 unless it has a time with milliseconds or finer.

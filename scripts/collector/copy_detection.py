@@ -80,12 +80,14 @@ def is_own_log(file: OpenFile, stream: Stream) -> bool:
     # From its creation to its last write, it took no longer than copying that many bytes would.
     is_written_in_one_go = file.mtime_ns - file.birth_ns <= (1 + file.size / COPY_BYTES_PER_S) * SECOND_NS
     if not is_named_as_copy(file, stream):
-        return not (_is_created_later(file, stream) and is_written_in_one_go)
+        has_times_of_copy = _is_created_later(file, stream) and is_written_in_one_go
+        return not has_times_of_copy
     # The name is that of a copy. But `app.log.2` may also be a second worker's log, which grows beside `app.log`.
     is_beside_live_log = bool(file.birth_ns) and not stream.is_moved and not stream.was_truncated
-    return (
-        _is_numbered(file) and is_beside_live_log and not _is_created_later(file, stream) and not is_written_in_one_go
-    )
+    if not _is_numbered(file) or not is_beside_live_log:
+        return False
+    has_any_time_of_copy = _is_created_later(file, stream) or is_written_in_one_go
+    return not has_any_time_of_copy
 
 
 def is_named_as_copy(file: OpenFile, stream: Stream) -> bool:

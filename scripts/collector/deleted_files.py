@@ -65,10 +65,13 @@ class DeletedFiles:
 
     def _note_progress(self, deleted: Mapping[OpenFile, Stream]) -> None:
         """Record when the offset of each deleted file last advanced, and forget the files that are not in `deleted`."""
-        earlier, self._progress = self._progress, {}
+        earlier = self._progress
+        self._progress = {}
         for file, stream in deleted.items():
-            is_stalled = file in earlier and earlier[file].offset == stream.offset
-            self._progress[file] = earlier[file] if is_stalled else _Progress(stream.offset, self._clock())
+            if file in earlier and earlier[file].offset == stream.offset:
+                self._progress[file] = earlier[file]
+            else:
+                self._progress[file] = _Progress(stream.offset, self._clock())
 
     def _budget_of(self, file: OpenFile) -> float:
         """Return how many bytes of deleted files may be kept on the file system of `file`."""

@@ -365,8 +365,11 @@ def _birth_ns(descriptor: int) -> int:
 
     `os.stat` lacks this time on Linux, so this calls statx(2).
     """
+    if not hasattr(_LIBC, "statx"):
+        return 0
     status = ctypes.create_string_buffer(_STATX.size)
-    if not hasattr(_LIBC, "statx") or _LIBC.statx(descriptor, b"", _AT_EMPTY_PATH, _STATX_BTIME, status):
+    has_failed = _LIBC.statx(descriptor, b"", _AT_EMPTY_PATH, _STATX_BTIME, status)
+    if has_failed:
         return 0
     mask, seconds, nanoseconds = _STATX.unpack(status.raw)
     return int(seconds * 10**9 + nanoseconds) if mask & _STATX_BTIME else 0

@@ -406,9 +406,10 @@ class BootReader:
 
         # journald deletes its oldest files first, so the entry remains if any file of its sequence starts at or before
         # it. The file that proved this last time is tried first, which usually saves reading all headers.
-        if not (self._earlier_file and starts_before(self._earlier_file)):
-            self._earlier_file = next(filter(starts_before, self._journal.files()), None)
-        return not self._earlier_file
+        if self._earlier_file and starts_before(self._earlier_file):
+            return False
+        self._earlier_file = next(filter(starts_before, self._journal.files()), None)
+        return self._earlier_file is None
 
     def _shortened(self, boot: str, cursor: Cursor) -> bytes:
         """Fetch an oversized entry again with its large fields cut, and report the loss."""

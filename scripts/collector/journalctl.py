@@ -147,7 +147,9 @@ class Journalctl:
     @contextmanager
     def _run(self, *options: str) -> Iterator[Any]:
         """Start journalctl with these options and yield the process, which is killed after the block."""
-        command = ["journalctl", *options, *([f"--directory={self.folder}"] if self.folder else [])]
+        command = ["journalctl", *options]
+        if self.folder:
+            command.append(f"--directory={self.folder}")
         with subprocess.Popen(
             command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE, process_group=0
         ) as process:

@@ -52,12 +52,16 @@ def workload_of(pod: str) -> str:
     # cuts what precedes those 5, and so the hyphen may be missing.
     prefix, suffix = pod[:-RANDOM_CHARACTERS], pod[-RANDOM_CHARACTERS:]
     is_full = len(pod) == GENERATED_CHARACTERS
-    if not _RANDOM.fullmatch(suffix) or not (prefix.endswith("-") or is_full):
-        return _ORDINAL.sub("", pod)  # There is no random suffix, as in a StatefulSet.
-    if not prefix.endswith("-"):
+    has_hyphen = prefix.endswith("-")
+    has_random_suffix = _RANDOM.fullmatch(suffix) and (has_hyphen or is_full)
+    if not has_random_suffix:
+        return _ORDINAL.sub("", pod)  # as in a StatefulSet
+    if not has_hyphen:
         return _TRUNCATED_OWNER.sub("", prefix)  # The name was truncated, perhaps within its hash or its minutes.
 
     # Remove a Deployment's hash, or a CronJob's time in minutes. If a name of full length has neither, it may be that
     # of an indexed CronJob, in which the index has overwritten the end of the minutes.
-    name, count = _OWNER.subn("", prefix[:-1])
-    return _TRUNCATED_INDEXED.sub(r"\1", name) if is_full and not count else name
+    name, removed = _OWNER.subn("", prefix.removesuffix("-"))
+    if is_full and not removed:
+        return _TRUNCATED_INDEXED.sub(r"\1", name)
+    return name

@@ -94,7 +94,8 @@ class NewFiles:
         # No search has begun. But if the stream's file has just been deleted and this one is long enough to hold all of
         # it, one will begin soon, as after gzip. Wait for it, though no longer than a slow rotation takes.
         original = self._assignments.file_of.get(stream)
-        if not original or original.is_listed or not original.is_deleted() or file.length() < stream.length:
+        was_deleted = original and not original.is_listed and original.is_deleted()
+        if not was_deleted or file.length() < stream.length:
             return False
         return stream.agrees_with(file) and self._waited_s(file, stream) < copy_detection.SLOW_ROTATION_S
 

@@ -25,7 +25,7 @@ class OpenFiles:
         self._listing, self._reports, self._clock = listing, reports, clock
         self._files: dict[tuple[int, int], OpenFile] = {}  # by device and inode
         self._list_at_s = clock()
-        limit = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
+        limit, _hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
         self._max_files = max(limit - SPARE_DESCRIPTORS, limit // 2)
 
     def __iter__(self) -> Iterator[OpenFile]:

@@ -209,13 +209,15 @@ class Settings:
         """Return the size of `--keep-deleted` in bytes, or None if it is not given. 1kB is 1,000, and 1KiB is 1,024."""
         if self.keep_deleted is None:
             return None
-        if not (match := _SIZE.fullmatch(self.keep_deleted)):
+        match = _SIZE.fullmatch(self.keep_deleted)
+        if not match:
             raise ValueError(f"--keep-deleted needs a size, such as 500MB, 5GB or 2GiB, not {self.keep_deleted!r}")
 
         # "2GiB" gives ("2", "G", "i"). A plain "0" needs no unit, and leaves all three empty.
         amount, prefix, binary = match.groups("")
         power = "kmgt".index(prefix.lower()) + 1 if prefix else 0
-        return int(float(amount or 0) * (1_024 if binary else 1_000) ** power)
+        base = 1_024 if binary else 1_000
+        return int(float(amount or 0) * base**power)
 
     def state_folder(self) -> Path:
         default = f"{os.environ.get('XDG_STATE_HOME') or '~/.local/state'}/threefold-collect"
@@ -234,7 +236,9 @@ class Settings:
             if not name or not equals:
                 raise ValueError(f"--field needs a name and a value, such as env=prod, not {text!r}")
             parameters[f"field.{name}"] = value
-        return urlencode(parameters | ({"topic": self.topic} if self.topic else {}))
+        if self.topic:
+            parameters["topic"] = self.topic
+        return urlencode(parameters)
 
     def source_query(self) -> str:
         """The query string for the collected records."""

@@ -310,8 +310,8 @@ class _Loop:
 
         Unlike other clients, this goes on after a refusal, because that server may not be upgraded or configured yet.
         """
-        # `others` counts the servers (facades) that have not been asked yet.
-        headers, others = {"Content-Type": "application/json"}, self._connection.facades - 1
+        headers = {"Content-Type": "application/json"}
+        unasked = self._connection.facades - 1  # the number of further servers
         while True:
             try:
                 return self._connection.answer("POST", f"/v1/collect?{query}", body, headers, retry_s=0.0)[0]
@@ -323,10 +323,10 @@ class _Loop:
                     raise UnavailableError(reason, may_be_stored=True) from error
                 if isinstance(error.__cause__, NoServerError):  # The connection has tried every URL.
                     raise
-                if not others and error.status == HTTPStatus.NOT_FOUND:
+                if not unasked and error.status == HTTPStatus.NOT_FOUND:
                     reason = f"{self._connection!r} has no /v1/collect; it must be a server newer than release 0.3.0"
                     raise RefusedError(error.status, reason) from error
-                if not others:
+                if not unasked:
                     raise
-            others -= 1
+            unasked -= 1
             self._connection.skip_facade()

@@ -174,12 +174,13 @@ class Syslog(QueuedSource[str]):
         rounds_after_stop = READS
         while rounds_after_stop:
             is_stopping = self._is_stopping
-            ready = self._selector.select(0 if is_stopping else WAIT_S) if self._has_room(WAIT_S) else []
+            timeout_s = 0 if is_stopping else WAIT_S
+            ready = self._selector.select(timeout_s) if self._has_room(WAIT_S) else []
             for key, _ in ready:
                 with suppress(OSError):  # nothing more has arrived, or the peer has left
                     if self._has_room():
-                        # The data of a selector's key is the handler that was registered for its socket.
-                        key.data(key.fileobj)
+                        handler = key.data
+                        handler(key.fileobj)
             if is_stopping:
                 rounds_after_stop = rounds_after_stop - 1 if ready else 0
 

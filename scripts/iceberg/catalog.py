@@ -144,11 +144,13 @@ def _has_table(database: Path, table: Table) -> bool:
     """
     with closing(sqlite3.connect(f"{database.absolute().as_uri()}?mode=ro", uri=True)) as connection:
         locations = [location for (location,) in connection.execute("SELECT metadata_location FROM iceberg_tables")]
-    return any(
-        FromInputFile.table_metadata(table.io.new_input(location)).table_uuid == table.metadata.table_uuid
-        for location in locations
-        if location and _path(location).parent == _path(table.metadata_location).parent and _path(location).exists()
-    )
+    folder = _path(table.metadata_location).parent
+    for location in filter(None, locations):
+        if _path(location).parent == folder and _path(location).exists():
+            metadata = FromInputFile.table_metadata(table.io.new_input(location))
+            if metadata.table_uuid == table.metadata.table_uuid:
+                return True
+    return False
 
 
 def _path(location: str) -> Path:

@@ -74,7 +74,9 @@ def _groups(tasks: Sequence[FileScanTask]) -> Iterator[list[FileScanTask]]:
     group_bytes = 0
     for task in sorted(tasks, key=lambda task: task.file.file_size_in_bytes):
         size = task.file.file_size_in_bytes
-        if size > max(TINY_BYTES, 2 * group_bytes) or group_bytes + size > TARGET_BYTES or len(group) == MOST_FILES:
+        is_much_larger = size > max(TINY_BYTES, 2 * group_bytes)
+        is_group_full = group_bytes + size > TARGET_BYTES or len(group) == MOST_FILES
+        if is_much_larger or is_group_full:
             yield group
             group = []
             group_bytes = 0

@@ -389,7 +389,8 @@ class Cluster:
         lines = path.read_text(errors="replace").splitlines() if path.is_file() else []
         status = processes.exit_status(self._started.get(name, 0))
         ended = "" if status is None else f"exit status {status}, "
-        return f"{lines[-1] if lines else 'it wrote nothing'} ({ended}see {path})"
+        last = lines[-1] if lines else "it wrote nothing"
+        return f"{last} ({ended}see {path})"
 
     @property
     def folder(self) -> Path:

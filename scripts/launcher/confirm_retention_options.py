@@ -78,5 +78,8 @@ def outcome(request: ConfirmLimits, reports: Mapping[str, Report]) -> Iterator[s
     in_force = {report.topic: report for report in topics.combined(reports)}
     for topic, key, value in request.limits:
         applied = getattr(in_force[topic], key)
-        line = f"{key} of the topic {shown_name(topic)} is now {as_written(applied) if applied else 'off'}"
-        yield line if applied == value else f"{line}, because another host keeps more: see `threefold status`"
+        applied_text = as_written(applied) if applied else "off"
+        line = f"{key} of the topic {shown_name(topic)} is now {applied_text}"
+        if applied != value:
+            line += ", because another host keeps more: see `threefold status`"
+        yield line

@@ -151,7 +151,8 @@ def _are_in_different_clusters(first: Profile | None, other: Profile | None) -> 
     # restored or copied journal, yields only to an id of the same family (the cluster and its copies). And no id yields
     # unless the two hosts are configured with mostly the same addresses (`are_related`).
     weaker = min(first.certainty, other.certainty)
-    is_foreign = weaker is Certainty.COPIED and cluster_ids.are_of_different_families(
-        first.cluster_id, other.cluster_id
-    )
-    return weaker is Certainty.FINAL or is_foreign or not cluster_ids.are_related(first, other)
+    if weaker is Certainty.FINAL:
+        return True
+    if weaker is Certainty.COPIED and cluster_ids.are_of_different_families(first.cluster_id, other.cluster_id):
+        return True
+    return not cluster_ids.are_related(first, other)

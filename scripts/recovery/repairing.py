@@ -151,14 +151,17 @@ def _stopped_nodes(cluster: Cluster, node: int | None) -> list[int]:
 
 def _check_archive_is_own(cluster: Cluster, command: str, *, changes_it: bool) -> None:
     """Raise FatalError if the repair of a copy would change the archive of its original."""
-    for original in cluster.originals() if changes_it else ():
+    if not changes_it:
+        return
+    for original in cluster.originals():
         if original.has_archive(cluster.settings.archive.url):
             raise FatalError(
                 f"nothing was changed, because {cluster.folder} is a copy of {original.path}, and the repair would "
                 f"change the archive of that host. Repair the original; or copy {original.archive_url}, set "
                 f"[archive] url to that copy, and run `{command}`"
             )
-    if changes_it and (doubt := copy_detection.why_archive_is_read_only(cluster.folder, cluster.settings)):
+    doubt = copy_detection.why_archive_is_read_only(cluster.folder, cluster.settings)
+    if doubt:
         raise FatalError(
             f"nothing was changed, because the repair would change the archive: {doubt}. "
             f"That counts even if the start fails. Then stop the host, and run `{command}`"

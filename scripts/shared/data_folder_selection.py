@@ -229,7 +229,8 @@ def data_folders(path: Path, data: Path | None) -> list[Path]:
 
 def why_no_facade(path: Path, data: Path | str | None) -> str:
     """Return advice for a client command whose HTTP server on this machine refuses connections."""
-    if (file := served_config(path, data)).name == CONFIG:
+    file = served_config(path, data)
+    if file.name == CONFIG:
         if data_folder_lookup.is_running(file.parent):
             return f"the host of {file.parent.resolve()} is starting or stopping: try again, or read its log"
         return _stopped_advice(file.parent)
@@ -249,11 +250,15 @@ def _check_works_while_stopped(file: Path, path: Path, command: str) -> None:
     if command in USES_NODES:
         check_no_other_cluster(file)
 
+    if command in USES_FILES:
+        return
     # A copied folder still has the addresses of its original, whose processes would get the requests.
-    if command not in USES_FILES and (originals := _originals_of(file.parent, path)):
+    originals = _originals_of(file.parent, path)
+    if originals:
+        original = originals[0].path
         raise FatalError(
-            f"{file.parent} is a stopped copy of {originals[0].path}, so this command would act on the cluster of "
-            f"that folder. If you mean that, use {_data_options([Path(originals[0].path)])}"
+            f"{file.parent} is a stopped copy of {original}, so this command would act on the cluster of "
+            f"that folder. If you mean that, use {_data_options([Path(original)])}"
         )
 
 

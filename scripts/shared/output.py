@@ -136,9 +136,11 @@ def _overhead(nodes: Sequence[dict[str, Any]]) -> str:
 def _topic_cells(topic: dict[str, Any]) -> list[str]:
     """A topic of `/v1/cluster` as a row; a terminal gets units and whole seconds."""
     values = {**topic, "topic": topic["name"], "erasable": "yes" if topic["erasable"] else "no"}
-    values |= {key: f"{topic[key]:g}" if topic[key] else "none" for key in ("retention_days", "retention_gb")}
+    for key in ("retention_days", "retention_gb"):
+        values[key] = f"{topic[key]:g}" if topic[key] else "none"
     if sys.stdout.isatty():
-        values |= {"bytes": filesize.decimal(topic["bytes"]), "oldest": topic["oldest"].partition(".")[0]}
+        values["bytes"] = filesize.decimal(topic["bytes"])
+        values["oldest"], _, _fraction = topic["oldest"].partition(".")
     return _cells(values, _TOPIC_COLUMNS)
 
 

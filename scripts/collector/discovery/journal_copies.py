@@ -207,11 +207,17 @@ def _has_message(journal: _Journal, line: str) -> bool:
     Up to PREFIX_WORDS words before the message are ignored. rsyslog writes a control character in octal, as in #012.
     """
     # An empty message has nothing to compare, so it must not count as missing.
-    if (match := _SYSLOG_LINE.match(line)) and not match["message"]:
+    match = _SYSLOG_LINE.match(line)
+    if match and not match["message"]:
         return True
     unescaped = re.sub("#(0[0-3][0-7])", lambda escape: chr(int(escape[1], 8)), line)
-    words = _normalized(unescaped.partition("\n")[0]).split(" ")
-    return any(" ".join(words[start:]) in journal.lines for start in range(min(len(words), PREFIX_WORDS)))
+    first_line, _, _further_lines = unescaped.partition("\n")
+    words = _normalized(first_line).split(" ")
+    for skipped in range(min(len(words), PREFIX_WORDS)):
+        message = " ".join(words[skipped:])
+        if message in journal.lines:
+            return True
+    return False
 
 
 def _normalized(line: str) -> str:

@@ -181,8 +181,8 @@ def _newest_files(machine: Machine, pattern: str) -> list[tuple[str, os.stat_res
     for path in machine.glob(pattern):
         with suppress(OSError):
             status = machine.path(path).stat()
-            # The file of sources cannot have a name with invalid bytes.
-            if not stat.S_ISDIR(status.st_mode) and not re.search("[\ud800-\udfff]", path):
+            has_invalid_bytes = re.search("[\ud800-\udfff]", path)  # The file of sources cannot have such a name.
+            if not stat.S_ISDIR(status.st_mode) and not has_invalid_bytes:
                 files.append((path, status))
     return sorted(files, key=lambda file: -file[1].st_mtime)[:MAX_FILES]
 

@@ -41,7 +41,8 @@ def check(path: Path, data: Path | None = None) -> None:
         raise FatalError("; ".join(problems))
 
     # A running host has its own copy of the settings (serve.toml), whose files must be valid too.
-    if (served := data_folder_selection.host_config(path, data)) != path:
+    served = data_folder_selection.host_config(path, data)
+    if served != path:
         _check_files(config.load(served, {}), served.parent)
         click.echo(f"note: also checked {served}, with which the host was started", err=True)
     click.echo(f"the configuration {config.readable(path, os.environ)} is valid")
@@ -134,10 +135,12 @@ def keys() -> None:
                 for annotation in key.type.__metadata__
                 if isinstance(annotation, msgspec.Meta) and annotation.description
             )
-            # An optional setting without a default value has a factory instead, and is shown as an empty table.
-            default = (
-                "required" if key.required else json.dumps({} if key.default is msgspec.NODEFAULT else key.default)
-            )
+            if key.required:
+                default = "required"
+            elif key.default is msgspec.NODEFAULT:  # It has a factory instead, and is shown as an empty table.
+                default = "{}"
+            else:
+                default = json.dumps(key.default)
             click.echo(f"  {key.encode_name} = {default}  # {meta.description}")
 
 

@@ -218,14 +218,16 @@ def remove(terminal: Terminal, name: str) -> None:
 def mute(terminal: Terminal, name: str, duration: str, group: dict[str, str | None] | None) -> None:
     """Hold back the notifications of a rule or one group for a DURATION such as 2h; 0s ends that."""
     alert = terminal.client().mute_alert(name, duration, group=group)
-    subject, until = name, alert["muted_until"]
+    subject = name
+    until = alert["muted_until"]
     if group:
         subject = f"{_pairs_text(group)} of {name}"
 
         # Find the group's own mute. Without one, it may still be muted along with the whole rule.
-        until = next(
-            (muted["until"] for muted in alert["muted_groups"] if _is_same_group(muted["group"], group)), until
-        )
+        for muted in alert["muted_groups"]:
+            if _is_same_group(muted["group"], group):
+                until = muted["until"]
+                break
     text = f"muted {subject} until {until}" if until else f"{subject} is not muted any more"
     output.outcome(terminal.form, text, alert)
     notify("hint", alert.get("hint", ""))

@@ -203,16 +203,22 @@ def _print_preview(preview: dict[str, Any], form: Format) -> None:
     """Print the preview of an erasure: sample messages, and the number of matches in each topic."""
     if form == "table":
         output.messages(preview["sample"][::-1], form)
-        by_topic = [
-            f"{topic['messages']:,} in {topic['name']}{'' if topic['erasable'] else ' (not erasable)'}"
-            for topic in preview["topics"]
-        ]
-        click.echo(
-            f"the query matches {_count_text(preview['messages'])}{': ' if by_topic else ''}{', '.join(by_topic)}"
-        )
+        click.echo(_matches_text(preview))
     else:
         output.record(preview, form)
     notify("hint", preview.get("hint", ""))
+
+
+def _matches_text(preview: dict[str, Any]) -> str:
+    """Summarise a preview, as in "the query matches 12 messages: 10 in default, 2 in audit (not erasable)"."""
+    by_topic = []
+    for topic in preview["topics"]:
+        remark = "" if topic["erasable"] else " (not erasable)"
+        by_topic.append(f"{topic['messages']:,} in {topic['name']}{remark}")
+    text = f"the query matches {_count_text(preview['messages'])}"
+    if by_topic:
+        text += f": {', '.join(by_topic)}"
+    return text
 
 
 def _matched_fields(preview: dict[str, Any]) -> str:

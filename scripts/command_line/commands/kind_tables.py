@@ -72,10 +72,12 @@ def page_command(row: Json, environment: str | None = None) -> str:
     kind, as in `GET /<*> 500`, and must be named by that kind. Only a list that respects marks includes the kinds, so a
     row without a kind and without an example gets no command.
     """
+    example = row["example"]
     if "kind" not in row:
-        return error_command(row["example"]["id"], environment=environment) if row["example"] else ""
-    at = row["example"]["id"] if row["example"] and ANY not in row["kind"] else ""
-    return error_command(at, row["kind"], only_service(row), row.get("except", ()), environment)
+        return error_command(example["id"], environment=environment) if example else ""
+    merges_kinds = ANY in row["kind"]
+    message_id = example["id"] if example and not merges_kinds else ""
+    return error_command(message_id, row["kind"], only_service(row), row.get("except", ()), environment)
 
 
 def error_command(
@@ -87,11 +89,15 @@ def error_command(
     is no id, if the kind has a wildcard (ANY), or if `service` is None, which means all services. A `service` of ""
     means lines without one. `excepted` are kinds to leave out.
     """
-    words = ["threefold", "error", *filter(None, [at])]
+    words = ["threefold", "error"]
+    if at:
+        words.append(at)
     if not at or ANY in kind or service is None:
         words += ["--kind", kind]
-        words += [] if service is None else ["--service", service]
-        words += [word for other in excepted for word in ("--except", other)]
+        if service is not None:
+            words += ["--service", service]
+        for other in excepted:
+            words += ["--except", other]
     if environment:
         words += ["--environment", environment]
     return shlex.join(words)

@@ -17,16 +17,19 @@ def find_kinds(client: Client, search: Parameters, query: str = "") -> Json:
     example, `@record(kind) = "GET /<*> 500"` means that row, although it also matches the row `GET /checkout 500`.
     """
     terms = _terms_about_kinds(query)
-    found = client.find_patterns({**search, "marks": "open"})
-    if named := _only_named_row(found, terms):
+    open_kinds = client.find_patterns({**search, "marks": "open"})
+    if named := _only_named_row(open_kinds, terms):
         return named
 
-    # "hidden" counts the matching kinds that are ignored or resolved. Fetch them if the query may name one, or if no
-    # open kind has matched.
-    if found["hidden"] and (terms or not found["patterns"]):
-        hidden = client.find_patterns({**search, "marks": "hidden"})
-        return _only_named_row(hidden, terms) or (found if found["patterns"] else hidden)
-    return found
+    # "hidden" counts the matching kinds that are ignored or resolved.
+    has_open_match = bool(open_kinds["patterns"])
+    may_mean_hidden = open_kinds["hidden"] and (terms or not has_open_match)
+    if not may_mean_hidden:
+        return open_kinds
+    hidden_kinds = client.find_patterns({**search, "marks": "hidden"})
+    if named := _only_named_row(hidden_kinds, terms):
+        return named
+    return open_kinds if has_open_match else hidden_kinds
 
 
 def _only_named_row(document: Json, terms: list[Condition]) -> Json | None:

@@ -87,8 +87,10 @@ def _print_rows(summary: Patterns, *, with_queries: bool) -> None:
     rows = []
     for kind in summary.patterns:
         first = f"{kind.first.astimezone():%Y-%m-%d %H:%M:%S}"
-        texts = [kind.pattern, _example(kind), *([kind.query] if with_queries else [])]
-        rows.append([str(kind.messages), kind.level, kind_tables.bars(kind.trend), first, *texts])
+        row = [str(kind.messages), kind.level, kind_tables.bars(kind.trend), first, kind.pattern, _example(kind)]
+        if with_queries:
+            row.append(kind.query)
+        rows.append(row)
     header = ["messages", "level", "trend", "first", "pattern", "example"]
     if with_queries:
         header.append("query")

@@ -36,7 +36,10 @@ def run_instead(suggestion: Suggestion, hint: str) -> None:
     if not suggestion.may_run or not sys.stdout.isatty():
         return
     meta = click.get_current_context().meta
-    if HAS_RUN not in meta and not any(option[0] in _CONTINUING for option in meta[OPTIONS]):
+    if HAS_RUN in meta:  # This command is itself a correction.
+        return
+    continues_from_position = any(name in _CONTINUING for name, *_value in meta[OPTIONS])
+    if not continues_from_position:
         raise CorrectionError(suggestion, hint)
 
 

@@ -120,7 +120,8 @@ full_option = click.option(
 def _set_topics(context: click.Context, _parameter: click.Parameter, given: str | tuple[str, ...] | None) -> None:
     """Apply `--topic` (a click callback): limit each client that the command creates to the given topics."""
     names = [given] if isinstance(given, str) else given
-    if not names or not isinstance(terminal := context.obj, Terminal):
+    terminal = context.obj
+    if not names or not isinstance(terminal, Terminal):
         return
     if not all(names):  # such as a variable that is not set; a write must not go into another topic
         raise click.BadParameter("a topic needs a name, such as audit or default")
