@@ -63,7 +63,7 @@ def given_fields(line_format: CompiledFormat, text: str, stored: Mapping[str, Fi
     known = {name: value for name, value in stored.items() if name not in guesses}
 
     # Build the result: the format's name, the displaced fields of the prefix, the named fields, and the pairs.
-    given = {FORMAT_FIELD: line_format.name}
+    given: dict[str, Any] = {FORMAT_FIELD: line_format.name}
     for name, value in innermost.prefix.items():
         # If a stored field came from a prefix such as syslog's, and the format finds another value in the line, the
         # stored one moves to `prefix.NAME`.

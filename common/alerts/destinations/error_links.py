@@ -11,8 +11,7 @@ from common.alerts.destinations import new_kinds_text
 from common.alerts.destinations.content import Contents, NotificationContent
 from common.alerts.notifications import FLOOD_KINDS, RECORD_KIND
 from common.alerts.rules import RuleKind
-from common.messages import Message
-from common.protocol.log_message import fields_of
+from common.protocol.log_message import Message, fields_of
 from common.query import record_values, service_and_host
 from common.query.error_line_definition import ERRORS
 from common.query.kinds import kind_keys

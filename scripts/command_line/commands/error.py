@@ -146,13 +146,13 @@ def _page_lines(page: Json, *, is_full: bool) -> Iterator[str]:
         yield from _related_lines(page["related"], occurrence["message"]["id"])
 
 
-def _overview(page: Json) -> dict[str, str]:
+def _overview(page: Json) -> dict[str, str | None]:
     """Return the facts at the top of an error's page, by their labels. One that is not known is empty."""
     marks = [kind_tables.mark_text(mark) for mark in page["marks"][:NAMED]]
     services = dict.fromkeys(source["service"] for source in page["sources"] if source["service"])
     times = f", from {_time(page['first'])} to {_time(page['last'])}" if page["messages"] else ""
     has_trend = page["trend"] and any(page["trend"]["counts"])
-    facts = {
+    facts: dict[str, str | None] = {
         "state": "; ".join([page["state"], *marks]),
         "services": _listed(list(services)),
         "messages": f"{page['messages']:,}{times}",
@@ -246,7 +246,7 @@ def _related_lines(related: Json, occurrence_id: str) -> Iterator[str]:
 
 def _one_line_summary(message: Json) -> str:
     """Return the start of a message's first line, followed by its exception unless that is already visible."""
-    whole_text: str = message.get("text", message["msg"])
+    whole_text = str(message.get("text", message["msg"]))
     text, _, _further_lines = whole_text.strip().partition("\n")
     if len(text) > RELATED_CHARACTERS:
         text = f"{text[:RELATED_CHARACTERS]}…"
