@@ -10,8 +10,9 @@ accepts its name. So a scan can skip most messages and columns (`nodes.query.eva
 from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
+from common.formats import sentry_fields
 from common.formats.colours import without_colours
-from common.formats.exceptions import codes, escaped_newlines, from_fields, stable_message_parts
+from common.formats.exceptions import codes, escaped_newlines, from_fields, sentry_events, stable_message_parts
 from common.formats.exceptions import from_text as printed
 from common.formats.exceptions.from_text import Raised
 from common.formats.exceptions.identifying_frame import innermost_among, is_of_application
@@ -51,6 +52,7 @@ class RootCause(NamedTuple):
         declared_code: the error code in a field, such as `err.code`.
         language, is_minified: see `Raised`.
         in_library: `frame` is a library's, because the trace has no frame of the application.
+        fingerprint: the one that a program has chosen for its Sentry event, or "".
     """
 
     type: str
@@ -63,6 +65,7 @@ class RootCause(NamedTuple):
     language: str = ""
     is_minified: bool = False
     in_library: bool = False
+    fingerprint: str = ""
 
     @property
     def code(self) -> str:
@@ -76,7 +79,12 @@ class RootCause(NamedTuple):
 
     @property
     def kind(self) -> str:
-        """The text that all occurrences of one bug share, as in `KeyError at cart.py:total: vat`; "" without a type.
+        """The text that all occurrences of one bug share. It is `default_kind`, unless there is a fingerprint."""
+        return sentry_events.kind_with(self.fingerprint, self.default_kind) if self.fingerprint else self.default_kind
+
+    @property
+    def default_kind(self) -> str:
+        """The kind that follows from the exception, as in `KeyError at cart.py:total: vat`; "" without a type.
 
         It has the type, the frame and a detail. The detail is the first of these that exists: the identifiers in the
         message, a missing key that may be a user's value (only without a frame), or the gist of the message, such as
@@ -112,6 +120,9 @@ def root_cause(text: str, fields: Mapping[str, object], *, as_earlier: bool = Fa
     It first looks for printed stack traces. If these give no type or no message, it adds what dedicated fields such as
     `err.type` declare, or what the text mentions. With `as_earlier`, it reproduces the result of release 0.7.0.
     """
+    if sentry_events.is_event(fields):
+        return _cause_of_event(text, fields)
+
     # Collect the texts that may hold an exception: the message, and then the fields, with `err.cause.stack` before
     # `err.stack`. `has_clue` is a cheap test that rules out most texts.
     text, members = unwrapped(text) if has_clue(text) else ("", {})
@@ -151,6 +162,22 @@ def root_cause(text: str, fields: Mapping[str, object], *, as_earlier: bool = Fa
     return RootCause(name, message, line, frame, printed_line, trace, code, root.language, root.is_minified, in_library)
 
 
+def _cause_of_event(text: str, fields: Mapping[str, object]) -> RootCause | None:
+    """Find the root cause of a Sentry event. One without an exception is read like a line with only that text."""
+    fingerprint = sentry_events.custom_fingerprint(fields)
+    trace = without_colours(str(fields.get(sentry_fields.STACKTRACE, "")))
+    root = sentry_events.raised_in(trace, str(fields.get(sentry_fields.PLATFORM, "")))
+    if not root.type:
+        in_text = root_cause(text, {})
+        return in_text._replace(fingerprint=fingerprint) if in_text else None
+
+    chosen_frame = str(fields.get(sentry_fields.FRAME, ""))  # It is missing if no frame is the application's.
+    parts = root.type, root.message, root.line or root.type, chosen_frame or innermost_among([root])
+    name, message, line, frame = (as_unicode(part.strip()[:CAUSE_CHARACTERS]) for part in parts)
+    cause = RootCause(name, message, line, frame, line, trace, language=root.language, is_minified=root.is_minified)
+    return cause._replace(in_library=bool(frame) and not chosen_frame, fingerprint=fingerprint)
+
+
 def _message_in_fields(values: Mapping[str, str]) -> str:
     """Return the first line of the first field that holds an error's message, such as `error`, or "" if none does."""
     nested = sorted(name for name in values if name.endswith(_NESTED_MESSAGE_FIELDS))
@@ -173,11 +200,13 @@ def has_clue(text: str) -> bool:
 
 def is_clue(field: str) -> bool:
     """True if a field counts whatever its value is."""
-    return from_fields.declares_type(field)
+    return field == sentry_fields.FINGERPRINT or from_fields.declares_type(field)
 
 
 def is_companion(field: str, clues: Collection[str]) -> bool:
     """True if a field may complete an exception that is in the text, or in some fields with clues."""
+    if field in sentry_events.FIELDS and sentry_fields.FINGERPRINT in clues:
+        return True
     owner, _ = from_fields.member_of(field)
     is_message = f".{field}".endswith(_NESTED_MESSAGE_FIELDS)
     return is_message or codes.is_field(field) or (owner, "type") in map(from_fields.member_of, clues)

@@ -13,7 +13,7 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from common.formats import root_cause
-from common.formats.exceptions import stable_message_parts
+from common.formats.exceptions import sentry_events, stable_message_parts
 from common.protocol.log_message import FieldValue
 from common.query import value_masking
 from common.query.dimensions import ERROR_PARTS
@@ -78,6 +78,8 @@ def features_of(
     `as_earlier` reproduces the result of release 0.7.0.
     """
     cause = root_cause.root_cause(text, fields, as_earlier=as_earlier)
+    if fingerprint := sentry_events.custom_fingerprint(fields):
+        return fingerprint_features(fingerprint, cause.default_kind if cause else "")
     if not (cause and cause.type):
         return untyped_features(text, fields, cause, per_frame=per_frame)
     if per_frame and cause.frame:
@@ -87,6 +89,11 @@ def features_of(
     # doubtful unless the error has a stack frame.
     names = cause.names or (cause.doubtful_key if cause.frame else _doubtful(cause.doubtful_key))
     return ErrorFeatures(_signature(cause.type, names), cause.line, counts_text=not per_frame)
+
+
+def fingerprint_features(fingerprint: str, default_kind: str) -> ErrorFeatures:
+    """Like `features_of`, for a Sentry event whose program has chosen a fingerprint. That alone identifies its kind."""
+    return ErrorFeatures(sentry_events.kind_with(fingerprint, default_kind), counts_text=False, has_trace=True)
 
 
 def untyped_features(

@@ -7,6 +7,7 @@ The entry point is `common.formats.root_cause`, which combines these modules:
 - `identifying_frame` tells the application's frames from those of libraries, and names them.
 - `stable_message_parts` finds the parts of a message that do not depend on users' values.
 - `codes` finds its error code.
+- `sentry_events` reads the records that were events of Sentry's SDKs.
 
 What is particular to one language is in its file in `common.formats.languages`.
 """

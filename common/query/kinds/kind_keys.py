@@ -6,6 +6,7 @@ with its varying values masked, and similar forms may be merged into a template.
 | the record has | form               | signature                                 | users see                  |
 | -------------- | ------------------ | ----------------------------------------- | -------------------------- |
 | a failed unit  |                    | its name                                  | `shop.service failed`      |
+| a fingerprint  |                    | that of a Sentry event                    | `[bank, timeout]`          |
 | an exception   |                    | `@error(kind)` with its code              | `Error at a.js:f (EPIPE)`  |
 | a request      |                    | the method, the path's shape, the status  | `POST /cart/* 500`         |
 | anything else  | `took 0 ms`        | for rules, the columns that it names      | `took <#> ms`              |
@@ -16,8 +17,8 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import Literal
 
-from common.formats import root_cause
-from common.formats.exceptions import stable_message_parts
+from common.formats import root_cause, sentry_fields
+from common.formats.exceptions import sentry_events, stable_message_parts
 from common.protocol.log_message import FieldValue
 from common.query import error_kinds, value_masking
 from common.query.error_kinds import AFTER_DOUBTFUL_NAME, BEFORE_NAMES, BEFORE_SIGNATURE, CACHED_FORMS, ErrorFeatures
@@ -73,13 +74,15 @@ def features_of(text: str, fields: Mapping[str, FieldValue], *, as_earlier: bool
     if unit := as_text(fields.get(FAILED_UNIT, "")):
         return ErrorFeatures(" ".join([*unit.split(), "failed"])[:SIGNATURE_CHARACTERS], counts_text=False)
     cause = root_cause.root_cause(text, fields, as_earlier=as_earlier)
+    code = f" ({cause.code})" if cause and cause.code else ""
+    if fingerprint := sentry_events.custom_fingerprint(fields):
+        return error_kinds.fingerprint_features(fingerprint, cause.default_kind + code if cause else "")
     if not (cause and cause.type):
         return error_kinds.untyped_features(text, fields, cause, per_frame=False)
 
     # A made-up error, or a mere wrapper without a stack frame, does not identify the problem, so it adds nothing.
     if _MADE_UP_ERROR.fullmatch(cause.message) or (not cause.frame and _WRAPPER_TYPE.search(cause.type)):
         return ErrorFeatures()
-    code = f" ({cause.code})" if cause.code else ""
     return ErrorFeatures(
         error_kinds.signature_of(cause, code)[:SIGNATURE_CHARACTERS], counts_text=False, has_trace=bool(cause.frame)
     )
@@ -93,7 +96,7 @@ def with_code(line: str, key: str) -> str:
 
 def error_fields(names: Iterable[str]) -> list[str]:
     """The fields that may have the text of an error: ERROR_FIELDS first, then nested ones like `attr.error`."""
-    present = set(filter(_ERROR_FIELD.search, names))
+    present = set(filter(_ERROR_FIELD.search, names)) - {sentry_fields.EXCEPTION}  # That one holds frames as JSON.
     usual = [name for name in root_cause.ERROR_FIELDS if name in present]
     return usual + sorted(present.difference(usual))
 

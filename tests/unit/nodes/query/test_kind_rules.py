@@ -15,7 +15,7 @@ SOURCES = {
     "nodes/storage/segments/index": "normalised_texts",
 }
 # KIND_RULES, the version of the rules for levels, and the digest of SOURCES
-RECORDED = (1, 5, "752724ac642a8389")
+RECORDED = (2, 5, "73aa7219032736b9")
 ADVICE = (
     "The code behind stored kinds has changed. If any line can now get another kind, service, host, level or duration, "
     "or if the layout differs, raise KIND_RULES, so that nodes rebuild them. Then set RECORDED to {}."

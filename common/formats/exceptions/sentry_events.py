@@ -1,0 +1,71 @@
+"""Reads the exception and the fingerprint of a record that was an event of a Sentry SDK.
+
+An event has many fields that mention other errors, such as its breadcrumbs and its tags. None of them may decide its
+kind, so only those in FIELDS are read. `facade.ingest.sentry.grouping` has derived them when the event arrived.
+"""
+
+from collections.abc import Mapping
+
+from common.formats import sentry_fields as names
+from common.formats.exceptions import from_text
+from common.formats.exceptions.from_text import LINE_CHARACTERS, Raised
+from common.formats.languages.reading import PANIC
+
+FIELDS = (names.FINGERPRINT, names.FRAME, names.PLATFORM, names.STACKTRACE)
+DEFAULT = "{{ default }}"  # In a fingerprint, this stands for the kind that the event would have without one.
+# React's SDK lists the components around an error as a cause, whose type begins like this.
+COMPONENT_STACK = "React ErrorBoundary "
+KIND_CHARACTERS = 399  # A kind is cut to this length, and a fingerprint must survive that.
+
+# SDKs name their platform. These are our names for the languages of the platforms.
+LANGUAGE_OF_PLATFORM = {
+    **{name: name for name in ("python", "node", "java", "go", "php", "ruby", "elixir")},
+    "javascript": "node",
+    "csharp": "dotnet",
+}
+# The traces of these languages are printed as their runtimes do it. Of Go's, only those of panics are.
+_PRINTED_NATIVELY = ("python", "node", "java")
+
+
+def is_event(fields: Mapping[str, object]) -> bool:
+    """True for the fields of an event. Each event has a fingerprint, even if that is only DEFAULT."""
+    return names.FINGERPRINT in fields
+
+
+def raised_in(trace: str, platform: str) -> Raised:
+    """Return the root cause in the printed trace of an event.
+
+    A trace in its runtime's own layout is read exactly as if the program had logged it, so both get the same kind. Any
+    other trace has its root cause in the first line.
+    """
+    language = LANGUAGE_OF_PLATFORM.get(platform, "")
+    is_native = language in _PRINTED_NATIVELY or (language == "go" and trace.startswith(f"{PANIC}: "))
+    raised = from_text.in_trace(trace) if is_native else None
+    if raised and raised.type:
+        return raised
+
+    # Python indents its frames, and prints the exception below them.
+    lines = (line[:LINE_CHARACTERS] for line in trace.split("\n"))
+    line = next((line for line in lines if line.strip() and not line.startswith((" ", "Traceback ("))), "")
+    name, _, message = line.partition(": ")
+    return Raised(name, message, line, raised.frames if raised else (), language=language)
+
+
+def custom_fingerprint(fields: Mapping[str, object]) -> str:
+    """Return the fingerprint that a program has chosen for an event, or "" if it has left the grouping to us."""
+    fingerprint = " ".join(str(fields.get(names.FINGERPRINT, "")).split())
+    return "" if fingerprint == DEFAULT else fingerprint
+
+
+def kind_with(fingerprint: str, default_kind: str) -> str:
+    """Return the kind of an event with a custom fingerprint.
+
+    The fingerprint "bank, timeout" gives `[bank, timeout]`, and "{{ default }}, eu" gives `KeyError at a.py:f [eu]`.
+    The brackets keep it apart from the kinds of all other records, such as requests and failed units.
+    """
+    parts = fingerprint.split(", ")
+    chosen = f"[{', '.join(part for part in parts if part != DEFAULT)}]"[:KIND_CHARACTERS]
+    if DEFAULT not in parts:
+        return chosen
+    room = max(KIND_CHARACTERS - len(chosen) - 1, 0)
+    return f"{default_kind[:room]} {chosen}".lstrip()
