@@ -27,10 +27,12 @@ _UTF_8 = "utf-8"
 _ALIASES = {*aliases.aliases, *(module.name for module in pkgutil.iter_modules(encodings.__path__))} - {"aliases"}
 NAME_CHARACTERS = 40  # The name of a character set has at most this length. Python's longest has 25.
 _BYTE_ORDER_MARK = "\ufeff"
-GZIP, DEFLATE, ZSTD, SNAPPY, LZ4 = SUPPORTED = ("gzip", "deflate", "zstd", "snappy", "lz4")  # of request bodies
+# The codings of request bodies.
+GZIP, DEFLATE, ZSTD, SNAPPY, LZ4, BROTLI = SUPPORTED = ("gzip", "deflate", "zstd", "snappy", "lz4", "br")
 _SYNONYMS = {"x-gzip": GZIP, "zlib": DEFLATE, "x-snappy-framed": SNAPPY}
 _SNAPPY_FRAMES = b"\xff\x06\0\0sNaPpY"  # the start of the framed format; the block format has no signature
 _SIGNATURES = {b"\x1f\x8b": GZIP, b"\x28\xb5\x2f\xfd": ZSTD, _SNAPPY_FRAMES: SNAPPY, b"\x04\x22\x4d\x18": LZ4}
+_LARGE_WINDOW = (b"\x11", b"\x91")  # the first byte of a variant of Brotli whose decoder may take a gigabyte
 MEMBERS = 16  # A body has at most this many gzip members, because zlib copies the rest of the body after each.
 # These values of `wbits` choose zlib's two formats: gzip, and zlib, which HTTP calls deflate.
 _GZIP_BITS = 31
@@ -171,6 +173,10 @@ def _decompressed(body: bytes, name: str, limit_bytes: int) -> bytes:
         # Snappy has a framed format and a raw one, and shippers use one name for both.
         elif name == SNAPPY and not body.startswith(_SNAPPY_FRAMES):
             return bytes(cramjam.snappy.decompress_raw(body, max_output_size=limit_bytes))
+        elif name == BROTLI:
+            if body.startswith(_LARGE_WINDOW):
+                raise RequestError(f"the body is not valid {name}: HTTP allows a window of at most 16 MiB")
+            return bytes(cramjam.brotli.decompress(body, max_output_size=limit_bytes))
         else:
             return bytes(getattr(cramjam, name).decompress(body, max_output_size=limit_bytes))
     raise TooLargeError(f"the decompressed body is over the limit of {limit_bytes} bytes")

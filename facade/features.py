@@ -17,7 +17,7 @@ from facade.api.routes import SERVER_ROUTES
 from facade.api.tokens import TOKEN_ROUTES
 from facade.api.topics import TOPIC_ROUTES
 from facade.client.client import Client
-from facade.ingest.api.routes import ELASTIC_ROUTES, INGEST_ROUTES, POST_MESSAGES
+from facade.ingest.api.routes import ELASTIC_ROUTES, INGEST_ROUTES, POST_MESSAGES, SENTRY_ROUTES
 from facade.ingest.api.services import IngestServices
 from facade.invitations.routes import INVITATION_ROUTES
 from facade.invitations.services import InvitationServices
@@ -48,6 +48,7 @@ ROUTES: Routes = {
     **DSN_KEY_ROUTES,
     **INVITATION_ROUTES,
     **ELASTIC_ROUTES,
+    **SENTRY_ROUTES,
     **SERVER_ROUTES,
 }
 

@@ -337,17 +337,31 @@ def members(raw: Raw, *names: str) -> dict[str, Raw]:
 def _members_one_by_one(raw: Raw, names: tuple[str, ...]) -> dict[str, Raw]:
     """Return the undecoded values of the given names in a JSON object. Raises RequestError if one occurs twice."""
     wanted: dict[str, Raw] = {}
+    for name, value in each_member(raw):
+        if name in wanted:
+            raise RequestError(f"an object has {name} twice; send one {name} with all values")
+        if name in names:
+            wanted[name] = value
+    return wanted
+
+
+def each_member(raw: Raw) -> Iterator[tuple[str, Raw]]:
+    """Yield the name and the undecoded value of each member of an object, reading only as far as the caller does.
+
+    Raises RequestError if its brackets do not match, or if a member has no name.
+    """
     for start, end in _split(raw, b"{}"):
         checkpoint()
         name_and_colon = _NAME.match(raw, start, end)
         if not name_and_colon:
             raise _invalid("expected the name of a member")
-        name = LENIENT.decode(name_and_colon[1])
-        if name in wanted:
-            raise RequestError(f"an object has {name} twice; send one {name} with all values")
-        if name in names:
-            wanted[name] = memoryview(raw)[name_and_colon.end() : end]
-    return wanted
+        yield LENIENT.decode(name_and_colon[1]), memoryview(raw)[name_and_colon.end() : end]
+
+
+def each_item(raw: Raw) -> Iterator[Raw]:
+    """Like `each_member`, for the items of an array."""
+    view = memoryview(raw)
+    return (view[start:end] for start, end in _split(raw, b"[]"))
 
 
 def as_utf8(body: bytes, charset: str) -> bytes:

@@ -15,7 +15,7 @@ does parsing and encoding at once for the short streams of a Loki push.
 
 from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from common import ids
 from common.errors import RequestError
@@ -28,6 +28,7 @@ from facade.ingest.encoding.record_splitting import Divider
 from facade.ingest.filters.builtin.masker import BuiltInMasker
 from facade.ingest.filters.dropping import Offload
 from facade.ingest.filters.masking import stored_record
+from facade.ingest.filters.nested_masking import masked_nested
 from facade.ingest.filters.topic_filters import Filters
 from facade.ingest.loki.fast_path import PushShortcut
 from facade.ingest.loki.line_signatures import PushReader
@@ -160,6 +161,20 @@ class IngestPipeline:
     def collected_messages(self, parts: Iterable[ParsedBatch]) -> Iterator[Encoded]:
         """Encode and drop what `collected_parts` has yielded. The drop queries have seen each divided record whole."""
         return self._filter.sifted(self._encoded(parts), keeps_parts=True)
+
+    def masked_nested(self, members: Mapping[str, Any]) -> dict[str, Any]:
+        """Mask the nested values of one record, and keep their structure. See `premasked_messages`."""
+        masked = dict(members)
+        for masker in self._filter.maskers:
+            masked = masked_nested(masked, masker)
+        return masked
+
+    def premasked_messages(self, records: Iterable[LogRecord]) -> Iterator[Encoded]:
+        """Encode and drop records that a protocol has built from the results of `masked_nested`.
+
+        Such a record has JSON in its fields, which a second masking could make invalid.
+        """
+        return self._filter.sifted(self._encoded(records))
 
     def _reader(self, storable_ns: StorableTimes) -> BatchReader:
         """Create the parser for this upload. A Loki push gets its own, with a fast path if the masks allow it."""

@@ -9,6 +9,7 @@ upload holds a memory reservation (`memory_limits`), and regularly lets other re
 
 import io
 import itertools
+import sys
 from asyncio import Future
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
@@ -56,11 +57,13 @@ class Body(Struct, frozen=True):
         read: returns them, but at most the given number.
         length: their number; 0 if it is not known.
         content_encoding: their compression; None to detect it.
+        limit_bytes: a limit on their size, also when decompressed, if this sender has a lower one than the server.
     """
 
     read: Callable[[int], bytes]
     length: int
     content_encoding: str | None = None
+    limit_bytes: int = sys.maxsize
 
     @classmethod
     def of(cls, data: bytes) -> Self:
@@ -188,7 +191,7 @@ class Sink:
         """
         memory = Reservation(self._budget)
         try:
-            data = _read(body, memory, limit_bytes, is_snappy=is_snappy)
+            data = _read(body, memory, min(limit_bytes, body.limit_bytes), is_snappy=is_snappy)
             with Turns(self._client.scheduler, self._client.posts.has_single_posts):
                 yield data, memory
         finally:
@@ -250,6 +253,11 @@ class Upload:
             RequestError, OverloadError: from the format or from a limit. Nothing is stored.
         """
         return self._send(self._prepare(self.pipeline.messages(items)))
+
+    def store_premasked(self, records: Iterable[LogRecord]) -> BatchOutcome:
+        """As `store`, for `IngestPipeline.premasked_messages`. A record whose key is taken counts as a retry."""
+        batch = self._prepare(self.pipeline.premasked_messages(records))
+        return UploadSender(self._client, self._producer.timing, key_conflicts.same_key).send(batch)
 
     def store_keyed(self, items: Iterable[ParsedBatch]) -> Iterator[BatchOutcome]:
         """Store the collector's parsed records in *parts* of about one request to a node, and yield each one's outcome.

@@ -58,6 +58,7 @@ _IN_PATHS = {
     "label": ["user", "salary"],
     "token_name": ["missing"],
     "key_name": ["missing"],
+    "project": ["1"],
     "index": ["payroll"],
     "rest:path": ["_doc"],
 }

@@ -21,7 +21,7 @@ from facade.api.write_route_helpers import (
     Text,
 )
 from facade.content_coding import JSON, NDJSON, PROTOBUF, TEXT
-from facade.ingest.api import collect, elastic, formats, ingest, messages, otlp
+from facade.ingest.api import collect, elastic, formats, ingest, messages, otlp, sentry
 from facade.ingest.api.schema import (
     BatchResults,
     FieldName,
@@ -180,4 +180,12 @@ ELASTIC_ROUTES = {
         ("/elastic/{index}", "/elastic/{index}/{rest:path}"),
         _elastic_route(in_history=True, get=_ELASTIC, post=_ELASTIC, put=_ELASTIC, delete=_ELASTIC),
     ),
+}
+
+# A DSN key takes the place of a token, and the handlers check it. Sentry's protocol describes these routes, so the
+# OpenAPI document leaves them out.
+SENTRY_ROUTES = {
+    f"/api/{{project}}/{endpoint}{slash}": Route(in_history=True, post=Operation(handler, None))
+    for endpoint, handler in (("envelope", sentry.post_envelope), ("store", sentry.post_event))
+    for slash in ("/", "")
 }

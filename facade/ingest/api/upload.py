@@ -54,7 +54,7 @@ def store_batch(
     """
     options = options or FormatOptions(request.content_type, reads_lines(request))
     batch = services.sink.store(
-        body_format, _body(request), _producer(services.topics, request), _with_formats(services, request, options)
+        body_format, body_of(request), _producer(services.topics, request), _with_formats(services, request, options)
     )
     set_headers(response, batch)
     return batch
@@ -65,7 +65,7 @@ def open_upload_with_random_keys(
 ) -> AbstractContextManager[tuple[Upload, T]]:
     """Like `open_upload`, but idempotency keys are not scoped by token, so a retry may use a new token."""
     producer = Producer("", _TopicChoice(services.topics, request).topic, request.context.timing)
-    return services.sink.open(body_format, _body(request), producer, _with_formats(services, request, options))
+    return services.sink.open(body_format, body_of(request), producer, _with_formats(services, request, options))
 
 
 def open_upload(
@@ -73,7 +73,7 @@ def open_upload(
 ) -> AbstractContextManager[tuple[Upload, T]]:
     """Return a context manager that reads and parses the body of a request, for a caller that stores it itself."""
     return services.sink.open(
-        body_format, _body(request), _producer(services.topics, request), _with_formats(services, request, options)
+        body_format, body_of(request), _producer(services.topics, request), _with_formats(services, request, options)
     )
 
 
@@ -86,7 +86,7 @@ class SinkIntake:
 
     def message_of(self, request: falcon.Request) -> Message | Dropped:
         key = request.env.get("HTTP_IDEMPOTENCY_KEY")
-        return self.sink.message_of(_body(request), request.content_type, key, _producer(self.topics, request))
+        return self.sink.message_of(body_of(request), request.content_type, key, _producer(self.topics, request))
 
 
 def set_headers(response: falcon.Response, batch: BatchOutcome) -> None:
@@ -165,7 +165,8 @@ def _with_formats(services: IngestServices, request: falcon.Request, options: Fo
     return replace(options, formats=FormatChoice(catalog, named).within(options.default_fields))
 
 
-def _body(request: falcon.Request) -> Body:
+def body_of(request: falcon.Request) -> Body:
+    """Describe the body of a request, without reading it."""
     return Body(request.bounded_stream.read, request.content_length or 0, request.env.get("HTTP_CONTENT_ENCODING"))
 
 

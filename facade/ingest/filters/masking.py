@@ -174,6 +174,14 @@ class Masker:
             self._masked_shared, self._copies_of_shared = self._masked_common(shared, self._copies_of_defaults)
         return self._masked_shared
 
+    def masked_groups(self, groups: Sequence[Mapping[str, Any]]) -> list[list[tuple[str, Any]]]:
+        """Mask the values of one record that is given as groups of flat fields, in which the same names may recur.
+
+        The result has a (name, value) for each field of each group, in the same order. See `nested_masking`.
+        """
+        search = _RecordSecrets(self._masks, groups, [], self._copies_of_defaults)
+        return [search.masked_leaves(group.items()) for group in groups]
+
     def safe_cut(self, text: str, cut: int) -> int:
         """Return the last position up to `cut` at which the text can be split without hiding a secret from the masks.
 
@@ -297,8 +305,11 @@ class _RecordSecrets:
     def masked_fields(self, members: Mapping[str, Any]) -> Mapping[str, Any]:
         """Return the fields flattened and masked, or the same object if nothing in it needs masking."""
         leaves = list(leaves_of(members))
-        masked = [(self._masked_name(name), self._masked_value(name, value)) for name, value in _paced(leaves)]
+        masked = self.masked_leaves(leaves)
         return members if masked == leaves else unique(masked)
+
+    def masked_leaves(self, leaves: Iterable[tuple[str, Any]]) -> list[tuple[str, Any]]:
+        return [(self._masked_name(name), self._masked_value(name, value)) for name, value in _paced(leaves)]
 
     def _all_edits(self, text: str) -> list[Edit]:
         if text not in self._edits_by_text:

@@ -38,11 +38,11 @@ class Filters:
         self._masks: dict[str, Masks] = {}
         self._built_in: dict[str, BuiltInMasks] = {}
         self._dropping_whole = {topic for topic, filters in (settings or {}).items() if filters.drop_whole_entries}
-        built_in_masks = cache(BuiltInMasks)  # All topics share them.
+        self._built_in_masks = cache(BuiltInMasks)  # All topics share them.
         for topic, filters in (settings or {}).items():
             self._conditions[topic] = [parse_drop(query, has_topics=has_topics) for query in filters.drop]
             if filters.mask_secrets:
-                self._built_in[topic] = built_in_masks(filters.mask_secrets_except)
+                self._built_in[topic] = self._built_in_masks(filters.mask_secrets_except)
             if filters.has_own_masks:
                 names = filters.mask_keys or filters.mask_fields
                 self._masks[topic] = Masks(names, filters.mask_patterns, only_keys=bool(filters.mask_keys))
@@ -66,7 +66,10 @@ class Filters:
             key_field = options.member_names.key_field if options.member_names else ""
             maskers.append(Masker(masks, defaults, are_read=options.reads_lines, key_field=key_field))
             defaults = maskers[-1].defaults
-        if built_in := self._built_in.get(topic):
+        built_in = self._built_in.get(topic)
+        if not built_in and options.masks_secrets:
+            built_in = self._built_in_masks(())
+        if built_in:
             maskers.append(BuiltInMasker(built_in, defaults))
             defaults = maskers[-1].defaults
         return UploadFilter(maskers, dropper, limits, defaults)

@@ -39,6 +39,7 @@ class FormatOptions(Struct, frozen=True):
         formats: chooses the line format of each record.
         counts: the format adds the lines that it could not read fully.
         drop: the records that meet one of these conditions are dropped, beside those that the topic drops.
+        masks_secrets: the built-in masks apply, even if the topic does not have `mask_secrets`.
     """
 
     content_type: str | None = None
@@ -54,6 +55,7 @@ class FormatOptions(Struct, frozen=True):
     drop: tuple[Condition, ...] = ()
     joins_lines: bool | None = None
     formats: FormatChoice = AUTOMATIC
+    masks_secrets: bool = False
 
 
 @dataclass(frozen=True, slots=True)

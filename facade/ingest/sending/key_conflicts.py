@@ -84,6 +84,11 @@ def same_record(retry: Message, stored: Message | None) -> Message | None:
     return as_stored if all(agrees(name, value) for name, value in stored_fields.items()) else None
 
 
+def same_key(retry: Message, stored: Message | None) -> Message | None:
+    """Accept any stored message, for a protocol in which the key alone identifies a record."""
+    return retry._replace(msg=stored.msg, fields=stored.fields) if stored else None
+
+
 def same_line(retry: Message, stored: Message | None) -> Message | None:
     """Like `same_record`, but also accept a stored text with a final newline, which release 0.0.2 kept.
 

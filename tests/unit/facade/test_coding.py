@@ -88,7 +88,9 @@ def test_a_body_is_decompressed(encoding, body):
 @pytest.mark.parametrize(
     ("encoding", "body", "error", "reason"),
     [
-        ("br", b"x", MediaTypeError, "Content-Encoding must be one of gzip, .*, not 'br'"),
+        ("compress", b"x", MediaTypeError, "Content-Encoding must be one of gzip, .*, not 'compress'"),
+        ("br", b"x", RequestError, "not valid br"),
+        ("br", b"\x11\x1e\x03", RequestError, "window of at most 16 MiB"),
         ("gzip, zstd", b"x", MediaTypeError, "not 'gzip, zstd'"),
         ("gzip," * 3_000, b"x", MediaTypeError, "not 'gzip, gzip"),
         ("gzip", compress(b"") * 100_000, RequestError, "the body has over 16 gzip members"),
@@ -193,7 +195,7 @@ def test_an_unknown_coding_is_415_with_those_that_are_taken(http):
     refused = http.simulate_post("/v1/messages", body=b"x", headers=headers)
 
     assert 415 == refused.status_code
-    assert "gzip, deflate, zstd, snappy, lz4" == refused.headers["accept-encoding"]
+    assert "gzip, deflate, zstd, snappy, lz4, br" == refused.headers["accept-encoding"]
 
 
 def test_a_stream_that_the_client_leaves_is_closed():

@@ -93,7 +93,7 @@ def test_requests_count_in_the_history(system, http, send):
 
 def promised_scope(method, path):
     """The scope that the manual names for an operation; None if it is open to all."""
-    if path in OPEN_PATHS:
+    if path in OPEN_PATHS or path.startswith("/api/{project}/"):  # The latter take a DSN key instead.
         return None
     if path.startswith(WRITE_PATHS) or (method, path) in (("POST", "/facade"), ("POST", "/v1/messages")):
         return Scope.WRITE

@@ -1,0 +1,128 @@
+"""Handles `POST /api/PROJECT/envelope/` and the older `/store/`, where Sentry's SDKs send their events.
+
+These routes take a DSN key instead of a token. `facade.ingest.sentry` turns their bodies into records.
+"""
+
+import json
+import time
+from collections.abc import Callable
+
+import falcon
+from msgspec.structs import replace
+
+from common.errors import RequestError, ServiceError
+from facade import content_coding
+from facade.api.event_senders import EventSender, admit_sender, key_in_request
+from facade.client.write_outcomes import KeyTakenError
+from facade.ingest.api.services import IngestServices
+from facade.ingest.api.upload import body_of, set_headers
+from facade.ingest.memory_limits import MEDIUM_BYTES, SMALL_BYTES
+from facade.ingest.parsing.record_times import ns_of
+from facade.ingest.protocols.body_formats import Format, FormatOptions
+from facade.ingest.sending.batch import BatchOutcome
+from facade.ingest.sentry.drafts import RecordMaker
+from facade.ingest.sentry.envelopes import Envelope, dsn_in, parse_envelope, parse_single_event
+from facade.ingest.sentry.receiving import Receipt
+from facade.ingest.sink import Body, Producer, Upload
+
+WEB_BODY_BYTES = MEDIUM_BYTES  # Anybody can use the key of a web page, so it never gets the only large memory slot.
+BYTES_PER_EVENT = 1_048_576  # Each such part of a body costs as much of the key's rate limit as one more event.
+
+_BYTES = Format(lambda body, _options, _limits: body)
+_OPTIONS = FormatOptions(reads_lines=False, masks_secrets=True)
+
+
+def post_envelope(services: IngestServices, request: falcon.Request, response: falcon.Response, project: str) -> None:
+    """Store the event, the logs and the check-ins of an envelope, and decline its other items."""
+    body = body_of(request)
+    dsn = ""
+    if not key_in_request(request):  # A tunnel forwards only the body, whose first line has the DSN.
+        dsn, body = _peek_at_dsn(body)
+    sender = admit_sender(services, request, project, dsn=dsn)
+    _receive(services, request, response, sender=sender, body=body, parse=parse_envelope)
+
+
+def post_event(services: IngestServices, request: falcon.Request, response: falcon.Response, project: str) -> None:
+    """Store one event, which is the whole body."""
+    sender = admit_sender(services, request, project)
+    _receive(services, request, response, sender=sender, body=body_of(request), parse=parse_single_event)
+
+
+def _receive(
+    services: IngestServices,
+    request: falcon.Request,
+    response: falcon.Response,
+    *,
+    sender: EventSender,
+    body: Body,
+    parse: Callable[[bytes], Envelope],
+) -> None:
+    """Read a body, store its records, and answer once they are on disk."""
+    received_ns = time.time_ns()
+    if sender.is_for_web:
+        body = replace(body, limit_bytes=WEB_BODY_BYTES)
+    # Event ids are scoped by service and not by key, so an event that is resent with a new key is still stored once.
+    producer = Producer(f"sentry/{sender.service}", lambda _index: sender.topic, request.context.timing)
+
+    # Large and invalid bodies count against the rate limit too, so that a flood of them is soon refused unread.
+    surcharge = 0
+    try:
+        with services.sink.open(_BYTES, body, producer, _OPTIONS) as (upload, data):
+            surcharge = len(data) // BYTES_PER_EVENT
+            envelope = parse(data)
+            receipt = Receipt(envelope, sender)
+            maker = _record_maker(services, sender, upload, received_ns, ns_of(envelope.headers.get("sent_at")))
+            batch = upload.store_premasked(map(maker.record, receipt.drafts()))
+            _require_stored(batch, has_event=bool(receipt.event))
+    except RequestError:
+        surcharge += 1
+        raise
+    finally:
+        for _ in range(surcharge):  # One at a time, because `take` charges nothing if the budget is too small for all.
+            sender.take(1)
+
+    for kind, count in receipt.declined.items():
+        services.declined.add(sender.topic, sender.service, kind, count)
+    if rate_limits := receipt.rate_limits:
+        response.set_header("X-Sentry-Rate-Limits", rate_limits)
+    if not sender.is_for_web:  # The public has no business with the addresses of nodes.
+        set_headers(response, batch)
+    response.data = json.dumps({"id": receipt.event.event_id} if receipt.event else {}).encode()
+
+
+def _record_maker(
+    services: IngestServices, sender: EventSender, upload: Upload, received_ns: int, sent_ns: int
+) -> RecordMaker:
+    return RecordMaker(
+        service=sender.service,
+        trusts_host=not sender.is_for_web,
+        mask=upload.pipeline.masked_nested,
+        limits=services.maker.limits,
+        received_ns=received_ns,
+        sent_ns=sent_ns,
+    )
+
+
+def _require_stored(batch: BatchOutcome, *, has_event: bool) -> None:
+    """Raise an error if the nodes have failed, or if the event or all records are invalid, such as by their age."""
+    if isinstance(batch.error, ServiceError):
+        raise batch.error
+    # A key stays taken after its record was erased. That record was stored once, and must not return.
+    invalid = [index for index in batch.refused if not isinstance(batch.outcomes[index], KeyTakenError)]
+    is_event_invalid = has_event and 0 in invalid  # The event is the first record.
+    if invalid and (is_event_invalid or len(invalid) == batch.count):
+        raise RequestError(batch.refused[invalid[0]])
+
+
+def _peek_at_dsn(body: Body) -> tuple[str, Body]:
+    """Return the DSN in an envelope's headers or "", and a body that can still be read from its start.
+
+    The sender is not known yet, so this decompresses only a small body.
+    """
+    start = body.read(SMALL_BYTES)
+    whole_body = replace(body, read=lambda size: start[:size] + body.read(max(size - len(start), 0)))
+    try:
+        text = content_coding.decoded(start, body.content_encoding or content_coding.detected(start), SMALL_BYTES)
+    except RequestError:
+        return "", whole_body
+    return dsn_in(text), whole_body

@@ -1,0 +1,88 @@
+"""Masks nested values without flattening them, for a record that keeps its structure, such as the frames of a trace.
+
+The masks know only flat fields. So each object becomes a *group* of fields with dotted names, all groups are masked
+together, and the results are put back in their places. The items of an array have the name of the array:
+
+    {"frames": [{"vars": {"pin": 1234}}]}  has the group  {"frames.vars.pin": 1234}
+"""
+
+import re
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from common.formats.lossless_values import unique
+from facade.ingest.cooperative_yielding import checkpoint
+from facade.ingest.filters.masking import Masker
+
+_REPR_OF_STRING = re.compile(r"""(?P<opening>b?(?P<quote>['"]))(?P<text>.+)(?P=quote)""", re.DOTALL)
+_PATH_CHARACTERS = 256  # Only the end of a longer path is kept, so that a long name is not copied for each value.
+
+Group = dict[str, Any]
+
+
+def masked_nested(members: Mapping[str, Any], masker: Masker) -> dict[str, Any]:
+    """Return a copy of a JSON object in which secrets are masked, as are their copies anywhere else in it."""
+    masked_groups = masker.masked_groups(list(_groups(members, "")))
+    masked_values = (value for group in masked_groups for _, value in group)
+    masked: dict[str, Any] = _rebuilt(members, masked_values)
+    return masked
+
+
+def _groups(value: Any, path: str) -> Iterator[Group]:
+    """Yield the groups of a value, in the order in which `_rebuilt` takes their values."""
+    checkpoint()
+    if isinstance(value, Mapping):
+        prefix = f"{path[-_PATH_CHARACTERS:]}." if path else ""
+        yield {prefix + name: _unquoted(member) for name, member in value.items() if _is_scalar(member)}
+        for name, member in value.items():
+            if path:  # A sender has chosen this name, and it may be a secret, like a token that is the key of a cache.
+                yield {"": name}
+            if not _is_scalar(member):
+                yield from _groups(member, prefix + name)
+    elif _is_named_pair(value):
+        yield {path: value[0]}
+        yield {f"{path}.{_unquoted(value[0])}": _unquoted(value[1])}
+    elif isinstance(value, list):
+        for item in value:
+            yield from _groups(item, path)
+    elif value is not None:
+        yield {path: _unquoted(value)}
+
+
+def _rebuilt(value: Any, masked_values: Iterator[Any], *, is_top: bool = True) -> Any:
+    """Copy a value, with the next of `masked_values` in place of each of its scalars and names."""
+    if isinstance(value, Mapping):
+        scalars = {name: _requoted(member, next(masked_values)) for name, member in value.items() if _is_scalar(member)}
+        pairs = []
+        for name, member in value.items():
+            masked_name = name if is_top else next(masked_values)
+            masked = scalars[name] if name in scalars else _rebuilt(member, masked_values, is_top=False)
+            pairs.append((masked_name, masked))
+        return unique(pairs)
+    if isinstance(value, list):
+        return [_rebuilt(item, masked_values, is_top=False) for item in value]
+    return None if value is None else _requoted(value, next(masked_values))
+
+
+def _is_scalar(value: object) -> bool:
+    return isinstance(value, str | int | float)
+
+
+def _is_named_pair(value: object) -> bool:
+    """True for an array such as ["Authorization", "Bearer x"], whose first item may say that the second is secret."""
+    match value:
+        case [str(), second]:
+            return _is_scalar(second)
+    return False
+
+
+def _unquoted(value: Any) -> Any:
+    """Remove the quotes that Python's `repr` puts around a string, because with them a token does not look like one."""
+    quoted = _REPR_OF_STRING.fullmatch(value) if isinstance(value, str) else None
+    return quoted["text"] if quoted else value
+
+
+def _requoted(original: Any, masked: Any) -> Any:
+    """Give a masked value the quotes that `_unquoted` has removed from the original."""
+    quoted = _REPR_OF_STRING.fullmatch(original) if isinstance(original, str) else None
+    return f"{quoted['opening']}{masked}{quoted['quote']}" if quoted else masked

@@ -1,0 +1,19 @@
+"""Turns what Sentry's SDKs send into records. Start with `receiving`; the HTTP handlers are in `ingest.api.sentry`.
+
+An SDK posts an *envelope*, which is a list of *items*. Each item has a type and a *payload*. An event, a log and a
+check-in each become a *draft*: a record whose fields may still be nested, unmasked and too large.
+
+| module       | job                                                                        |
+| ------------ | -------------------------------------------------------------------------- |
+| `envelopes`  | splits a body into its items                                               |
+| `payloads`   | decodes the JSON of a payload, of which it keeps only a limited amount     |
+| `values`     | reads the members of a payload, whatever types they have                   |
+| `events`     | makes the draft of an event, with `exceptions` for its stack traces        |
+| `logs`       | makes the draft of a log                                                   |
+| `check_ins`  | makes the draft of a cron job's check-in                                   |
+| `drafts`     | masks a draft, and turns it into a record                                  |
+| `shortening` | fits the fields of that record into a message                              |
+| `receiving`  | decides for each item whether it is stored, declined or over the rate limit |
+
+The protocol is described at https://develop.sentry.dev/sdk/.
+"""

@@ -1,0 +1,130 @@
+"""Splits the body of a request from a Sentry SDK into its items, without decoding their payloads.
+
+An envelope begins with a line of JSON, its headers. Each item follows as a line with its own headers, and a payload:
+
+    {"event_id":"9ec79c33ec9942ab8353589fcb2e04dc"}
+    {"type":"event","length":23}
+    {"message":"disk full"}
+
+A payload without a `length` ends at the next line break.
+"""
+
+import base64
+import re
+from collections.abc import Iterator
+from typing import Any, NamedTuple
+
+from common.errors import RequestError, TooLargeError
+from facade import content_coding
+from facade.ingest import json_decoding
+from facade.ingest.cooperative_yielding import checkpoint
+from facade.ingest.json_decoding import LENIENT
+from facade.ingest.sentry.values import as_text
+
+MAX_ITEMS = 1_000  # SDKs send a few items in an envelope, or at most 100 sessions.
+MAX_HEADER_BYTES = 65_536
+MAX_LEGACY_BYTES = 1_048_576  # of an event in Base64, once it is decompressed; Sentry has the same limit
+
+_VISIBLE = re.compile(rb"\S")
+_ZLIB_IN_BASE64 = (b"eA", b"eF", b"eJ", b"eN")  # the header of zlib, for each level of compression
+
+
+class EnvelopeItem(NamedTuple):
+    """One item. It has several `entries` only if it is a batch, such as one of spans."""
+
+    type: str
+    payload: memoryview
+    entries: int = 1
+
+
+class Envelope(NamedTuple):
+    """The headers and the items of one request."""
+
+    headers: dict[str, Any]
+    items: list[EnvelopeItem]
+
+
+def parse_envelope(body: bytes) -> Envelope:
+    """Split the body of a request to `/envelope/`. Raises RequestError if it is malformed or has too many items."""
+    headers, position = _read_headers(body, 0, "the envelope")
+    return Envelope(headers, list(_read_items(body, position)))
+
+
+def parse_single_event(body: bytes) -> Envelope:
+    """Wrap the body of a request to `/store/`, which is one event, in an envelope.
+
+    Raven, the predecessor of today's SDKs, may compress the event and encode it in Base64 without saying so.
+    """
+    if body.startswith(_ZLIB_IN_BASE64):
+        try:
+            compressed = base64.b64decode(body)
+        except ValueError as error:
+            raise RequestError(f"the event is neither JSON nor valid Base64: {error}") from error
+        body = content_coding.decoded(compressed, content_coding.DEFLATE, MAX_LEGACY_BYTES)
+    declared_type = json_decoding.members(body, "type").get("type", b"")
+    is_transaction = bytes(declared_type).strip() == b'"transaction"'
+    return Envelope({}, [EnvelopeItem("transaction" if is_transaction else "event", memoryview(body))])
+
+
+def dsn_in(start_of_body: bytes) -> str:
+    """Return the DSN in the headers of an envelope, or "" if they have none or are malformed."""
+    try:
+        headers, _ = _read_headers(start_of_body, 0, "the envelope")
+    except RequestError:
+        return ""
+    return as_text(headers.get("dsn"))
+
+
+def _read_items(body: bytes, position: int) -> Iterator[EnvelopeItem]:
+    """Yield the items from `position` to the end of the body. Blank lines between them are skipped."""
+    number = 0
+    while next_item := _VISIBLE.search(body, position):
+        checkpoint()
+        number += 1
+        if number > MAX_ITEMS:
+            raise TooLargeError(f"the envelope is over the limit of {MAX_ITEMS} items")
+        name = f"item {number}"
+        headers, start = _read_headers(body, next_item.start(), name)
+        item_type = headers.get("type")
+        if not isinstance(item_type, str):
+            raise RequestError(f'{name} has no type; expected headers like {{"type":"event"}}')
+        position = _end_of_payload(body, start, headers.get("length"), name)
+        count = headers.get("item_count")
+        is_batch = type(count) is int and 0 < count <= position - start
+        yield EnvelopeItem(item_type, memoryview(body)[start:position], count if is_batch else 1)
+
+
+def _read_headers(body: bytes, start: int, owner: str) -> tuple[dict[str, Any], int]:
+    """Decode the line of headers at `start`, and return them with the start of the next line.
+
+    `owner` names the envelope or the item in an error message.
+    """
+    end = _end_of_line(body, start)
+    if end - start > MAX_HEADER_BYTES:
+        raise TooLargeError(f"the headers of {owner} are over the limit of {MAX_HEADER_BYTES} bytes")
+    try:
+        headers = LENIENT.decode(body[start:end])
+    except RequestError:
+        headers = None
+    if not isinstance(headers, dict):
+        raise RequestError(f"{owner} must begin with its headers, as a JSON object on one line")
+    return headers, min(end + 1, len(body))
+
+
+def _end_of_payload(body: bytes, start: int, length: object, owner: str) -> int:
+    """Find the end of the payload that begins at `start`. `length` is the item's header of that name, or None."""
+    if length is None:
+        return _end_of_line(body, start)
+    if type(length) is not int or length < 0:
+        raise RequestError(f"the length of {owner} must be a number of bytes")
+    end = start + length
+    if end > len(body):
+        raise RequestError(f"the envelope is truncated: {owner} has only {len(body) - start} of its {length} bytes")
+    if body[end : end + 1] not in (b"\n", b""):
+        raise RequestError(f"{owner} does not end after its length of {length} bytes")
+    return end
+
+
+def _end_of_line(body: bytes, start: int) -> int:
+    line_break = body.find(b"\n", start)
+    return len(body) if line_break < 0 else line_break

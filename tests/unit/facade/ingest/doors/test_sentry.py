@@ -1,0 +1,363 @@
+"""Tests of `/api/PROJECT/envelope/` and `/store/`: what becomes of the events, logs and check-ins of Sentry's SDKs."""
+
+import base64
+import gzip
+import json
+import time
+import zlib
+from datetime import datetime
+
+import cramjam
+import pytest
+
+from common.config import Limits, TopicSettings
+from common.topics import BUILT_IN_MASK
+from tests.support.dsn import add_dsn
+from tests.support.facade import NODES
+from tests.support.ingest import http_with, stored
+from tests.support.sentry import check_in, crash, envelope, event, frame, logs, send
+
+PAGE = "https://shop.example"
+HIDDEN = "k3Jd8sLq0Zx7Vb2Nm"
+MIB = 2**20
+
+
+@pytest.fixture
+def dsn(http):
+    return add_dsn(http)
+
+
+@pytest.fixture
+def web(system):
+    """A facade, and a key for web pages."""
+    http = system.http(topics={"web": TopicSettings(retention_gb=1)})
+    return http, add_dsn(http, "page", topic="web", origins=[PAGE])
+
+
+def only_record(http):
+    ((text, _, fields),) = stored(http)
+    return text, fields
+
+
+def texts(http):
+    return sorted(text for text, _, _ in stored(http))
+
+
+def frames_in(fields):
+    return json.loads(fields["sentry.exception"])[-1]["stacktrace"]["frames"]
+
+
+def declined(http):
+    return {row["kind"]: row["count"] for row in http.simulate_get("/v1/sources").json["declined"]}
+
+
+def test_an_event_is_one_record_with_its_circumstances(http, dsn):
+    cause = {"type": "OSError", "value": "disk full"}
+    item = crash(
+        frame(context_line="return prices['vat']", vars={"count": 3}),
+        release="1.5.0",
+        environment="production",
+        server_name="web-1",
+        user={"id": "42", "ip_address": "{{auto}}"},
+        tags=[["plan", "pro"]],
+        request={"url": "https://shop.example/cart", "method": "POST"},
+        contexts={"trace": {"trace_id": "ab" * 16}},
+        breadcrumbs={"values": [{"message": "cart opened"}]},
+    )
+    item[1]["exception"]["values"].insert(0, cause)
+
+    response = send(http, dsn, item)
+
+    text, fields = only_record(http)
+    expected = {
+        "service": "shop",
+        "level": "error",
+        "host.name": "web-1",
+        "sentry.event_id": item[1]["event_id"],
+        "sentry.release": "1.5.0",
+        "sentry.environment": "production",
+        "sentry.user.id": "42",
+        "sentry.tags.plan": "pro",
+        "sentry.request.method": "POST",
+        "sentry.trace_id": "ab" * 16,
+    }
+    assert {"id": item[1]["event_id"]} == response.json
+    assert "KeyError: 'vat'" == text
+    assert expected == {name: fields.get(name) for name in expected}
+    assert ["OSError", "KeyError"] == [raised["type"] for raised in json.loads(fields["sentry.exception"])]
+    assert {"count": 3} == frames_in(fields)[0]["vars"]
+    assert [{"message": "cart opened"}] == json.loads(fields["sentry.breadcrumbs"])
+    assert not {"sentry.shortened", "sentry.user.ip_address"} & fields.keys()
+
+
+def test_each_path_and_each_compression_is_accepted(http, dsn):
+    compressors = {"gzip": gzip.compress, "deflate": zlib.compress}
+    compressors |= {"br": cramjam.brotli.compress, "zstd": cramjam.zstd.compress}
+    for coding, compress in compressors.items():
+        body = bytes(compress(envelope(event(coding))))
+        http.simulate_post(dsn.path(), body=body, headers=dsn.headers | {"Content-Encoding": coding})
+    http.simulate_post(dsn.path().rstrip("/"), body=envelope(event("no slash")), params={"sentry_key": dsn.key})
+    http.simulate_post(dsn.path(), body=b'{}\n{"type":"event"}\n{"message":"no length"}', headers=dsn.headers)
+    http.simulate_post(dsn.path("store"), json={"message": "store"}, headers=dsn.headers)
+    raven = base64.b64encode(zlib.compress(b'{"message":"raven"}'))
+    http.simulate_post(dsn.path("store").rstrip("/"), body=raven, headers=dsn.headers)
+
+    assert sorted([*compressors, "no slash", "no length", "store", "raven"]) == texts(http)
+
+
+def test_behind_a_tunnel_the_key_is_in_the_envelope(http, dsn):
+    address = f"https://{dsn.key}@logs.example/{dsn.project}"
+    large = envelope(event("large"), ("attachment", b"x" * MIB), dsn=address)
+
+    http.simulate_post(dsn.path(), body=large)
+    http.simulate_post(dsn.path(), body=gzip.compress(envelope(event("gzip"), dsn=address)))
+    without_key = http.simulate_post(dsn.path(), body=envelope(event("no key")))
+
+    assert ["gzip", "large"] == texts(http)
+    assert 401 == without_key.status_code
+
+
+def test_an_event_is_stored_once_for_its_id_whatever_a_retry_changes(system, http, dsn):
+    first = event("first")
+    event_id = first[1]["event_id"]
+    other_host = system.http()
+
+    responses = [
+        send(http, dsn, first),
+        send(other_host, dsn, first),
+        send(other_host, dsn, event("changed"), event_id=event_id.upper()),
+        send(http, add_dsn(http, name="new-key"), first),
+        send(http, add_dsn(http, "other-service"), event("of another service", event_id=event_id)),
+    ]
+
+    assert {200} == {response.status_code for response in responses}
+    assert ["first", "of another service"] == texts(http)
+
+
+def test_an_event_is_not_acknowledged_without_a_node(system, http, dsn):
+    send(http, dsn, event())
+    for node in NODES:
+        system.transport.kill(node)
+
+    assert 503 == send(http, dsn, event()).status_code
+
+
+def test_a_sender_cannot_choose_names_outside_the_prefix(web):
+    http, dsn = web
+    claims = {"service": "bank", "cluster_host": "a", "systemd.failed_unit": "b", "level": "debug"}
+    text = "Jan  3 06:00:00 db-1 sshd[7]: service=bank cluster_host=a"
+
+    send(http, dsn, event(text, tags=claims, extra=claims, server_name="db-1", topic="default", service="bank"))
+
+    _, fields = only_record(http)
+    assert {"service", "level"} == {name for name in fields if not name.startswith("sentry.")}
+    assert "bank" == fields["sentry.tags.service"]
+    for query, count in {"@service=page @topic=web": 1, "@host=db-1": 0}.items():
+        assert count == len(http.simulate_get("/v1/messages", params={"q": query}).json["messages"]), query
+
+
+def test_the_time_is_the_senders_unless_its_clock_is_wrong(http, dsn):
+    now_s = time.time()
+    send(http, dsn, event("queued", timestamp=now_s - 600), sent_at=now_s)
+    send(http, dsn, event("slow clock", timestamp=now_s - 86_400), sent_at=now_s - 86_400)
+    send(http, dsn, event("future", timestamp=now_s + 86_400))
+
+    ages = {text: round((now_s - datetime.fromisoformat(at).timestamp()) / 600) for text, at, _ in stored(http)}
+    assert {"queued": 1, "slow clock": 0, "future": 0} == ages
+
+
+def test_an_event_older_than_retention_is_refused(system):
+    http = http_with(system, retention_days=1)
+
+    response = send(http, add_dsn(http), event(timestamp=time.time() - 200_000))
+
+    assert 400 == response.status_code
+    assert "retention" in response.json["detail"]
+
+
+def test_logs_and_check_ins_are_records(http, dsn):
+    attributes = {"sentry.release": {"value": "1.5.0", "type": "string"}, "order": {"value": 7, "type": "integer"}}
+    started = check_in("in_progress")
+    finished = check_in("ok", check_in_id=started[1]["check_in_id"], duration=2.5)
+
+    send(http, dsn, logs("paid", "sent", level="warn", attributes=attributes))
+    for item in (started, finished, finished):
+        send(http, dsn, item)
+
+    records = {text: fields for text, _, fields in stored(http)}
+    assert ["cron job backup started", "cron job backup succeeded", "paid", "sent"] == texts(http)
+    assert {"service": "shop", "level": "warn", "sentry.release": "1.5.0", "sentry.attributes.order": 7} == records[
+        "paid"
+    ]
+    found = http.simulate_get("/v1/messages", params={"q": "sentry.monitor=backup sentry.check_in.status=ok"})
+    assert [2.5] == [message["fields"]["sentry.check_in.duration"] for message in found.json["messages"]]
+
+
+def test_other_items_are_declined_and_counted_without_holding_back_errors(http, dsn):
+    others = [(name, b"\xff\n") for name in ("transaction", "session", "attachment", "user_report", "client_report")]
+    spans = b'{}\n{"type":"span","item_count":3}\n{"items":[{},{},{}]}\n{"type":"invented"}\n{}'
+
+    mixed = send(http, dsn, *others, event())
+    only_spans = http.simulate_post(dsn.path(), body=spans, headers=dsn.headers)
+    http.simulate_post(dsn.path("store"), json={"type": "transaction"}, headers=dsn.headers)
+
+    assert ["disk full"] == texts(http)
+    assert [200, 200] == [mixed.status_code, only_spans.status_code]
+    assert "3600:attachment;session;transaction:key" == mixed.headers["X-Sentry-Rate-Limits"]
+    assert "X-Sentry-Rate-Limits" not in send(http, dsn, ("user_report", {})).headers
+    expected = {"transaction": 2, "session": 1, "attachment": 1, "user report": 2, "span": 3, "unknown item": 1}
+    assert expected == declined(http)
+
+
+def test_a_web_page_cannot_check_in(web):
+    http, dsn = web
+
+    response = send(http, dsn, check_in())
+
+    assert "3600:monitor:key" == response.headers["X-Sentry-Rate-Limits"]
+    assert [] == stored(http)
+    assert {"check-in": 1} == declined(http)
+
+
+def test_each_category_has_its_own_rate_limit(http):
+    dsn = add_dsn(http, rate=2)
+    send(http, dsn, logs(*["line"] * 20))
+
+    only_logs = send(http, dsn, logs("late"))
+    mixed = send(http, dsn, logs("late"), event("first"))
+    statuses = [send(http, dsn, event(text)).status_code for text in ("second", "third")]
+
+    assert [429, 200] == [only_logs.status_code, mixed.status_code]
+    assert "3:log_item:key" == only_logs.headers["X-Sentry-Rate-Limits"] == mixed.headers["X-Sentry-Rate-Limits"]
+    assert [200, 429] == statuses
+    assert {"line", "first", "second"} == set(texts(http))
+
+
+@pytest.mark.parametrize(
+    ("body", "status", "reason"),
+    [
+        (b"", 400, "must begin with its headers"),
+        (envelope(event())[:-9], 400, "truncated"),
+        (b'{}\n{"type":"event"}\n{"message":"to', 400, "the event cannot be read"),
+        (b'{}\n{"type":"event","length":1}\n{}', 400, "does not end after its length"),
+        (b'{}\n{"length":2}\n{}', 400, "has no type"),
+        (envelope(("event", [])), 400, "must be a JSON object"),
+        (envelope(event(), event()), 400, "only one event"),
+        (envelope(event(), ("log", {"items": [7]})), 400, "a log must be"),
+        (envelope(("check_in", {"status": "ok"})), 400, "monitor_slug"),
+        (gzip.compress(envelope(event()))[:-12], 400, "truncated"),
+        (envelope(*[("session", {})] * 1_001), 413, "1000 items"),
+    ],
+    ids=lambda value: value if isinstance(value, str) else "",
+)
+def test_an_invalid_envelope_is_refused_with_the_reason(http, dsn, body, status, reason):
+    response = http.simulate_post(dsn.path(), body=body, headers=dsn.headers)
+
+    assert status == response.status_code
+    assert reason in response.json["detail"]
+    assert [] == stored(http)
+
+
+def test_a_web_page_has_a_lower_limit_on_the_decompressed_size(web):
+    http, dsn = web
+    body = gzip.compress(envelope(event(), ("attachment", bytes(5 * MIB))), compresslevel=1)
+    of_server = add_dsn(http)
+
+    assert 413 == http.simulate_post(dsn.path(), body=body, headers=dsn.headers).status_code
+    assert 200 == http.simulate_post(of_server.path(), body=body, headers=of_server.headers).status_code
+
+
+@pytest.mark.parametrize("body", [b"torn", envelope(("attachment", bytes(MIB)))], ids=["invalid", "large"])
+def test_a_flood_of_costly_bodies_runs_into_the_rate_limit(http, body):
+    dsn = add_dsn(http, rate=2)
+
+    statuses = [http.simulate_post(dsn.path(), body=body, headers=dsn.headers).status_code for _ in range(5)]
+
+    assert 429 == statuses[-1]
+
+
+def test_small_declined_items_do_not_use_up_the_rate_limit(http):
+    dsn = add_dsn(http, rate=1)
+    for _ in range(5):
+        send(http, dsn, ("session", {}))
+
+    assert 200 == send(http, dsn, event()).status_code
+
+
+def test_members_of_any_type_are_tolerated(http, dsn):
+    names = "message logentry level timestamp exception stacktrace threads breadcrumbs fingerprint user tags request"
+    names += " extra contexts release sdk server_name event_id platform"
+    deep = json.loads("[" * 100 + "]" * 100)
+    values = [None, 10**30, "\ud800\0", [None, 1, ["a", {}]], {"values": [{"stacktrace": {"frames": [7]}}]}, deep]
+    values += [{"": {"": float("nan")}, "a.b": 1, "a": {"b": 2}, "ip_address": []}]
+
+    statuses = [send(http, dsn, ("event", dict.fromkeys(names.split(), value))).status_code for value in values]
+
+    assert [200] * len(values) == statuses
+    assert len(values) == len(stored(http))
+
+
+@pytest.mark.parametrize(
+    "item",
+    [
+        crash(frame(vars={"stripe_key": repr(HIDDEN)})),
+        crash(frame(vars={"form": {"user": "'ann'", "passwords": 2, "password": [repr(HIDDEN)]}})),
+        crash(frame(vars={"form": f"<QueryDict: {{'password': ['{HIDDEN}']}}>"})),
+        crash(frame(vars={"password": repr(HIDDEN), "args": [repr(HIDDEN)], "cache": {HIDDEN: 1}})),
+        crash(frame(pre_context=[f'API_KEY = "{HIDDEN}"'])),
+        event(request={"headers": {"Authorization": f"Bearer {HIDDEN}"}}),
+        event(request={"headers": [["Cookie", f"theme=dark; sid={HIDDEN}"]]}),
+        event(request={"cookies": {"sid": HIDDEN}}),
+        event(request={"query_string": f"page=2&access_token={HIDDEN}"}),
+        event(request={"data": json.dumps({"password": HIDDEN})}),
+        event(extra={"headers": [["X-Api-Key", HIDDEN]]}),
+        event(extra={"env": [{"name": "DB_PASSWORD", "value": HIDDEN}]}, fingerprint=["bank"], tags={"secret": HIDDEN}),
+        event(breadcrumbs=[{"data": {"url": f"https://ann:{HIDDEN}@db.example/"}}]),
+        event(f"login failed for {HIDDEN}", extra={"password": HIDDEN}, fingerprint=[HIDDEN]),
+        event("x " * 40_000 + f"password={HIDDEN}"),
+        logs("connected", attributes={"db.password": {"value": HIDDEN, "type": "string"}}),
+    ],
+)
+def test_secrets_are_masked_even_if_the_host_has_no_masks(http, dsn, item):
+    send(http, dsn, item)
+
+    record = json.dumps(only_record(http))
+    assert HIDDEN not in record
+    assert BUILT_IN_MASK in record
+
+
+def test_the_masks_and_drops_of_the_host_apply_and_leave_valid_json(system):
+    settings = {"mask_keys": ("email", "address"), "mask_patterns": (r"\d{6}",), "drop": ("sentry.release=old",)}
+    http = http_with(system, **settings)
+    dsn = add_dsn(http)
+    variables = {"to": "'ann@shop.example'", "order": 123456, "address": {"street": "Elm Street"}, "count": 3}
+
+    send(http, dsn, crash(frame(vars=variables, lineno=654321), user={"email": "ann@shop.example"}))
+    dropped = send(http, dsn, event(release="old"))
+
+    _, fields = only_record(http)
+    assert 200 == dropped.status_code
+    assert not [secret for secret in ("ann@", "123456", "Elm") if secret in json.dumps(fields)]
+    assert 3 == frames_in(fields)[0]["vars"]["count"]
+
+
+@pytest.mark.parametrize("limits", [Limits(), Limits(fields=32, fields_bytes=4_096, message_bytes=200)])
+def test_a_large_event_is_shortened_and_says_so(system, limits):
+    http = http_with(system, fields=limits.fields, fields_bytes=limits.fields_bytes, message_bytes=limits.message_bytes)
+    library = [frame(function=f"call{number}", in_app=False, vars={"text": 'é"' * 300}) for number in range(300)]
+    item = crash(
+        *library,
+        frame(),
+        release="1.5.0",
+        breadcrumbs=[{"message": f"step {number} " + "x" * 500} for number in range(300)],
+        extra={f"name{number}": "y" * 200 for number in range(300)},
+        tags={"plan": "pro"},
+    )
+
+    assert 200 == send(http, add_dsn(http), item).status_code
+
+    _, fields = only_record(http)
+    assert {"breadcrumbs", "exception", "extra"} <= set(fields["sentry.shortened"].split(","))
+    assert "total" == frames_in(fields)[-1]["function"]
+    assert json.loads(fields["sentry.breadcrumbs"])[-1]["message"].startswith("step 299")
+    assert ["1.5.0", "pro"] == [fields["sentry.release"], fields["sentry.tags.plan"]]
