@@ -174,12 +174,23 @@ def _decompressed(body: bytes, name: str, limit_bytes: int) -> bytes:
         elif name == SNAPPY and not body.startswith(_SNAPPY_FRAMES):
             return bytes(cramjam.snappy.decompress_raw(body, max_output_size=limit_bytes))
         elif name == BROTLI:
-            if body.startswith(_LARGE_WINDOW):
-                raise RequestError(f"the body is not valid {name}: HTTP allows a window of at most 16 MiB")
-            return bytes(cramjam.brotli.decompress(body, max_output_size=limit_bytes))
+            return _decompressed_brotli(body, limit_bytes)
         else:
             return bytes(getattr(cramjam, name).decompress(body, max_output_size=limit_bytes))
     raise TooLargeError(f"the decompressed body is over the limit of {limit_bytes} bytes")
+
+
+def _decompressed_brotli(body: bytes, limit_bytes: int) -> bytes:
+    """Decompress a Brotli body. Raises RequestError, or the errors of cramjam."""
+    if body.startswith(_LARGE_WINDOW):
+        raise RequestError(f"the body is not valid {BROTLI}: HTTP allows a window of at most 16 MiB")
+
+    # The decoder ignores whatever follows the end of the stream. If nothing does, it cannot do without the last byte.
+    try:
+        cramjam.brotli.decompress(body[:-1], max_output_size=limit_bytes)
+    except cramjam.DecompressionError:
+        return bytes(cramjam.brotli.decompress(body, max_output_size=limit_bytes))
+    raise RequestError(f"the body is not valid {BROTLI}: other bytes follow its end")
 
 
 def _inflated(body: bytes, name: str, limit_bytes: int) -> bytes:

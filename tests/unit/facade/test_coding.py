@@ -26,6 +26,7 @@ CODINGS = [
     ("snappy", cramjam.snappy.compress),
     ("x-snappy-framed", cramjam.snappy.compress),
     ("lz4", cramjam.lz4.compress),
+    ("br", partial(cramjam.brotli.compress, level=1)),
 ]
 BODIES = {
     "/facade": b'{"msg":"a"}',
