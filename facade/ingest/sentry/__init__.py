@@ -12,6 +12,7 @@ check-in each become a *draft*: a record whose fields may still be nested, unmas
 | `logs`       | makes the draft of a log                                                   |
 | `check_ins`  | makes the draft of a cron job's check-in                                   |
 | `drafts`     | masks a draft, and turns it into a record                                  |
+| `grouping`   | derives the frame and the fingerprint of an event, and `printing` its trace |
 | `shortening` | fits the fields of that record into a message                              |
 | `receiving`  | decides for each item whether it is stored, declined or over the rate limit |
 

@@ -17,6 +17,7 @@ from facade.ingest.encoding.fields import truncated
 from facade.ingest.parsing.record_times import ns_of
 from facade.ingest.records import LogRecord, Reading
 from facade.ingest.sentry.exceptions import Json, valid_breadcrumbs, valid_exceptions
+from facade.ingest.sentry.grouping import grouping_of
 from facade.ingest.sentry.shortening import Content, fitted_fields
 from facade.ingest.sentry.values import as_list, without_empty
 
@@ -34,6 +35,7 @@ class Draft(NamedTuple):
         timestamp: any JSON value, by the sender's clock.
         fields: by their stored names. They may be nested or empty.
         key: its idempotency key, or "".
+        event_id: "" unless it is an event.
         shortened: the parts that have already lost something.
     """
 
@@ -74,7 +76,19 @@ class RecordMaker:
 
         trusted = {names.SERVICE: self.service, names.LEVEL: draft.level, names.EVENT_ID: draft.event_id}
         trusted |= self._host_fields(masked.pop(names.HOST, ""), text)
-        fields = fitted_fields(without_empty(trusted), _content_of(masked), shortened, self.limits)
+
+        # A mask may have replaced a number with a string, so the types are checked again.
+        exceptions = valid_exceptions(as_list(masked.pop(names.EXCEPTION, None)))
+        breadcrumbs = valid_breadcrumbs(as_list(masked.pop(names.BREADCRUMBS, None)))
+        stacktrace = ""
+        if draft.event_id:
+            fingerprint = masked.pop(GIVEN_FINGERPRINT, [])
+            grouping = grouping_of(text, draft.level, masked, exceptions, fingerprint)
+            trusted |= grouping.fields
+            stacktrace = grouping.stacktrace
+
+        content = Content(masked, stacktrace, exceptions, breadcrumbs)
+        fields = fitted_fields(without_empty(trusted), content, shortened, self.limits)
         return LogRecord(text, fields, self._time_ns(draft.timestamp), key=draft.key, reading=Reading.VERBATIM)
 
     def _host_fields(self, claimed_host: str, text: str) -> dict[str, str]:
@@ -92,13 +106,3 @@ class RecordMaker:
         if self.sent_ns > 0 and abs(drift_ns) > TOLERATED_DRIFT_NS:
             time_ns += drift_ns
         return time_ns if 0 < time_ns <= self.received_ns else self.received_ns
-
-
-def _content_of(masked: Json) -> Content:
-    """Separate the masked fields of a draft into the parts of a record, and derive the fields for grouping."""
-    fields = dict(masked)
-    # A mask may have replaced a number with a string, so the types are checked again.
-    exceptions = valid_exceptions(as_list(fields.pop(names.EXCEPTION, None)))
-    breadcrumbs = valid_breadcrumbs(as_list(fields.pop(names.BREADCRUMBS, None)))
-    fields.pop(GIVEN_FINGERPRINT, None)
-    return Content(fields, "", exceptions, breadcrumbs)

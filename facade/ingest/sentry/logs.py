@@ -17,6 +17,7 @@ NO_TEXT = "log without a message"
 # These attributes get the fields that they have in an event, so that one query finds both.
 _FIELD_OF_ATTRIBUTE = {
     "server.address": names.HOST,
+    "sentry.server.address": names.HOST,  # as Go's SDK names it
     "sentry.release": names.RELEASE,
     "sentry.environment": names.ENVIRONMENT,
     "sentry.trace.parent_span_id": names.SPAN_ID,
@@ -42,7 +43,7 @@ def log_draft(payload: Payload) -> Draft:
     """Make the draft of one log."""
     log = payload.members
     attributes = {name: _value_of(attribute) for name, attribute in as_object(log.get("attributes")).items()}
-    fields = {field: as_text(attributes.pop(name, None)) for name, field in _FIELD_OF_ATTRIBUTE.items()}
+    fields = {field: as_text(attributes.pop(name)) for name, field in _FIELD_OF_ATTRIBUTE.items() if name in attributes}
     sdk_name = as_text(attributes.pop("sentry.sdk.name", None))
     sdk_version = as_text(attributes.pop("sentry.sdk.version", None))
     return Draft(
@@ -52,7 +53,7 @@ def log_draft(payload: Payload) -> Draft:
         fields={
             **fields,
             names.TRACE_ID: as_text(log.get("trace_id")),
-            names.SPAN_ID: as_text(log.get("span_id")) or fields[names.SPAN_ID],
+            names.SPAN_ID: as_text(log.get("span_id")) or fields.get(names.SPAN_ID),
             names.SDK: f"{sdk_name} {sdk_version}".strip(),
             names.ATTRIBUTES: attributes,
         },

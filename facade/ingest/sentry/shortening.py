@@ -20,7 +20,7 @@ from facade.ingest.sentry.exceptions import Json, frames_of
 
 RESERVED_BYTES = 400  # for `sentry.shortened`, and the names of the three large fields
 RESERVED_FIELDS = 4  # the same
-TRUSTED_BYTES = 256  # limit on the name of a service or a host
+TRUSTED_BYTES = 256  # limit on each field that is always kept, such as the name of a host
 SHORTEST_VALUE_BYTES = 128  # Fields are dropped rather than truncated to less than this.
 BREADCRUMB_TEXT_BYTES = 512  # A string in a breadcrumb is cut to this before whole breadcrumbs are dropped.
 

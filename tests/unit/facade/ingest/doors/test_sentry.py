@@ -74,6 +74,7 @@ def test_an_event_is_one_record_with_its_circumstances(http, dsn):
         "level": "error",
         "host.name": "web-1",
         "sentry.event_id": item[1]["event_id"],
+        "sentry.frame": "cart.py:total",
         "sentry.release": "1.5.0",
         "sentry.environment": "production",
         "sentry.user.id": "42",
@@ -360,4 +361,6 @@ def test_a_large_event_is_shortened_and_says_so(system, limits):
     assert {"breadcrumbs", "exception", "extra"} <= set(fields["sentry.shortened"].split(","))
     assert "total" == frames_in(fields)[-1]["function"]
     assert json.loads(fields["sentry.breadcrumbs"])[-1]["message"].startswith("step 299")
+    assert "cart.py:total" == fields["sentry.frame"]
+    assert fields["exception.stacktrace"].endswith("KeyError: 'vat'")
     assert ["1.5.0", "pro"] == [fields["sentry.release"], fields["sentry.tags.plan"]]
