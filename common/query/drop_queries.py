@@ -8,7 +8,7 @@ from collections.abc import Mapping
 
 from common.errors import RequestError
 from common.query import parser
-from common.query.dimensions import ERROR_NAME
+from common.query.dimensions import ERROR_NAME, RECORD_VALUE_NAME
 from common.query.plan import StagedQuery
 from common.query.tree import And, Builtin, Condition, Not, Or, Term, terms
 
@@ -17,8 +17,9 @@ EXAMPLE = "path=/healthz status<400"
 _QUOTED = re.compile(r'"(?:[^"\\]|\\.)*"', re.DOTALL)
 _PIPE = re.compile(r"(?<!\S)\|")  # a plain search takes it for a word, and then matches nothing
 # Without blanks, the test is a word that no record has. So its negation would spare none.
-_NEGATED_ERROR_WORD = re.compile(rf"(?<![^\s(])(?:-|NOT\s*)\(*{ERROR_NAME}[=~:]")
-_QUOTED_OR_ERROR_WORD = re.compile(rf"{_QUOTED.pattern}|({ERROR_NAME})(?:([=~])|:)")
+_UNSPACED_TEST = rf"({ERROR_NAME}(?=[=~:])|{RECORD_VALUE_NAME})(?:(!?[=~]|[<>]=?)|:)"
+_NEGATED_UNSPACED_TEST = re.compile(rf"(?<![^\s(])(?:-|NOT\s*)\(*{_UNSPACED_TEST}")
+_QUOTED_OR_UNSPACED_TEST = re.compile(f"{_QUOTED.pattern}|{_UNSPACED_TEST}")
 _IN_EVERY_MESSAGE = (Builtin.TEXT, Builtin.ANY_TEXT, Builtin.TOPIC, Builtin.RECORD_KIND)
 _UNLIKE_TEXTS = ("a", "Z", "7", "-", "two words")  # a term that accepts all of them is taken to accept any text
 
@@ -36,7 +37,7 @@ def parse_drop(query: str, *, has_topics: bool) -> Condition:
         raise RequestError(f"a drop query has no stages; quote a | to match it as a word. Example: {EXAMPLE}")
     if _always_holds(condition):
         raise RequestError(f"this query would drop every record. Example: {EXAMPLE}")
-    if _NEGATED_ERROR_WORD.search(_QUOTED.sub('""', query)):
+    if _NEGATED_UNSPACED_TEST.search(_QUOTED.sub('""', query)):
         return _in_both_readings(condition, query, has_topics=has_topics)
     return condition
 
@@ -47,7 +48,9 @@ def _in_both_readings(condition: Condition, query: str, *, has_topics: bool) -> 
     Without spaces, `-@error(type)=X` negates a plain word, which matches nearly every record. The user probably meant
     `-@error(type) = X`, so that reading is parsed too and added with AND.
     """
-    spaced = _QUOTED_OR_ERROR_WORD.sub(lambda match: f"{match[1]} {match[2] or '='} " if match[1] else match[0], query)
+    spaced = _QUOTED_OR_UNSPACED_TEST.sub(
+        lambda match: f"{match[1]} {match[2] or '='} " if match[1] else match[0], query
+    )
     try:
         meant = parser.parse(spaced, has_topics=has_topics)
     except RequestError:

@@ -337,7 +337,7 @@ class Tools:
         An error has the level error or fatal, or a status of 5xx. Pass the members of its `page` to the tool `error`.
         """
         selection = _selection(query, since, until, topic)
-        condition = f"({ERRORS}) {ENVIRONMENT}={quoted(environment)}" if environment else ERRORS
+        condition = f"({ERRORS}) {ENVIRONMENT} = {quoted(environment)}" if environment else ERRORS
 
         # Group the errors by kind, and leave out those that somebody has marked as ignored or resolved.
         options = {"by": "kind", "marks": "open", "with": "services", "sort": "new", "top": str(limit)}

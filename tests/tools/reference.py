@@ -66,8 +66,8 @@ Loggers and shippers disagree on what to call these values. Each name below stan
 list that a record has. Nothing is stored for them, so they also work for old records. Use them wherever `@service`
 works: in filters, counts, tables, live streams, drops, and the queries, `--by` and titles of rules.
 
-- Blanks around the operator are optional. Programs should write them, because a server of 0.8.0 then refuses the query
-  instead of searching for a word. See also [upgrades](../operate/upgrade.md#derived-values).
+- **In a filter, put spaces around the operator**, or the term is a word to search for. A server of 0.8.0 refuses such a
+  filter; see [upgrades](../operate/upgrade.md#derived-values).
 - They come from the stored fields, and not from those that a stage such as `extract` or `format` makes.
 - A field is not usable if it is blank, an array, `-`, `""`, `null`, `nil`, `<nil>`, `none`, `(none)`, `undefined`,
   `unknown`, `n/a`, `true` or `false`, in any case.

@@ -245,17 +245,18 @@ def _term(dimension: str, value: str | None) -> str:
         return f"-{dimension} = *" if value is None else f"{dimension} = {_quoted(value)}"
 
     name = _name_in_query(dimension)
+    equals = " = " if dimension in dimensions.RECORD_VALUES else "="  # Without spaces, such a term would be a word.
     is_missing = dimension == dimensions.LEVEL and value == ""
     if value is None or is_missing:
         # A message has no `@shape(path)` if it lacks the field `path`.
         shaped_field = dimensions.shape_field(dimension)
-        return f"-{_field_name(shaped_field)}=*" if shaped_field else f"-{name}=*"
+        return f"-{_field_name(shaped_field)}=*" if shaped_field else f"-{name}{equals}*"
 
     may_be_truncated = len(value) >= dimensions.characters_of(dimension)
     if may_be_truncated:  # Only a field allows a prefix search.
-        return f"{name}={_quoted(value)}*" if dimensions.is_field(dimension) else ""
+        return f"{name}{equals}{_quoted(value)}*" if dimensions.is_field(dimension) else ""
     is_bare = dimension != dimensions.PATTERN and re.fullmatch("[a-z0-9][a-z0-9._-]*", value)
-    return f"{name}={value if is_bare else _quoted(value)}"
+    return f"{name}{equals}{value if is_bare else _quoted(value)}"
 
 
 def _name_in_query(dimension: str) -> str:

@@ -6,7 +6,7 @@ A mark (a decision to ignore or resolve a kind of error) has a *scope*, which is
 from collections.abc import Iterable
 
 from common.protocol.search import Search
-from common.query.dimensions import ENVIRONMENT, RECORD_KIND, VALUE_CHARACTERS
+from common.query.dimensions import ENVIRONMENT, RECORD_KIND, RECORD_VALUES, VALUE_CHARACTERS
 from common.query.parser import parse
 from common.query.plan import StagedQuery
 from common.query.protocol.search import encoded_search, staged_of
@@ -21,10 +21,11 @@ def value_term(name: str, value: str | None) -> str:
 
     Counts and marks keep only the start of a long value, so a value of that length selects all that begin with it.
     """
+    equals = " = " if name in RECORD_VALUES else "="  # Without spaces, a test of a derived value would be a word.
     if value is None:
-        return f"-{name}=*"
+        return f"-{name}{equals}*"
     may_be_truncated = len(value) >= VALUE_CHARACTERS
-    return f"{name}={quoted(value[:VALUE_CHARACTERS])}{'*' if may_be_truncated else ''}"
+    return f"{name}{equals}{quoted(value[:VALUE_CHARACTERS])}{'*' if may_be_truncated else ''}"
 
 
 def service_term(service: str | None) -> str:

@@ -52,12 +52,12 @@ DEPTH = 20  # of parentheses and negations
 _BUILTINS = {"msg": Builtin.TEXT, "level": Builtin.LEVEL, **service_and_host.FROM_FIELDS, **ERROR_SUBJECTS}
 _OPERATOR = "!=|!~|<=|>=|[=~<>]"
 LETTER = r"(?:[0-9A-Za-z_@]|[^\s\x00-\x7f])"
-_NAME = rf"(?:{RECORD_VALUE_NAME}|{LETTER}(?:[./-]*{LETTER})*)(?={_OPERATOR})"
+_NAME = rf"{LETTER}(?:[./-]*{LETTER})*(?={_OPERATOR})"
 KEYWORD_END = r'(?![^\s()"])'
 _WORD_END = r"(?![^\s)])"
 _LOOSE_OPERATOR = rf"(?:{_OPERATOR}|==)(?:{NUMBER})?{_WORD_END}|[!<>]?=[\w\"]"  # as in `status >= 500`
 _SPACE_BEFORE_OPERATOR = rf"\s+(?={_LOOSE_OPERATOR})"
-# `@error(type)` needs the space, because `@error(type)=x` is a valid word.
+# `@error(type)` and `@record(user)` need the space, because `@error(type)=x` is a valid word.
 _SPACED_NAME = rf"(?:{ERROR_NAME}|{RECORD_VALUE_NAME}|{LETTER}(?:[./-]*{LETTER})*+)(?={_SPACE_BEFORE_OPERATOR})"
 _UNKNOWN_ERROR_PART = rf"(?!{ERROR_NAME})@error\(\w*\){_SPACE_BEFORE_OPERATOR}"
 _UNKNOWN_RECORD_PART = rf"(?!{ERROR_NAME}|{RECORD_VALUE_NAME})@record\(\w*\){_SPACE_BEFORE_OPERATOR}"

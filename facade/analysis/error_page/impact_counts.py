@@ -112,7 +112,7 @@ def read_users(log: PageReader, query: str, groups: Sequence[LineGroup]) -> int 
     if not groups:
         return None
     # The additional term lets indexes skip the parts of the log in which no line has a user.
-    rows = log.table(f"{query} {USER}=*", f"| stats distinct({USER})", IdBounds.of_times(*time_span(groups)))
+    rows = log.table(f"{query} {USER} = *", f"| stats distinct({USER})", IdBounds.of_times(*time_span(groups)))
     return int(rows[0][0]) or None
 
 

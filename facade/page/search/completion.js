@@ -90,7 +90,7 @@ export class Completer {
   async inFilter(query, { fields, unfiltered }, signal) {
     const [, part, blank, start] = query.match(KIND_VALUE) ?? [];
     if (blank && KIND_GROUPS.includes(part)) return this.valuesOfKinds(part, start, signal);
-    if (RECORD_VALUES.includes(part)) {
+    if (blank && RECORD_VALUES.includes(part)) {
       const values = await this.values(part, "=", unquoted(start), unfiltered, signal);
       return values.filter((text) => text !== `${start} `).map((text) => ({ text, typed: start }));
     }
@@ -154,7 +154,8 @@ export class Completer {
     }
     if (name === "msg" || /[<>]/.test(operator)) return [];
     const subject = [...SOURCES, ...RECORD_VALUES].includes(name) ? name : quoted(unquoted(name));
-    const search = start || place.before ? withTerm(place, `${subject}=${start && quoted(start)}*`) : "";
+    const equals = RECORD_VALUES.includes(name) ? " = " : "=";
+    const search = start || place.before ? withTerm(place, `${subject}${equals}${start && quoted(start)}*`) : "";
     const { fields } = await jsonOf(
       urlOf("fields", { ...this.range, search }, { name: unquoted(name), top: SUGGESTIONS }),
       { signal },

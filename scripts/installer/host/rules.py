@@ -30,8 +30,8 @@ RULES = {  # the arguments of `threefold alerts add`
     "failed-units": f"'{FAILED_UNIT}=*' --new 10m --per-kind --regressions --skip-ignored --by @host",
     "new-errors": f"'{_ERRORS}' --new 30d --per-kind --regressions --skip-ignored --by @service --by '{ENVIRONMENT}'",
     "failed-requests": (
-        f"'{STATUS}=* | stats count() as requests, count() if ({STATUS}>=500) as failed,"
-        f" last({STATUS}) if ({STATUS}>=500) as threefold.example by @service, {ENVIRONMENT}"
+        f"'{STATUS} = * | stats count() as requests, count() if ({STATUS} >= 500) as failed,"
+        f" last({STATUS}) if ({STATUS} >= 500) as threefold.example by @service, {ENVIRONMENT}"
         " | math failed / requests as rate | where rate>0.05 failed>=5' --window 5m --every 1m"
     ),
     "collectors": "'@service=threefold-heartbeat behind_s<300' --absent 3m --by @host",
@@ -183,7 +183,7 @@ class SetupRules:
         """Check by a dry run whether the cluster accepts today's rules, which hosts of 0.8.0 cannot evaluate."""
         try:
             with self._host.client() as client:
-                client.put_alert("setup", f"{STATUS}=*", notify=self._notified, dry_run=True)
+                client.put_alert("setup", f"{STATUS} = *", notify=self._notified, dry_run=True)
         except RefusedError:
             return False
         return True
@@ -259,7 +259,7 @@ class SetupRules:
         if self._machine.glob("/var/log/*/*access*log"):  # It may still be empty.
             return True
         with self._host.client() as client, warnings.catch_warnings(action="ignore", category=HintWarning):
-            query = f"{STATUS}=*" if self._are_all_hosts_upgraded() else REQUESTS
+            query = f"{STATUS} = *" if self._are_all_hosts_upgraded() else REQUESTS
             return bool(list(client.read(query, since="1d", limit=1)))
 
     def _rule_names(self) -> list[str]:

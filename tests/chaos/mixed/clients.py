@@ -44,7 +44,7 @@ COUNTS_BY_HOST = (  # table queries with the same rows, each with its step
     ("| rename host as h | stats count() as n by @time, h | stats sum(n) by h", "1m"),
     ("| sort @time desc | limit 1000000 by host | stats count() by host", "all"),
     ("| stats count() as n by @record(kind), @host as h, @time | stats sum(n) by h", "1m"),
-    ("-@record(status)>=600 | stats count() as n by host, @record(release) | stats sum(n) by host", "all"),
+    ("-@record(status) >= 600 | stats count() as n by host, @record(release) | stats sum(n) by host", "all"),
 )
 REFUSAL_S = 3.0  # limit on waiting for a notification to refuse, and on refusing further ones
 RETRY_S = 0.5  # between two tries

@@ -262,7 +262,7 @@ def test_a_node_of_0_8_refuses_derived_values_and_errors_are_listed_without_them
         assert new.request("POST", "/v1/messages", {"msg": "disk full", "fields": fields})[0] < 300
 
         for path in (
-            "/v1/messages?q=@record(release)%3D1.4.2",
+            "/v1/messages?q=@record(release)%20%3D%201.4.2",
             "/v1/counts?step=all&by=@record(release)",
             "/v1/error?kind=disk+full",
         ):

@@ -24,11 +24,11 @@ from tests.support.facade import MESSAGES, NODES
 
 RELEASE = "@record(release)"
 RULES = [
-    {"query": "@record(status)>=500"},
+    {"query": "@record(status) >= 500"},
     {"query": f"> | math len({RELEASE}) as n | where n>3"},
     {"query": "level>=error", "by": RELEASE, "new": "30d"},
     {"query": "| stats distinct(@record(user)) as n | where n>5", "window": "5m"},
-    {"query": "| stats count() if (@record(status)>=500) as n | where n>5", "window": "5m"},
+    {"query": "| stats count() if (@record(status) >= 500) as n | where n>5", "window": "5m"},
 ]
 
 
@@ -69,13 +69,13 @@ def test_a_search_with_a_derived_value_in_a_stage_has_its_own_tag():
 
 def test_a_plan_has_no_subject_that_would_stop_the_evaluator_of_0_8_0():
     """That release can decode a name, but not the number of a new subject."""
-    plan = parse_table("| stats count() if (@record(status)>=500 OR @record(user)=*)").plan
+    plan = parse_table("| stats count() if (@record(status) >= 500 OR @record(user) = *)").plan
     encoded = encoded_plan(plan)
 
     assert '["compare","\\u0000@record(status)",' in encoded
     assert '["contains","\\u0000@record(user)",' in encoded
     assert decoded_plan(encoded) == plan
-    assert has_flag(Tabulate(plan=encoded_plan(parse_table("| stats count() if (@record(user)=*) as n").plan)))
+    assert has_flag(Tabulate(plan=encoded_plan(parse_table("| stats count() if (@record(user) = *) as n").plan)))
 
 
 def test_an_upgraded_node_answers_or_else_the_error_says_why(system, http):
@@ -114,9 +114,16 @@ def test_rules_are_refused_until_every_host_is_upgraded(system, outdated):
 
 
 def test_a_drop_can_test_a_derived_value():
-    condition = parse_drop("@record(status)<400 -@record(environment)=production", has_topics=False)
+    condition = parse_drop("@record(status) < 400 -@record(environment) = production", has_topics=False)
     assert DecodedMessage("", '{"res.statusCode":200,"env":"staging"}').satisfies(condition)
     assert not DecodedMessage("", '{"res.statusCode":200,"env":"production"}').satisfies(condition)
+
+
+@pytest.mark.parametrize("query", ["-@record(environment)=production", "NOT @record(status)>=500"])
+def test_a_negated_drop_without_spaces_spares_what_its_author_meant_to_keep(query):
+    condition = parse_drop(query, has_topics=False)
+    assert DecodedMessage("", '{"status":200,"env":"staging"}').satisfies(condition)
+    assert not DecodedMessage("", '{"status":500,"env":"production"}').satisfies(condition)
 
 
 def test_a_title_names_a_missing_value():

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from common.query import levels
-from common.query.dimensions import ERROR_NAME
+from common.query.dimensions import ERROR_NAME, RECORD_VALUE_NAME
 from facade.query.advisor.rewriting import quote_masking, translate_other_languages, translate_terms
 from facade.query.advisor.rewriting.draft import Dialect, Draft
 
@@ -103,6 +103,12 @@ WHOLE_QUERY = (
         rf"{_START}({ERROR_NAME})(?:(!?[=~])|:)(?=[^\s=])",
         lambda match, _: f"{match[1]} {match[2] or '='} ",
         "After @error(…) and @record(kind), put blanks around the operator. Without them, the whole is a word.",
+    ),
+    Rewrite(
+        ("@record(status)>=500", "@record(status) >= 500"),
+        rf"{_START}({RECORD_VALUE_NAME})(?:(!?[=~]|[<>]=?+)|:)(?=[^\s=])",
+        lambda match, _: f"{match[1]} {match[2] or '='} ",
+        "After @record(…), put blanks around the operator. Without them, the whole is a word.",
     ),
     Rewrite(
         ("@error(type) in (KeyError, OSError)", "@error(type) = (KeyError, OSError)"),

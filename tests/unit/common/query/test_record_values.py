@@ -87,8 +87,12 @@ def test_the_page_derives_the_same_values():
     assert json.loads(printed) == [expected for _, _, expected in EXAMPLES]
 
 
-def test_blanks_around_the_operator_are_optional():
-    assert parse("@record(status)>=500 -@record(user)=a*") == parse("@record(status) >= 500 -@record(user) = a*")
+@pytest.mark.parametrize(
+    "word",
+    ["@record(user)=7", "@record(status)>=500", "@record(release)!=1", "@record(trace)~a", "@record(environment)=x"],
+)
+def test_without_spaces_around_the_operator_it_is_a_word_as_in_earlier_releases(word):
+    assert parse(f'"{word}"') == parse(word)
 
 
 def test_an_unknown_name_is_explained():

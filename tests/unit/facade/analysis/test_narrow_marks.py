@@ -361,7 +361,7 @@ def test_a_request_marks_a_limited_number_of_environments_and_each_counts_as_a_m
     assert "at most 1 marks" in mark(http, query="-env=dev").text
     monkeypatch.setattr(handlers, "MOST_MARKS", 2)
 
-    assert len(mark(http, query="@record(environment)=* -env=dev").json["marks"]) == 2
+    assert len(mark(http, query="@record(environment) = * -env=dev").json["marks"]) == 2
 
     monkeypatch.setattr(handlers, "MOST_MARKS", 1)
     assert mark(http, state="resolved", environment="prod").status_code == 200, "a replacement needs no room"

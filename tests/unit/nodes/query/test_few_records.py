@@ -24,7 +24,7 @@ QUERIES = [
     *test_shortcuts.SEARCHES,
     *("took>1s", "n>1KB", "host=192.0.2.0/24", "note=*", 'note=""', "n=true", "status=503", "-level=*", "@service=*"),
     *("K=*", "istanbul", "2.5", "@error(type)=TypeError", "status>=100 status<600", "threefold.service=h1"),
-    *("@record(status)>=500", "@record(environment)=h1", "-@record(user)=*", "@record(release)=2.5"),
+    *("@record(status) >= 500", "@record(environment) = h1", "-@record(user) = *", "@record(release) = 2.5"),
 ]
 GROUPS = [(), ("host",), ("@service", "@host"), ("@level", "@topic"), ("n", "note"), ("msg",), ("@error(kind)",)]
 GROUPS += [("@record(environment)", "@record(status)"), ("@record(user)", "@record(release)")]

@@ -28,7 +28,7 @@ SEARCHES = [
     "(took=7 pod=a) OR took<2",
     "took=2.50",
     "absent=1 OR status=2*",
-    "took>1 @record(status)>=400",
+    "took>1 @record(status) >= 400",
 ]
 COUNTS = [
     {},

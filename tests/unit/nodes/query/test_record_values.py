@@ -42,24 +42,24 @@ CHOICES = {
 }
 SEARCHES = [
     ERRORS,
-    f"@record(environment)=staging {ERRORS}",
-    f"{ERRORS} -@record(environment)=prod*",
-    f"{ERRORS} @record(release)=*",
-    "@record(status)=*",
-    "@record(status)=5* OR @record(user)=ann",
-    "-@record(status)<500",
-    "@record(status)=(404, 503)",
-    "-@record(environment)=*",
-    "@record(environment)=test",
-    '@record(release)~"^[0-9]"',
-    "@record(release)>5",
-    f'@record(trace)="{TRACE}"',
-    "@record(user)!=1",
+    f"@record(environment) = staging {ERRORS}",
+    f"{ERRORS} -@record(environment) = prod*",
+    f"{ERRORS} @record(release) = *",
+    "@record(status) = *",
+    "@record(status) = 5* OR @record(user) = ann",
+    "-@record(status) < 500",
+    "@record(status) = (404, 503)",
+    "-@record(environment) = *",
+    "@record(environment) = test",
+    '@record(release) ~ "^[0-9]"',
+    "@record(release) > 5",
+    f'@record(trace) = "{TRACE}"',
+    "@record(user) != 1",
 ]
 TABLES = [
     "stats count(), min(@time) by @record(kind), @record(environment), @record(release)",
-    "stats count(@record(environment)), max(@time), count() if (@record(release)=*) by @service",
-    "stats count(), count() if (@record(status)>=500) by @record(environment)",
+    "stats count(@record(environment)), max(@time), count() if (@record(release) = *) by @service",
+    "stats count(), count() if (@record(status) >= 500) by @record(environment)",
     "stats distinct(@record(user)), max(@record(status)), last(@record(trace)) by @record(status)",
     "fields @record(user), @record(status) | math @record(status) + 1 as next | sort next, @record(user) | limit 500",
 ]
@@ -136,9 +136,9 @@ def test_indexes_answer_errors_and_rule_out_parts(monkeypatch):
 
         shortcut_hooks.taken.clear()
         with patch.object(derived_record_values, "_given_by", side_effect=AssertionError("a column was read")):
-            query = f"@record(environment)=staging {ERRORS} | stats count() by @record(kind), @record(environment)"
+            query = f"@record(environment) = staging {ERRORS} | stats count() by @record(kind), @record(environment)"
             assert log.ask("/v1/table", {"q": query})["rows"] == [["GET /cart 502", "staging", 1]]
-            for search in ("@record(status)>502", f'@record(trace)="{TRACE}"', "@record(user)=*"):
+            for search in ("@record(status) > 502", f'@record(trace) = "{TRACE}"', "@record(user) = *"):
                 assert log.ask("/v1/table", {"q": f"{search} | stats count()"})["rows"] == [[0]]
         assert "kind_cells" in shortcut_hooks.taken
 
@@ -182,8 +182,8 @@ def test_an_empty_environment_is_not_counted_where_the_stored_kinds_only_know_th
 @pytest.mark.parametrize(
     ("search", "expected"),
     [
-        ("rt>1 -@record(environment)=staging", {"production": 1}),
-        ("-(@record(environment)=staging rt>1)", {"production": 2, "staging": 1}),
+        ("rt>1 -@record(environment) = staging", {"production": 1}),
+        ("-(@record(environment) = staging rt>1)", {"production": 2, "staging": 1}),
     ],
     ids=["beside", "within"],
 )
