@@ -72,6 +72,7 @@ def admit_sender(services: Services, request: falcon.Request, project: str, *, d
         raise ForbiddenError(problem)
     quota = services.dsn_keys.quota(key)
     quota.admit_request()
+    request.context.key_quota = quota  # The middleware charges it if the body turns out to be too large.
     return EventSender(key.name, key.service, key.topic, key.is_for_web, quota)
 
 

@@ -173,6 +173,8 @@ class Middleware:
         response.set_header("Server-Timing", request.context.timing.header())
         spent_s = time.perf_counter() - request.context.began_s
         status = CLIENT_CLOSED if request.context.get("is_abandoned") else response.status_code
+        if status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE and (key_quota := request.context.get("key_quota")):
+            key_quota.count_oversized()
         tracing.end_request(request.context.span, status)
         self._metrics.request_ended(
             request.method,

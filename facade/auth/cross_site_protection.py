@@ -135,7 +135,7 @@ def sdk_cors_headers(origin: str) -> dict[str, str]:
         "Access-Control-Allow-Origin": origin,
         "Access-Control-Allow-Methods": "POST",
         "Access-Control-Allow-Headers": "baggage, Content-Encoding, Content-Type, sentry-trace, X-Sentry-Auth",
-        "Access-Control-Expose-Headers": "Retry-After, X-Sentry-Error, X-Sentry-Rate-Limits",
+        "Access-Control-Expose-Headers": "Retry-After, X-Sentry-Rate-Limits",
         "Access-Control-Max-Age": str(PREFLIGHT_S),
     }
 

@@ -13,6 +13,9 @@ from common.flow_control.pacing import RateLimit, TokenBucket
 from common.security.dsn_keys import DsnKey
 
 LOGS_PER_EVENT = 10  # A key may send this many times more logs than events, because logs are small and frequent.
+# A tiny compressed body can expand to the size limit, which takes the facade's only large memory slot and much time. So
+# this allowance does not grow with the key's rate.
+OVERSIZED_PER_MINUTE = 30
 _MINUTE_S = 60
 
 
@@ -69,6 +72,7 @@ class KeyQuota:
             DataCategory.CHECK_IN: _Allowance(key.rate, clock),
         }
         self._requests_over_limit = _Allowance(key.rate, clock)
+        self._oversized = _Allowance(OVERSIZED_PER_MINUTE, clock)
 
     def admit_request(self) -> None:
         """Raise QuotaError if a request should be refused without reading its body.
@@ -76,9 +80,16 @@ class KeyQuota:
         Once a key has used up its errors, an SDK pauses them, but still sends logs and check-ins. Only the body shows
         what a request contains, so a limited number of requests is still read. A flood soon exceeds that number.
         """
+        if wait_s := self._oversized.wait_s():
+            reason = f"the DSN key {self._name} has sent too many requests that exceed the size limit"
+            raise QuotaError(reason, math.ceil(wait_s), DataCategory.ERROR)
         is_over_limit = self._budgets[DataCategory.ERROR].wait_s() > 0
         if is_over_limit and not self._requests_over_limit.take():
             raise self.refusal(DataCategory.ERROR)
+
+    def count_oversized(self) -> None:
+        """Count a request that was refused for its size. After too many, `admit_request` refuses the key briefly."""
+        self._oversized.take()
 
     def take(self, records: int, category: DataCategory) -> bool:
         """Charge records to the budget of their category. Return False, and charge nothing, if they exceed it."""

@@ -328,6 +328,12 @@ class RestoreCommand:
                 f"tokens that were revoked after {self._source} was last written may be valid again: "
                 "after the start, look for them in `threefold tokens list --cluster`, and remove them again"
             )
+        # A host without a copy of the DSN keys cannot know whether the lost log or its peers had any.
+        if not had_whole_log:
+            note(
+                f"if you have revoked a DSN key after {self._source} was last written, "
+                "check `threefold dsn list` after the start, and revoke it again if it is valid"
+            )
 
     def _suggest_start(self) -> None:
         """Name the command for the first start. A backup does not record the options of `serve`."""

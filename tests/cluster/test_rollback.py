@@ -10,12 +10,14 @@ import os
 import sys
 from contextlib import closing
 from sqlite3 import connect
+from urllib.parse import urlsplit
 
 import pytest
 import urllib3
 
 from common.security.tokens import digest_of
 from nodes.storage.db import metadata_tables, schema
+from scripts.client import Client
 from scripts.installer.host.alert_rule_updates import settings_of
 from scripts.installer.host.rules import PREVIOUS_RULES
 from scripts.installer.host.rules import RULES as SETUP_RULES
@@ -94,6 +96,9 @@ class Host:
     def attempt(self, *arguments):
         """Run a command of this release with the host's token, and return how it has ended."""
         return threefold(*arguments, FACADE_TOKEN=self._token, **self._environ)
+
+    def client(self):
+        return Client(f"http://{self.address}", self._token)
 
     def request(self, method, path, document=None, *, token="", **query):
         headers = {"Authorization": f"Bearer {token or self._token}"}
@@ -185,6 +190,47 @@ def test_a_token_with_the_scope_edit_only_reads_after_a_rollback(host, tmp_path)
     assert 0 == host.running.stop()
     host.start(ROOT, "upgraded")
     assert {"file": (200, 200), "cluster": (200, 200), **revoked} == rights()
+
+
+def test_release_0_8_keeps_dsn_keys_but_never_takes_one_for_a_token(host, tmp_path):
+    """The keys work again after an upgrade. A revocation also outlives the restore of an older backup."""
+
+    def statuses():
+        """Send an event with each key, and return the statuses by the key's name."""
+        return {
+            name: host.request("POST", f"/api{dsn.path}/store/?sentry_key={dsn.username}", {"message": name}).status
+            for name, dsn in dsns.items()
+        }
+
+    host.start(ROOT, "new")
+    with host.client() as client:
+        dsns = {name: urlsplit(client.add_dsn(name)["dsn"]) for name in ("kept", "revoked", "revoked-later")}
+        client.revoke_dsn("revoked")
+    keys, tokens = host.call("GET", "/v1/dsn-keys"), host.call("GET", "/v1/tokens")
+
+    assert 0 == host.running.stop()
+    host.start(checkout_of(RELEASE_0_8, tmp_path), "rolled-back")
+    assert tokens == host.call("GET", "/v1/tokens")
+    for dsn in dsns.values():
+        assert 401 == host.request("POST", "/v1/messages", {"msg": "forged"}, token=dsn.username).status
+        assert 401 == host.request("GET", "/v1/messages", token=dsn.username).status
+    assert {404} == set(statuses().values())
+    host.call("PUT", "/v1/tokens/kept", {"scopes": ["read"], "sha256": digest_of("namesake")})
+    host.call("DELETE", "/v1/tokens/kept")
+    host.run("cluster", "compact", "--data", host.data)
+    assert 0 == host.running.stop()
+    assert '"level":"error"' not in host.running.log.read_text()
+    host.run("backup", tmp_path / "backup", "--data", host.data)
+
+    host.start(ROOT, "upgraded")
+    assert keys == host.call("GET", "/v1/dsn-keys")
+    assert {"kept": 200, "revoked": 401, "revoked-later": 200} == statuses()
+    host.call("DELETE", "/v1/dsn-keys/revoked-later")
+
+    assert 0 == host.running.stop()
+    host.run("restore", tmp_path / "backup", "--replace", "--data", host.data)
+    host.start(ROOT, "restored")
+    assert {"kept": 200, "revoked": 401, "revoked-later": 401} == statuses()
 
 
 def test_marks_outlive_a_rollback_and_a_restore_and_each_regression_is_reported_once(host, tmp_path):

@@ -1,6 +1,7 @@
 """`threefold dsn` adds, lists and revokes the keys with which Sentry's SDKs send events."""
 
 import ipaddress
+from collections.abc import Iterator
 from urllib.parse import urlsplit
 
 import click
@@ -86,8 +87,8 @@ def add(
     else:
         output.listing({"keys": [{**added["keys"][0], "dsn": added["dsn"]}]}, "keys", terminal.form)
     notify("warning", added.get("warning", ""))
-    if not public_url and _is_loopback(added["dsn"]):
-        notify("note", "this DSN works only on this machine; elsewhere, replace its host with this server's address")
+    for note in _notes(added["dsn"], is_for_web=bool(origins), has_public_url=bool(public_url)):
+        notify("note", note)
 
 
 @dsn.command("list")
@@ -113,8 +114,22 @@ def revoke(terminal: Terminal, name: str) -> None:
     click.echo(f"revoked {name}")
 
 
-def _is_loopback(url: str) -> bool:
-    host = urlsplit(url).hostname or ""
+def _notes(new_dsn: str, *, is_for_web: bool, has_public_url: bool) -> Iterator[str]:
+    """Yield the reasons why an SDK might not reach the server of a DSN. The SDK itself would fail silently."""
+    server = urlsplit(new_dsn)
+    host = server.hostname or ""
+    is_local = _is_loopback(host)
+    if is_local and not has_public_url:
+        yield "this DSN works only on this machine; elsewhere, replace its host with this server's address"
+    if ":" in host:
+        yield "older SDKs for JavaScript cannot parse an IPv6 address; for them, replace it with this server's name"
+    if server.scheme == "https" and not has_public_url:
+        yield "if this server's certificate is from a private CA, such as the cluster's, the SDK must trust that CA"
+    if server.scheme == "http" and is_for_web and not is_local:
+        yield "browsers do not let an https:// page send to this DSN; such a page needs a server or proxy with HTTPS"
+
+
+def _is_loopback(host: str) -> bool:
     try:
         return ipaddress.ip_address(host).is_loopback
     except ValueError:

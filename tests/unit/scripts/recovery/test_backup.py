@@ -379,6 +379,7 @@ def test_a_restore_warns_of_erasures_and_tokens_only_if_they_may_return(host, fo
 
     assert ("erase them again" in said) == (folder not in ("intact", "without tokens"))
     assert ("may be valid again" in said) == (folder != "intact")
+    assert ("threefold dsn list" in said) == (folder not in ("intact", "without tokens"))
 
 
 @slow
