@@ -327,7 +327,7 @@ def test_the_scope_edit_is_stored_as_the_previous_release_can_decode_it(server, 
 def test_a_copy_that_was_unreadable_is_brought_up_to_date(system, server, tmp_path, monkeypatch):
     server.revoke("leaked")
     with monkeypatch.context() as patches:
-        patches.setattr(token_copy, "load", Mock(side_effect=PermissionError(13, "Permission denied")))
+        patches.setattr(token_copy, "load_entries", Mock(side_effect=PermissionError(13, "Permission denied")))
         other = Server(system, tmp_path / "other")
         other.cluster.refresh()
         assert "Permission denied" in other.cluster.warnings()[0]
@@ -338,7 +338,7 @@ def test_a_copy_that_was_unreadable_is_brought_up_to_date(system, server, tmp_pa
 
 
 def test_a_revocation_outlasts_a_restore_while_the_copy_is_unreadable(system, tmp_path, monkeypatch):
-    monkeypatch.setattr(token_copy, "load", Mock(side_effect=PermissionError(13, "Permission denied")))
+    monkeypatch.setattr(token_copy, "load_entries", Mock(side_effect=PermissionError(13, "Permission denied")))
     server = Server(system, tmp_path)
     server.revoke("leaked")
 
