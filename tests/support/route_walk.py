@@ -164,6 +164,8 @@ _BODIES = {
     "/facade": ['{"msg":"new"}'],
     "/v1/messages": ['{"msg":"new"}'],
     "/v1/logs": ['{"resourceLogs":[{"scopeLogs":[{"logRecords":[{"body":{"stringValue":"new"}}]}]}]}'],
+    "/v1/traces": ['{"resourceSpans":[{"scopeSpans":[{"spans":[{}]}]}]}'],
+    "/v1/metrics": ['{"resourceMetrics":[{"scopeMetrics":[{"metrics":[{"sum":{"dataPoints":[{}]}}]}]}]}'],
     "/v1/collect": [json.dumps({"key": "0" * 32, "chunks": [{"data": "aGkK"}]})],
     "/v1/tokens/{token_name}": [json.dumps({"scopes": ["admin"], "sha256": "0" * 64})],
     "/v1/tokens/{token_name}/searches": ['{"previous":"root"}'],

@@ -1,17 +1,20 @@
-"""Handles `POST /v1/logs`, which receives log records in the OpenTelemetry protocol (OTLP) over HTTP."""
+"""Handles the OpenTelemetry protocol (OTLP) over HTTP: stores logs, and declines traces and metrics.
+
+An SDK sends all three to the same endpoint. It logs a 4xx as an error, and may then send us that log. So traces and
+metrics get a *partial success* that rejects all their items, after which OTLP forbids a retry.
+"""
 
 import json
 from collections.abc import Mapping
 
 import falcon
-from google.protobuf import json_format
 from opentelemetry.proto.collector.logs.v1 import logs_service_pb2
 
 from common.errors import ServiceError
 from facade.content_coding import JSON, PROTOBUF, type_and_charset
 from facade.ingest.api.services import IngestServices
-from facade.ingest.api.upload import joins_lines, reads_lines, store_batch
-from facade.ingest.protocols import body_formats
+from facade.ingest.api.upload import joins_lines, open_upload, reads_lines, store_batch, topic_of_write
+from facade.ingest.protocols import body_formats, otlp_signals
 
 
 def post(services: IngestServices, request: falcon.Request, response: falcon.Response) -> None:
@@ -23,6 +26,16 @@ def post(services: IngestServices, request: falcon.Request, response: falcon.Res
     response.content_type, response.data = _success(request.content_type, batch.refused)
 
 
+def post_traces(services: IngestServices, request: falcon.Request, response: falcon.Response) -> None:
+    """Reject all spans, and count them for Sources."""
+    _decline(services, request, response, otlp_signals.TRACES, "rejectedSpans")
+
+
+def post_metrics(services: IngestServices, request: falcon.Request, response: falcon.Response) -> None:
+    """Reject all metric points, and count them for Sources."""
+    _decline(services, request, response, otlp_signals.METRICS, "rejectedDataPoints")
+
+
 def failure(content_type: str | None, _status: int, reason: str) -> tuple[str, bytes]:
     """The media type and the body of an error: a `google.rpc.Status`, of which OTLP uses the message alone."""
     if type_and_charset(content_type)[0] == PROTOBUF:
@@ -32,16 +45,46 @@ def failure(content_type: str | None, _status: int, reason: str) -> tuple[str, b
     return JSON, json.dumps({"message": reason}).encode()
 
 
+def _decline(
+    services: IngestServices,
+    request: falcon.Request,
+    response: falcon.Response,
+    signal: otlp_signals.Signal,
+    count_name: str,
+) -> None:
+    """Count the items of a request, and answer that all are rejected. `count_name` names their number in JSON."""
+    topic = topic_of_write(services, request)
+    body_format = body_formats.Format(
+        lambda body, options, _limits: otlp_signals.count_by_service(signal, options.content_type, body)
+    )
+    with open_upload(services, request, body_format, body_formats.FormatOptions(request.content_type)) as (_, counts):
+        for service, count in services.client.scheduler.paced(counts.items()):
+            services.declined.add(topic, service, signal.item, count)
+
+    # Some SDKs print this text, so it has no word from which a level could be guessed.
+    advice = f"Threefold stores logs, not {signal.name}; set OTEL_{signal.name.upper()}_EXPORTER=none to turn them off"
+    response.content_type, response.data = _response(request.content_type, count_name, counts.total(), advice)
+
+
 def _success(content_type: str | None, errors: Mapping[int, str]) -> tuple[str, bytes]:
     """Return the media type and the body of a successful OTLP response, in the encoding of the request.
 
     `errors` maps the index of each rejected record to the reason. If there are any, the response is a partial success.
     """
-    answer = logs_service_pb2.ExportLogsServiceResponse()
-    if errors:
-        answer.partial_success.rejected_log_records = len(errors)
-        index, reason = next(iter(errors.items()))
-        answer.partial_success.error_message = f"record {index}: {reason}"
+    first_reason = next((f"record {index}: {reason}" for index, reason in errors.items()), "")
+    return _response(content_type, "rejectedLogRecords", len(errors), first_reason)
+
+
+def _response(content_type: str | None, count_name: str, rejected: int, reason: str) -> tuple[str, bytes]:
+    """Return the media type and the body of a response with status 200. It is empty if nothing was rejected.
+
+    The responses of all signals are the same in protobuf. In JSON, they differ in `count_name`.
+    """
     if type_and_charset(content_type)[0] == PROTOBUF:
+        answer = logs_service_pb2.ExportLogsServiceResponse()
+        if rejected:
+            answer.partial_success.rejected_log_records = rejected
+            answer.partial_success.error_message = reason
         return PROTOBUF, answer.SerializeToString()
-    return JSON, json_format.MessageToJson(answer, indent=None).encode()
+    partial_success = {count_name: str(rejected), "errorMessage": reason}  # OTLP writes a 64-bit integer as a string.
+    return JSON, json.dumps({"partialSuccess": partial_success} if rejected else {}).encode()

@@ -26,9 +26,12 @@ from facade.ingest.api.schema import (
     BatchResults,
     FieldName,
     NewRecord,
+    OtlpDeclinedResponse,
+    OtlpMetricsRequest,
     OtlpRequest,
     OtlpResponse,
     OtlpStatus,
+    OtlpTracesRequest,
     StoredMessage,
 )
 from facade.ingest.protocols.collector_chunks import CollectRequest
@@ -66,11 +69,11 @@ POST_MESSAGES = Operation(
     links={"getMessage": {"message_id": "$response.body#/id"}},
 )
 
+_otlp_route = partial(Route, for_shippers=True, errors=ErrorFormat(otlp.failure, {JSON: OtlpStatus, PROTOBUF: bytes}))
+
 INGEST_ROUTES = {
-    "/v1/logs": Route(
+    "/v1/logs": _otlp_route(
         in_history=True,
-        for_shippers=True,
-        errors=ErrorFormat(otlp.failure, {JSON: OtlpStatus, PROTOBUF: bytes}),
         post=Operation(
             otlp.post,
             Scope.WRITE,
@@ -82,6 +85,32 @@ INGEST_ROUTES = {
             query=PARSE | MULTILINE | INTO_TOPIC,
             headers=TENANT,
             response_headers=WRITE_HEADERS,
+        ),
+    ),
+    "/v1/traces": _otlp_route(
+        post=Operation(
+            otlp.post_traces,
+            Scope.WRITE,
+            "postTraces",
+            "Decline OpenTelemetry traces (OTLP), which are counted but not stored",
+            {200: {JSON: OtlpDeclinedResponse, PROTOBUF: bytes}},
+            WRITE_FAILS,
+            {JSON: OtlpTracesRequest, PROTOBUF: bytes},
+            query=INTO_TOPIC,
+            headers=TENANT,
+        ),
+    ),
+    "/v1/metrics": _otlp_route(
+        post=Operation(
+            otlp.post_metrics,
+            Scope.WRITE,
+            "postMetrics",
+            "Decline OpenTelemetry metrics (OTLP), which are counted but not stored",
+            {200: {JSON: OtlpDeclinedResponse, PROTOBUF: bytes}},
+            WRITE_FAILS,
+            {JSON: OtlpMetricsRequest, PROTOBUF: bytes},
+            query=INTO_TOPIC,
+            headers=TENANT,
         ),
     ),
     "/v1/ingest": Route(

@@ -81,6 +81,32 @@ class OtlpRequest(Struct, frozen=True, rename="camel"):
     )
 
 
+class OtlpTracesRequest(Struct, frozen=True, rename="camel"):
+    """ExportTraceServiceRequest of OTLP 1.0."""
+
+    resource_spans: Annotated[list[Any] | _EmptyOfLua | None, Meta(description="ResourceSpans of OTLP")] = None
+
+
+class OtlpMetricsRequest(Struct, frozen=True, rename="camel"):
+    """ExportMetricsServiceRequest of OTLP 1.0."""
+
+    resource_metrics: Annotated[list[Any] | _EmptyOfLua | None, Meta(description="ResourceMetrics of OTLP")] = None
+
+
+class OtlpRejection(Struct, frozen=True, rename="camel"):
+    """The spans or the metric points of a request, all of which were rejected."""
+
+    error_message: Annotated[str, Meta(description="Names the variable that turns the signal off")]
+    rejected_spans: Annotated[str, Meta(description="Number of spans, at `/v1/traces`")] | UnsetType = UNSET
+    rejected_data_points: Annotated[str, Meta(description="Number of points, at `/v1/metrics`")] | UnsetType = UNSET
+
+
+class OtlpDeclinedResponse(Struct, frozen=True, rename="camel"):
+    """ExportTraceServiceResponse or ExportMetricsServiceResponse of OTLP 1.0. It is empty for an empty request."""
+
+    partial_success: OtlpRejection | UnsetType = UNSET
+
+
 class OtlpStatus(Struct, frozen=True):
     """An error of OTLP: a `google.rpc.Status`."""
 

@@ -89,6 +89,11 @@ class SinkIntake:
         return self.sink.message_of(body_of(request), request.content_type, key, _producer(self.topics, request))
 
 
+def topic_of_write(services: IngestServices, request: falcon.Request) -> str:
+    """Return the stored name of the topic that a request writes to. Raises as `_TopicChoice`."""
+    return _TopicChoice(services.topics, request).topic("")
+
+
 def set_headers(response: falcon.Response, batch: BatchOutcome) -> None:
     response.set_header("X-Logging-Node", ", ".join(batch.nodes))
     set_dropped_header(response, batch.dropped)

@@ -54,20 +54,30 @@ def parse(content_type: str | None, body: bytes) -> Iterator[Item]:
         MediaTypeError: the Content-Type is neither protobuf nor JSON.
         RequestError: the body is not such a request, or (TooLargeError) exceeds a limit.
     """
+    is_json = media_type_of(content_type) == JSON
+    with explaining_errors("logs"):
+        yield from _decode_json(body) if is_json else _decode_protobuf(body)
+
+
+def media_type_of(content_type: str | None) -> str:
+    """Return the encoding of a request, JSON or PROTOBUF. Raises MediaTypeError for any other."""
     media_type, _ = type_and_charset(content_type)
     if media_type not in (JSON, PROTOBUF):
         raise MediaTypeError(f"Content-Type must be {PROTOBUF} or {JSON}, not {(content_type or 'missing')[:100]}")
+    return media_type
+
+
+@contextlib.contextmanager
+def explaining_errors(signal: str) -> Iterator[None]:
+    """Reword the errors of the decoders in the `with` block, so that they name OTLP and a signal, such as "logs"."""
     try:
-        if media_type == JSON:
-            yield from _decode_json(json_decoding.as_utf8(body, ""))
-        else:
-            yield from _decode_protobuf(body)
+        yield
     except TooLargeError:
         raise
     except RequestError as error:
         # The decoders' errors speak of "the body", and end with advice for other APIs after a semicolon. Adapt both.
         reason = str(error).partition(";")[0].replace("the body", "it")
-        raise RequestError(f"the body is not an OTLP request for logs: {reason}") from error
+        raise RequestError(f"the body is not an OTLP request for {signal}: {reason}") from error
 
 
 def _record(
@@ -123,8 +133,7 @@ def _decode_protobuf(request: bytes) -> Iterator[Item]:
     1, and their list in field 2.
     """
     for resource_logs in protobuf.fields(request, 1):
-        encoded = b"".join(protobuf.fields(resource_logs, 1))
-        resource = _resource(_attributes(protobuf.decode(_RESOURCE, encoded, resource_pb2.Resource.DESCRIPTOR)))
+        resource = protobuf_resource_fields(resource_logs)
         for scope_logs in protobuf.fields(resource_logs, 2):
             encoded = b"".join(protobuf.fields(scope_logs, 1))
             scope = protobuf.decode(_SCOPE, encoded, common_pb2.InstrumentationScope.DESCRIPTOR)
@@ -132,6 +141,12 @@ def _decode_protobuf(request: bytes) -> Iterator[Item]:
             for piece in protobuf.pieces(scope_logs, json_decoding.chunk_bytes(request)):
                 records = protobuf.decode(_SCOPE_LOGS, piece, logs_pb2.ScopeLogs.DESCRIPTOR).log_records[:]
                 yield from _convert_log_records(records, _text(scope.name), shared)
+
+
+def protobuf_resource_fields(item: Raw) -> dict[str, Any]:
+    """Return the fields `resource.*` for an encoded ResourceLogs, ResourceSpans or ResourceMetrics."""
+    encoded = b"".join(protobuf.fields(item, 1))
+    return _resource(_attributes(protobuf.decode(_RESOURCE, encoded, resource_pb2.Resource.DESCRIPTOR)))
 
 
 def _convert_log_records(records: list[Any], scope: str, resource: dict[str, Any]) -> Iterator[Item]:
@@ -264,18 +279,10 @@ def _decode_json(request: bytes) -> Iterator[Item]:
 
     The lists stay undecoded until their turn, so that a large request takes bounded memory.
     """
-    if json_decoding.kind(request) != b"{":
-        raise RequestError(f"it must be a JSON object, not {json_type(LENIENT.decode(request))}")
-    _, resources = _json_level(request, "", "resourceLogs")
-    if json_decoding.kind(resources) != b"[":
-        value = LENIENT.decode(resources)
-        if value not in (None, {}):  # for an empty list, Go writes null and Lua {}
-            raise RequestError(f"resourceLogs must be a list, not {json_type(value)}")
-
     # Each level gives its own description, decoded, and the list below it, still undecoded.
-    for resource_logs in json_decoding.items(resources):
+    for resource_logs in json_resources(request, "resourceLogs"):
         resource, scopes = _json_level(resource_logs, "resource", "scopeLogs")
-        resource_fields = _resource(_json_attributes(_list(resource, "attributes")))
+        resource_fields = _json_resource(resource)
         for scope_logs in json_decoding.items(scopes):
             scope, records = _json_level(scope_logs, "scope", "logRecords")
             name = _member(scope, "name")
@@ -287,9 +294,32 @@ def _decode_json(request: bytes) -> Iterator[Item]:
                     yield record if isinstance(record, RequestError) else _json_record(record, scope_name, shared)
 
 
+def json_resources(body: bytes, name: str) -> Iterator[Raw]:
+    """Split the list of a request, such as `resourceLogs`, into its undecoded items. Raises RequestError."""
+    request = json_decoding.as_utf8(body, "")
+    if json_decoding.kind(request) != b"{":
+        raise RequestError(f"it must be a JSON object, not {json_type(LENIENT.decode(request))}")
+    _, resources = _json_level(request, "", name)
+    if json_decoding.kind(resources) != b"[":
+        value = LENIENT.decode(resources)
+        if value not in (None, {}):  # for an empty list, Go writes null and Lua {}
+            raise RequestError(f"{name} must be a list, not {json_type(value)}")
+    return json_decoding.items(resources)
+
+
+def json_resource_fields(item: Raw) -> dict[str, Any]:
+    """Return the fields `resource.*` for an item of `json_resources`."""
+    resource = json_decoding.members(item, "resource").get("resource", b"null")
+    return _json_resource(LENIENT.decode(resource))
+
+
+def _json_resource(resource: Any) -> dict[str, Any]:
+    return _resource(_json_attributes(_list(resource, "attributes")))
+
+
 def _json_level(raw: Raw, description: str, listed: str) -> tuple[Any, Raw]:
     """Split one level of a JSON request into its decoded `description` member and its undecoded `listed` array."""
-    members = json_decoding.members(raw, description, listed, _snake_case(listed))
+    members = json_decoding.members(raw, description, listed, snake_case(listed))
     decoded = LENIENT.decode(members[description]) if description in members else None
     return decoded, _member(members, listed) or b"null"
 
@@ -373,7 +403,7 @@ def _member(value: Any, name: str) -> Any:
     """The member of an object, whose name may also be written as in protobuf; None if there is none."""
     if not isinstance(value, dict):
         return None
-    return value[name] if name in value else value.get(_snake_case(name))
+    return value[name] if name in value else value.get(snake_case(name))
 
 
 def _list(value: Any, name: str) -> list[Any]:
@@ -382,5 +412,5 @@ def _list(value: Any, name: str) -> list[Any]:
 
 
 @functools.cache
-def _snake_case(name: str) -> str:
+def snake_case(name: str) -> str:
     return re.sub("([A-Z])", r"_\1", name).lower()

@@ -21,16 +21,16 @@ _MORE = 0x80  # set in each byte of a varint but the last
 _INVALID = "the body is not valid protobuf"
 
 
-def fields(raw: bytes | memoryview, number: int) -> Iterator[memoryview]:
-    """The length-delimited fields of a message that have this number.
+def fields(raw: bytes | memoryview, *numbers: int) -> Iterator[memoryview]:
+    """The length-delimited fields of a message that have one of these numbers.
 
     Raises:
         RequestError: the message is not valid, or (TooLargeError) has over FIELDS fields.
     """
     view = memoryview(raw)
-    wanted = number << 3 | _LENGTH_DELIMITED
+    wanted = [number << 3 | _LENGTH_DELIMITED for number in numbers]
     for tag, start, end in _fields(view):
-        if tag == wanted:
+        if tag in wanted:
             yield view[start:end]
 
 

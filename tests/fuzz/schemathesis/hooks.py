@@ -198,8 +198,8 @@ def before_call(_context, case, _kwargs):
     """
     if not (case.operation.method.lower() == "post" and case.meta and case.meta.generation.mode.is_positive):
         return
-    if case.operation.path == "/v1/logs":  # the description leaves out what is in OTLP's ResourceLogs
-        case.body = {"resourceLogs": []}
+    if case.operation.path in ("/v1/logs", "/v1/traces", "/v1/metrics"):  # the description leaves out OTLP's resources
+        case.body = {"resourceLogs": [], "resourceSpans": [], "resourceMetrics": []}
         return
     if case.operation.path == "/loki/api/v1/push":  # and what is in a stream
         case.body, case.media_type = {"streams": [{"values": [["0", "a"]]}]}, "application/json"

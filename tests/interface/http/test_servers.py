@@ -101,6 +101,8 @@ def test_messages_are_stored_in_every_form_searched_and_erased(call):
     call("POST", "/v1/messages", LINES | {"Content-Encoding": "gzip"}, body=iter([batch[:9], batch[9:]]))
     record = {"body": {"stringValue": f"{mark} otlp"}}
     call("POST", "/v1/logs", json={"resourceLogs": [{"scopeLogs": [{"logRecords": [record]}]}]})
+    call("POST", "/v1/traces", json={"resourceSpans": []})
+    call("POST", "/v1/metrics", json={"resourceMetrics": []})
 
     expected = sorted([f"{mark}é", f"{mark} keyed", f"{mark} otlp", *[f"{mark} batch"] * 1_500])
     assert [None, "true"] == [response.headers.get("Idempotent-Replayed") for response in keyed]
