@@ -233,6 +233,30 @@ def test_release_0_8_keeps_dsn_keys_but_never_takes_one_for_a_token(host, tmp_pa
     assert {"kept": 200, "revoked": 401, "revoked-later": 401} == statuses()
 
 
+def test_the_counts_of_declined_items_outlive_a_rollback_and_a_restore(host, tmp_path):
+    """The previous release neither shows them as messages nor removes them."""
+
+    def is_saved():
+        with closing(connect(next(host.data.glob("journal-*.sqlite")))) as journal:
+            return any("_declined" in line for line in journal.iterdump())
+
+    host.start(ROOT, "new")
+    host.call("POST", "/v1/traces", {"resourceSpans": [{"scopeSpans": [{"spans": [{}, {}]}]}]})
+    declined = host.call("GET", "/v1/sources")["declined"]
+    assert [2] == [items["count"] for items in declined]
+    wait_until(is_saved)
+
+    assert 0 == host.running.stop()
+    host.start(checkout_of(RELEASE_0_8, tmp_path), "rolled-back")
+    assert [] == host.call("GET", "/v1/messages")["messages"]
+    host.run("cluster", "compact", "--data", host.data)
+    assert 0 == host.running.stop()
+    host.run("backup", tmp_path / "backup", "--data", host.data)
+    host.run("restore", tmp_path / "backup", "--replace", "--data", host.data)
+    host.start(ROOT, "restored")
+    assert declined == host.call("GET", "/v1/sources")["declined"]
+
+
 def test_marks_outlive_a_rollback_and_a_restore_and_each_regression_is_reported_once(host, tmp_path):
     """The previous release ignores marks. What comes back while it runs is reported after the next upgrade."""
     kinds = ["disk full", "the card was declined", "timed out: no reply"]

@@ -1,5 +1,7 @@
 """The Sources page and the pointer to it, in a real Chromium."""
 
+from urllib.parse import urljoin
+
 import pytest
 from playwright.sync_api import expect
 
@@ -41,3 +43,14 @@ def test_the_page_points_to_a_remedy_until_that_is_dismissed(browser, module_hos
         expect(page.locator(".pointer")).to_have_count(0)
 
     assert [] == errors
+
+
+def test_the_page_lists_what_was_declined(page, module_host):
+    resource = {"attributes": [{"key": "service.name", "value": {"stringValue": SERVICE}}]}
+    traces = {"resourceSpans": [{"resource": resource, "scopeSpans": [{"spans": [{}, {}, {}]}]}]}
+    assert page.request.post(urljoin(url(module_host), "/v1/traces"), data=traces).ok
+    page.goto(urljoin(url(module_host), "/sources"))
+
+    expect(page.locator(".declined tbody tr > *")).to_contain_text([SERVICE, "span", "3"])
+    assert_accessible_and_fits(page)
+    page.screenshot(path="/tmp/scratch/otel/s.png", full_page=True)

@@ -23,7 +23,10 @@ OPEN_PATHS = (
     "/ready",
     "/openapi.json",
 )
-WRITE_PATHS = ("/v1/hosts", "/v1/logs", "/v1/ingest", "/v1/collect", "/v1/formats", "/loki/api/v1/push", "/elastic")
+WRITE_PATHS = (
+    *("/v1/hosts", "/v1/ingest", "/v1/collect", "/v1/formats", "/loki/api/v1/push", "/elastic"),
+    *("/v1/logs", "/v1/traces", "/v1/metrics"),
+)
 ADMIN_PATHS = ("/v1/erasures", "/v1/tokens", "/v1/dsn-keys", "/v1/cluster", "/v1/history", "/metrics")
 BODIES = {
     "POST /v1/messages": '{"msg":"a"}',

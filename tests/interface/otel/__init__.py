@@ -1,0 +1,1 @@
+"""Tests with the real SDKs of OpenTelemetry."""
