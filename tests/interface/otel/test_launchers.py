@@ -59,14 +59,14 @@ def url(tmp_path_factory, receiver):
         added = commands.run(host, "alerts", "add", "errors", *shlex.split(RULES["new-errors"]), "--notify", "ops")
         assert 0 == added.returncode, added.stderr
         with facade_on("built-in", host.path, THREEFOLD_SECURITY__TOKENS=str(folder / "tokens.toml")) as (address, _):
-            with Client(f"http://{address}", token="admin") as client:
+            with Client(f"http://{address}", "admin") as client:
                 eventually(client.is_ready)
             yield f"http://{address}"
 
 
 @pytest.fixture
 def client(url):
-    with Client(url, token="admin") as client:
+    with Client(url, "admin") as client:
         yield client
 
 

@@ -53,4 +53,3 @@ def test_the_page_lists_what_was_declined(page, module_host):
 
     expect(page.locator(".declined tbody tr > *")).to_contain_text([SERVICE, "span", "3"])
     assert_accessible_and_fits(page)
-    page.screenshot(path="/tmp/scratch/otel/s.png", full_page=True)

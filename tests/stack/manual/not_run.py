@@ -44,7 +44,7 @@ EXEMPTIONS = [
     Exemption("hosts", "^Grow", 5, GROWING),
     Exemption("hosts", "^(Without|Secure)", 8, HOSTS),
     Exemption("https", ALL, 4, "tests/interface/http/test_https.py"),
-    Exemption("opentelemetry", ALL, 6, "tests/interface/otel/test_launchers.py"),
+    Exemption("opentelemetry", ALL, 14, "tests/interface/otel/test_launchers.py"),
     Exemption("iceberg", ": sql:", 3, "tests/cluster/log/test_iceberg.py"),
     Exemption("kubernetes", ": yaml:", 1, "tests/support/kubernetes.py"),
     Exemption("operation", "threefold serve|^Rolling restart", 2, SERVE),
