@@ -33,6 +33,7 @@ ACTIVITIES = {
     "posts": (Client.post, 0.08),
     "late-clock": (Client.ship_late, 0.5),
     "pushes": (Client.push, 2.0),
+    "events": (Client.send_event, 1.0),
     "unset-clock": (Client.ship_unset, 3.0),
     "backfills": (Client.backfill, 20.0),
     "keyed-backfill": (Client.backfill_keyed, None),
@@ -270,6 +271,8 @@ def main(seconds, seed, checkout, without, min_in_sync, keep, report):
         (folder := (keep or Path(temporary)).resolve()).mkdir(parents=True, exist_ok=True)
         code = Path(checkout or processes.ROOT)
         code = code.resolve() if code.is_dir() else checkout_of(checkout, folder)
+        if not (code / "facade/ingest/sentry").is_dir():
+            without.add("events")
         with staged(folder, code, min_in_sync, has_topics=has_topics) as stage:
             try:
                 run(stage, ledger, seed, seconds, without, say)

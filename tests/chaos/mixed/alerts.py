@@ -47,7 +47,7 @@ class Notifications:
         """By rule and group, the number of matches that are neither erased, nor perhaps expired, nor counted."""
         missing = {name: collections.Counter() for name in ANY_MATCH}
         for entry in self._required():
-            missing["all"][entry.host, entry.topic] += 1
+            missing["all"][entry.host, entry.topic] += entry.host is not None
             missing["posts"][str(entry.number),] += entry.host == "app"
         for document in self.delivered():
             if document["rule"] in ANY_MATCH:

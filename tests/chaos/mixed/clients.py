@@ -3,10 +3,12 @@
 import json
 import math
 import time
+import uuid
 from http import HTTPStatus
 from urllib.parse import urlencode
 
 from common import ids
+from common.security.tokens import digest_of
 from common.topics import DEFAULT
 from scripts.launcher import processes
 from tests.chaos.checker import WORDS, Query, word_of
@@ -21,6 +23,7 @@ from tests.chaos.mixed.stage import (
     SCRATCH_BYTES,
     SEGMENT_RECORDS,
 )
+from tests.support.dsn import Dsn
 from tests.support.http_client import CLIENT_ERRORS
 
 MINUTE_MS, HOUR_MS, DAY_MS = 60_000, 3_600_000, 86_400_000
@@ -32,6 +35,7 @@ HISTORY_MS = 2 * HOUR_MS  # the time that the initial history spans
 KEYED_BACKFILL = LIMIT_BYTES // 280
 HOSTS = ("web-1", "web-2", "web-3", "web-4")
 PUSHER = "pusher"  # the host whose lines come through Loki's API
+SDK_SERVICE = "shop"  # the service whose events come through Sentry's protocol; they have no host
 SHIP = {"msg_field": "log", "time_field": "t", "key_field": "key", "results": "all"}
 NOT_ERASABLE = (HTTPStatus.FORBIDDEN,)
 JSON = {"Content-Type": "application/json"}
@@ -62,6 +66,7 @@ class Client:
     def __init__(self, stage, ledger, http, chance):
         self._stage, self._ledger, self._http, self._chance = stage, ledger, http, chance
         self._position = ""
+        self._dsn = None
 
     # Writers
 
@@ -105,6 +110,37 @@ class Client:
             for entry in entries:
                 if entry.text in message_ids:
                     self._ledger.acknowledged(entry, message_ids[entry.text])
+
+    def send_event(self):
+        """Send an event as one of Sentry's SDKs does, and then again. The answer has no id, so that is looked up."""
+        self._dsn = self._dsn or self._add_dsn()
+        if not self._dsn:
+            return
+        event_id, time_ms = uuid.uuid4().hex, ids.now_ms()
+        with self._ledger.lock:  # No reader may judge the entry before it has the fields of an event.
+            entry = self._ledger.new(None, time_ms, RANDOM_BYTES)
+            entry.fields = {"service": SDK_SERVICE, "level": "error", "sentry.event_id": event_id}
+            entry.fields |= {"sentry.fingerprint": "{{ default }}", "sentry.extra.password": "[masked]"}
+        event = {"event_id": event_id, "message": entry.text, "timestamp": ids.text_of_ms(time_ms)}
+        event["extra"] = {"password": "hunter2"}
+
+        path = f"{self._dsn.path('store')}?sentry_key={self._dsn.key}"
+        replies = [self._call("POST", path, body=event, is_new=is_new) for is_new in (True, False)]
+        lookup = _path("/v1/messages", Query(time_ms, time_ms + 1), q=f"sentry.event_id={event_id}")
+        if not (any(replies) and (reply := self._call("GET", lookup))):
+            return
+        for message in reply.document["messages"]:  # A second id would be a violation.
+            self._ledger.acknowledged(entry, message["id"])
+            self._ledger.note("events")
+        if not reply.document["messages"] and entry.erasing_s == math.inf and self._ledger.is_protected(entry):
+            self._ledger.violate("missing", "no record for an acknowledged event", entry)
+
+    def _add_dsn(self):
+        """A new DSN for the default topic; None if it was not acknowledged."""
+        key = uuid.uuid4().hex
+        body = {"service": SDK_SERVICE, "sha256": digest_of(key)}
+        reply = self._call("PUT", f"/v1/dsn-keys/sdk-{key[:8]}", (HTTPStatus.CREATED,), body)
+        return reply and Dsn(key, reply.document["keys"][0]["project"])
 
     def flood(self):
         """Ship a fifth of what DEBUG may keep, old enough for retention by size."""

@@ -9,7 +9,7 @@ from tests.support.processes import run_program
 EXPECTED = (
     *("erasures", "refused erasures", "bulk erasures", "keyed retries", "counts", "reads by id", "pages by position"),
     *("outage", "expired in default", "expired in debug", "restore", "notifications", "compacted alerts"),
-    *("saved searches", "marks", "sets of runs", "damage-database", "backup", "restore of a backup"),
+    *("saved searches", "marks", "events", "sets of runs", "damage-database", "backup", "restore of a backup"),
 )
 
 

@@ -16,6 +16,8 @@ from common.security.tokens import Scope, Token, digest_of
 from facade.openapi import OPERATIONS
 from scripts.command_line.admin import tokens
 from tests.support.clusters import fill
+from tests.support.dsn import Dsn
+from tests.support.sentry import envelope, event
 from tests.support.servers import facade_on, metric_values
 from tests.support.waiting import eventually
 
@@ -115,6 +117,22 @@ def test_messages_are_stored_in_every_form_searched_and_erased(call):
             found["id"] for found in call("GET", f"/v1/messages?contains={mark}{letter}").json()["messages"]
         ]
     assert [204, 404] == [call(method, f"/v1/messages/{first}").status for method in ("DELETE", "GET")]
+
+
+def test_an_envelope_may_be_chunked_and_compressed(call):
+    """Node's SDK sends it so. A tunnel does too, and has the key only in the envelope."""
+    key = uuid.uuid4().hex
+    added = call("PUT", f"/v1/dsn-keys/sdk-{key[:8]}", json={"service": "shop", "sha256": digest_of(key)})
+    dsn = Dsn(key, added.json()["keys"][0]["project"])
+    direct = gzip.compress(envelope(event(f"{key} direct")))
+    tunnelled = envelope(event(f"{key} tunnelled"), dsn=f"http://{key}@{call.address}/{dsn.project}")
+
+    headers = dsn.headers | {"Content-Encoding": "gzip"}
+    assert 200 == call.pool.request("POST", dsn.path(), headers=headers, body=iter([direct[:9], direct[9:]])).status
+    assert 200 == call.pool.request("POST", dsn.path(), body=iter([tunnelled[:9], tunnelled[9:]])).status
+
+    messages = call("GET", f"/v1/messages?contains={key}").json()["messages"]
+    assert [f"{key} direct", f"{key} tunnelled"] == [message["msg"] for message in messages]
 
 
 def test_errors_and_limits_are_problem_documents(call):
