@@ -78,6 +78,7 @@ class Producer(Struct, frozen=True):
         topic_of: returns the stored name of the topic for records with an Elasticsearch index, or with "" for none.
         timing: collects the time that the upload waits for nodes.
         peer, source: of a shipper whose repeated requests are to be recognised; see `Attempt`.
+        untrusted_name: the name of a sender that may hold only one memory slot at a time, or "".
     """
 
     token: str = ""
@@ -85,6 +86,7 @@ class Producer(Struct, frozen=True):
     timing: Timing = field(default_factory=Timing)
     peer: HttpPeer | None = None
     source: tuple[object, ...] = ()
+    untrusted_name: str = ""
 
 
 class Sink:
@@ -116,7 +118,7 @@ class Sink:
         same errors as `open`.
         """
         limits = self._maker.limits
-        with self._read_body(body, limits.body_bytes, is_snappy=False) as (data, _memory):
+        with self._read_body(body, producer, limits.body_bytes, is_snappy=False) as (data, _memory):
             record = native.parse_legacy(content_type, data, limits)
             record.key = native.key_of(key, record.key, limits)
 
@@ -152,7 +154,7 @@ class Sink:
         if producer.peer:
             self._repeats.preparing.add(producer.peer)
         try:
-            with self._read_body(body, limits.batch_bytes, is_snappy=body_format.is_snappy) as (data, memory):
+            with self._read_body(body, producer, limits.batch_bytes, is_snappy=body_format.is_snappy) as (data, memory):
                 deliver = None
                 if producer.peer:
                     # This request may itself be a repeat. `deliver` then stores it under the earlier ids, so only once.
@@ -184,12 +186,14 @@ class Sink:
                 options.counts.unmatched = unmatched.total()
 
     @contextmanager
-    def _read_body(self, body: Body, limit_bytes: int, *, is_snappy: bool) -> Iterator[tuple[bytes, Reservation]]:
+    def _read_body(
+        self, body: Body, producer: Producer, limit_bytes: int, *, is_snappy: bool
+    ) -> Iterator[tuple[bytes, Reservation]]:
         """Give the `with` block the decompressed body and its memory reservation, which is released afterwards.
 
         Within the block, `checkpoint` lets other requests run.
         """
-        memory = Reservation(self._budget)
+        memory = Reservation(self._budget, producer.untrusted_name)
         try:
             data = _read(body, memory, min(limit_bytes, body.limit_bytes), is_snappy=is_snappy)
             with Turns(self._client.scheduler, self._client.posts.has_single_posts):
@@ -236,6 +240,10 @@ class Upload:
     def dropped(self) -> dict[str, int]:
         """The number of records that it has dropped so far, for each topic that has any."""
         return {topic: pipeline.dropped for topic, pipeline in self._pipelines.items() if pipeline.dropped}
+
+    def reserve(self, size_bytes: int) -> None:
+        """Wait until it may hold that much memory besides its body. Raises as `Reservation.grow_to`."""
+        self._reserve(size_bytes)
 
     def store_one(
         self, record: LogRecord | ExactRecord, reconcile: key_conflicts.Reconcile | None = None

@@ -25,7 +25,8 @@ from facade.ingest.sentry.envelopes import Envelope, dsn_in, parse_envelope, par
 from facade.ingest.sentry.receiving import Receipt
 from facade.ingest.sink import Body, Producer, Upload
 
-WEB_BODY_BYTES = MEDIUM_BYTES  # Anybody can use the key of a web page, so it never gets the only large memory slot.
+WEB_BODY_BYTES = MEDIUM_BYTES  # Anybody can use the key of a web page, so its bombs must not get the large slot.
+COSTLY_BYTES = 32_768  # Decoding and masking a larger body needs a memory slot, of which a key gets one at a time.
 BYTES_PER_EVENT = 1_048_576  # Each such part of a body costs as much of the key's rate limit as one more event.
 
 _BYTES = Format(lambda body, _options, _limits: body)
@@ -62,13 +63,17 @@ def _receive(
     if sender.is_for_web:
         body = replace(body, limit_bytes=WEB_BODY_BYTES)
     # Event ids are scoped by service and not by key, so an event that is resent with a new key is still stored once.
-    producer = Producer(f"sentry/{sender.service}", lambda _index: sender.topic, request.context.timing)
+    producer = Producer(
+        f"sentry/{sender.service}", lambda _index: sender.topic, request.context.timing, untrusted_name=sender.name
+    )
 
     # Large and invalid bodies count against the rate limit too, so that a flood of them is soon refused unread.
     surcharge = 0
     try:
         with services.sink.open(_BYTES, body, producer, _OPTIONS) as (upload, data):
             surcharge = len(data) // BYTES_PER_EVENT
+            if len(data) > COSTLY_BYTES:
+                upload.reserve(SMALL_BYTES)
             envelope = parse(data)
             receipt = Receipt(envelope, sender)
             maker = _record_maker(services, sender, upload, received_ns, ns_of(envelope.headers.get("sent_at")))

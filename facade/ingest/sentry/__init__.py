@@ -12,9 +12,9 @@ check-in each become a *draft*: a record whose fields may still be nested, unmas
 | `logs`       | makes the draft of a log                                                   |
 | `check_ins`  | makes the draft of a cron job's check-in                                   |
 | `drafts`     | masks a draft, and turns it into a record                                  |
-| `grouping`   | derives the frame and the fingerprint of an event, and `printing` its trace |
+| `grouping`   | derives its frame and its fingerprint, with `printing` for its stack trace |
 | `shortening` | fits the fields of that record into a message                              |
-| `receiving`  | decides for each item whether it is stored, declined or over the rate limit |
+| `receiving`  | decides whether each item is stored, declined or over the rate limit       |
 
 The protocol is described at https://develop.sentry.dev/sdk/.
 """

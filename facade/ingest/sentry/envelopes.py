@@ -23,7 +23,7 @@ from facade.ingest.sentry.values import as_text
 
 MAX_ITEMS = 1_000  # SDKs send a few items in an envelope, or at most 100 sessions.
 MAX_HEADER_BYTES = 65_536
-MAX_LEGACY_BYTES = 1_048_576  # of an event in Base64, once it is decompressed; Sentry has the same limit
+MAX_LEGACY_BYTES = 1_048_576  # of an event in Base64, once it is decompressed
 
 _VISIBLE = re.compile(rb"\S")
 _ZLIB_IN_BASE64 = (b"eA", b"eF", b"eJ", b"eN")  # the header of zlib, for each level of compression

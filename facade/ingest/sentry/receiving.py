@@ -1,4 +1,4 @@
-"""Decides for each item of an envelope whether it is stored, declined or over the rate limit. This module does no I/O.
+"""Decides for each item of an envelope whether it is stored, declined or over the rate limit.
 
 The protocol has one way to decline a kind of item: a rate limit for its *category*, in the header X-Sentry-Rate-Limits.
 The SDK then discards such items for the given time, and still sends those of all other categories.

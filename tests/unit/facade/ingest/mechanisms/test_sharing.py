@@ -5,7 +5,7 @@ from functools import partial
 
 import pytest
 
-from common.errors import OverloadError
+from common.errors import OverloadError, RateError
 from common.protocol.log_message import content_bytes
 from common.protocol.messages import LIST_BYTES, Append
 from facade.content_coding import NDJSON, PROTOBUF
@@ -30,6 +30,24 @@ def test_large_requests_wait_for_each_other_and_smaller_ones_pass(system):
         scheduler.wait(grant)
         assert not any(later.done() for later in granted[index + 1 :])
         reservations[index].release()
+
+
+def test_an_untrusted_sender_holds_one_slot_and_waits_in_its_own_queue(system):
+    """Its small requests and the large ones of others pass. When its queue is full, it is told to slow down."""
+    scheduler, medium_bytes = system.scheduler, memory_limits.MEDIUM_BYTES
+    budget = UploadSlots(scheduler, 2**20, system.client.memory)
+    flood = [Reservation(budget, "page") for _ in range(memory_limits.SENDER_QUEUE + 2)]
+    *granted, refused = [scheduler.started(partial(held.grow_to, medium_bytes)) for held in flood]
+
+    with pytest.raises(RateError):
+        scheduler.wait(refused)
+    Reservation(budget, "page").grow_to(memory_limits.SMALL_BYTES)
+    Reservation(budget, "shop").grow_to(medium_bytes)
+    Reservation(budget).grow_to(medium_bytes)
+    assert 1 == sum(grant.done() for grant in granted)
+    for reservation, grant in zip(flood, granted, strict=False):
+        scheduler.wait(grant)
+        reservation.release()
 
 
 @pytest.mark.slow
