@@ -166,7 +166,7 @@ class IngestPipeline:
         """Mask the nested values of one record, and keep their structure. See `premasked_messages`."""
         masked = dict(members)
         for masker in self._filter.maskers:
-            masked = masked_nested(masked, masker)
+            masked = masked_nested(masked, masker.masked_groups)
         return masked
 
     def premasked_messages(self, records: Iterable[LogRecord]) -> Iterator[Encoded]:

@@ -21,8 +21,8 @@ from facade.ingest.parsing.record_times import ns_of
 from facade.ingest.protocols.body_formats import Format, FormatOptions
 from facade.ingest.sending.batch import BatchOutcome
 from facade.ingest.sentry.drafts import RecordMaker
-from facade.ingest.sentry.envelopes import Envelope, dsn_in, parse_envelope, parse_single_event
-from facade.ingest.sentry.receiving import Receipt
+from facade.ingest.sentry.envelopes import SentryEnvelope, dsn_in, parse_envelope, parse_single_event
+from facade.ingest.sentry.receiving import EnvelopeReceipt
 from facade.ingest.sink import Body, Producer, Upload
 
 WEB_BODY_BYTES = MEDIUM_BYTES  # Anybody can use the key of a web page, so its bombs must not get the large slot.
@@ -56,7 +56,7 @@ def _receive(
     *,
     sender: EventSender,
     body: Body,
-    parse: Callable[[bytes], Envelope],
+    parse: Callable[[bytes], SentryEnvelope],
 ) -> None:
     """Read a body, store its records, and answer once they are on disk."""
     received_ns = time.time_ns()
@@ -75,7 +75,7 @@ def _receive(
             if len(data) > COSTLY_BYTES:
                 upload.reserve(SMALL_BYTES)
             envelope = parse(data)
-            receipt = Receipt(envelope, sender)
+            receipt = EnvelopeReceipt(envelope, sender)
             maker = _record_maker(services, sender, upload, received_ns, ns_of(envelope.headers.get("sent_at")))
             batch = upload.store_premasked(map(maker.record, receipt.drafts()))
             _require_stored(batch, has_event=bool(receipt.event))

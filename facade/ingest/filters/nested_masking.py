@@ -7,22 +7,22 @@ together, and the results are put back in their places. The items of an array ha
 """
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
-from common.formats.lossless_values import unique
+from common.formats.lossless_values import Leaf, unique
 from facade.ingest.cooperative_yielding import checkpoint
-from facade.ingest.filters.masking import Masker
 
 _REPR_OF_STRING = re.compile(r"""(?P<opening>b?(?P<quote>['"]))(?P<text>.+)(?P=quote)""", re.DOTALL)
 _PATH_CHARACTERS = 256  # Only the end of a longer path is kept, so that a long name is not copied for each value.
 
 Group = dict[str, Any]
+GroupMask = Callable[[Sequence[Group]], list[list[Leaf]]]  # `Masker.masked_groups`
 
 
-def masked_nested(members: Mapping[str, Any], masker: Masker) -> dict[str, Any]:
+def masked_nested(members: Mapping[str, Any], mask: GroupMask) -> dict[str, Any]:
     """Return a copy of a JSON object in which secrets are masked, as are their copies anywhere else in it."""
-    masked_groups = masker.masked_groups(list(_groups(members, "")))
+    masked_groups = mask(list(_groups(members, "")))
     masked_values = (value for group in masked_groups for _, value in group)
     masked: dict[str, Any] = _rebuilt(members, masked_values)
     return masked
@@ -50,7 +50,10 @@ def _groups(value: Any, path: str) -> Iterator[Group]:
 
 
 def _rebuilt(value: Any, masked_values: Iterator[Any], *, is_top: bool = True) -> Any:
-    """Copy a value, with the next of `masked_values` in place of each of its scalars and names."""
+    """Copy a value, with the next of `masked_values` in place of each of its scalars and names.
+
+    The names of the top object are our own, and are not masked.
+    """
     if isinstance(value, Mapping):
         scalars = {name: _requoted(member, next(masked_values)) for name, member in value.items() if _is_scalar(member)}
         pairs = []

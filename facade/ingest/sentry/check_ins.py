@@ -3,14 +3,14 @@
 from common.errors import RequestError
 from common.formats import sentry_fields as names
 from common.query.level_fields import ERROR, INFO
-from facade.ingest.sentry.drafts import Draft
+from facade.ingest.sentry.drafts import RecordDraft
 from facade.ingest.sentry.payloads import Payload
 from facade.ingest.sentry.values import as_object, as_text, as_uuid
 
 _VERB_OF_STATUS = {"in_progress": "started", "ok": "succeeded", "error": "failed"}
 
 
-def check_in_draft(payload: Payload) -> Draft:
+def check_in_draft(payload: Payload) -> RecordDraft:
     """Make the draft of a check-in. Raises RequestError if it lacks its monitor or a known status."""
     check_in = payload.members
     monitor = as_text(check_in.get("monitor_slug"))
@@ -21,7 +21,7 @@ def check_in_draft(payload: Payload) -> Draft:
     check_in_id = as_uuid(check_in.get("check_in_id"))
     duration = check_in.get("duration")
     trace = as_object(as_object(check_in.get("contexts")).get("trace"))
-    return Draft(
+    return RecordDraft(
         text=f"cron job {monitor} {_VERB_OF_STATUS[status]}",
         level=ERROR if status == "error" else INFO,
         timestamp=None,

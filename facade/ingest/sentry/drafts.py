@@ -18,7 +18,7 @@ from facade.ingest.parsing.record_times import ns_of
 from facade.ingest.records import LogRecord, Reading
 from facade.ingest.sentry.exceptions import Json, valid_breadcrumbs, valid_exceptions
 from facade.ingest.sentry.grouping import grouping_of
-from facade.ingest.sentry.shortening import Content, fitted_fields
+from facade.ingest.sentry.shortening import EventContent, fitted_fields
 from facade.ingest.sentry.values import as_list, without_empty
 
 GIVEN_FINGERPRINT = "sentry.given_fingerprint"  # This field of a draft is masked and used for grouping, but not stored.
@@ -27,7 +27,7 @@ TOLERATED_DRIFT_NS = 60 * 10**9  # A smaller difference between two clocks may b
 _TEXT = "msg"
 
 
-class Draft(NamedTuple):
+class RecordDraft(NamedTuple):
     """A record as its sender has described it.
 
     Attributes:
@@ -67,7 +67,7 @@ class RecordMaker:
     received_ns: int
     sent_ns: int
 
-    def record(self, draft: Draft) -> LogRecord:
+    def record(self, draft: RecordDraft) -> LogRecord:
         """Mask and shorten a draft. The result is within the limits of a message."""
         masked = self.mask(without_empty({_TEXT: draft.text, **draft.fields}))
         whole_text = masked.pop(_TEXT)
@@ -87,7 +87,7 @@ class RecordMaker:
             trusted |= grouping.fields
             stacktrace = grouping.stacktrace
 
-        content = Content(masked, stacktrace, exceptions, breadcrumbs)
+        content = EventContent(masked, stacktrace, exceptions, breadcrumbs)
         fields = fitted_fields(without_empty(trusted), content, shortened, self.limits)
         return LogRecord(text, fields, self._time_ns(draft.timestamp), key=draft.key, reading=Reading.VERBATIM)
 

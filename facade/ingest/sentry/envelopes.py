@@ -37,20 +37,20 @@ class EnvelopeItem(NamedTuple):
     entries: int = 1
 
 
-class Envelope(NamedTuple):
+class SentryEnvelope(NamedTuple):
     """The headers and the items of one request."""
 
     headers: dict[str, Any]
     items: list[EnvelopeItem]
 
 
-def parse_envelope(body: bytes) -> Envelope:
+def parse_envelope(body: bytes) -> SentryEnvelope:
     """Split the body of a request to `/envelope/`. Raises RequestError if it is malformed or has too many items."""
     headers, position = _read_headers(body, 0, "the envelope")
-    return Envelope(headers, list(_read_items(body, position)))
+    return SentryEnvelope(headers, list(_read_items(body, position)))
 
 
-def parse_single_event(body: bytes) -> Envelope:
+def parse_single_event(body: bytes) -> SentryEnvelope:
     """Wrap the body of a request to `/store/`, which is one event, in an envelope.
 
     Raven, the predecessor of today's SDKs, may compress the event and encode it in Base64 without saying so.
@@ -63,7 +63,7 @@ def parse_single_event(body: bytes) -> Envelope:
         body = content_coding.decoded(compressed, content_coding.DEFLATE, MAX_LEGACY_BYTES)
     declared_type = json_decoding.members(body, "type").get("type", b"")
     is_transaction = bytes(declared_type).strip() == b'"transaction"'
-    return Envelope({}, [EnvelopeItem("transaction" if is_transaction else "event", memoryview(body))])
+    return SentryEnvelope({}, [EnvelopeItem("transaction" if is_transaction else "event", memoryview(body))])
 
 
 def dsn_in(start_of_body: bytes) -> str:

@@ -7,7 +7,7 @@ from typing import Any
 from common.formats import sentry_fields as names
 from common.query.level_fields import ERROR
 from facade.ingest.encoding.fields import json_of
-from facade.ingest.sentry.drafts import GIVEN_FINGERPRINT, Draft
+from facade.ingest.sentry.drafts import GIVEN_FINGERPRINT, RecordDraft
 from facade.ingest.sentry.exceptions import Json, exceptions_of, valid_breadcrumbs
 from facade.ingest.sentry.payloads import Payload
 from facade.ingest.sentry.values import as_entries, as_level, as_list, as_mapping, as_object, as_text, as_uuid
@@ -23,7 +23,7 @@ _PLACEHOLDER = re.compile(r"%(?:\((?P<name>\w+)\))?[sdrf]|\{\d*\}")  # `%s`, `%(
 _INFER_ADDRESS = "{{auto}}"  # asks the server to use the sender's address, which we do not store
 
 
-def event_draft(payload: Payload, envelope_id: str = "") -> Draft:
+def event_draft(payload: Payload, envelope_id: str = "") -> RecordDraft:
     """Make the draft of an event. `envelope_id` is the event id in the envelope's headers, which takes precedence."""
     event = payload.members
     event_id = envelope_id or as_uuid(event.get("event_id")) or uuid.uuid4().hex
@@ -53,7 +53,7 @@ def event_draft(payload: Payload, envelope_id: str = "") -> Draft:
         names.BREADCRUMBS: valid_breadcrumbs(as_entries(event.get("breadcrumbs"))),
         GIVEN_FINGERPRINT: [as_text(part) for part in as_list(event.get("fingerprint"))],
     }
-    return Draft(
+    return RecordDraft(
         text=_message_of(event) or _summary_of(raised) or NO_TEXT,
         level=as_level(event.get("level"), default=ERROR),
         timestamp=event.get("timestamp"),

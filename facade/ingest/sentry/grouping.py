@@ -28,14 +28,16 @@ _GO_RECOVERS = lazy_regex(r"(?i)recover")
 _GO_CLOSURE = lazy_regex(r"\.(?:func|deferwrap)?\d{1,9}$")  # `serve.func1.2` was defined in `serve.func1`.
 
 
-class Grouping(NamedTuple):
+class EventGrouping(NamedTuple):
     """The derived parts of an event. `fields` has its fingerprint, and perhaps its frame. `stacktrace` may be empty."""
 
     fields: dict[str, str]
     stacktrace: str
 
 
-def grouping_of(text: str, level: str, fields: Json, exceptions: list[Json], fingerprint: Sequence[str]) -> Grouping:
+def grouping_of(
+    text: str, level: str, fields: Json, exceptions: list[Json], fingerprint: Sequence[str]
+) -> EventGrouping:
     """Derive the trace, the frame and the fingerprint of an event, from its masked parts.
 
     Args:
@@ -58,7 +60,7 @@ def grouping_of(text: str, level: str, fields: Json, exceptions: list[Json], fin
     variables["default"] = DEFAULT if has_raised else value_masking.spelled(value_masking.form_of(text))
     derived = {names.FINGERPRINT: _fingerprint_of(fingerprint, variables), names.FRAME: frame}
     stacktrace = printed(language, chain) if has_raised else ""
-    return Grouping({name: value for name, value in derived.items() if value}, stacktrace)
+    return EventGrouping({name: value for name, value in derived.items() if value}, stacktrace)
 
 
 def _chain_of(exceptions: list[Json], language: str) -> list[Json]:

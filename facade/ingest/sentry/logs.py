@@ -7,7 +7,7 @@ from common.formats import sentry_fields as names
 from common.query.level_fields import INFO
 from facade.ingest import json_decoding
 from facade.ingest.json_decoding import Raw
-from facade.ingest.sentry.drafts import Draft
+from facade.ingest.sentry.drafts import RecordDraft
 from facade.ingest.sentry.payloads import Payload
 from facade.ingest.sentry.values import as_level, as_object, as_text
 
@@ -39,14 +39,14 @@ def split_logs(payload: Raw) -> list[Raw]:
     return first_logs
 
 
-def log_draft(payload: Payload) -> Draft:
+def log_draft(payload: Payload) -> RecordDraft:
     """Make the draft of one log."""
     log = payload.members
     attributes = {name: _value_of(attribute) for name, attribute in as_object(log.get("attributes")).items()}
     fields = {field: as_text(attributes.pop(name)) for name, field in _FIELD_OF_ATTRIBUTE.items() if name in attributes}
     sdk_name = as_text(attributes.pop("sentry.sdk.name", None))
     sdk_version = as_text(attributes.pop("sentry.sdk.version", None))
-    return Draft(
+    return RecordDraft(
         text=as_text(log.get("body")).rstrip() or NO_TEXT,
         level=as_level(log.get("level"), default=INFO),
         timestamp=log.get("timestamp"),

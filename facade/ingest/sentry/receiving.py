@@ -13,8 +13,8 @@ from facade.auth.event_quotas import DataCategory, QuotaError
 from facade.ingest.cooperative_yielding import checkpoint
 from facade.ingest.json_decoding import Raw
 from facade.ingest.sentry.check_ins import check_in_draft
-from facade.ingest.sentry.drafts import Draft
-from facade.ingest.sentry.envelopes import Envelope, EnvelopeItem
+from facade.ingest.sentry.drafts import RecordDraft
+from facade.ingest.sentry.envelopes import EnvelopeItem, SentryEnvelope
 from facade.ingest.sentry.events import event_draft
 from facade.ingest.sentry.logs import log_draft, split_logs
 from facade.ingest.sentry.payloads import decode_payload
@@ -47,7 +47,7 @@ _UNCOUNTED_TYPES = ("client_report", "replay_recording")
 _KIND_OF_TYPE = {"sessions": "session", "replay_event": "replay", "replay_video": "replay", "check_in": "check-in"}
 
 
-class Receipt:
+class EnvelopeReceipt:
     """What becomes of the items of one envelope. Creating it charges them to the sender's rate limit.
 
     Raises:
@@ -59,11 +59,11 @@ class Receipt:
         declined: the number of declined items, by the kind that Sources shows.
     """
 
-    def __init__(self, envelope: Envelope, sender: EventSender) -> None:
-        self.event: Draft | None = None
+    def __init__(self, envelope: SentryEnvelope, sender: EventSender) -> None:
+        self.event: RecordDraft | None = None
         self.declined: Counter[str] = Counter()
         self._sender = sender
-        self._check_ins: list[Draft] = []
+        self._check_ins: list[RecordDraft] = []
         self._logs: list[Raw] = []
         self._declined_categories: set[str] = set()
         self._refusals: dict[DataCategory, QuotaError] = {}
@@ -82,7 +82,7 @@ class Receipt:
         if self._refusals and not stores_something:
             raise next(iter(self._refusals.values()))
 
-    def drafts(self) -> Iterator[Draft]:
+    def drafts(self) -> Iterator[RecordDraft]:
         """Yield the drafts of all records. Logs are decoded only now, one at a time, which may raise RequestError."""
         if self.event:
             yield self.event

@@ -27,7 +27,7 @@ BREADCRUMB_TEXT_BYTES = 512  # A string in a breadcrumb is cut to this before wh
 _FRAME_DETAILS = ("pre_context", "post_context", "vars")
 
 
-class Content(NamedTuple):
+class EventContent(NamedTuple):
     """What a sender has said, after masking. `fields` may be nested, and have the most important ones first."""
 
     fields: Json
@@ -58,7 +58,7 @@ _DETAILS = (
 )
 
 
-def fitted_fields(trusted: Mapping[str, str], content: Content, shortened: frozenset[str], limits: Limits) -> Json:
+def fitted_fields(trusted: Mapping[str, str], content: EventContent, shortened: frozenset[str], limits: Limits) -> Json:
     """Return the flat fields of a record, within the limits.
 
     Args:
@@ -79,7 +79,7 @@ def fitted_fields(trusted: Mapping[str, str], content: Content, shortened: froze
 
     most_plain = max(limits.fields - len(fields) - RESERVED_FIELDS, 0)
     kept_plain = _fitted_plain(plain, most_plain, shares["plain"])
-    kept = Content(
+    kept = EventContent(
         kept_plain,
         truncated(content.stacktrace, max(shares["stacktrace"], _size("")), _size),
         _fitted_exceptions(content.exceptions, shares["exception"]),
@@ -104,7 +104,7 @@ def fair_shares(sizes: Mapping[str, int], total: int) -> dict[str, int]:
     return shares
 
 
-def _lost_parts(whole: Content, kept: Content) -> set[str]:
+def _lost_parts(whole: EventContent, kept: EventContent) -> set[str]:
     """Name the parts that differ. The field `sentry.tags.plan`, for example, belongs to the part `tags`."""
     changed_fields = (name for name, value in whole.fields.items() if kept.fields.get(name) != value)
     lost = {name.removeprefix(names.PREFIX).partition(".")[0] for name in changed_fields}
