@@ -115,7 +115,11 @@ class Gate(Generic[Inner]):
                 return self.identity.refusal(_mismatch_of(request))
             reply = await handler(request)
             if isinstance(reply, Report):  # the status compares the profiles of all processes
-                profile = structs.replace(self.identity.report(), token_digest=self.identity.token_digest())
+                profile = structs.replace(
+                    self.identity.report(),
+                    token_digest=self.identity.token_digest(),
+                    values=self.identity.setting_values(),
+                )
                 return structs.replace(reply, profile=profile)
             return reply
 

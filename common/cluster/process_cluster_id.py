@@ -76,12 +76,14 @@ class ProcessIdentity(ABC):
         profile: its current profile.
         on_change: called with each new id.
         token_digest: returns the digest of this host's tokens, if this process reports it.
+        setting_values: returns `Profile.values`, if this process reports them.
     """
 
     def __init__(self, profile: Profile, clock: Callable[[], float] = time.monotonic) -> None:
         self.profile = profile
         self.on_change: Callable[[ClusterId], object] = lambda _id: None
         self.token_digest: Callable[[], str] = lambda: ""
+        self.setting_values: Callable[[], dict[str, str]] = dict
         self._clock = clock
         self._reviewed_s: dict[Mismatch, float] = {}  # when each one was last reviewed
         self._outdated_s: dict[str, float] = {}  # when each address last turned out to run an outdated release

@@ -11,7 +11,7 @@ from common.protocol.admin import ConfirmedLimit, LimitKey
 from common.topics import TopicSettings
 
 MIN_IN_SYNC, ARCHIVE_URL, TOKENS = "[storage] min_in_sync", "[archive] url", "[security] tokens"
-NOTIFY = "[notify]"  # the names and kinds of the destinations; nothing else, because URLs are secrets
+NOTIFY = "[notify]"  # the names and kinds of the destinations; `Profile.values` covers their other keys
 ROLES = "[roles]"  # a digest, because they may be long
 # These are digests, too. They also cover the topic `default`, whose settings are in `[storage]`.
 DROP, MASKS = "[topics] drop", "[topics] mask_fields and mask_patterns"
@@ -19,6 +19,8 @@ FORMATS = "[formats]"  # a digest
 DETECT_FORMATS = "[storage] detect_formats"
 MAP_ON_LOOPBACK = "[hazelcast] loopback"
 NOT_SET = "not set"
+UNREADABLE = "unreadable"  # in place of a secret whose file or variable is missing
+DIGEST_PREFIX = "version "
 NO_ARCHIVE = json.dumps("")  # the value of ARCHIVE_URL
 LIMIT_KEYS: tuple[LimitKey, ...] = ("retention_days", "retention_gb")
 UNDECLARED = TopicSettings(erasable=False)  # nothing is removed from a topic that a node does not know
@@ -37,7 +39,8 @@ FILTERED = {
     FORMATS: "the fields of a record depend on the host that receives it",
     DETECT_FORMATS: "how a line is read depends on the host that receives it",
 }
-# If one of these differs, the status warns.
+# If one of these differs, the status warns. So it does for every other key of `common.config.shared_values`, but
+# only these are also compared with a host on 0.8.0.
 ADVISED = {
     "storage": ("engine", "seal", "assemble_s"),
     "logs": ("texts",),
@@ -65,7 +68,7 @@ def digest_of(tables: Mapping[str, object]) -> str:
     """A short text that stands for some tables when hosts compare them."""
     if not tables:
         return NOT_SET
-    return f"version {hashlib.sha256(msgspec.json.encode(tables, order='sorted')).hexdigest()[:8]}"
+    return f"{DIGEST_PREFIX}{hashlib.sha256(msgspec.json.encode(tables, order='sorted')).hexdigest()[:8]}"
 
 
 def as_written(value: object) -> str:

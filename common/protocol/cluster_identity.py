@@ -8,6 +8,7 @@ from msgspec import Meta, Struct
 from common.protocol.messages import ClusterIdText, Name, Reason, WireReply, WireRequest
 
 PROFILE_ADDRESSES = 1_000  # limit on each list of a profile; a roster has no more entries
+PROFILE_VALUES = 10_000  # The most topics, destinations, roles and formats have about half as many keys.
 Addresses = Annotated[tuple[str, ...], Meta(max_length=PROFILE_ADDRESSES)]
 
 
@@ -33,6 +34,7 @@ class Profile(Struct, frozen=True, kw_only=True):
         foreign_calls: a sentence if a process of another cluster keeps calling it; else empty.
         token_digest: in the report of a registry, a digest of the token file of its host; else empty.
         outdated: host:port of the processes of outdated releases that it has met lately.
+        values: in the report of a logging node, each shared setting or its digest, by key; else empty, as up to 0.8.0.
     """
 
     address: str = ""
@@ -46,6 +48,7 @@ class Profile(Struct, frozen=True, kw_only=True):
     foreign_calls: Reason = ""
     token_digest: Annotated[str, Meta(max_length=64)] = ""
     outdated: Addresses = ()
+    values: Annotated[dict[str, str], Meta(max_length=PROFILE_VALUES)] = {}
 
 
 class Identify(WireRequest, frozen=True, kw_only=True):

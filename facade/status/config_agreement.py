@@ -15,6 +15,7 @@ from common.errors import ForeignError, OutdatedError
 from common.protocol.admin import Report
 from common.protocol.cluster_identity import Profile
 from common.protocol.messages import OLDEST_PEER, UPGRADE_ADVICE
+from facade.status.differing_settings import setting_warnings
 from facade.status.safety_and_warnings import MAY_DIE, describe_difference, words
 
 
@@ -61,8 +62,7 @@ def agreement_warnings(
     if outdated:
         yield f"a release before {OLDEST_PEER} runs at {words(sorted(outdated))}: {UPGRADE_ADVICE}"
 
-    for difference in differences(_settings(nodes)):
-        yield describe_difference(difference, PROMISED | FILTERED)
+    yield from setting_warnings({address: report.profile for address, report in nodes.items() if report.profile})
     for address in sorted(foreign.keys() - outdated):
         yield f"{address} is not used: {foreign[address].reason}"
     for profile in profiles:

@@ -18,6 +18,7 @@ from common.cluster.release_check import ReleaseCheckingNetwork
 from common.cluster.roster import Roster, RosterFile
 from common.config.data_folder_lookup import EARLIER_LIMITS
 from common.config.reloading import LiveConfig
+from common.config.shared_values import SecretSources, compared_values
 from common.data_folder import copy_detection
 from common.errors import Cause, FatalError
 from common.hostport import is_loopback
@@ -160,6 +161,9 @@ async def _serve(  # noqa: PLR0915 (it assembles the whole node, from top to bot
             )
         roster = options.hosts.roster if options.hosts else None
         identity = NodeIdentity(profile_of(settings, options.address, roster), journal, roster)
+        live_config = LiveConfig(settings, options.config_file, os.environ)
+        secrets = SecretSources(options.config_file.parent if options.config_file else Path(), os.environ)
+        identity.setting_values = lambda: compared_values(live_config.current, secrets)
         transport = stack.enter_context(contextlib.closing(PipelinedTransport(options.keys)))
         releases = ReleaseCheckingNetwork(transport, identity.note_outdated)
         network = NetworkGate(identity, releases)
@@ -235,7 +239,7 @@ async def _serve(  # noqa: PLR0915 (it assembles the whole node, from top to bot
             retention.run(),
             agreement.run(),
             node.uptime.run(),
-            LiveConfig(settings, options.config_file, os.environ).follow(identity.use_settings),
+            live_config.follow(identity.use_settings),
             maintenance.scrub(journal, replicator),
             maintenance.measure_keys(journal),
             maintenance.check(journal),

@@ -1,0 +1,84 @@
+"""Words the status's warnings about settings that differ between hosts. Each names the key and the hosts.
+
+A logging node reports its settings twice. `Profile.settings` is a summary that every release has, with one digest for
+all masks, for example. `Profile.values` has each key by itself. No warning shows a digest from `values`, because it may
+stand for a secret.
+"""
+
+from collections.abc import Iterator, Mapping
+from fnmatch import fnmatchcase
+
+from common.cluster.settings_comparison import (
+    DIGEST_PREFIX,
+    DROP,
+    FILTERED,
+    FORMATS,
+    MASKS,
+    NOT_SET,
+    PROMISED,
+    ROLES,
+    UNDECLARED,
+    Difference,
+    differences,
+)
+from common.protocol.cluster_identity import Profile
+from facade.status.safety_and_warnings import describe_difference, some_names, words
+
+MOST_WARNINGS = 20  # about single keys; one more warning names the rest
+# The keys that each digest of the summary covers. `?` stands for a bracket.
+SUMMARISED = {DROP: "* drop*", MASKS: "* mask*", FORMATS: "?formats.*", ROLES: "?roles.*"}
+OTHER_DESTINATION = "the host that evaluates the rules uses its own, so this can change at a failover"
+
+
+def setting_warnings(profiles: Mapping[str, Profile]) -> Iterator[str]:
+    """Yield a warning for each setting that differs between the logging nodes, whose `profiles` are by address."""
+    values = {address: profile.values for address, profile in profiles.items() if profile.values}
+    reported = set()
+    for difference in differences({address: profile.settings for address, profile in profiles.items()}):
+        reported.add(difference.key)
+        warning = describe_difference(difference, PROMISED | FILTERED)
+        if keys := _keys_behind(difference.key, values):
+            warning += f"; compare {some_names('key', keys)}"
+        yield warning
+
+    further = [
+        difference
+        for difference in differences(values)
+        if difference.key not in reported and not _has_another_warning(difference.key)
+    ]
+    yield from map(_describe, further[:MOST_WARNINGS])
+    if rest := [difference.key for difference in further[MOST_WARNINGS:]]:
+        yield f"the hosts also differ in {some_names('key', rest)}"
+
+
+def _keys_behind(summary: str, values: Mapping[str, Mapping[str, str]]) -> list[str]:
+    """The keys that make a digest of the summary differ. A key of a table that a host lacks counts as not set."""
+    pattern = SUMMARISED.get(summary, "")
+    keys = sorted({key for of_node in values.values() for key in of_node if fnmatchcase(key, pattern)})
+    return [
+        key
+        for key in keys
+        if len({of_node.get(key, NOT_SET).replace("false", NOT_SET) for of_node in values.values()}) > 1
+    ]
+
+
+def _has_another_warning(key: str) -> bool:
+    """True if the summary covers this key, or `facade.status.topics` does."""
+    _heading, _, name = key.partition(" ")
+    if name == "kind" or name in UNDECLARED.__struct_fields__:
+        return True
+    return any(fnmatchcase(key, pattern) for pattern in SUMMARISED.values())
+
+
+def _describe(difference: Difference) -> str:
+    """Such as "[notify.ops] url is one value at a and b, but another at c"."""
+    phrases = []
+    hidden_value = "one value"
+    for value, addresses in difference.addresses.items():
+        if value.startswith(DIGEST_PREFIX):
+            phrases.append(f"{hidden_value} at {words(addresses)}")
+            hidden_value = "another"
+        else:
+            phrases.append(f"{value} at {words(addresses)}")
+    effect = f": {OTHER_DESTINATION}" if difference.key.startswith("[notify.") else ""
+    return f"{difference.key} is {', but '.join(phrases)}{effect}"
