@@ -47,7 +47,7 @@ def shared_values(settings: Config, secrets: "SecretSources") -> dict[SettingKey
 
     For example, `url_file = "ops-url"` in `[notify.ops]` becomes the key `url` with the text of that file.
     """
-    values = {}
+    values: dict[SettingKey, Any] = {}
     for heading, table in by_heading(msgspec.to_builtins(settings)).items():
         for name, value in table.items():
             key = SettingKey(heading, name)

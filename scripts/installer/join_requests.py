@@ -75,7 +75,8 @@ class Inviter:
             return document
         reason = f"{code.address} refuses: {document.get('message')}"
         if status == HTTPStatus.FORBIDDEN:
-            reason += f". For a new code, run `sudo threefold invite {code.role}` on any host"
+            where = "that host" if code.role == "settings" else "any host"
+            reason += f". For a new code, run `sudo threefold invite {code.role}` on {where}"
         raise SetupError(reason)
 
     def _request(self, context: ssl.SSLContext, path: str, body: str | None) -> tuple[int, bytes]:

@@ -27,7 +27,10 @@ FOR_A_HOST = "this code invites a collector, not a host: for a host, get one wit
 def ask_code(patterns: Sequence[str]) -> InvitationCode:
     for pattern in patterns:
         refuse_code_in(pattern)
-    return parse_code(ask_secret("The code from `threefold invite` (not shown)"))
+    code = parse_code(ask_secret("The code from `threefold invite` (not shown)"))
+    if code.role == "settings":
+        raise SetupError("this code has settings for the existing hosts: run `sudo threefold setup --settings` there")
+    return code
 
 
 class Enrollment:

@@ -109,6 +109,12 @@ class LocalHost:
 
         self.wait(UNIT, is_in_sync, "the host is not in sync")
 
+    def show_warnings(self) -> None:
+        """Print the warnings of the status, such as those about settings in which the hosts differ."""
+        with self.client() as client:
+            for warning in client.cluster().get("warnings", ()):
+                say(f"  warning: {warning}")
+
     def check_peers(self) -> None:
         """Raise SetupError unless all hosts are in sync within PEERS_S.
 

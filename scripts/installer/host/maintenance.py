@@ -1,6 +1,6 @@
 """Runs the options of `threefold setup` that maintain existing services instead of installing them.
 
-These tasks are `--restart`, `--remove`, `--refill` and `--save-positions`.
+These tasks are `--restart`, `--settings`, `--remove`, `--refill` and `--save-positions`.
 """
 
 from collections.abc import Mapping
@@ -8,15 +8,20 @@ from typing import Any
 
 import click
 
+from common.errors import FatalError
 from scripts.client.errors import Error
 from scripts.installer import TASK_USAGE
 from scripts.installer.host import resend_after_restore, restart_and_remove
+from scripts.installer.invitations.settings_restart import LOSS_FLAG, LOSS_HELP
+from scripts.installer.invitations.settings_transfer import take_settings
 from scripts.machine import installation
 from scripts.machine.access import Machine
 from scripts.machine.plan import SetupPlan
 from scripts.shared.local_host_service import LocalHost
 
 OPTIONS = (  # The light client has --restart and --remove, too.
+    click.Option(["--settings"], is_flag=True, help="Take over an edit. Asks for the code from `invite settings`."),
+    click.Option([LOSS_FLAG], is_flag=True, help=f"With --settings: {LOSS_HELP}"),
     click.Option(["--refill"], is_flag=True, help="After a restore: collect the lines since the backup again."),
     click.Option(
         ["--backup-time"],
@@ -33,11 +38,12 @@ OPTIONS = (  # The light client has --restart and --remove, too.
 )
 TASKS = {  # each with the further parameters that it takes
     "restart": {"yes", "dry_run"},
+    "settings": {"yes", "dry_run", "allow_data_loss"},
     "remove": {"yes", "dry_run"},
     "refill": {"yes", "dry_run", "backup_time"},
     "save_positions": {"yes"},
 }
-PARAMETERS = (*TASKS, "backup_time")
+PARAMETERS = (*TASKS, "backup_time", "allow_data_loss")
 
 
 def run_and_exit_if_asked(machine: Machine, parameters: Mapping[str, Any]) -> None:
@@ -46,6 +52,8 @@ def run_and_exit_if_asked(machine: Machine, parameters: Mapping[str, Any]) -> No
     given = {name for name, value in parameters.items() if value is not False and value not in (None, ())}
     if "backup_time" in given and "refill" not in given:
         raise click.UsageError("--backup-time needs --refill")
+    if "allow_data_loss" in given and "settings" not in given:
+        raise click.UsageError(f"{LOSS_FLAG} needs --settings")
     task = next((name for name in TASKS if name in given), None)
     if task is None:
         return
@@ -62,6 +70,10 @@ def run_and_exit_if_asked(machine: Machine, parameters: Mapping[str, Any]) -> No
             raise click.exceptions.Exit
         plan = SetupPlan(machine, is_dry_run=parameters["dry_run"])
         host = LocalHost(machine, installation.running_installation().program)
+        if task == "settings":
+            modes = {name: parameters[name] for name in ("dry_run", "yes")}
+            take_settings(plan, host, allows_loss=parameters["allow_data_loss"], **modes)
+            raise click.exceptions.Exit
         if task == "restart":
             summary = restart_and_remove.plan_restart(plan, host)
         elif task == "remove":
@@ -69,6 +81,6 @@ def run_and_exit_if_asked(machine: Machine, parameters: Mapping[str, Any]) -> No
         else:
             summary = resend_after_restore.plan_refill(plan, host, parameters["backup_time"])
         plan.carry_out(is_confirmed=parameters["yes"], summary=summary)
-    except (Error, OSError) as error:
+    except (Error, FatalError, OSError) as error:
         raise click.ClickException(str(error)) from error
     raise click.exceptions.Exit

@@ -30,6 +30,7 @@ def plan_restart(plan: SetupPlan, host: LocalHost) -> str:
     summary = "The host is restarted, and in sync."
     if machine.command_of(collector_service.UNIT) is not None:  # after the host: a new collector may need a new server
         summary += f" {collector_restart_remove.plan_restart(plan)}"
+    plan.add("show the warnings of the status", host.show_warnings)
     if host.has_peers():  # A dead peer must stop a rolling upgrade, but not leave this machine half upgraded.
         plan.add("check that the other hosts are in sync", host.check_peers)
     return summary

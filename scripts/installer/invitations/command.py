@@ -1,4 +1,4 @@
-"""Implements `threefold invite`, which prints a code with which one further machine can join the cluster."""
+"""Implements `threefold invite`, which prints a code with which a machine joins, or gets this host's settings."""
 
 import sys
 import time
@@ -11,6 +11,7 @@ import click
 
 from common import hostport
 from common.cluster.roster import https_address
+from common.errors import FatalError
 from common.runtime import file_ownership
 from common.security import certificate_authority
 from common.security.invitations import FOLDER, LONGEST_S, Invitation, InvitationStore, Role, content_digest
@@ -21,6 +22,8 @@ from scripts.installer.host.rules import retire_dead_host
 from scripts.installer.invitation_codes import InvitationCode
 from scripts.installer.invitations import shared_settings
 from scripts.installer.invitations.enable_cluster_https import HostOpening
+from scripts.installer.invitations.settings_restart import LOSS_FLAG, LOSS_HELP
+from scripts.installer.invitations.settings_transfer import offer_settings
 from scripts.machine.access import Machine, SetupError
 from scripts.machine.installation import running_installation
 from scripts.machine.plan import SetupPlan, say
@@ -28,11 +31,12 @@ from scripts.shared.local_host_service import SECRETS, LocalHost
 
 
 @click.command()
-@click.argument("role", type=click.Choice(["host", "collector", "cancel"]))
+@click.argument("role", type=click.Choice(["host", "collector", "settings", "cancel"]))
 @click.option("--host", "name", metavar="ADDRESS", help="Where others reach this host. Default: its only address.")
 @click.option("--expires", default="1h", metavar="DURATION", show_default=True, help="How long the code is valid.")
 @click.option("--replace", "dead", metavar="ADDRESS", multiple=True, help="Remove this dead host; may be repeated.")
 @click.option("--open-map-port", is_flag=True, help="Share one Hazelcast map, whose port has no protection.")
+@click.option(LOSS_FLAG, is_flag=True, help=f"With `settings`: {LOSS_HELP}")
 @click.option("--dry-run", is_flag=True, help="Print the plan, and change nothing.")
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 def main(
@@ -42,6 +46,7 @@ def main(
     expires: str,
     dead: Sequence[str],
     open_map_port: bool,
+    allow_data_loss: bool,
     dry_run: bool,
     yes: bool,
 ) -> None:
@@ -52,16 +57,20 @@ def main(
     \b
     sudo threefold invite host         a machine that stores a further copy
     sudo threefold invite collector    a machine that only sends its logs
+    sudo threefold invite settings     apply an edit here; the code is for `setup --settings` on all other hosts
     sudo threefold invite cancel       make all codes of this host invalid
     """  # noqa: D301 (click keeps the lines after a backspace character)
     valid_s = (durations.typed_ms(expires) or 0) / 1_000
     if not 0 < valid_s <= LONGEST_S:
         raise click.UsageError("--expires needs a duration of up to 7d, such as 30m")
-    if dead and role != "host":
-        raise click.UsageError("--replace needs a new host, as in: threefold invite host --replace 10.0.0.3")
+    _check_usage(role, has_dead=bool(dead), opens_host=bool(name or open_map_port), allows_loss=allow_data_loss)
     machine = Machine()
     if not machine.is_root():
         raise click.ClickException(f"only root on a host can invite: run `sudo threefold invite {role}` there")
+
+    if role == "settings":
+        _print_settings_code(machine, expires, valid_s, allows_loss=allow_data_loss, dry_run=dry_run, yes=yes)
+        return
 
     try:
         with redirect_stdout(sys.stderr):  # A pipe gets only the code.
@@ -90,6 +99,34 @@ def main(
             say("\nOn the new machine, run `sudo threefold setup --join`, and paste this code.")
             say(f"It admits one {role} within {expires}. Keep it as secret as a password.\n")
     except (Error, OSError) as error:
+        raise click.ClickException(str(error)) from error
+    click.echo(code.text())
+
+
+def _check_usage(role: str, *, has_dead: bool, opens_host: bool, allows_loss: bool) -> None:
+    """Raise UsageError for an option that does not go with the role."""
+    if has_dead and role != "host":
+        raise click.UsageError("--replace needs a new host, as in: threefold invite host --replace 10.0.0.3")
+    if allows_loss and role != "settings":
+        raise click.UsageError(f"{LOSS_FLAG} is for a change of settings, as in: threefold invite settings {LOSS_FLAG}")
+    if role == "settings" and opens_host:
+        raise click.UsageError("--host and --open-map-port are for a new machine; run: threefold invite settings")
+
+
+def _print_settings_code(
+    machine: Machine, expires: str, valid_s: float, *, allows_loss: bool, dry_run: bool, yes: bool
+) -> None:
+    """Apply an edit of this host's settings, and print the code with which the other hosts get them."""
+    try:
+        with redirect_stdout(sys.stderr):  # A pipe gets only the code.
+            plan = SetupPlan(machine, is_dry_run=dry_run)
+            host = LocalHost(machine, running_installation().program)
+            code = offer_settings(plan, host, valid_s, allows_loss=allows_loss, dry_run=dry_run, yes=yes)
+            if not code:
+                return
+            say("\nOn each other host, one after another, run `sudo threefold setup --settings`, and paste this code.")
+            say(f"It is valid for {expires}, and only on the hosts of this cluster.\n")
+    except (Error, FatalError, OSError) as error:
         raise click.ClickException(str(error)) from error
     click.echo(code.text())
 

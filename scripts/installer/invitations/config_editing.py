@@ -21,7 +21,7 @@ def edited(text: str, changes: KeyChanges) -> str:
     changed.
     """
     for (heading, key), value in changes.items():
-        expected = _values(text)
+        expected = values_in(text)
 
         # Skip a key that has the wanted value already. Otherwise `expected` becomes what the edit must yield.
         if expected.pop((heading, key), None) == value:
@@ -32,7 +32,7 @@ def edited(text: str, changes: KeyChanges) -> str:
             line = f"{key} = {config.as_toml(value)}\n"
         text = _with_line(text.removesuffix("\n") + "\n", heading, key, line)
         with suppress(tomli.TOMLDecodeError):
-            if _values(text) == expected:
+            if values_in(text) == expected:
                 continue
         raise SetupError(
             f"cannot change {key} in config.toml: write its table under the heading [{heading}], with one key a line"
@@ -47,13 +47,25 @@ def _with_line(text: str, heading: str, key: str, line: str) -> str:
     if not table:
         return f"{text}\n[{heading}]\n{line}"
 
-    # The lambda keeps `re` from interpreting backslashes in the new line.
-    body, count = re.subn(rf"(?m)^[ \t]*{re.escape(key)}[ \t]*=.*\n", lambda _: line, table[1])
-    if not count:
+    body = table[1]
+    if start := re.search(rf"(?m)^[ \t]*{re.escape(key)}[ \t]*=", body):
+        body = body[: start.start()] + line + _without_first_key(body[start.start() :])
+    else:
         body = line + body
     return text[: table.start(1)] + body + text[table.end(1) :]
 
 
-def _values(text: str) -> dict[tuple[str, str], Any]:
+def _without_first_key(text: str) -> str:
+    """Remove the key at the start of a text, whose value may have several lines, as a list often does."""
+    lines = text.splitlines(keepends=True)
+    for count in range(1, len(lines) + 1):
+        with suppress(tomli.TOMLDecodeError):
+            tomli.loads("".join(lines[:count]))
+            return "".join(lines[count:])
+    return text
+
+
+def values_in(text: str) -> dict[tuple[str, str], Any]:
+    """The keys that the text of a config.toml sets, with their values, by heading and key."""
     tables = config.by_heading(tomli.loads(text))
     return {(heading, key): value for heading, table in tables.items() for key, value in table.items()}

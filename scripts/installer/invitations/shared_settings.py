@@ -1,4 +1,4 @@
-"""Gathers the settings and secrets that a new host gets from the inviting host.
+"""Gathers the settings and secrets that a new host gets from the inviting host, or an existing one after an edit.
 
 Whatever belongs to a single machine, such as its address or its TLS certificate, is left out.
 """
@@ -6,17 +6,20 @@ Whatever belongs to a single machine, such as its address or its TLS certificate
 import os
 import re
 import shlex
+from collections.abc import Collection, Mapping
 from pathlib import PurePath
 from urllib.parse import unquote, urlsplit
 
-import tomli
+from msgspec.structs import fields
 
 from common import config
+from common.config.schema import TABLES
+from common.config.shared_values import is_own
 from common.files import read_text
 from common.security import certificate_authority
 from common.security.invitations import HostTerms
 from scripts.installer.host.rules import ADDED_RULES
-from scripts.installer.invitations.config_editing import edited
+from scripts.installer.invitations.config_editing import edited, values_in
 from scripts.launcher import cluster_secret
 from scripts.machine.access import SETTINGS, Machine, SetupError
 from scripts.shared.local_host_service import ADMIN_TOKEN, CONFIG, SECRETS, UNIT, LocalHost
@@ -33,6 +36,20 @@ LOCAL_KEYS = (  # A new host sets these by itself, or must do without them.
     ("security", "tokens"),
 )
 LOCAL_VARIABLES = {"XDG_CACHE_HOME", *(config.variable_of(table, key) for table, key in LOCAL_KEYS)}
+OWN_KEYS = [  # An existing host keeps these.
+    (table, key.encode_name)
+    for table, table_type in TABLES.items()
+    for key in fields(table_type)
+    if is_own(table, key.encode_name)
+]
+OWN_VARIABLES = {"XDG_CACHE_HOME", config.CONFIG_FILE, *(config.variable_of(table, key) for table, key in OWN_KEYS)}
+IDENTITY_FILES = (  # A new host gets these. A change of settings never touches them.
+    ADMIN_TOKEN,
+    f"{SECRETS}/{cluster_secret.FILE}",
+    f"{SECRETS}/{cluster_secret.TOKENS}",
+    f"{SECRETS}/{certificate_authority.CERTIFICATE}",
+    f"{SECRETS}/{certificate_authority.KEY}",
+)
 _ASSIGNMENT = re.compile(r"""(?m)^[ \t]*(\w+)[ \t]*=[ \t]*('[^']*'|"(?:\\[\s\S]|[^"\\])*"|(?:\\\n|.)*)""")
 
 
@@ -43,26 +60,32 @@ def shared_files(machine: Machine, host: LocalHost) -> dict[str, str]:
     Raises SetupError if such a file is unreadable.
     """
     files = {ADMIN_TOKEN: f"{host.token()}\n"}
-    secrets = [
-        f"{SECRETS}/{name}"
-        for name in (
-            cluster_secret.FILE,
-            cluster_secret.TOKENS,
-            certificate_authority.CERTIFICATE,
-            certificate_authority.KEY,
-        )
-    ]
-    files |= {name: _read(machine, name) for name in secrets if machine.has(name)}
+    files |= {name: _read(machine, name) for name in IDENTITY_FILES if name != ADMIN_TOKEN and machine.has(name)}
+    return files | _settings_files(machine, LOCAL_KEYS, LOCAL_VARIABLES)
+
+
+def settings_for_existing_hosts(machine: Machine) -> dict[str, str]:
+    """Like `shared_files`, but without the tokens, the cluster's secret, the CA, and any key that a host keeps."""
+    files = _settings_files(machine, OWN_KEYS, OWN_VARIABLES)
+    return {name: text for name, text in files.items() if name not in IDENTITY_FILES}
+
+
+def _settings_files(
+    machine: Machine, local_keys: Collection[tuple[str, str]], local_variables: Collection[str]
+) -> dict[str, str]:
+    """Return the configuration and the environment without the local entries, and the files that they name."""
+    files = {}
 
     def include_file(named: str, purpose: str) -> str:
-        """Add a file that a setting names, and return its path at the new host."""
-        source = os.path.normpath(os.path.join(SETTINGS, named))  # noqa: PTH118 (these paths are texts)
+        """Add a file that a setting names, and return its path at the other host."""
+        source = path_of(named)
         target = source if source.startswith(f"{SECRETS}/") else f"{SECRETS}/{purpose}"
         files[target] = _read(machine, source)
         return target
 
     # The service's environment. A variable such as X_FILE names a file, which is sent along.
-    variables = {name: value for name, value in service_variables(machine).items() if name not in LOCAL_VARIABLES}
+    variables = service_variables(machine)
+    variables = {name: value for name, value in variables.items() if name.upper() not in local_variables}
     for name, value in variables.items():
         if name.endswith("_FILE") and (named := value.strip("\"' ")):
             variables[name] = include_file(named, name.lower())
@@ -72,15 +95,21 @@ def shared_files(machine: Machine, host: LocalHost) -> dict[str, str]:
     # The configuration. The value None removes a key that belongs only to this machine. A key that ends in `_file`
     # names a file to send along, and one that ends in `_env` a variable that must be among those above.
     text = config_text(machine)
-    changes: dict[tuple[str, str], object] = dict.fromkeys(LOCAL_KEYS)
-    for heading, table in config.by_heading(tomli.loads(text)).items():
-        for key, value in table.items():
-            if key.endswith("_file") and value:
-                changes[heading, key] = include_file(value, f"{heading}.{key}")
-            if key.endswith("_env") and value and value not in variables:
-                raise SetupError(f"a new host would lack the variable of [{heading}] {key}: set it in {VARIABLES}")
+    changes: dict[tuple[str, str], object] = dict.fromkeys(local_keys)
+    for (heading, key), value in values_in(text).items():
+        if not value or (heading, key) in local_keys:
+            continue
+        if key.endswith("_file"):
+            changes[heading, key] = include_file(value, f"{heading}.{key}")
+        if key.endswith("_env") and value not in variables:
+            raise SetupError(f"another host would lack the variable of [{heading}] {key}: set it in {VARIABLES}")
     files[CONFIG] = edited(text, changes)
     return files
+
+
+def path_of(named: str) -> str:
+    """The absolute path of a file that config.toml names."""
+    return os.path.normpath(os.path.join(SETTINGS, named))  # noqa: PTH118 (these paths are texts)
 
 
 def host_terms(machine: Machine, host: LocalHost, backup_target: str) -> HostTerms:
@@ -112,11 +141,56 @@ def config_text(machine: Machine) -> str:
 def service_variables(machine: Machine) -> dict[str, str]:
     """The variables in the host's unit and in VARIABLES. The values are quoted as that file needs them."""
     variables = {}
-    for assignment in shlex.split(machine.run("systemctl", "show", "--property=Environment", "--value", UNIT)):
-        name, _, value = assignment.partition("=")
+    for name, value in service_environ(machine, "").items():
         escaped = re.sub(r'["\\`$]', r"\\\g<0>", value)
         variables[name] = f'"{escaped}"'
     return variables | dict(_ASSIGNMENT.findall(machine.read(VARIABLES)))
+
+
+def service_environ(machine: Machine, text: str) -> dict[str, str]:
+    """The variables that the host's service gets from its unit, and from VARIABLES if that file has this text."""
+    environ = {}
+    for assignment in shlex.split(machine.run("systemctl", "show", "--property=Environment", "--value", UNIT)):
+        name, _, value = assignment.partition("=")
+        environ[name] = value
+    return environ | {name: _unquoted(value) for name, value in _ASSIGNMENT.findall(text)}
+
+
+def with_shared_variables(machine: Machine, received: str) -> str:
+    """Return the text of this host's VARIABLES, updated from the `received` text of another host's.
+
+    A variable that only this host has stays, such as that of its proxy, unless it overrides a shared setting.
+    Raises SetupError if the unit has such an override.
+    """
+    text = machine.read(VARIABLES)
+    present = service_environ(machine, text)
+    shared = {name: value for name, value in _ASSIGNMENT.findall(received) if name.upper() not in OWN_VARIABLES}
+    changed = {name: value for name, value in shared.items() if present.get(name) != _unquoted(value)}
+    if in_unit := sorted(_shared_overrides(service_environ(machine, "")) - shared.keys()):
+        raise SetupError(f"{in_unit[0]} in {UNIT} would override the shared settings on this host: remove it there")
+    outdated = {*changed, *(_shared_overrides(present) - shared.keys())}
+
+    for assignment in reversed(list(_ASSIGNMENT.finditer(text))):
+        if assignment[1] in outdated:
+            text = text[: assignment.start()] + text[assignment.end() :].lstrip(" \t").removeprefix("\n")
+    if changed and text and not text.endswith("\n"):
+        text += "\n"
+    return text + "".join(f"{name}={value}\n" for name, value in changed.items())
+
+
+def _shared_overrides(environ: Mapping[str, str]) -> set[str]:
+    """The names of the variables that override a shared setting."""
+    return {override.variable for override in config.overrides(environ) if not is_own(override.table, override.key)}
+
+
+def _unquoted(value: str) -> str:
+    """The value of a variable as systemd reads it from a file: `"a \\$b"` becomes `a $b`."""  # noqa: D301
+    value = value.strip().replace("\\\n", "")
+    if value.startswith("'"):
+        return value[1:-1]
+    if value.startswith('"'):
+        return re.sub(r'\\(["\\`$])', r"\1", value[1:-1])
+    return re.sub(r"\\(.)", r"\1", value)
 
 
 def _read(machine: Machine, name: str) -> str:
@@ -126,5 +200,5 @@ def _read(machine: Machine, name: str) -> str:
         if path.is_file() and path.stat().st_size <= MAX_FILE_BYTES:
             return read_text(path) + "\n"
     except (OSError, ValueError) as error:
-        raise SetupError(f"cannot read {name} for the new host: {error}") from error
+        raise SetupError(f"cannot read {name} for another host: {error}") from error
     raise SetupError(f"the settings name {name}, which is missing or over 2 MiB: correct that before a host copies it")

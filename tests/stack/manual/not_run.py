@@ -42,6 +42,7 @@ EXEMPTIONS = [
     Exemption("export", ALL, 2, SERVE),
     Exemption("retention", "cluster compact", 1, SERVE),
     Exemption("hosts", "^Grow", 5, GROWING),
+    Exemption("hosts", "^Change a setting", 6, "tests/systemd/changed_settings.py"),
     Exemption("hosts", "^(Without|Secure)", 8, HOSTS),
     Exemption("https", ALL, 4, "tests/interface/http/test_https.py"),
     Exemption("opentelemetry", ALL, 14, "tests/interface/otel/test_launchers.py"),

@@ -1,0 +1,199 @@
+"""Takes an edit of the settings from one host to the others.
+
+On the edited host, `threefold invite settings` applies the edit, and then prints a code. So only settings with which a
+host has started are passed on. On each other host, `threefold setup --settings` fetches them with that code.
+"""
+
+import os
+import secrets
+import time
+from collections.abc import Mapping
+from dataclasses import replace
+
+import tomli
+
+from common import config
+from common.cluster.roster import https_address
+from common.config.shared_values import is_own
+from common.errors import ConfigError
+from common.runtime import file_ownership
+from common.security import certificate_authority
+from common.security.invitations import Invitation, InvitationStore, content_digest, hosts_only
+from common.security.tokens import new_secret
+from facade import tls_settings
+from nodes.alerts.destinations import Destinations
+from scripts.installer.invitation_codes import InvitationCode, parse_code
+from scripts.installer.invitations import shared_settings
+from scripts.installer.invitations.config_editing import edited, values_in
+from scripts.installer.invitations.settings_restart import (
+    REJECTED,
+    RESTORED,
+    SettingsRestart,
+    check_host,
+    one_change_at_a_time,
+)
+from scripts.installer.invitations.shared_settings import VARIABLES
+from scripts.installer.join_requests import Inviter
+from scripts.launcher import cluster_secret
+from scripts.machine.access import SETTINGS, Machine, SetupError
+from scripts.machine.plan import SetupPlan, ask_secret, say
+from scripts.shared.local_host_service import CONFIG, SECRETS, LocalHost
+
+HOW_TO_GET_A_CODE = "run `sudo threefold invite settings` on the host that you have edited"
+
+
+def offer_settings(
+    plan: SetupPlan, host: LocalHost, valid_s: float, *, allows_loss: bool, dry_run: bool, yes: bool
+) -> InvitationCode | None:
+    """Restart this host if its settings were edited, and return a code for them; None in a dry run.
+
+    Raises:
+        SetupError, ConfigError: the edit has a mistake. The host then runs with its earlier settings.
+    """
+    machine = plan.machine
+    check_host(machine, host)
+    with one_change_at_a_time(machine):
+        settings = host.load(CONFIG)
+        files = shared_settings.settings_for_existing_hosts(machine)
+        _check_named_files(machine, settings)
+        if machine.read(CONFIG).startswith(RESTORED):
+            say(f"note: the edit in {REJECTED} is not part of these settings, because the host did not start with it")
+
+        if SettingsRestart(plan, host, {}).plan_steps(allows_loss=allows_loss):
+            plan.carry_out(is_confirmed=yes)
+        else:
+            say("This host runs with its present settings, so it needs no restart.")
+        if dry_run:
+            say("A real run would print a code.")
+            return None
+
+    code_secret = new_secret()
+    now_s = time.time()
+    invitation = Invitation("settings", now_s + valid_s, files=files)
+    secret = _invitation_secret(machine, code_secret)
+    folder = machine.path(host.data)
+    with file_ownership.as_owner_of(folder):
+        InvitationStore(folder).add(invitation, now_s, secret)
+    return InvitationCode("settings", _address(host), _fingerprint(machine), code_secret, content_digest(None, files))
+
+
+def take_settings(plan: SetupPlan, host: LocalHost, *, allows_loss: bool, dry_run: bool, yes: bool) -> None:
+    """Ask for a code, fetch its settings, and restart this host with them. Raises SetupError."""
+    machine = plan.machine
+
+    # In a pipe, the code arrives only once the edited host is in sync again. So look at nothing before that.
+    code = _ask_code()
+    check_host(machine, host)
+    if code.fingerprint != _fingerprint(machine):
+        raise SetupError("the code was made by a host with another CA, so it is not from this host's cluster")
+    if code.address == _address(host):
+        say("This host has made the code, so there is nothing to change.")
+        return
+
+    with one_change_at_a_time(machine):
+        new_files = _adapted(machine, _fetch(machine, code))
+        if SettingsRestart(plan, host, new_files).plan_steps(allows_loss=allows_loss):
+            plan.add("show the warnings of the status", host.show_warnings)
+            plan.add("check that the other hosts are in sync", host.check_peers)
+            plan.carry_out(is_confirmed=yes, summary=f"This host has the settings of {code.address}, and is in sync.")
+            return
+        say(f"This host already has the settings of {code.address}.")
+        if not dry_run:  # A script must not go on to the next host sooner than after a change.
+            host.wait_until_in_sync()
+            host.show_warnings()
+            host.check_peers()
+
+
+def _ask_code() -> InvitationCode:
+    text = ask_secret("The code from `threefold invite settings` (not shown)")
+    if not text:
+        raise SetupError(f"--settings needs a code, typed in or as the first line of stdin: {HOW_TO_GET_A_CODE}")
+    code = parse_code(text)
+    if code.role != "settings":
+        raise SetupError(f"this is the code of `threefold invite {code.role}`: {HOW_TO_GET_A_CODE}")
+    return code
+
+
+def _fetch(machine: Machine, code: InvitationCode) -> dict[str, str]:
+    """Return the files that a code stands for, verified by its digest."""
+    as_host = replace(code, secret=_invitation_secret(machine, code.secret))
+    files: dict[str, str] = Inviter(as_host, secrets.token_urlsafe()).redeem()["files"]
+    if content_digest(None, files) != code.content_digest:
+        raise SetupError(
+            f"{code.address} has sent other settings than the code was made for, so they were not applied. "
+            "Somebody may have tampered with that host"
+        )
+    return files
+
+
+def _adapted(machine: Machine, received: Mapping[str, str]) -> dict[str, str]:
+    """Combine the received files with what belongs to this host, and return those that differ from its present ones."""
+    present_text = shared_settings.config_text(machine)
+    try:
+        config.tables_in(machine.path(CONFIG))  # Its error quotes the faulty line without any secret.
+        present = values_in(present_text)
+    except (ConfigError, AttributeError) as error:
+        raise SetupError(f"this host's own settings cannot be read, so correct its {CONFIG} first: {error}") from error
+    own = {key: value for key, value in present.items() if is_own(*key)}
+
+    files = {name: text for name, text in received.items() if name not in (CONFIG, VARIABLES)}
+    files = {name: text for name, text in files.items() if text.strip() != machine.read(name).strip()}
+    own_files = {shared_settings.path_of(value) for value in own.values() if isinstance(value, str)}
+    for name in files:
+        _check_replaceable(machine, name, own_files)
+
+    variables = shared_settings.with_shared_variables(machine, received.get(VARIABLES, ""))
+    if variables != machine.read(VARIABLES):
+        files[VARIABLES] = variables
+
+    # The sender has left out its own keys. They are removed here too, so that no bundle can set them.
+    foreign = dict.fromkeys(key for key in values_in(received[CONFIG]) if is_own(*key))
+    text = edited(received[CONFIG], foreign | own)
+    if _meaning_of(text) != _meaning_of(present_text):  # Comments alone are not worth a restart.
+        files[CONFIG] = text
+    return files
+
+
+def _meaning_of(text: str) -> tuple[object, object]:
+    """What a config.toml says: its keys, and the names of its topics, which need no key."""
+    return values_in(text), set(tomli.loads(text).get("topics", ()))
+
+
+def _check_replaceable(machine: Machine, name: str, own_files: set[str]) -> None:
+    """Raise SetupError unless `name` is a plain file among the secrets that does not make up this host's identity."""
+    is_among_secrets = name == os.path.normpath(name) and name.startswith(f"{SECRETS}/")
+    if not is_among_secrets or name in shared_settings.IDENTITY_FILES or name in own_files:
+        raise SetupError(f"the settings would replace {name!r}, which this host keeps: name another file in them")
+    # The service's account owns that folder, so it could make root read or write any file through a link.
+    folder = machine.path(SECRETS).resolve()
+    if machine.path(name).resolve() != folder / name.removeprefix(f"{SECRETS}/"):
+        raise SetupError(f"{name} is a link, and has another text than on the edited host: update or delete it")
+
+
+def _check_named_files(machine: Machine, settings: config.Config) -> None:
+    """Raise an error if the host could not use its certificate or a destination. It would start without the latter."""
+    tls_settings.check(settings, machine.path(SETTINGS))
+    environ = shared_settings.service_environ(machine, machine.read(VARIABLES))
+    if problems := Destinations(settings, machine.path(SETTINGS), environ).problems():
+        raise SetupError("; ".join(problems))
+
+    # Root has just written these files, and may have kept them to itself.
+    values = values_in(shared_settings.config_text(machine))
+    named = [value for (_heading, key), value in values.items() if key.endswith("_file") and value]
+    for name in (CONFIG, *map(shared_settings.path_of, named)):
+        try:
+            machine.run("runuser", "--user=threefold", "--", "test", "-r", name)
+        except SetupError as error:
+            raise SetupError(f"the host cannot read {name}: run `sudo chown threefold: {name}`") from error
+
+
+def _invitation_secret(machine: Machine, code_secret: str) -> str:
+    return hosts_only(code_secret, cluster_secret.read_secret(machine.path(SECRETS)))
+
+
+def _fingerprint(machine: Machine) -> str:
+    return certificate_authority.read_authority(machine.path(SECRETS)).fingerprint
+
+
+def _address(host: LocalHost) -> str:
+    return https_address(host.load(host.served).serve.host)
