@@ -55,6 +55,7 @@ from nodes.alerts.conditions.base import Condition
 from nodes.alerts.conditions.ignored_kinds import ignored_forms
 from nodes.alerts.conditions.kind_history import PastForms
 from nodes.alerts.conditions.log_queries import Tables
+from nodes.alerts.conditions.logged_and_sent import UnpairedReports, was_sent
 from nodes.alerts.conditions.new_kind_reporting import RecentReports
 from nodes.alerts.conditions.notification_builder import ID_CHARACTERS
 from nodes.alerts.conditions.regressions import RegressionWatch
@@ -98,6 +99,7 @@ class NewKinds(Condition):
         self._requests = NewRequests(self._known)  # decides what is new, with special rules for HTTP requests
         self._past = PastForms(self._oldest_ms, self.state.checked_ms)  # reads the log's history
         self._reports = RecentReports(rule.new_ms)
+        self._unpaired = UnpairedReports()
         # The kinds that the next summary only counts
         self._counted = StoredKinds(unnamed=stored.unnamed, unnamed_kinds=stored.unnamed_kinds)
         self._backfilled_ms: dict[Group, int] = {}  # when a backfill of each group last arrived
@@ -250,13 +252,14 @@ class NewKinds(Condition):
             # one: add when the kind was resolved, and derive its id from the resolution, so that any evaluator gives it
             # the same id.
             resolution = (mark.id, mark.at_ms) if environment is None else (mark.id, mark.at_ms, environment)
-            self._report_kind(MessageKind(forms[0].form, forms), matches, example)
-            notification = self.state.closing[-1]
-            self.state.closing[-1] = replace(
-                notification,
-                id=digest(self.entry.origin, *resolution, characters=ID_CHARACTERS),
-                values=(*notification.values, (RESOLVED_AT, ids.text_of_ms(mark.at_ms))),
-            )
+            if not self._unpaired.claim_counterpart(self.rule, forms[0], example):
+                self._report_kind(MessageKind(forms[0].form, forms), matches, example)
+                notification = self.state.closing[-1]
+                self.state.closing[-1] = replace(
+                    notification,
+                    id=digest(self.entry.origin, *resolution, characters=ID_CHARACTERS),
+                    values=(*notification.values, (RESOLVED_AT, ids.text_of_ms(mark.at_ms))),
+                )
 
             # It has been reported now, so it must not be reported as a new kind too.
             self._make_known(forms)
@@ -469,12 +472,14 @@ class NewKinds(Condition):
             examples.append(await tables.first_message(self.rule, matches.ids) if matches else None)
 
         # From here on nothing is awaited. The matches are taken again, because they may have changed meanwhile.
-        for kind, example in itertools.zip_longest(kinds, examples):
+        # A Sentry event comes before the line that logged the same exception, because it tells more.
+        for kind, example in sorted(itertools.zip_longest(kinds, examples), key=lambda pair: not was_sent(pair[1])):
             # A kind without an example is beyond the limit, or was erased, and then its texts must not be sent.
             if example and (matches := self._matches_of(kind)):
                 # Skip a kind that was known in another form: before an upgrade, or before its secret was masked.
                 occurrence = kind.group, example, matches.from_ms, self.rule
-                if not self._known.claim_earlier_form(*occurrence) and not self._known.knows_unmasked(*occurrence):
+                was_known = self._known.claim_earlier_form(*occurrence) or self._known.knows_unmasked(*occurrence)
+                if not was_known and not self._unpaired.claim_counterpart(self.rule, kind.forms[0], example):
                     self._report_kind(kind, matches, example)
             else:
                 self._count_unnamed(kind)
