@@ -22,6 +22,8 @@ NAMES = (
     # Docker: its driver for the journal, and its files
     r"CONTAINER_(?:ID|ID_FULL|NAME|TAG|LOG_EPOCH|LOG_ORDINAL|PARTIAL_[A-Z]+)|IMAGE_NAME",
     r"container_(?:id|image|name)|compose_service|log\.iostream",
+    # Sentry's SDKs. The page of an error shows the two that hold JSON. sentry.shortened tells of lost content.
+    r"sentry\.(?:exception|breadcrumbs|event_id|fingerprint|frame|platform|sdk|span_id)",
     # Ours. Those that tell of lost content, such as threefold.cut, are not here.
     r"collector\.(?:host|service)|handler\.host|log\.file\.(?:path|name)|threefold\.(?:format|numbers|example)",
 )

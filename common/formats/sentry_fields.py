@@ -19,8 +19,8 @@ EXCEPTION = "sentry.exception"
 BREADCRUMBS = "sentry.breadcrumbs"
 
 # These are derived when an event arrives, so that nodes can group it without decoding JSON.
-FRAME = "sentry.frame"
-FINGERPRINT = "sentry.fingerprint"
+FRAME = "sentry.frame"  # such as `cart.py:total`
+FINGERPRINT = "sentry.fingerprint"  # Every event has one, and no log or check-in. By default it is `{{ default }}`.
 
 EVENT_ID = "sentry.event_id"
 PLATFORM = "sentry.platform"

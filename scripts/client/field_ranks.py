@@ -39,6 +39,7 @@ TECHNICAL_NAMES = (
     r"^(?:(?:dd |parent )?span ?id|observed time(?:stamp)?|req id)$",
     r"^(?:otel|telemetry|instrumentation|scope (?:name|version)|process (?:pid|name|runtime|executable|command))\b",
     r"\b(?:remote|client|peer) ?port$|^(?:req|res|request|response|http request|http response) headers? ",
+    r"^sentry (?:contexts (?:app|cloud|culture|device|os|react|runtime)|request (?:cookies|env|headers)) ",
 )
 KEY_FIELDS = (  # each with the patterns of its name and of its value
     (

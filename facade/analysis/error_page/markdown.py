@@ -9,10 +9,12 @@ from collections.abc import Iterable, Iterator
 
 from msgspec import json
 
+from common.formats import sentry_fields
 from common.formats.colours import without_colours
 from common.query.text import HIDDEN, NOTES
 from facade.analysis.error_page.schema import (
     AffectedValue,
+    Breadcrumb,
     ErrorPage,
     Occurrence,
     RaisedException,
@@ -23,6 +25,7 @@ from facade.query.schema import KindMark, MessageBody
 
 NAMED_VALUES = 10  # A list of releases, environments or hosts names this many.
 NAMED_FRAMES = 10  # The summary of an exception names this many frames. The whole trace follows it.
+DETAILED_FRAMES = 3  # The source code and the variables of this many frames of the application are shown.
 BLOCK_CHARACTERS = 20_000
 VALUE_CHARACTERS = 500  # of a field, of an exception's message, and of a related line
 
@@ -63,6 +66,8 @@ def _occurrence(occurrence: Occurrence) -> Iterator[str]:
     values = {name: getattr(occurrence.values, name) for name in occurrence.values.__struct_fields__}
     yield f"## Occurrence at {message.time}"
     yield _bullets([f"Id: {message.id}", *(f"{name.title()}: {_code(text)}" for name, text in values.items() if text)])
+    if occurrence.shortened:
+        yield f"This event was shortened to fit. It has lost some of: {_code(', '.join(occurrence.shortened))}"
     stack = occurrence.stack
     if stack:
         yield "### Exceptions, the root cause first"
@@ -72,18 +77,40 @@ def _occurrence(occurrence: Occurrence) -> Iterator[str]:
     if stack and stack.text not in message.msg:
         yield "### Stack trace"
         yield _fenced(stack.text)
+    if stack:
+        yield from _frame_details(stack.exceptions)
+    if occurrence.breadcrumbs:
+        yield "### Breadcrumbs, the oldest first"
+        yield _fenced("\n".join(map(_breadcrumb_line, occurrence.breadcrumbs)))
     # The fields may be held as raw JSON bytes. Encoding and decoding them gives a plain dictionary.
     fields = json.decode(json.encode(message.fields or {}))
 
-    # Leave out Threefold's internal fields (HIDDEN and NOTES), and the field whose stack trace is already shown.
+    # Leave out Threefold's internal fields (HIDDEN and NOTES), and the fields whose content is already shown.
+    shown = (sentry_fields.EXCEPTION, sentry_fields.BREADCRUMBS) if sentry_fields.FINGERPRINT in fields else ()
     lines = [
         f"{_one_line(name)} = {_one_line(value if isinstance(value, str) else json.encode(value).decode())}"
         for name, value in fields.items()
-        if name not in HIDDEN and name not in NOTES and not (stack and value == stack.text)
+        if name not in HIDDEN and name not in NOTES and name not in shown and not (stack and value == stack.text)
     ]
     if lines:
         yield "### Fields"
         yield _fenced("\n".join(lines))
+
+
+def _frame_details(exceptions: list[RaisedException]) -> Iterator[str]:
+    """Yield the source code and the local variables of the application's innermost frames, if an event has them."""
+    frames = [frame for exception in exceptions for frame in exception.frames if frame.source or frame.variables]
+    for frame in [frame for frame in frames if frame.in_app][:DETAILED_FRAMES] or frames[:1]:
+        source = [f"{'>' if line.line == frame.line else ' '} {line.line:>4}  {line.text}" for line in frame.source]
+        variables = [f"{variable.name} = {variable.value}" for variable in frame.variables]
+        yield f"### In {_code(_place(frame))}"
+        yield from (_fenced("\n".join(map(_one_line, lines))) for lines in (source, variables) if lines)
+
+
+def _breadcrumb_line(breadcrumb: Breadcrumb) -> str:
+    details = (f"{detail.name}={detail.value}" for detail in breadcrumb.data)
+    parts = breadcrumb.time, breadcrumb.level, breadcrumb.category, breadcrumb.message, *details
+    return _one_line(" ".join(filter(None, parts)))
 
 
 def _summary(exception: RaisedException) -> Iterator[str]:

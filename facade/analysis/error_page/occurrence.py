@@ -7,6 +7,7 @@ from collections.abc import Mapping
 
 from common import ids
 from common.analysis.marks.scope_conditions import value_term
+from common.formats.exceptions import sentry_events
 from common.formats.unwrapping import unwrapped
 from common.protocol.log_message import FieldValue, Message, fields_of
 from common.query import record_values
@@ -19,7 +20,8 @@ from common.query.text import as_text
 from common.query.tree import Builtin
 from common.topics import shown_name
 from facade.analysis.error_page.node_queries import IdBounds, PageReader
-from facade.analysis.error_page.schema import Occurrence, RecordValues, RelatedLines
+from facade.analysis.error_page.schema import Occurrence, RecordValues, RelatedLines, StackTraceBody
+from facade.analysis.error_page.sentry_event import breadcrumbs_of, event_stack_of, shortened_parts
 from facade.analysis.error_page.stacks.find_stack_trace import stack_of
 from facade.analysis.sources.sample import CONTAINER_FIELDS, FILE_FIELDS
 from facade.query.message_bodies import root_cause_body
@@ -53,9 +55,11 @@ def read_occurrence(
     return message, Occurrence(
         message=log.bodies([message])[0],
         values=_values_of(message.msg, fields),
-        stack=stack_of(message.msg, fields),
+        stack=_stack_in(message.msg, fields),
         older=older[0].id if older else None,
         newer=newer[0].id if newer else None,
+        breadcrumbs=breadcrumbs_of(fields),
+        shortened=shortened_parts(fields),
     )
 
 
@@ -89,7 +93,8 @@ def title_of(message: Message, kind: str) -> str:
     cause = root_cause_body(message.msg, fields)
 
     # A message is in one of three categories: an exception, a request, or else plain text, which is called "pattern".
-    if kind_keys.category_of(key) == "pattern":
+    # A message without an exception counts as one if a Sentry event's fingerprint is its kind.
+    if kind_keys.category_of(key) == "pattern" or (not cause and sentry_events.custom_fingerprint(fields)):
         text = unwrapped(message.msg)[0].strip()
         title = headline_of(text.partition("\n")[0][: 2 * TITLE_CHARACTERS], text)
         # A structured logger keeps the reason apart from the text, as in msg="cannot pay" error="no funds".
@@ -105,6 +110,15 @@ def title_of(message: Message, kind: str) -> str:
     if len(title) > TITLE_CHARACTERS:
         return f"{title[:TITLE_CHARACTERS]}…"
     return title or "An error without a text"
+
+
+def _stack_in(text: str, fields: Mapping[str, FieldValue]) -> StackTraceBody | None:
+    """Return the stack trace of a message. None is taken from the tags or other details of a Sentry event."""
+    if not sentry_events.is_event(fields):
+        return stack_of(text, fields)
+    return event_stack_of(fields) or stack_of(
+        text, {name: fields[name] for name in fields.keys() & sentry_events.FIELDS}
+    )
 
 
 def _values_of(text: str, fields: Mapping[str, FieldValue]) -> RecordValues:

@@ -13,6 +13,30 @@ from facade.api.schema import Id, Time
 from facade.query.schema import KindMark, KindSource, MessageBody
 
 
+class SourceLine(Struct, frozen=True):
+    """A line of source code."""
+
+    line: Annotated[int, Meta(description="Its number")]
+    text: Annotated[str, Meta(description="Its text, with its indentation")]
+
+
+class NamedValue(Struct, frozen=True):
+    """A local variable, or a detail of a breadcrumb."""
+
+    name: Annotated[str, Meta(description="Its name")]
+    value: Annotated[str, Meta(description="A string as the SDK has sent it, or the JSON of any other value")]
+
+
+class Breadcrumb(Struct, frozen=True):
+    """Something that a program did before it sent a Sentry event, such as a request, a query or a click."""
+
+    time: Annotated[Time | None, Meta(description="By the sender's clock; null if it is not known")]
+    level: Annotated[str | None, Meta(description="As the SDK names it, such as `warning`")]
+    category: Annotated[str | None, Meta(description="Such as `query` or `ui.click`")]
+    message: Annotated[str, Meta(description="Its text, which may be empty")]
+    data: Annotated[list[NamedValue], Meta(description="Its details, such as a URL and a status")]
+
+
 class StackFrame(Struct, frozen=True):
     """One call in a stack trace. A line such as `... 12 more` is a frame that has only its `text`."""
 
@@ -21,6 +45,8 @@ class StackFrame(Struct, frozen=True):
     line: Annotated[int | None, Meta(description="The line number")]
     in_app: Annotated[bool, Meta(description="True for the application's code, and false for a library's")]
     text: Annotated[str, Meta(description="The original lines of this frame, including any source code below it")]
+    source: Annotated[list[SourceLine], Meta(description="The code around its line, if a Sentry event has that")] = []
+    variables: Annotated[list[NamedValue], Meta(description="Its local variables, if a Sentry event has them")] = []
 
 
 class RaisedException(Struct, frozen=True):
@@ -30,6 +56,9 @@ class RaisedException(Struct, frozen=True):
     message: Annotated[str, Meta(description="Its message, which may be empty or have several lines")]
     frames: Annotated[list[StackFrame], Meta(description="The innermost call first, in every language")]
     text: Annotated[str, Meta(description="Its original lines that are not frames, including any that were not parsed")]
+    beside: Annotated[
+        bool, Meta(description="A Sentry event lists it beside the chain of causes, as a further member of a group")
+    ] = False
 
 
 class StackTraceBody(Struct, frozen=True):
@@ -63,6 +92,8 @@ class Occurrence(Struct, frozen=True):
     stack: Annotated[StackTraceBody | None, Meta(description="null if the message has no exception")]
     older: Annotated[Id | None, Meta(description="The previous occurrence, for `at`; null if this is the first")]
     newer: Annotated[Id | None, Meta(description="The next occurrence, for `at`; null if this is the last")]
+    breadcrumbs: Annotated[list[Breadcrumb], Meta(description="Those of a Sentry event, the oldest first")] = []
+    shortened: Annotated[list[str], Meta(description="The parts of a Sentry event that were cut to fit")] = []
 
 
 class RelatedLines(Struct, frozen=True):

@@ -16,7 +16,8 @@ from common.formats.languages.reading import PANIC
 from common.query import value_masking
 from common.query.level_fields import FATAL
 from common.text.lazy_regex import lazy_regex
-from facade.ingest.sentry.printing import Json, calls_of, place_of, printed, type_of, with_calls
+from facade.ingest.sentry.exceptions import Json, frames_of
+from facade.ingest.sentry.printing import place_of, printed, type_of, with_frames
 
 FINGERPRINT_BYTES = 100  # The end of a longer one becomes a hash, so that shortening never has to cut the field.
 FINGERPRINT_PARTS = 100
@@ -49,9 +50,9 @@ def grouping_of(
     """
     platform = str(fields.get(names.PLATFORM, ""))
     language = LANGUAGE_OF_PLATFORM.get(platform, "")
-    chain = _chain_of(exceptions, language)
+    chain = chain_of(exceptions, language)
     if language == "go" and level == FATAL and chain:
-        chain = [_as_panic(chain[-1], text)]
+        chain = [as_panic(chain[-1], text)]
 
     has_raised = any("type" in exception for exception in chain)  # A message may have only a stack trace.
     frame = _frame_of(chain, platform) if has_raised else ""
@@ -63,7 +64,7 @@ def grouping_of(
     return EventGrouping({name: value for name, value in derived.items() if value}, stacktrace)
 
 
-def _chain_of(exceptions: list[Json], language: str) -> list[Json]:
+def chain_of(exceptions: list[Json], language: str) -> list[Json]:
     """Return the exception that was raised last and its causes, the root cause first.
 
     The exceptions form a tree if one of them is a group. Then the first member of a group stands for all, as in a log.
@@ -90,16 +91,16 @@ def _may_be_cause(exception: Json, language: str) -> bool:
     return not (is_suppressed or is_aggregated or exception.get("type", "").startswith(COMPONENT_STACK))
 
 
-def _as_panic(exception: Json, text: str) -> Json:
+def as_panic(exception: Json, text: str) -> Json:
     """Describe a recovered panic as Go prints it. Its SDK sends the panic's value as a fatal error or message.
 
     The SDK takes the stack inside the deferred function that has recovered, so that function is removed. Otherwise all
     panics of a program would have the same frame.
     """
-    frames = calls_of(exception)
+    frames = frames_of(exception)
     if len(frames) > 1 and _has_recovered(frames[-1], callers=frames[:-1]):
         frames = frames[:-1]
-    return with_calls({"type": PANIC, "value": exception.get("value", text)}, frames)
+    return with_frames({"type": PANIC, "value": exception.get("value", text)}, frames)
 
 
 def _has_recovered(frame: Json, callers: list[Json]) -> bool:
@@ -121,14 +122,14 @@ def _frame_of(chain: list[Json], platform: str) -> str:
     Without one, the result is "" if nodes can find a library's frame in the printed trace.
     """
     language = LANGUAGE_OF_PLATFORM.get(platform, "")
-    sent = [frame for exception in chain for frame in reversed(calls_of(exception))]
+    sent = [frame for exception in chain for frame in reversed(frames_of(exception))]
     # The language's reader knows which exception is the real cause, and replaces lambdas and minified names.
     read = raised_in(printed(language, chain, is_whole=True), platform).frames
     candidates = read or [place_of(language, frame) for frame in sent]
 
     # A reader may change a frame's function, but never its path. So the path decides if the function is unknown.
-    in_app = {place_of(language, frame): _is_in_app(frame, language) for frame in reversed(sent)}
-    application_paths = {place.path for place, is_in_app in in_app.items() if is_in_app}
+    in_app = {place_of(language, frame): is_in_app(frame, language) for frame in reversed(sent)}
+    application_paths = {place.path for place, is_own in in_app.items() if is_own}
     own = (place for place in candidates if in_app.get(place, place.path in application_paths))
     chosen: Frame | None = next(own, None)
     if chosen is None and not read:
@@ -136,7 +137,7 @@ def _frame_of(chain: list[Json], platform: str) -> str:
     return innermost_among([Raised(frames=[chosen], language=language)]) if chosen else ""
 
 
-def _is_in_app(frame: Json, language: str) -> bool:
+def is_in_app(frame: Json, language: str) -> bool:
     """Follow the SDK's `in_app`, and judge a frame like a logged one if the SDK has not really decided."""
     place = place_of(language, frame)
     # Go's SDK sets `in_app` for all dependencies, and a browser's also for built-in functions, which have no file.
@@ -149,7 +150,7 @@ def _is_in_app(frame: Json, language: str) -> bool:
 def _variables_of(text: str, level: str, fields: Json, chain: list[Json], language: str) -> dict[str, str]:
     """Return the values of the variables that a fingerprint may have, such as `{{ transaction }}`."""
     raised = chain[-1] if chain else {}
-    frames = calls_of(raised)
+    frames = frames_of(raised)
     frame = next((frame for frame in reversed(frames) if frame.get("in_app")), frames[-1] if frames else {})
     tags = fields.get(names.TAGS)
     return {

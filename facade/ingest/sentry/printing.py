@@ -7,12 +7,10 @@ A long trace loses frames here, because cutting the middle out of the text later
 """
 
 from collections.abc import Callable, Iterator
-from typing import Any
 
 from common.formats.languages.description import Frame
 from common.formats.languages.reading import PANIC
-
-Json = dict[str, Any]
+from facade.ingest.sentry.exceptions import Json, frames_of
 
 PRINTED_EXCEPTIONS = 8
 PRINTED_FRAMES = 60  # of all exceptions together
@@ -35,13 +33,7 @@ def printed(language: str, chain: list[Json], *, is_whole: bool = False) -> str:
     return "\n".join(layout(language, chain))
 
 
-def calls_of(exception: Json) -> list[Json]:
-    """Return the frames of a validated exception, the outermost first."""
-    frames: list[Json] = exception.get("stacktrace", {}).get("frames", [])
-    return frames
-
-
-def with_calls(exception: Json, frames: list[Json]) -> Json:
+def with_frames(exception: Json, frames: list[Json]) -> Json:
     return exception | {"stacktrace": {"frames": frames}}
 
 
@@ -68,10 +60,10 @@ def place_of(language: str, frame: Json) -> Frame:
 
 
 def _with_fewer_frames(exception: Json, most: int) -> Json:
-    frames = calls_of(exception)
+    frames = frames_of(exception)
     if len(frames) <= most:
         return exception
-    return with_calls(exception, frames[:OUTERMOST_FRAMES] + frames[OUTERMOST_FRAMES - most :])
+    return with_frames(exception, frames[:OUTERMOST_FRAMES] + frames[OUTERMOST_FRAMES - most :])
 
 
 def _heading(language: str, exception: Json) -> str:
@@ -85,7 +77,7 @@ def _python_lines(language: str, chain: list[Json]) -> Iterator[str]:
             is_explicit = chain[index - 1].get("mechanism", {}).get("source") == "__cause__"
             yield _PYTHON_CAUSE if is_explicit else _PYTHON_CONTEXT
         # The SDK adds a frame without a function for a Django template, which Python itself does not print.
-        frames = [frame for frame in calls_of(exception) if "function" in frame]
+        frames = [frame for frame in frames_of(exception) if "function" in frame]
         if frames:
             yield "Traceback (most recent call last):"
         for frame in frames:
@@ -99,7 +91,7 @@ def _python_lines(language: str, chain: list[Json]) -> Iterator[str]:
 def _node_lines(language: str, chain: list[Json]) -> Iterator[str]:
     for index, exception in enumerate(reversed(chain)):
         yield ("Caused by: " if index else "") + _heading(language, exception)
-        for frame in reversed(calls_of(exception)):
+        for frame in reversed(frames_of(exception)):
             path, function = place_of(language, frame)
             has_position = path not in ("", "<anonymous>")  # unlike a built-in function, such as `Array.map`
             position = f"{path}:{frame.get('lineno', 0)}:{frame.get('colno', 0)}" if has_position else "<anonymous>"
@@ -109,7 +101,7 @@ def _node_lines(language: str, chain: list[Json]) -> Iterator[str]:
 def _java_lines(language: str, chain: list[Json]) -> Iterator[str]:
     for index, exception in enumerate(reversed(chain)):
         yield ("Caused by: " if index else "") + _heading(language, exception)
-        for frame in reversed(calls_of(exception)):
+        for frame in reversed(frames_of(exception)):
             path, function = place_of(language, frame)
             position = f"{path}:{frame['lineno']}" if path and "lineno" in frame else path
             yield f"\tat {function}({position or 'Unknown Source'})"
@@ -120,7 +112,7 @@ def _go_lines(language: str, chain: list[Json]) -> Iterator[str]:
         yield ("Which led to: " if index else "") + _heading(language, exception)
         if exception.get("type") == PANIC:
             yield ""
-        for frame in reversed(calls_of(exception)):
+        for frame in reversed(frames_of(exception)):
             path, function = place_of(language, frame)
             yield f"{function}(...)"
             yield f"\t{path}:{frame.get('lineno', 0)}"
@@ -129,7 +121,7 @@ def _go_lines(language: str, chain: list[Json]) -> Iterator[str]:
 def _other_lines(language: str, chain: list[Json]) -> Iterator[str]:
     for index, exception in enumerate(chain):
         yield ("Which led to: " if index else "") + _heading(language, exception)
-        for frame in reversed(calls_of(exception)):
+        for frame in reversed(frames_of(exception)):
             path, function = place_of(language, frame)
             position = f"{path}:{frame['lineno']}" if "lineno" in frame else path
             yield f"    at {function or '?'} ({position})"

@@ -11,6 +11,7 @@ import { Title } from "../log/patterns.js";
 import { decoded, isLocked, jsonOf, mayEdit, serverNow } from "../requests.js";
 import { Account, SignIn } from "../signin.js";
 import { AnswerAge } from "./age.js";
+import { Breadcrumbs } from "./breadcrumbs.js";
 import { CopyButton } from "./copy-button.js";
 import { errorParameters, errorUrl, linkedError, viewUrl } from "./error-link.js";
 import { Impact } from "./impact.js";
@@ -135,6 +136,7 @@ function Content({ page, time, topic, isLoading, go, reload }) {
       ${page.messages > 0 && html`<${Impact} page=${page} error=${error} />`}
       <div class="error-evidence">
         ${occurrence && html`<${Occurrence} occurrence=${occurrence} onShow=${(at) => isLoading || go({ ...error, at })} />`}
+        ${occurrence?.breadcrumbs.length > 0 && html`<${Breadcrumbs} key="breadcrumbs ${occurrence.message.id}" breadcrumbs=${occurrence.breadcrumbs} />`}
         ${related && html`<${RelatedLines} key=${occurrence.message.id} related=${related} occurrence=${occurrence.message} topic=${related.by === "trace" ? "" : topic} />`}
       </div>
     </div>

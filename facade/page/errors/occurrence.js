@@ -15,15 +15,15 @@ const StoredText = ({ text, message }) =>
 /** Return what the program logged with an exception, such as "Checkout failed"; "" if it logged only the trace. */
 function introductionOf(text, stack) {
   const [firstLine] = text.trim().split("\n", 1);
-  if (stack.field) return text;
   const repeatsTrace = stack.exceptions.some(({ type, message }) =>
     [`${type}: ${message}`, message].includes(firstLine),
   );
+  if (stack.field) return repeatsTrace && text === firstLine ? "" : text;
   return repeatsTrace || firstLine.startsWith("Traceback (") || !text.trim().includes("\n") ? "" : firstLine;
 }
 
 /** `onShow` is called with the id of another occurrence, or with null for the newest one. */
-export function Occurrence({ occurrence: { message, values, stack, older, newer }, onShow }) {
+export function Occurrence({ occurrence: { message, values, stack, older, newer, shortened }, onShow }) {
   const text = message.text ?? message.msg;
   const hasStack = stack?.exceptions.length > 0;
   const logged = hasStack ? introductionOf(text, stack) : text;
@@ -41,9 +41,10 @@ export function Occurrence({ occurrence: { message, values, stack, older, newer 
     </div>
     <div key=${message.id} class="card-body">
       <dl class="tags">${VALUES.map((name) => values[name] && html`<div><dt>${name}</dt><dd><${ShortValue} value=${values[name]} /></dd></div>`)}</dl>
+      ${shortened.length > 0 && html`<p class="notice">This event was shortened to fit. It has lost some of: ${visible(shortened.join(", "))}.</p>`}
       ${logged && html`<pre class="logged"><${StoredText} text=${logged} message=${message} /></pre>`}
       ${hasStack && html`<${StackTrace} stack=${stack} />`}
-      ${hasStack && html`<details><summary>The trace as it was logged</summary><pre><${StoredText} text=${stack.field ? stack.text : text} message=${message} /></pre></details>`}
+      ${hasStack && stack.text && html`<details><summary>${"sentry.fingerprint" in (message.fields ?? {}) ? "The trace as text" : "The trace as it was logged"}</summary><pre><${StoredText} text=${stack.field ? stack.text : text} message=${message} /></pre></details>`}
       ${
         fields.length > 0 &&
         html`<details open=${!hasStack && fields.every(({ value }) => value.length <= LONG_FIELD)}>

@@ -18,12 +18,15 @@ export function frameGroups(frames) {
   return groups;
 }
 
+const indentOf = (lines) =>
+  lines.reduce((least, line) => (line.trim() ? Math.min(least, line.search(/\S/)) : least), Infinity);
+
 /** Return the source code that was printed below a frame, without its common indentation; "" if there is none. */
 export function sourceOf({ path, text }) {
   const lines = text.trimEnd().split(/\r?\n/);
   const place = path ? lines.findIndex((line) => line.includes(path)) : -1;
   const source = place < 0 ? [] : lines.slice(place + 1);
-  const indent = source.reduce((least, line) => (line.trim() ? Math.min(least, line.search(/\S/)) : least), Infinity);
+  const indent = indentOf(source);
   return source.map((line) => line.slice(indent)).join("\n");
 }
 
@@ -39,14 +42,36 @@ export function Place({ frame }) {
     ${frame.function && html` <span class="dim">in</span> <bdi>${visible(frame.function)}</bdi>`}`;
 }
 
+/** The numbered lines around a frame's own line, without their common indentation, and the frame's local variables. */
+function Surroundings({ frame: { line, source, variables } }) {
+  const indent = indentOf(source.map(({ text }) => text));
+  const row = (each) =>
+    html`<li aria-current=${each.line === line && "location"}><span>${each.line}</span><bdi>${visible(each.text.slice(indent))}</bdi></li>`;
+  const variable = ({ name, value }) =>
+    html`<div><dt><bdi>${visible(name)}</bdi></dt><dd><bdi>${visible(value)}</bdi></dd></div>`;
+  return html`
+    ${source.length > 0 && html`<ol class="source" aria-label="Source code">${source.map(row)}</ol>`}
+    ${variables.length > 0 && html`<dl class="variables" aria-label="Local variables">${variables.map(variable)}</dl>`}`;
+}
+
+/** A frame of a Sentry event opens to show its surroundings. That of the culprit is open at first. */
+function Call({ frame, isCulprit }) {
+  const source = sourceOf(frame);
+  const place = html`<${Place} frame=${frame} />`;
+  if (!frame.source.length && !frame.variables.length)
+    return html`${place}${source && html`<pre>${visible(source)}</pre>`}`;
+  return html`<details class="surroundings" open=${isCulprit}>
+    <summary>${place}${source && html`<code><bdi>${visible(source)}</bdi></code>`}</summary>
+    <${Surroundings} frame=${frame} />
+  </details>`;
+}
+
 function Frames({ frames, culprit }) {
-  return frames.map((frame) => {
-    const source = sourceOf(frame);
-    return html`<li class="call ${frame.in_app ? "in-app" : "library"} ${frame === culprit ? "culprit" : ""}">
-      <${Place} frame=${frame} />
-      ${source && html`<pre>${visible(source)}</pre>`}
-    </li>`;
-  });
+  return frames.map(
+    (frame) => html`<li class="call ${frame.in_app ? "in-app" : "library"} ${frame === culprit ? "culprit" : ""}">
+      <${Call} frame=${frame} isCulprit=${frame === culprit} />
+    </li>`,
+  );
 }
 
 function FoldedFrames({ frames }) {
@@ -57,11 +82,11 @@ function FoldedFrames({ frames }) {
   </details></li>`;
 }
 
-function Exception({ exception: { type, message, frames }, role, culprit }) {
+function Exception({ exception: { type, message, frames }, role, untyped, culprit }) {
   const group = ({ isFolded, frames }) =>
     html`<${isFolded ? FoldedFrames : Frames} frames=${frames} culprit=${culprit} />`;
   return html`<li class="exception">
-    <h3>${role && html`<small>${role}</small> `}<bdi>${visible(type) || "Error"}</bdi></h3>
+    <h3>${role && html`<small>${role}</small> `}<bdi>${visible(type) || untyped}</bdi></h3>
     ${message && html`<p><bdi>${visible(message)}</bdi></p>`}
     ${frames.length > 0 && html`<ol class="calls" aria-label="Calls, the innermost first">${frameGroups(frames).map(group)}</ol>`}
   </li>`;
@@ -69,8 +94,9 @@ function Exception({ exception: { type, message, frames }, role, culprit }) {
 
 export function StackTrace({ stack }) {
   const culprit = culpritOf(stack);
-  const roleAt = (index) => stack.exceptions.length > 1 && (index === 0 ? "Root cause" : "Which led to");
+  const causes = stack.exceptions.filter(({ beside }) => !beside).length;
+  const roleAt = (index) => (index >= causes ? "Also" : causes > 1 && (index === 0 ? "Root cause" : "Which led to"));
   return html`<ol class="stack" aria-label="Stack trace, the root cause first">
-    ${stack.exceptions.map((exception, index) => html`<${Exception} exception=${exception} role=${roleAt(index)} culprit=${culprit} />`)}
+    ${stack.exceptions.map((exception, index) => html`<${Exception} exception=${exception} role=${roleAt(index)} untyped=${stack.text ? "Error" : "Sent from"} culprit=${culprit} />`)}
   </ol>`;
 }

@@ -10,6 +10,7 @@ const NAMES = [
   /^(?:(?:CURRENT_USE|MAX_USE|DISK_KEEP_FREE|DISK_AVAILABLE)(?:_PRETTY)?|(?:LIMIT|AVAILABLE)_PRETTY)$/,
   /^(?:CONTAINER_(?:ID|ID_FULL|NAME|TAG|LOG_EPOCH|LOG_ORDINAL|PARTIAL_[A-Z]+)|IMAGE_NAME)$/,
   /^(?:container_(?:id|image|name)|compose_service|log\.iostream)$/,
+  /^(?:sentry\.(?:exception|breadcrumbs|event_id|fingerprint|frame|platform|sdk|span_id))$/,
   /^(?:collector\.(?:host|service)|handler\.host|log\.file\.(?:path|name)|threefold\.(?:format|numbers|example))$/,
 ];
 const STREAMS = ["stdout", "stderr"];

@@ -36,6 +36,7 @@ const TECHNICAL_NAMES = [
   /^(?:(?:dd |parent )?span ?id|observed time(?:stamp)?|req id)$/,
   /^(?:otel|telemetry|instrumentation|scope (?:name|version)|process (?:pid|name|runtime|executable|command))\b/,
   /\b(?:remote|client|peer) ?port$|^(?:req|res|request|response|http request|http response) headers? /,
+  /^sentry (?:contexts (?:app|cloud|culture|device|os|react|runtime)|request (?:cookies|env|headers)) /,
 ];
 const URL_PATH = /^(?:[A-Z]+ )?(?:\/|https?:)(?!.*\.log$)/; // Some shippers call the path of the log file `path`.
 const MEASURED = /^\d{1,9}(?!\d|[-:/])/; // A longer number is a timestamp.

@@ -11,10 +11,10 @@ from typing import Any, TypeVar
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from common.formats import root_cause
-from common.formats.exceptions import prefilter
+from common.formats import root_cause, sentry_fields
+from common.formats.exceptions import prefilter, sentry_events
 from common.query import error_kinds
-from common.query.arrow.columns import compact, constant, without_unused
+from common.query.arrow.columns import compact, constant, only, without_unused
 from common.query.dimensions import ERROR_PARTS
 from common.query.error_kinds import ErrorFeatures
 from common.query.text import FAILED_UNIT
@@ -219,7 +219,22 @@ def _error_fields(batch: Batch, mask: pa.Array, fields_with_clues: list[str]) ->
             column = batch.field_where(name, mask)
             if column is not None and column.null_count < len(column):
                 fields[name] = without_unused(column)
-    return fields
+    return _without_circumstances(fields) if sentry_fields.FINGERPRINT in fields else fields
+
+
+def _without_circumstances(fields: dict[str, pa.Array]) -> dict[str, pa.Array]:
+    """Remove the values of Sentry events that cannot change their errors, such as their breadcrumbs.
+
+    These differ in each event, so they would keep the events of one bug from sharing a result.
+    """
+    is_other_record = fields[sentry_fields.FINGERPRINT].is_null()
+    kept = {}
+    for name, column in fields.items():
+        if name in sentry_events.FIELDS or not name.startswith(sentry_fields.PREFIX):
+            kept[name] = column
+        elif (remaining := only(column, is_other_record)).null_count < len(remaining):
+            kept[name] = without_unused(remaining)
+    return kept
 
 
 @hook

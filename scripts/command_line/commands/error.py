@@ -28,6 +28,7 @@ from scripts.shared import output
 from scripts.shared.legacy_client import ApiError
 
 NAMED = 10  # At most this many kinds, releases, environments or hosts are named.
+BREADCRUMBS = 10  # Without --full, only the last ones are printed.
 RELATED_CHARACTERS = 200  # of the text of a related line
 
 
@@ -187,12 +188,36 @@ def _occurrence_lines(page: Json, occurrence: Json, *, is_full: bool) -> Iterato
 
     if stack:
         yield from _exception_lines(stack["exceptions"], has_frames=bool(has_frames), is_full=is_full)
+    if breadcrumbs := occurrence["breadcrumbs"]:
+        yield from _breadcrumb_lines(breadcrumbs, is_full=is_full)
+    if shortened := occurrence["shortened"]:
+        yield ""
+        yield _visible(f"This event was shortened to fit. It has lost some of: {', '.join(shortened)}")
+
+
+def _breadcrumb_lines(breadcrumbs: Sequence[Json], *, is_full: bool) -> Iterator[str]:
+    """Yield what a program did before a Sentry event: the last few steps, or all of them if `is_full` is set."""
+    yield _heading("Breadcrumbs")
+    shown = breadcrumbs if is_full else breadcrumbs[-BREADCRUMBS:]
+    if earlier := len(breadcrumbs) - len(shown):
+        yield click.style(f"  … {earlier} earlier (--full shows them)", dim=True)
+    for breadcrumb in shown:
+        details = (f"{detail['name']}={detail['value']}" for detail in breadcrumb["data"])
+        parts = (
+            breadcrumb["time"] and _time(breadcrumb["time"]),
+            breadcrumb["category"],
+            breadcrumb["message"],
+            *details,
+        )
+        yield _visible(f"  {'  '.join(filter(None, parts))}")
 
 
 def _exception_lines(exceptions: Sequence[Json], *, has_frames: bool, is_full: bool) -> Iterator[str]:
     """Yield a chain of exceptions from the root cause on, each with its frames. `has_frames` says that any has some."""
     for number, exception in enumerate(exceptions):
-        if len(exceptions) == 1:
+        if exception["beside"]:
+            label = "Also: "
+        elif len(exceptions) == 1:
             label = ""
         elif number == 0:
             label = "Root cause: "
@@ -224,6 +249,8 @@ def _frame_lines(frames: Sequence[Json], *, is_full: bool) -> Iterator[str]:
             lines = list(_indented(first, 2))
             for other in others:
                 lines += _indented(other, 6)
+            if is_full:
+                lines += (_visible(f"        {local['name']} = {local['value']}") for local in frame["variables"])
             for line in lines:
                 yield click.style(line, dim=not in_app)
 

@@ -11,8 +11,10 @@ from scripts.command_line.commands import kind_tables
 from scripts.mcp_server.results import RESULT_BYTES
 from scripts.mcp_server.tools import Tools
 from tests.support import commands
+from tests.support.dsn import add_dsn
 from tests.support.exceptions import node
 from tests.support.facade import MemorySystem
+from tests.support.sentry import crash, frame, send
 from tests.support.servers import serving_http
 
 KIND = "TypeError at cart.js:pay"
@@ -121,3 +123,16 @@ def test_a_trace_with_only_frames_of_libraries_is_folded_and_flagged(client, thr
     assert "in_library" not in client.error(KIND)["occurrence"]["message"]["error"]
     assert "logger.js:115 in done (library)" in page["markdown"]
     assert "3 frames of libraries" in threefold("error", at).stdout
+
+
+@pytest.mark.slow
+def test_the_command_shows_the_source_the_variables_and_the_breadcrumbs_of_a_sentry_event():
+    system = MemorySystem()
+    http = system.http()
+    call = frame(context_line="    return row['vat']", vars={"row": "{}"})
+    send(http, add_dsn(http), crash(call, breadcrumbs=[{"category": "ui.click", "message": "pay\x07"}]))
+    with serving_http(http.app, scheduler=system.scheduler) as server:
+        printed = commands.threefold("--url", f"http://{server.address}", "error", "KeyError", "--full").stdout
+
+    assert "  cart.py:23 in total\n      return row['vat']\n        row = {}\n" in printed
+    assert "  ui.click  pay\\x07\n" in printed

@@ -5,6 +5,6 @@ drop line numbers and all exceptions but one, and a change to them changes store
 recognise a language, to name an exception, and to tell a library's frame. It adds only the layout of each language.
 
 `find_stack_trace` chooses the texts and fields that contain the trace, `printed_traces` divides a printed trace into
-`sections`, and `json_array_traces` does the same for JSON. A further source, such as an error tracker's event, only has
-to yield sections too.
+`sections`, and `json_array_traces` does the same for JSON. A Sentry event has its frames as data already, so
+`error_page.sentry_event` reads those.
 """

@@ -1,0 +1,127 @@
+"""Reads what only a Sentry event has: frames with source lines and variables, breadcrumbs, and what was shortened.
+
+Any writer can store fields with these names, so their JSON is validated again, as when an event arrives.
+"""
+
+import json
+from collections.abc import Mapping
+
+from common import ids
+from common.formats import sentry_fields as names
+from common.formats.exceptions.sentry_events import LANGUAGE_OF_PLATFORM, is_event
+from common.formats.languages.reading import PANIC
+from common.formats.unwrapping import as_unicode
+from facade.analysis.error_page.schema import (
+    Breadcrumb,
+    NamedValue,
+    RaisedException,
+    SourceLine,
+    StackFrame,
+    StackTraceBody,
+)
+from facade.ingest.parsing.record_times import ns_of
+from facade.ingest.sentry.exceptions import Json, frames_of, valid_breadcrumbs, valid_exceptions
+from facade.ingest.sentry.grouping import as_panic, chain_of, is_in_app
+from facade.ingest.sentry.printing import place_of, type_of
+from facade.ingest.sentry.values import as_entries
+
+LAST_LINE = 10**9  # A line number beyond this is not one.
+LAST_TIME_MS = 7_258_118_400_000  # A time after the year 2199 is not one either.
+
+
+def event_stack_of(fields: Mapping[str, object]) -> StackTraceBody | None:
+    """Return the exceptions of an event, the root cause first. Return None for any other record, or if it has none.
+
+    The exceptions that are not causes, such as the further members of a group, come last.
+    """
+    exceptions = valid_exceptions(_entries_in(fields, names.EXCEPTION))
+    if not exceptions:
+        return None
+    language = LANGUAGE_OF_PLATFORM.get(str(fields.get(names.PLATFORM)), "")
+    trace = str(fields.get(names.STACKTRACE, ""))
+    chain = chain_of(exceptions, language)
+    in_chain = set(map(id, chain))
+    others = [exception for exception in exceptions if id(exception) not in in_chain]
+    if language == "go" and trace.startswith(f"{PANIC}: "):
+        chain = [as_panic(chain[-1], trace.partition("\n")[0].removeprefix(f"{PANIC}: "))]
+
+    raised = [_exception(exception, language, is_beside=False) for exception in chain]
+    raised += [_exception(exception, language, is_beside=True) for exception in others]
+    field = names.STACKTRACE if trace else names.EXCEPTION
+    return StackTraceBody(language=language or None, field=field, exceptions=raised, text=trace)
+
+
+def breadcrumbs_of(fields: Mapping[str, object]) -> list[Breadcrumb]:
+    """Return what a program did before an event, the oldest first."""
+    return [
+        Breadcrumb(
+            time=_time_of(entry.get("timestamp")),
+            level=entry.get("level"),
+            category=entry.get("category") or entry.get("type"),
+            message=entry.get("message", ""),
+            data=_named_values(entry.get("data", {})),
+        )
+        for entry in valid_breadcrumbs(_entries_in(fields, names.BREADCRUMBS))
+    ]
+
+
+def shortened_parts(fields: Mapping[str, object]) -> list[str]:
+    """Name the parts of an event that were cut to fit into a message, such as "breadcrumbs"."""
+    return [part for part in str(fields.get(names.SHORTENED, "")).split(",") if part]
+
+
+def _entries_in(fields: Mapping[str, object], name: str) -> list[Json]:
+    """Decode the objects in a field of an event. Anything else gives an empty list."""
+    if not is_event(fields):
+        return []
+    try:
+        # JSON can spell half a surrogate pair, which no response can carry. Encoding it again reveals those.
+        text = json.dumps(json.loads(str(fields.get(name, "[]"))), ensure_ascii=False)
+        return as_entries(json.loads(as_unicode(text)))
+    except (ValueError, RecursionError):
+        return []
+
+
+def _exception(exception: Json, language: str, *, is_beside: bool) -> RaisedException:
+    name = type_of(language, exception)
+    message = exception.get("value", "")
+    frames = [_frame(frame, language) for frame in reversed(frames_of(exception))]
+    return RaisedException(name, message, frames, ": ".join(filter(None, (name, message))), beside=is_beside)
+
+
+def _frame(frame: Json, language: str) -> StackFrame:
+    """Describe a frame. Its `text` has its place, and below that its own line of source code."""
+    path, function = place_of(language, frame)
+    line = frame["lineno"] if 0 < frame.get("lineno", 0) < LAST_LINE else None
+    position = f"{path}:{line}" if path and line else path
+    text = " in ".join(filter(None, (position, function))) or "?"
+    if source := frame.get("context_line", "").strip():
+        text += f"\n    {source}"
+    return StackFrame(
+        path or None,
+        function or None,
+        line,
+        is_in_app(frame, language),
+        text,
+        source=_source_lines(frame, line) if line and "context_line" in frame else [],
+        variables=_named_values(frame.get("vars", {})),
+    )
+
+
+def _source_lines(frame: Json, line: int) -> list[SourceLine]:
+    before = frame.get("pre_context", [])
+    texts = [*before, frame["context_line"], *frame.get("post_context", [])]
+    return [SourceLine(number, text) for number, text in enumerate(texts, start=line - len(before))]
+
+
+def _named_values(values: Json) -> list[NamedValue]:
+    """List variables or the data of a breadcrumb. A value that is not a string becomes its JSON."""
+    return [
+        NamedValue(name, value if isinstance(value, str) else json.dumps(value, ensure_ascii=False))
+        for name, value in values.items()
+    ]
+
+
+def _time_of(timestamp: object) -> str | None:
+    time_ms = ns_of(timestamp) // 10**6
+    return ids.text_of_ms(time_ms) if 0 < time_ms < LAST_TIME_MS else None
