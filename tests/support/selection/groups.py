@@ -22,6 +22,7 @@ GROUPS = (
     ("tests/cluster/chaos/test_torture.py", "torture"),
     *((f"tests/interface/page/test_{name}.py", "browser-2") for name in ("alerts", "answers", "charts")),
     ("tests/interface/page/", "browser-1"),
+    ("tests/interface/sentry/", "browser-1"),
     ("tests/stack/", "browser-2"),
     ("tests/interface/http/test_https.py", "browser-2"),
     *((f"tests/cluster/test_{name}.py", "serve") for name in ("demo", "serve", "rollback", "small_host")),

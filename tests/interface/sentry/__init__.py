@@ -1,0 +1,1 @@
+"""Sentry's real SDKs against one host."""
