@@ -89,7 +89,7 @@ def _read_items(body: bytes, position: int) -> Iterator[EnvelopeItem]:
         if not isinstance(item_type, str):
             raise RequestError(f'{name} has no type; expected headers like {{"type":"event"}}')
         position = _end_of_payload(body, start, headers.get("length"), name)
-        count = headers.get("item_count")
+        count = headers.get("item_count", 1)
         is_batch = type(count) is int and 0 < count <= position - start
         yield EnvelopeItem(item_type, memoryview(body)[start:position], count if is_batch else 1)
 

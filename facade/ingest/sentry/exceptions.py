@@ -32,7 +32,7 @@ def exceptions_of(event: Json) -> list[Json]:
     """
     given = event.get("exception")
     is_single = isinstance(given, dict) and "values" not in given  # as Raven may send it
-    exceptions = valid_exceptions([given] if is_single else as_entries(given))
+    exceptions = valid_exceptions([as_object(given)] if is_single else as_entries(given))
     if exceptions and "stacktrace" in exceptions[-1]:
         return exceptions
 
