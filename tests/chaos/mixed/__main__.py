@@ -55,6 +55,7 @@ ACTIVITIES = {
     "alerts": (Client.refuse_notifications, 6.0),
     "searches": (Client.churn_searches, 0.7),
     "marks": (Client.churn_marks, 0.7),
+    "spans": (Client.send_spans, 5.0),
     # These two pause for so long that retention overtakes them.
     "audit-consumer": (partial(Client.catch_up, topics=(AUDIT,)), 6.0),
     "debug-consumer": (partial(Client.catch_up, topics=(DEBUG,)), 6.0),

@@ -353,6 +353,13 @@ class Client:
             self.has_marks([KEPT_MARK], absent=[service])
             self._ledger.note("marks")
 
+    def send_spans(self):
+        """Send spans of many services. Their counts are large, so that their internal topic is soon compacted."""
+        names = ({"key": "service.name", "value": {"stringValue": f"{number:0100}"}} for number in range(300))
+        resources = [{"resource": {"attributes": [name]}, "scopeSpans": [{"spans": [{}]}]} for name in names]
+        if self._call("POST", "/v1/traces", body={"resourceSpans": resources}):
+            self._ledger.note("declined spans")
+
     def refuse_notifications(self):
         """Have the receiver fail for a while, and erase the posts in the first notification that it refuses."""
         receiver, seen = self._stage.receiver, len(self._stage.receiver.requests)
