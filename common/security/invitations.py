@@ -30,9 +30,15 @@ FOLDER = "invitations"  # in the data folder
 LONGEST_S = 7 * 86_400  # for which a code can be valid
 KEPT_S = 2 * LONGEST_S  # An expired file stays for a while, so that the refusal can say "expired".
 DIGEST_DIGITS = 32  # 128 bits keep a code short, and nobody can find other content with the same hash.
+TOKEN_AUTHOR = "(invitation)"  # noqa: S105 (who has added a collector's token, in `threefold tokens list`)
 _FILE_NAME = re.compile(r"[0-9a-f]{64}(\.machine|\.new)?|draft-\d+")
+USED_CODE = "another machine has used the code"
+USED_CODE_WITH_SECRETS = (
+    f"{USED_CODE}, so it has the cluster's secrets and the admin token. "
+    "If that machine is not yours, lock it out with `sudo threefold rotate` on a host"
+)
 
-Role = Literal["host", "collector", "settings"]
+Role = Literal["host", "collector", "settings", "secrets"]
 
 
 class HostTerms(Struct, frozen=True, kw_only=True):
@@ -95,12 +101,12 @@ class InvitationStore:
             raise ForbiddenError("this host does not know the code") from None
         if invitation.role != role:
             raise ForbiddenError(f"the code invites a {invitation.role}, not a {role}")
+        self._check_binding(secret, role, machine)  # first, because a theft matters even after the code has expired
         if now_s >= invitation.expires_s:
             raise ForbiddenError("the code has expired")
-        self._check_binding(secret, machine)
         return invitation
 
-    def bind(self, secret: str, machine: str) -> None:
+    def bind(self, secret: str, role: Role, machine: str) -> None:
         """Reserve a code for a machine, durably. Raises ForbiddenError if another was first, or OSError."""
         draft = self._folder / f"draft-{os.getpid()}"
         draft.unlink(missing_ok=True)  # After a kill, it may still be a link to another binding.
@@ -109,12 +115,12 @@ class InvitationStore:
             self._binding(secret).hardlink_to(draft)
         draft.unlink()
         flush_folder(self._folder)
-        self._check_binding(secret, machine)
+        self._check_binding(secret, role, machine)
 
-    def _check_binding(self, secret: str, machine: str) -> None:
+    def _check_binding(self, secret: str, role: Role, machine: str) -> None:
         with suppress(FileNotFoundError):
             if self._binding(secret).read_text() != digest_of(machine):
-                raise ForbiddenError("another machine has used the code")
+                raise ForbiddenError(USED_CODE if role == "collector" else USED_CODE_WITH_SECRETS)
 
     def _binding(self, secret: str) -> Path:
         return self._folder / f"{digest_of(secret)}.machine"

@@ -17,12 +17,12 @@ from common.client.discovery import LOGGING
 from common.cluster.roster import RosterFile, https_url, ports_of
 from common.errors import ForbiddenError, MissingError, UnavailableError
 from common.files import explained
-from common.security.invitations import Invitation, InvitationStore
+from common.security.invitations import TOKEN_AUTHOR, Invitation, InvitationStore
 from common.security.tokens import KEY_BYTES, Scope, Token, TokenEntry, digest_of
 from facade.api import json_body
 from facade.api.route import Operation, Route
 from facade.api.tokens import refreshed_tokens
-from facade.auth.cluster_tokens import MAX_AGE_S
+from facade.auth.cluster_tokens import MAX_AGE_S, ClusterTokens
 from facade.content_coding import JSON
 from facade.invitations.schema import JoinGrant, JoinOffer, JoinRequest
 from facade.invitations.services import InvitationServices
@@ -67,7 +67,7 @@ def redeem(services: InvitationServices, request: falcon.Request, response: falc
     """Use up an invitation code: bind it to the joining machine, and respond with a write token and its files.
 
     The token is derived from the code and the machine's key, so a retry gets the same answer. A code for settings is
-    not used up, and yields only the files.
+    not used up. It yields only the files, and so does a code for new secrets.
     """
     body = json_body.decode(request, JoinRequest, _EXAMPLE)
     if body.role == "settings":
@@ -76,17 +76,22 @@ def redeem(services: InvitationServices, request: falcon.Request, response: falc
         json_body.answer(response, JoinGrant(urls=[], token="", files=files))
         return
     invitation = _validate_code(services, request, body, binds=True)
+    if body.role == "secrets":  # Nothing is written to the log, which may refuse that until another host has them.
+        log.info("secrets handed out", address=request.remote_addr)
+        json_body.answer(response, JoinGrant(urls=[], token="", files=invitation.files))
+        return
 
     # Derive the token. Its name has the host's name, made safe, and six characters that keep it unique.
     secret = hmac.digest(body.secret.encode(), f"token {body.machine}".encode(), "sha256").hex()
     digest = digest_of(secret)
     host_name = re.sub(r"[^A-Za-z0-9.-]", "-", body.name)[:40]
-    token = Token(f"collector-{host_name}-{digest_of(digest)[:6]}", (Scope.WRITE,), digest)
+    cluster = refreshed_tokens(services, request)
+    name = _name_to_reuse(cluster, body.previous) or f"collector-{host_name}-{digest_of(digest)[:6]}"
+    token = Token(name, (Scope.WRITE,), digest)
 
     # Store the token, unless an earlier attempt has done so. In that case it must still be valid.
-    cluster = refreshed_tokens(services, request)
     if all(entry.token.sha256 != digest for entry in cluster.entries.values()):
-        cluster.store(TokenEntry(token, ids.new_id(), "(invitation)", key=secrets.token_hex(KEY_BYTES)))
+        cluster.store(TokenEntry(token, ids.new_id(), TOKEN_AUTHOR, key=secrets.token_hex(KEY_BYTES)))
     elif not cluster.tokens.find(secret):
         raise ForbiddenError("the token of this code was revoked")
     services.client.scheduler.sleep(MAX_AGE_S)  # By then, every server accepts the token.
@@ -94,6 +99,20 @@ def redeem(services: InvitationServices, request: falcon.Request, response: falc
     log.info("invitation redeemed", role=invitation.role, address=request.remote_addr, name=token.name)
     urls = [https_url(host) for host in _roster_file(services, request).roster.active]
     json_body.answer(response, JoinGrant(urls=urls, token=secret, files=invitation.files))
+
+
+def _name_to_reuse(cluster: ClusterTokens, fingerprint: str) -> str:
+    """Return the name of the invited collector's previous token if no valid token has it any more, and otherwise "".
+
+    Idempotency keys belong to a token's name. Under a new name, a request that the collector could not finish before
+    its token was revoked might be stored twice.
+    """
+    valid_names = {token.name for token in cluster.tokens.current()}
+    for entry in cluster.entries.values():
+        is_previous = entry.author == TOKEN_AUTHOR and entry.token.fingerprint == fingerprint
+        if is_previous and entry.token.name not in valid_names:
+            return entry.token.name
+    return ""
 
 
 def _validate_code(
@@ -108,7 +127,7 @@ def _validate_code(
     try:
         invitation = store.find(body.secret, body.role, body.machine, time.time())
         if binds:
-            store.bind(body.secret, body.machine)
+            store.bind(body.secret, body.role, body.machine)
     except ForbiddenError as error:
         services.wrong_codes.count(request.remote_addr)
         log.warning("invitation refused", address=request.remote_addr, reason=str(error))

@@ -18,6 +18,7 @@ class JoinRequest(Struct, frozen=True):
     machine: Annotated[_Key, Meta(description="A random key of the machine, which is the same in each retry")]
     name: Annotated[str, Meta(max_length=255, description="Its host name, for the name of its token")]
     ports: Annotated[tuple[_Port, ...], Meta(max_length=8, description="Ports to try at the sender's address")] = ()
+    previous: Annotated[str, Meta(max_length=64, description="The fingerprint of its collector's token, if any")] = ""
 
 
 class JoinOffer(Struct, frozen=True, kw_only=True):
@@ -34,6 +35,6 @@ class JoinOffer(Struct, frozen=True, kw_only=True):
 class JoinGrant(Struct, frozen=True, kw_only=True):
     """What a machine gets for its code."""
 
-    urls: Annotated[list[str], Meta(description="The HTTPS URLs of all hosts; none for settings")]
-    token: Annotated[str, Meta(description="A write-only token that all hosts accept; empty for settings")]
+    urls: Annotated[list[str], Meta(description="The HTTPS URLs of all hosts; none for settings and secrets")]
+    token: Annotated[str, Meta(description="A write-only token that all hosts accept; empty if `urls` is")]
     files: Annotated[dict[str, str], Meta(description="Settings and secrets by their paths; none for a collector")]

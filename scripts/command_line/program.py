@@ -47,7 +47,7 @@ TASKS = {
         "mcp",
     ),
     "Run and watch a cluster": ("setup", "invite", "serve", "status", "top", "config", "cluster"),
-    "Control access": ("tokens", "dsn", "keys"),
+    "Control access": ("tokens", "dsn", "keys", "rotate"),
     "Back up, move and erase messages": ("backup", "restore", "repair", "export", "import", "erase"),
     "Try it out": ("demo", "bench"),
     "Get help": ("help", "completion"),
@@ -179,6 +179,7 @@ COMMANDS = catalog.CommandTable(
         LazyCommand("keys", "scripts.command_line.admin.keys", "Create and manage the keys of processes."),
         LazyCommand("repair", "scripts.command_line.admin.repair", "Repair damaged files at a stopped node."),
         LazyCommand("restore", "scripts.command_line.admin.restore", "Restore a backup at a stopped node."),
+        LazyCommand("rotate", "scripts.installer.rotation.command", "Lock out a stolen host, with new secrets."),
         LazyCommand("serve", "scripts.serve", "Run this host of a cluster in the foreground."),
         LazyCommand(
             "setup", "scripts.installer.host.command", "Set up this machine: services, sources, alerts and backup."

@@ -243,6 +243,12 @@ def read_variables(machine: Machine) -> Mapping[str, str]:
     return {name: value.strip("\"' ") for name, value in re.findall(r"(?m)^(\w+)=(.*)", machine.read(ENVIRONMENT))}
 
 
+def save_token(machine: Machine, token: str) -> None:
+    """Replace the token in ENVIRONMENT, and keep all other variables."""
+    others = re.sub(r"(?m)^FACADE_TOKEN=.*\n?", "", machine.read(ENVIRONMENT))
+    machine.write(ENVIRONMENT, environment_text("", token, "") + others, 0o600)
+
+
 def read_config(machine: Machine) -> CollectorConfig:
     """Find out what the installed collector reads, from its unit's command line and from SOURCES."""
     command = machine.command_of(UNIT)

@@ -14,7 +14,8 @@ from ..machine.access import SetupError
 PREFIX = "threefold1-"  # with the version of the format
 FINGERPRINT_BYTES = 32
 CHECKSUM_BYTES = 4  # It only tells a slip in copying from a wrong code. The host checks the secret.
-_FIELDS = re.compile(r"(host|collector|settings) ((?:[\w.-]+|\[[0-9a-f:.]+\]):\d{1,5}) ([\w-]+) ([0-9a-f]*)", re.ASCII)
+_ROLES = "host|collector|settings|secrets"
+_FIELDS = re.compile(rf"({_ROLES}) ((?:[\w.-]+|\[[0-9a-f:.]+\]):\d{{1,5}}) ([\w-]+) ([0-9a-f]*)", re.ASCII)
 _CODE = re.compile(rf"{PREFIX}[\w-]{{80,}}")
 
 
@@ -23,7 +24,7 @@ class InvitationCode:
     """An invitation, as the invited machine has it.
 
     Attributes:
-        role: `host`, `collector` or `settings`.
+        role: `host`, `collector`, `settings` or `secrets`.
         address: the host:port at which the inviting host serves HTTPS.
         fingerprint: the SHA-256 of the certificate of the cluster's CA, in hexadecimal digits.
         content_digest: the hash of the settings and secrets that a host gets; empty for a collector.

@@ -57,15 +57,19 @@ class Inviter:
         """Check the code without using it up, and return a `JoinOffer`. The host probes these `ports` at `source`."""
         return self._post("/v1/join/check", ports)
 
-    def redeem(self) -> dict[str, Any]:
-        """Use up the code, and return the host's `JoinGrant`."""
-        return self._post("/v1/join", ())
+    def redeem(self, previous_token: str = "") -> dict[str, Any]:
+        """Use up the code, and return the host's `JoinGrant`. Its token gets the name of a revoked `previous_token`."""
+        # The token may belong to another cluster, so only its `Token.fingerprint` is sent.
+        token_hash = hashlib.sha256(previous_token.encode()).hexdigest()
+        fingerprint = hashlib.sha256(f"fingerprint {token_hash}".encode()).hexdigest()[:32]
+        return self._post("/v1/join", (), previous=fingerprint if previous_token else "")
 
-    def _post(self, path: str, ports: Sequence[int]) -> dict[str, Any]:
+    def _post(self, path: str, ports: Sequence[int], previous: str = "") -> dict[str, Any]:
         """Post the code's secret over a connection that is verified by the cluster's CA, and return the JSON answer."""
         code = self._code
         name = socket.gethostname()
         request = {"secret": code.secret, "role": code.role, "machine": self._key, "name": name, "ports": ports}
+        request["previous"] = previous
         status, body = self._request(ssl.create_default_context(cadata=self.ca_pem), path, json.dumps(request))
         try:
             document = dict(json.loads(body))
@@ -74,7 +78,9 @@ class Inviter:
         if status == HTTPStatus.OK:
             return document
         reason = f"{code.address} refuses: {document.get('message')}"
-        if status == HTTPStatus.FORBIDDEN:
+        if status == HTTPStatus.FORBIDDEN and code.role == "secrets":
+            reason += ". For a new code, run `sudo threefold rotate --code` on a host that has the new secrets"
+        elif status == HTTPStatus.FORBIDDEN:
             where = "that host" if code.role == "settings" else "any host"
             reason += f". For a new code, run `sudo threefold invite {code.role}` on {where}"
         raise SetupError(reason)

@@ -30,6 +30,8 @@ def ask_code(patterns: Sequence[str]) -> InvitationCode:
     code = parse_code(ask_secret("The code from `threefold invite` (not shown)"))
     if code.role == "settings":
         raise SetupError("this code has settings for the existing hosts: run `sudo threefold setup --settings` there")
+    if code.role == "secrets":
+        raise SetupError("this code has new secrets for a host of the cluster: run `sudo threefold rotate --join`")
     return code
 
 
@@ -60,7 +62,7 @@ class Enrollment:
 
     def redeem(self) -> dict[str, Any]:
         self._save({})  # first, because only this key can repeat a request whose response was lost
-        return self.inviter.redeem()
+        return self.inviter.redeem(collector_service.read_variables(self._machine).get("FACADE_TOKEN", ""))
 
     def install(self, name: str, text: str, mode: int = 0o644) -> None:
         """Write a file. An existing one with another text is renamed."""

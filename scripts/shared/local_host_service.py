@@ -24,6 +24,10 @@ CONFIG = f"{SETTINGS}/config.toml"
 SECRETS = f"{SETTINGS}/secrets"
 NOTIFY_URL = f"{SECRETS}/ops-url"
 ADMIN_TOKEN = connection.ADMIN_TOKEN
+ROTATION_ADVICE = (
+    "For a new admin token, run `sudo threefold rotate --admin-token`. "
+    "If you have done that on another host, run `sudo threefold rotate --join` here."
+)
 
 WAIT_S = 180  # for the host and the first line; a first start with the map downloads a jar
 SILENT_S = 15  # After this time, a wait shows what the service has logged.
@@ -60,10 +64,13 @@ class LocalHost:
         hosts = self.roster()
         return hosts is not None and any(address != hosts.own for address in hosts.active)
 
-    def client(self) -> Client:
+    def client(self, token: str = "") -> Client:
+        """Return a client for this host, by default with the admin token."""
         settings = self.load(self.served)
         trusted = pinned_context(settings, self._machine.path(self.data))
-        return Client(settings.facade.local_url, self.token(), ca_file=trusted, retry_s=1, proxy_loopback=False)
+        return Client(
+            settings.facade.local_url, token or self.token(), ca_file=trusted, retry_s=1, proxy_loopback=False
+        )
 
     def threefold(self, *arguments: str) -> str:
         """The output of a command on this host, with the admin token."""

@@ -33,6 +33,7 @@ from scripts.launcher.cluster import ENGINES, Cluster, are_equal
 from scripts.launcher.prepare_java import prepare
 from scripts.shared import output
 from scripts.shared.command_group import CommandGroup
+from scripts.shared.removed_host_notice import removed_host_notice
 
 DEMO = ".demo"  # a file that marks the folder of a demo, which `down` removes
 TABLE_COLUMNS = 110  # maximum width of the table of `status` for addresses on one machine
@@ -269,3 +270,7 @@ def remove(cluster: Cluster, address: str, force: bool) -> None:
     if not client.wait_until_stopped(host):
         raise FatalError(f"{host} is removed, but it has not stopped yet: see its log")
     click.echo(f"removed {host}; remaining hosts: {', '.join(roster.active)}")
+    if cluster.settings.security.keys:
+        click.echo(f"note: {removed_host_notice(host)}", err=True)
+    else:
+        click.echo(f"note: the hosts run without --secrets, so {host} can still read, write and join again", err=True)

@@ -20,6 +20,7 @@ from click.core import ParameterSource
 from common import hostport
 from common.alerts.destinations import catalog
 from common.cluster.roster import FIRST_PORT, OFFSETS
+from common.security import tokens
 from scripts.client.errors import Error, RefusedError
 from scripts.collector import heartbeat, uncollected_log_search
 from scripts.installer import ADD_USAGE, JOIN_USAGE, NO_CONNECTION_OPTIONS, OPTIONS, collector_service, joining
@@ -33,7 +34,17 @@ from scripts.launcher.ports import is_free
 from scripts.machine.access import UNITS, Machine, SetupError
 from scripts.machine.installation import PROGRAM, plan_program
 from scripts.machine.plan import HIDDEN, SetupPlan, ask_secret, say
-from scripts.shared.local_host_service import ACCOUNT, ADMIN_TOKEN, CONFIG, DATA, NOTIFY_URL, SECRETS, UNIT, LocalHost
+from scripts.shared.local_host_service import (
+    ACCOUNT,
+    ADMIN_TOKEN,
+    CONFIG,
+    DATA,
+    NOTIFY_URL,
+    ROTATION_ADVICE,
+    SECRETS,
+    UNIT,
+    LocalHost,
+)
 
 RETENTION_GB = 20
 URL_KINDS = [  # the destinations that need only a URL
@@ -199,6 +210,7 @@ class HostSetup:
         self._served = self._local.served
         self._has_log = self._local.has_log()
         self._has_config = machine.has(CONFIG)
+        self._has_admin_token = machine.has(ADMIN_TOKEN)
 
         # The destinations of alerts come from the inviting host, or else from the existing configuration.
         self._destinations: dict[str, str] = {}  # kinds by name
@@ -257,6 +269,8 @@ class HostSetup:
         """Add the steps that start the host, the collector and the backup, and that add and test the alert rules."""
         plan = self._plan
         plan.add(f"start {UNIT}", self._start_host)
+        if not self._join and not self._has_admin_token and self._local.has_peers():
+            plan.add("make the admin token valid at all hosts", self._share_admin_token)
         if self._join:
             wait = partial(sync_progress.wait_until_in_sync, self._machine, self._local, self._join.address)
             plan.add("copy the log, and wait until this host is in sync", wait)
@@ -390,6 +404,16 @@ class HostSetup:
             self._hand_over_secrets()
         self._machine.write(ADMIN_TOKEN, f"{token}\n", 0o600)
 
+    def _share_admin_token(self) -> None:
+        """Exchange the new admin token, which only this host's token file has, for a token of the whole cluster."""
+        token_file = self._machine.path(f"{SECRETS}/tokens.toml")
+        local_hash = tokens.digest_of(self._local.token())
+        name = f"admin-{secrets.token_hex(3)}"
+        shared = self._local.threefold("tokens", "add", name, "--scope", "admin", "--cluster")
+        self._machine.write(ADMIN_TOKEN, f"{shared}\n", 0o600)
+        content = tokens.load(token_file)
+        tokens.write(token_file, [token for token in content.token if token.sha256 != local_hash], content.position_key)
+
     def _add_destination(self, kind: str, table: str) -> None:
         """Ask for the destination's URL, save it as a secret, and append the TOML `table` to the configuration."""
         url = ask_secret(f"The {kind} URL (not shown)")
@@ -417,7 +441,7 @@ class HostSetup:
         try:
             self._local.wait(UNIT, is_ready, "the host does not answer")
         except RefusedError as error:
-            raise SetupError(f"{error}\nIf the token in {ADMIN_TOKEN} was revoked, delete that file.") from error
+            raise SetupError(f"{error}\n{ROTATION_ADVICE}") from error
 
     def _connect_collector(self) -> None:
         """Create a token for the collector, and save it with the first URL and CA file that accept a test line.

@@ -9,9 +9,11 @@ from scripts.client.errors import Error
 from scripts.installer import collector_restart_remove, collector_service
 from scripts.installer.host.backups import BACKUP_CRON_JOB, BACKUP_TIMER, BACKUP_TIMER_STAMP, BACKUP_UNIT, DailyBackup
 from scripts.installer.host.rules import RULES_BY_MACHINE, retire_machine
+from scripts.installer.invitations import collector_trust
 from scripts.machine.access import SETTINGS, SOURCES, Machine, SetupError
 from scripts.machine.plan import SetupPlan
 from scripts.shared.local_host_service import ACCOUNT, CONFIG, UNIT, LocalHost
+from scripts.shared.removed_host_notice import removed_host_notice
 
 CACHE = "/var/cache/threefold"
 
@@ -27,6 +29,9 @@ def plan_restart(plan: SetupPlan, host: LocalHost) -> str:
     DailyBackup(plan, host).plan_update()
     plan.add(f"restart {UNIT}", partial(collector_restart_remove.restart, machine, UNIT))
     plan.add("wait until the host is in sync", host.wait_until_in_sync)
+    if machine.has(collector_service.CERTIFICATES):
+        description = f"check that {collector_service.CERTIFICATES} has the cluster's current CA, and no earlier one"
+        plan.add(description, partial(collector_trust.replace_cluster_ca, machine, host))
     summary = "The host is restarted, and in sync."
     if machine.command_of(collector_service.UNIT) is not None:  # after the host: a new collector may need a new server
         summary += f" {collector_restart_remove.plan_restart(plan)}"
@@ -87,6 +92,8 @@ def plan_removal(plan: SetupPlan, host: LocalHost) -> str:
         else:
             log += suffix
             plan.add(f"move the log to {log}", partial(machine.path(host.data).rename, machine.path(log)))
+    if roster and host.has_peers():
+        advice += f"\nnote: {removed_host_notice(roster.own)}"
     if machine.has(host.data):
         kept = {log: "the log; the account threefold stays as its owner"} | kept
     return collector_restart_remove.removal_summary(machine, kept | DailyBackup(plan, host).folders()) + advice

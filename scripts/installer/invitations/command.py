@@ -28,6 +28,7 @@ from scripts.machine.access import Machine, SetupError
 from scripts.machine.installation import running_installation
 from scripts.machine.plan import SetupPlan, say
 from scripts.shared.local_host_service import SECRETS, LocalHost
+from scripts.shared.removed_host_notice import removed_host_notice
 
 
 @click.command()
@@ -153,6 +154,7 @@ def _plan_removals(plan: SetupPlan, host: LocalHost, opening: HostOpening, names
         plan.add(f"stop watching the collector and the backups of {address}", partial(retire_dead_host, host, address))
         plan.add(f"remove the dead host {address}", partial(host.threefold, "cluster", "remove", address, "--force"))
         plan.note(f"keep the disk of {address}: it may have the only copy of what it accepted while it was cut off")
+        plan.note(removed_host_notice(address))
 
     for address in opening.silent:
         if address not in dead:

@@ -20,13 +20,13 @@ from common.security import certificate_authority
 from scripts.client.connection import split_urls
 from scripts.client.errors import RefusedError, UnavailableError
 from scripts.installer import collector_service
-from scripts.installer.invitations import address_and_port_checks, shared_settings
+from scripts.installer.invitations import address_and_port_checks, collector_trust, shared_settings
 from scripts.installer.invitations.config_editing import KeyChanges, edited
 from scripts.installer.join_requests import without_proxy
 from scripts.launcher.cluster import Cluster
 from scripts.machine.access import UNITS, Machine, SetupError
 from scripts.machine.plan import SetupPlan, say
-from scripts.shared.local_host_service import ADMIN_TOKEN, CONFIG, SECRETS, UNIT, LocalHost
+from scripts.shared.local_host_service import ADMIN_TOKEN, CONFIG, ROTATION_ADVICE, SECRETS, UNIT, LocalHost
 
 CLUSTER_HTTPS = "[facade] cluster_https"  # in the profile of a host; 0.7.0 lacks it
 
@@ -143,7 +143,7 @@ class HostOpening:
             urls = [url for url in split_urls(variables["FACADE_URL"]) if not url.startswith("https:")]
             urls += map(https_url, dict.fromkeys([roster.own, *roster.active]))
             if ca_pem not in trusted:
-                machine.write(collector_service.CERTIFICATES, ca_pem + trusted)
+                machine.write(collector_service.CERTIFICATES, collector_trust.with_cluster_ca(trusted, ca_pem))
 
             # Replace the URL and the CA file, and keep all other variables, including the token.
             others = re.sub(r"(?m)^FACADE_(URL|CA_FILE)=.*\n?", "", machine.read(collector_service.ENVIRONMENT))
@@ -277,7 +277,7 @@ class HostOpening:
                     return
             self._host.wait(UNIT, is_ready, "the host does not answer")
         except RefusedError as error:
-            raise SetupError(f"{error}\nFor a new token, delete {ADMIN_TOKEN}, and run `threefold setup`.") from error
+            raise SetupError(f"{error}\n{ROTATION_ADVICE}") from error
 
     def _accepts(self, address: str, token: str) -> bool:
         """Check whether the host at `address` accepts a token, by sending a test line with it over HTTPS."""

@@ -598,7 +598,7 @@ def test_an_invitation_deletes_only_old_invitations_and_follows_no_link(tmp_path
     store = InvitationStore(tmp_path)
     folder = tmp_path / FOLDER
     invitation = Invitation("collector", 0)
-    store.bind(store.add(invitation, time.time()), "machine")
+    store.bind(store.add(invitation, time.time()), "host", "machine")
     old = set(folder.iterdir())
     (folder / "other").touch()
 

@@ -1,0 +1,108 @@
+"""Plans `threefold rotate --join`, with which a host takes over the secrets that another one has made."""
+
+from contextlib import suppress
+from functools import partial
+
+from common.cluster.roster import https_address
+from common.errors import ConfigError
+from common.files import flush_folder, write_private
+from common.runtime.file_ownership import as_owner_of
+from common.security import certificate_authority
+from scripts.client.errors import UnavailableError
+from scripts.installer import collector_service
+from scripts.installer.invitation_codes import InvitationCode
+from scripts.installer.invitations import sync_progress
+from scripts.installer.joining import Enrollment
+from scripts.installer.rotation import bundle
+from scripts.installer.rotation.bundle import SecretsBundle
+from scripts.installer.rotation.host_tokens import revocation_of
+from scripts.installer.rotation.rotating_host import RotatingHost
+from scripts.launcher import cluster_secret
+from scripts.machine.access import SetupError
+from scripts.machine.plan import SetupPlan
+from scripts.shared.local_host_service import ADMIN_TOKEN, SECRETS, UNIT
+
+
+def plan_join(plan: SetupPlan, host: RotatingHost, code: InvitationCode) -> bool:
+    """Add the steps that install the secrets of a code. Return whether the host restarts for that."""
+    machine = host.machine
+    if code.address == https_address(host.roster.own):
+        raise SetupError("this host has made the code, and has its secrets: use the code on another host")
+    Enrollment(machine, code).inviter.check()
+
+    # The CA's certificate is installed last. So a running host that has the code's CA lacks at most the admin token.
+    must_restart = _ca_fingerprint(host) != code.fingerprint or not machine.is_active(UNIT)
+    if must_restart:
+        plan.add(f"get the secrets from {code.address}, and restart with them", partial(_install_all, host, code))
+        plan.note(host.effect_on_writes())
+        plan.note("clients that still use the old CA or a revoked token lose their connection to this host, too")
+    else:
+        plan.add(f"get the admin token from {code.address}", partial(_install_admin_token, host, code))
+        plan.note("writes do not pause, and the host does not restart")
+    plan.note("the codes that this host has made become invalid")
+
+    plan.add("wait until the host answers", host.wait_until_serving)
+    wait_until_in_sync = partial(sync_progress.wait_until_in_sync, machine, host.local, host.roster.own)
+    plan.add("wait until it is in sync with another host", wait_until_in_sync)
+    plan.add("give this machine's collector the CA, and a token if its own is revoked", partial(_renew_collector, host))
+    return must_restart
+
+
+def _install_all(host: RotatingHost, code: InvitationCode) -> None:
+    secrets = bundle.fetch(host, code)
+    folder = host.machine.path(SECRETS)
+    with host.stopped():
+        revocations = list(secrets.revocations)
+        own_admin = host.machine.read(ADMIN_TOKEN).strip()
+        if own_admin != secrets.admin_token and (token := host.tokens.find(own_admin)):
+            revocations.insert(0, revocation_of(token))  # It may differ from that of the first host.
+        host.tokens.store_revocations(revocations)
+        _install_tokens(host, secrets)
+        with as_owner_of(folder):
+            write_private(folder / cluster_secret.FILE, f"{secrets.cluster_secret}\n")
+            write_private(folder / certificate_authority.KEY, secrets.ca_key)
+            flush_folder(folder)
+            write_private(folder / certificate_authority.CERTIFICATE, secrets.ca_certificate)
+            flush_folder(folder)
+
+
+def _install_admin_token(host: RotatingHost, code: InvitationCode) -> None:
+    """Install the tokens of a code on the running host, which gets the revocations through the log."""
+    secrets = bundle.fetch(host, code)
+    if secrets.cluster_secret != cluster_secret.read_secret(host.machine.path(SECRETS)).hex():
+        raise SetupError(f"this host has another cluster secret, and must restart: run `sudo systemctl stop {UNIT}`")
+    _install_tokens(host, secrets)
+
+
+def _install_tokens(host: RotatingHost, secrets: SecretsBundle) -> None:
+    host.tokens.edit_file(added=secrets.file_tokens, removed=[entry.token for entry in secrets.revocations])
+    host.cancel_invitations()
+    host.save_admin_token(secrets.admin_token)
+
+
+def _renew_collector(host: RotatingHost) -> None:
+    """Replace the collector's token if it is revoked, and restart the collector with the current CA.
+
+    The token keeps its name, to which the idempotency keys belong, so a request that is repeated is stored once.
+    """
+    if name := host.tokens.revoked_collector_name():
+        try:
+            with host.local.client() as client:
+                listed = client.tokens()["tokens"]
+                if any(token["name"] == name and token["state"] != "revoked" for token in listed):
+                    client.revoke_token(name)  # An interrupted run has added it, but has not saved its secret.
+                secret = client.add_token(name, ["write"])["secret"]
+        except UnavailableError as error:
+            raise SetupError(
+                f"this host has the new secrets, but cannot store a token for its collector: {error}\n"
+                "If [storage] min_in_sync needs more hosts, go on with the next one."
+            ) from error
+        collector_service.save_token(host.machine, secret)
+    host.update_collector()
+
+
+def _ca_fingerprint(host: RotatingHost) -> str:
+    """Return the fingerprint of this host's CA, or "" if an interrupted run has left it incomplete."""
+    with suppress(ConfigError):
+        return certificate_authority.read_authority(host.machine.path(SECRETS)).fingerprint
+    return ""
