@@ -8,6 +8,7 @@ from common.errors import ConfigError
 from common.files import flush_folder, write_private
 from common.runtime.file_ownership import as_owner_of
 from common.security import certificate_authority
+from common.security.tokens import Token, digest_of
 from scripts.client.errors import UnavailableError
 from scripts.installer import collector_service
 from scripts.installer.invitation_codes import InvitationCode
@@ -52,11 +53,8 @@ def _install_all(host: RotatingHost, code: InvitationCode) -> None:
     secrets = bundle.fetch(host, code)
     folder = host.machine.path(SECRETS)
     with host.stopped():
-        revocations = list(secrets.revocations)
-        own_admin = host.machine.read(ADMIN_TOKEN).strip()
-        if own_admin != secrets.admin_token and (token := host.tokens.find(own_admin)):
-            revocations.insert(0, revocation_of(token))  # It may differ from that of the first host.
-        host.tokens.store_revocations(revocations)
+        host.tokens.store_revocations(secrets.revocations)
+        host.tokens.store_revocations(map(revocation_of, _earlier_admin_tokens(host, secrets)))
         _install_tokens(host, secrets)
         with as_owner_of(folder):
             write_private(folder / cluster_secret.FILE, f"{secrets.cluster_secret}\n")
@@ -75,9 +73,16 @@ def _install_admin_token(host: RotatingHost, code: InvitationCode) -> None:
 
 
 def _install_tokens(host: RotatingHost, secrets: SecretsBundle) -> None:
-    host.tokens.edit_file(added=secrets.file_tokens, removed=[entry.token for entry in secrets.revocations])
+    revoked = [entry.token for entry in secrets.revocations]
+    host.tokens.edit_file(added=secrets.file_tokens, removed=[*revoked, *_earlier_admin_tokens(host, secrets)])
     host.cancel_invitations()
     host.save_admin_token(secrets.admin_token)
+
+
+def _earlier_admin_tokens(host: RotatingHost, secrets: SecretsBundle) -> list[Token]:
+    """Return the admin tokens that the new one replaces here. The first host may not have known all of them."""
+    new_hashes = {digest_of(secrets.admin_token), *(token.sha256 for token in secrets.file_tokens)}
+    return [token for token in host.tokens.admin_tokens() if token.sha256 not in new_hashes]
 
 
 def _renew_collector(host: RotatingHost) -> None:

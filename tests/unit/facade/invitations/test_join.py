@@ -109,10 +109,10 @@ def test_a_join_with_a_weak_key_or_unusual_ports_is_refused(server, members):
 
 def test_only_one_of_two_simultaneous_machines_binds_a_code(server):
     secret = server.invite()
-    server.store.bind(secret, "host", "first")
+    server.store.bind(secret, "collector", "first")
 
     with pytest.raises(ForbiddenError, match="another machine"):
-        server.store.bind(secret, "host", "second")
+        server.store.bind(secret, "collector", "second")
     assert server.store.find(secret, "collector", "first", time.time())
 
 
@@ -139,11 +139,11 @@ def test_a_stored_invitation_is_private_and_opens_only_with_its_own_secret(serve
 
 def test_a_draft_that_a_kill_has_left_does_not_change_the_binding_of_another_code(server, tmp_path):
     used, unused = server.invite(), server.invite()
-    server.store.bind(used, "host", "first")
+    server.store.bind(used, "collector", "first")
     (binding,) = (tmp_path / FOLDER).glob("*.machine")
     (tmp_path / FOLDER / f"draft-{os.getpid()}").hardlink_to(binding)
 
-    server.store.bind(unused, "host", "second")
+    server.store.bind(unused, "collector", "second")
 
     with pytest.raises(ForbiddenError, match="another machine"):
         server.store.find(used, "collector", "second", time.time())
