@@ -44,6 +44,7 @@ EXEMPTIONS = [
     Exemption("hosts", "^Grow", 5, GROWING),
     Exemption("hosts", "^Change a setting", 6, "tests/systemd/changed_settings.py"),
     Exemption("hosts", "^(Without|Secure)", 8, HOSTS),
+    Exemption("stolen-host", ALL, 5, "tests/systemd/lock_out.py"),
     Exemption("https", ALL, 4, "tests/interface/http/test_https.py"),
     Exemption("opentelemetry", ALL, 14, "tests/interface/otel/test_launchers.py"),
     Exemption("iceberg", ": sql:", 3, "tests/cluster/log/test_iceberg.py"),

@@ -209,6 +209,7 @@ def test_an_invited_collector_gets_its_name_again_only_after_its_revocation(site
     assert name_after_joining() != name
     revocation = TokenEntry(site.tokens.find(earlier), ids.new_id(), "admin", is_revoked=True)
     site.cluster.entries[revocation.name] = revocation
+    site.tokens.apply(site.cluster.entries.values())
     assert name_after_joining() == name
 
 
