@@ -761,6 +761,7 @@ def test_a_later_invitation_neither_asks_nor_restarts_and_removes_only_a_named_h
 
     site.invite(yes="")
     assert "cluster remove" not in str(site.first.commands)
+    assert "sudo threefold rotate" in site.invite(f"host --replace {NETWORK}.9", exit_code=1, yes="")
     site.invite(f"host --replace {NETWORK}.9")
 
     assert f"cluster remove {DEAD} --force" in str(site.first.commands)

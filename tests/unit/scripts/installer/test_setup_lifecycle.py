@@ -202,7 +202,7 @@ def test_a_host_is_removed_only_after_it_has_left_its_cluster(installed):
     assert before == installed.files()
     assert f"systemctl start {collector_service.UNIT}" in installed.commands
 
-    run("--remove --yes")
+    assert "sudo threefold rotate" in run("--remove --yes"), "the machine keeps the secrets"
 
     assert "cluster remove 127.0.0.1:5000" in str(installed.commands)
     assert [collector_service.SOURCES] == installed.glob("/etc/threefold/*")
@@ -220,6 +220,17 @@ def test_a_dead_host_is_retired_under_the_name_that_it_has_logged(machine, capsy
 
     rules.retire_dead_host(local_host_service.LocalHost(machine, "threefold"), "10.0.0.2:5000")
     machine.client.retire_alert.assert_called_once_with("collectors", {"@host": "logs-2"})
+
+
+def test_a_new_admin_token_on_a_host_with_peers_is_one_of_the_whole_cluster(installed):
+    add_peer(installed)
+    installed.delete(local_host_service.ADMIN_TOKEN)
+
+    run("--yes")
+
+    # The imitated command prints its own number as the token.
+    number = int(installed.read(local_host_service.ADMIN_TOKEN).removeprefix("SECRET-"))
+    assert "--scope admin --cluster" in installed.commands[number - 1]
 
 
 def test_a_stopped_host_stays_in_its_cluster(installed):
