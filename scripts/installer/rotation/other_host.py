@@ -46,6 +46,8 @@ def plan_join(plan: SetupPlan, host: RotatingHost, code: InvitationCode) -> bool
     wait_until_in_sync = partial(sync_progress.wait_until_in_sync, machine, host.local, host.roster.own)
     plan.add("wait until it is in sync with another host", wait_until_in_sync)
     plan.add("give this machine's collector the CA, and a token if its own is revoked", partial(_renew_collector, host))
+    if host.served.storage.min_in_sync > 1:  # The first host could not write to the log while it was alone.
+        plan.add("give the saved searches to the new admin token", host.hand_over_searches)
     return must_restart
 
 

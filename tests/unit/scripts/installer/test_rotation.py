@@ -241,6 +241,16 @@ def test_the_plan_tells_the_effects_and_changes_nothing_without_consent(hosts, s
     assert before == hosts.first.files()
 
 
+def test_a_joining_host_hands_over_the_searches_if_the_first_could_not_write(hosts):
+    hosts.second.append(CONFIG, "[storage]\nmin_in_sync = 2\n")
+    hosts.second.serve(ADDRESS)
+
+    hosts.join(hosts.rotate())
+
+    admin = Tokens(hosts.second.path(TOKEN_FILE)).find(hosts.second.read(ADMIN_TOKEN).strip())
+    hosts.second.client.hand_over_searches.assert_called_once_with("admin", admin.name)
+
+
 def test_a_single_host_prints_no_code(hosts):
     old_files = hosts.first.files()
     hosts.first.serve()
