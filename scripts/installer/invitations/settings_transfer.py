@@ -109,6 +109,8 @@ def _ask_code() -> InvitationCode:
     if not text:
         raise SetupError(f"--settings needs a code, typed in or as the first line of stdin: {HOW_TO_GET_A_CODE}")
     code = parse_code(text)
+    if code.role == "secrets":
+        raise SetupError(f"this is the code of `threefold rotate`: {HOW_TO_GET_A_CODE}")
     if code.role != "settings":
         raise SetupError(f"this is the code of `threefold invite {code.role}`: {HOW_TO_GET_A_CODE}")
     return code
