@@ -21,7 +21,7 @@ from scripts.installer.rotation.rotating_host import RotatingHost
 from scripts.launcher import cluster_secret
 from scripts.machine.access import SetupError
 from scripts.machine.plan import SetupPlan
-from scripts.shared.local_host_service import ADMIN_TOKEN, SECRETS, UNIT
+from scripts.shared.local_host_service import SECRETS, UNIT
 
 
 def plan_join(plan: SetupPlan, host: RotatingHost, code: InvitationCode) -> bool:

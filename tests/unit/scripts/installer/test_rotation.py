@@ -129,7 +129,7 @@ class TwoHosts:
             return {}
 
         def listing():
-            rows = {token: ("file", None, None) for token in known()}
+            rows = dict.fromkeys(known(), ("file", None, None))
             for entry in sorted(entries(), key=lambda entry: entry.is_revoked):
                 rows[entry.token] = ("revoked" if entry.is_revoked else "cluster", "today", entry.author)
             columns = ("name", "scopes", "state", "changed", "changed_by")
