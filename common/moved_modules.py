@@ -550,7 +550,7 @@ MOVED = {
     "scripts.launcher.host_files": "scripts.launcher.lock_and_config_files",
     "scripts.launcher.hosts": "scripts.launcher.host_membership",
     "scripts.launcher.notify_relay": "scripts.launcher.notify_config_reload",
-    "scripts.launcher.peer_watch": "scripts.launcher.host_down_warnings",
+    "scripts.launcher.peer_watch": "facade.status.host_down_warnings",
     "scripts.launcher.reachability": "scripts.launcher.loopback_address_check",
     "scripts.launcher.removal": "scripts.launcher.host_removal_watch",
     "scripts.launcher.restored": "scripts.launcher.data_folder_choice",

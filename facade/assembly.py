@@ -134,6 +134,7 @@ class Assembly:
             auth_warnings=partial(_credential_warnings, cluster_tokens, dsn_keys),
             command_of=partial(cluster_command, settings, path) if path else plain_command,
             is_single_host=lambda: bool(hosts and len(hosts.roster.hosts) == 1),
+            roster=lambda: hosts.roster if hosts else None,
         )
         self.metrics = metrics = FacadeMetrics(collector)
         queries = RunningQueries()

@@ -19,6 +19,7 @@ FRAME, ERROR_KIND = "frame", "error_kind"  # `@error(frame)` and `@error(kind)`;
 RECORD_KIND = "record_kind"  # `@record(kind)`, perhaps with `<*>`; only with `per_kind`
 RESOLVED_AT = "resolved_at"  # when a kind that is back was resolved; only with `regressions`
 DIGEST_NOTES = "digest_notes"  # the name of the value that every digest has; see `common.alerts.digests`
+PROBLEM, REMEDY, SEEN_BY = "problem", "remedy", "seen_by"  # the names of the `values` of a status rule
 FLOOD_KINDS = 5  # more new kinds at once are one summary, at every destination
 EXAMPLE_COLUMN = "threefold.example"  # A text column with this name chooses the lines of a notification.
 LINES = 5  # limit on the messages that a notification shows

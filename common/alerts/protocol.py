@@ -8,6 +8,7 @@ from msgspec import Meta, Struct
 from common.alerts.notifications import LINES, Notification
 from common.alerts.rules import MOST_RULES, Group, RuleName
 from common.protocol import codec
+from common.protocol.diagnosis import Diagnosis
 from common.protocol.log_message import MessageId, Vector
 from common.protocol.messages import (
     LOG,
@@ -146,6 +147,16 @@ class SendTest(WireRequest, frozen=True, kw_only=True):
     name: RuleName
 
 
+class ShareDiagnosis(WireRequest, frozen=True, kw_only=True):
+    """Tells a messages node that `wants_diagnoses` what a facade's status says. Answered by DiagnosisShared."""
+
+    diagnosis: Diagnosis
+
+
+class DiagnosisShared(WireReply, frozen=True, kw_only=True):
+    """Confirms a ShareDiagnosis."""
+
+
 class Delivery(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A notification at one destination; `error` is that of the last attempt."""
 
@@ -222,6 +233,7 @@ class AlertReport(WireReply, frozen=True, kw_only=True):
         heartbeat_error: why the evaluator's last heartbeat failed. Unlike a problem, it causes no failover.
         store_error: why its commits fail. It sends notifications all the same, and a successor may repeat them.
         clock_ms, median_ms: the clock of its host, and the time by which it evaluates.
+        wants_diagnoses: it evaluates a status rule, so facades must send it ShareDiagnosis.
     """
 
     node: Name
@@ -232,6 +244,7 @@ class AlertReport(WireReply, frozen=True, kw_only=True):
     store_error: Reason = ""
     clock_ms: Timestamp = 0
     median_ms: Timestamp = 0
+    wants_diagnoses: bool = False
 
 
 class SentTest(WireReply, frozen=True, kw_only=True):
@@ -240,4 +253,4 @@ class SentTest(WireReply, frozen=True, kw_only=True):
     deliveries: tuple[Delivery, ...]
 
 
-codec.register(Match, Matched, InspectAlerts, AlertReport, SendTest, SentTest)
+codec.register(Match, Matched, InspectAlerts, AlertReport, SendTest, SentTest, ShareDiagnosis, DiagnosisShared)

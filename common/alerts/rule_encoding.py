@@ -2,7 +2,8 @@
 
 An older evaluator would ignore unknown fields, and so evaluate the rule wrongly. So `delay`, `for` and `new` are stored
 in an *envelope* around the tree of the rule's search. An evaluator that does not know the envelope cannot decode the
-search, and shows the envelope's tag as the rule's error. `skip_ignored` has an envelope of its own inside that one.
+search, and shows the envelope's tag as the rule's error. `skip_ignored` has an envelope of its own inside that one,
+and a status rule has one instead of it.
 
 The time and the zone of a digest are stored as two contradictory filters on one field, so that the stored search
 matches nothing in an older release. Existing rules have this format.
@@ -20,6 +21,7 @@ from common.client.replicated_objects import ObjectKind
 _TAG = "delay, for and new need a release after 0.4.0"  # stored rules have this text
 _DIGEST_FIELD = "a digest needs a release after 0.6.0"  # and this one
 _SKIP_IGNORED_TAG = "skip_ignored needs a release after 0.8.0"  # and this one
+_STATUS_TAG = "status needs a release after 0.8.0"  # and this one
 _NO_TREE = "null"
 
 
@@ -38,6 +40,14 @@ class _SkipIgnoredEnvelope(Struct, frozen=True, array_like=True, tag=_SKIP_IGNOR
     tree: Raw
 
 
+class _StatusEnvelope(Struct, frozen=True, array_like=True, tag=_STATUS_TAG):
+    """The duration of a status rule, and its search tree."""
+
+    status_ms: int
+    tree: Raw
+
+
+_decode_status = msgspec.json.Decoder(_StatusEnvelope).decode
 _decode_envelope = msgspec.json.Decoder(_Envelope).decode
 _decode_skip_ignored = msgspec.json.Decoder(_SkipIgnoredEnvelope).decode
 
@@ -51,6 +61,8 @@ class StoredRules(ObjectKind[RuleEntry]):
             entry = replace(entry, rule=_wrapped(entry.rule))
         elif entry.rule and entry.rule.changes_at:
             entry = replace(entry, rule=_wrapped_digest(entry.rule))
+        elif entry.rule and entry.rule.status_ms:
+            entry = replace(entry, rule=_wrapped_status(entry.rule))
         return super().encode(entry)
 
     def decode(self, texts: Iterable[str]) -> Iterator[tuple[RuleEntry, str]]:
@@ -60,6 +72,8 @@ class StoredRules(ObjectKind[RuleEntry]):
                 yield replace(entry, rule=_unwrapped(entry.rule)), text
             elif entry.rule and _DIGEST_FIELD in dict(entry.rule.search.fields):
                 yield replace(entry, rule=_unwrapped_digest(entry.rule)), text
+            elif entry.rule and entry.rule.search.tree.startswith(f'["{_STATUS_TAG}"'):
+                yield replace(entry, rule=_unwrapped_status(entry.rule)), text
             else:
                 yield entry, text
 
@@ -92,6 +106,16 @@ def _unwrapped(rule: Rule) -> Rule:
         rule = replace(rule, skip_ignored=True)
     search = rule.search._replace(tree="" if tree == _NO_TREE else tree)
     return replace(rule, search=search, delay_ms=envelope.delay_ms, for_ms=envelope.for_ms, new_ms=envelope.new_ms)
+
+
+def _wrapped_status(rule: Rule) -> Rule:
+    tree = msgspec.json.encode(_StatusEnvelope(rule.status_ms, Raw(rule.search.tree))).decode()
+    return replace(rule, search=rule.search._replace(tree=tree), status_ms=0)
+
+
+def _unwrapped_status(rule: Rule) -> Rule:
+    envelope = _decode_status(rule.search.tree)
+    return replace(rule, search=rule.search._replace(tree=bytes(envelope.tree).decode()), status_ms=envelope.status_ms)
 
 
 def _wrapped_digest(rule: Rule) -> Rule:

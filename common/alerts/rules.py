@@ -27,7 +27,7 @@ class RuleKind(enum.StrEnum):
     ANY = "any"  # for every match
     ABOVE = "above"  # when a window has more matches than a threshold
     ABSENT = "absent"  # when nothing has matched for some time
-    COMPUTED = "computed"  # for each row that a table query gives for a window
+    COMPUTED = "computed"  # for each row that a table query gives for a window, or each problem of the status
     NEW = "new"  # once for each kind of message that has not occurred for some time
     CHANGES = "changes"  # once a day, if something important has changed; its notification is a *digest*
 
@@ -58,6 +58,7 @@ class Rule(Struct, frozen=True, kw_only=True, omit_defaults=True):
         skip_ignored: it does not report the kinds that users have ignored.
         changes_at, tz: the time of day at which its digest is due, such as "08:00", and the zone of that time.
         ranked: its digest has the ranked changes. Release 0.7.0 ignores this, and sends the unranked ones.
+        status_ms: it reads no messages, and fires for each problem that the cluster's status has had for this time.
         delay_ms: how late records may arrive, for windows and absences; 0 if the evaluator is to learn that.
         for_ms: how long windows must fire before the rule does, and how long none must fire before it resolves.
         remind_ms: the time after which a group that still fires is reported again; 0 for never.
@@ -92,6 +93,7 @@ class Rule(Struct, frozen=True, kw_only=True, omit_defaults=True):
     changes_at: str = ""
     tz: str = ""
     ranked: bool = False
+    status_ms: int = 0
 
     @property
     def kind(self) -> RuleKind:
@@ -99,7 +101,8 @@ class Rule(Struct, frozen=True, kw_only=True, omit_defaults=True):
             return RuleKind.CHANGES
         if self.new_ms:
             return RuleKind.NEW
-        if self.window_ms:
+        # A status rule has no kind of its own, because release 0.8.0 could not read its states and notifications.
+        if self.window_ms or self.status_ms:
             return RuleKind.COMPUTED if self.above is None else RuleKind.ABOVE
         return RuleKind.ABSENT if self.absent_ms else RuleKind.ANY
 

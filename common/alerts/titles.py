@@ -8,7 +8,7 @@ import re
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from common.alerts.notifications import EXAMPLE_COLUMN
+from common.alerts.notifications import EXAMPLE_COLUMN, PROBLEM, REMEDY
 from common.alerts.rules import Rule, RuleKind
 from common.errors import RequestError
 from common.query.dimensions import RECORD_VALUES
@@ -16,6 +16,7 @@ from common.query.protocol.tables import decoded_plan
 
 TITLE_CHARACTERS = 200
 EXAMPLE = "{@service}: {rate:%} of requests fail"
+STATUS_TITLE = "Threefold: {problem}"  # for a status rule without a title
 IN_ENVIRONMENT = "in_environment"  # stands for a text such as " in production", or for nothing
 BUILT_IN_PLACEHOLDERS = {
     RuleKind.ANY: ("count", "error", IN_ENVIRONMENT),
@@ -64,6 +65,8 @@ def template_of(rule: Rule) -> str:
     """Return a rule's title with its placeholders, or "". Rules that an older setup created get a default title."""
     if rule.title:
         return rule.title
+    if rule.status_ms:
+        return STATUS_TITLE
 
     # The default fits only if the user has changed nothing but the threshold, which comes after `where`.
     known = SETUP_TITLES.get(rule.name)
@@ -89,6 +92,8 @@ def check(rule: Rule) -> None:
 
 def built_in_names(rule: Rule) -> list[str]:
     """The built-in placeholders of a rule. A column or a dimension with the same name takes precedence."""
+    if rule.status_ms:
+        return []
     columns = _columns(rule)
     return [name for name in BUILT_IN_PLACEHOLDERS[rule.kind] if name not in columns]
 
@@ -127,6 +132,8 @@ def filled(template: str, values: Mapping[str, Cell]) -> str:
 
 
 def _columns(rule: Rule) -> list[str]:
+    if rule.status_ms:
+        return [*rule.by, PROBLEM, REMEDY]
     names = decoded_plan(rule.plan).schema().shown if rule.plan else rule.by
     return [name for name in names if name != EXAMPLE_COLUMN]
 

@@ -191,6 +191,7 @@ class Feature(enum.StrEnum):
     """Something that a process can do, and that those of release 0.8.0 cannot. See `hosts_upgraded_check`."""
 
     RECORD_VALUES = "record-values"  # It derives `@record(release)` and its kin.
+    STATUS_RULES = "status-rules"  # It evaluates alert rules on the status.
 
 
 class Report(WireReply, frozen=True, kw_only=True):

@@ -24,6 +24,7 @@ from common.protocol.log_message import MESSAGE_BYTES
 from common.protocol.read_position import NOW
 from common.protocol.search import NO_SEARCH, Search
 from common.query.protocol.search import staged_of, upgraded_search
+from common.security.tokens import Scope
 from common.telemetry.metrics import Timing
 from common.topics import is_within
 from facade.alerts import digest_preview, evaluator_client, preview, query_advice, response_builders, validation
@@ -117,6 +118,8 @@ def put(services: AlertServices, request: falcon.Request, response: falcon.Respo
     timing = request.context.timing
     rule = _parse_rule(services, request, name)
     validation.check_destinations(rule.notify, services.destinations)
+    if rule.status_ms and not services.access.is_allowed(Scope.ADMIN, request.get_header):
+        raise ForbiddenError("a status rule needs the scope admin, because it shows the status to all readers of rules")
 
     stored = _read_rules(client, timing)
     old = stored.entries.get(name)
@@ -238,6 +241,8 @@ def show_preview(services: AlertServices, request: falcon.Request, response: fal
     rule = _parse_rule(services, request, name)
     if rule.notify:
         validation.check_destinations(rule.notify, services.destinations)
+    if rule.status_ms:
+        raise RequestError("a status rule has no preview, because earlier statuses are not stored")
     if rule.kind is RuleKind.CHANGES:
         client = services.within(rule.topics).client
         answer = digest_preview.preview(client, rule, request.context.timing, request.context.must_end)
@@ -263,6 +268,8 @@ def _require_upgraded_hosts(client: Client, rule: Rule) -> None:
         )
     elif rule.skip_ignored:  # It needs `@record(environment)` to tell where a kind is ignored.
         hosts_upgraded_check.require(client, Feature.RECORD_VALUES, "a rule with skip_ignored")
+    elif rule.status_ms:
+        hosts_upgraded_check.require(client, Feature.STATUS_RULES, "a status rule")
 
 
 def _survey(services: AlertServices, request: falcon.Request, rule: Rule) -> AlertSenders:

@@ -34,6 +34,8 @@ _UNCHECKED = (-math.inf, ())
 
 def is_unproven(alert: Alert) -> bool:
     """True until a rule has matched. A table must have had a row, because the mistake may be in its stages."""
+    if alert.status:  # It has no query.
+        return False
     return not alert.last_matched or (alert.computed and not alert.last_fired)
 
 

@@ -84,7 +84,7 @@ def alert(
     return Alert(
         name=rule.name,
         kind=_KINDS.get(rule.kind, "any"),
-        computed=rule.kind is RuleKind.COMPUTED,
+        computed=bool(rule.plan),
         query=rule.query,
         notify=list(rule.notify),
         by=list(rule.by),
@@ -109,6 +109,7 @@ def alert(
         changes=rule.changes_at or UNSET,
         tz=rule.tz or UNSET,
         ranked=rule.ranked or UNSET,
+        status=_duration(rule.status_ms) or UNSET,
         state=shown_state,
         muted_until=_time(entry.muted_until_ms) if is_muted else None,
         muted_groups=muted_groups,

@@ -25,13 +25,13 @@ Values = Annotated[dict[str, Cell], Meta(description="The computed columns of th
 
 
 class AlertRequest(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, rename={"lasting": "for"}):
-    """A rule. Without `window`, `absent`, `new` and `changes`, it fires for every match."""
+    """A rule. Without `window`, `absent`, `new`, `changes` and `status`, it fires for every match."""
 
     query: (
         Annotated[
             str,
             Meta(
-                description="A search, or a table query with `stats`; only a digest needs none",
+                description="A search, or a table query with `stats`; `changes` and `status` need none",
                 examples=["level>=error"],
             ),
         ]
@@ -60,6 +60,7 @@ class AlertRequest(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     changes: Annotated[str | None, Meta(description="Send a daily digest of changes at this time, as in 08:00")] = None
     tz: Annotated[str | None, Meta(description="With `changes`: the zone of that time; by default UTC")] = None
     ranked: Annotated[bool | None, Meta(description="With `changes`: as `ranked` of `GET /v1/changes`")] = None
+    status: Annotated[Duration | None, Meta(description="Fire for each problem of the status lasting so long")] = None
 
 
 class MuteRequest(Struct, frozen=True, forbid_unknown_fields=True, rename={"duration": "for"}):
@@ -157,7 +158,9 @@ class Alert(Struct, frozen=True, kw_only=True, rename={"lasting": "for"}):
     """A rule and its state."""
 
     name: Annotated[str, Meta(description="The name of the rule")]
-    kind: Annotated[Literal["any", "above", "absent"], Meta(description="See also `computed`, `new` and `changes`")]
+    kind: Annotated[
+        Literal["any", "above", "absent"], Meta(description="See also `computed`, `new`, `changes`, `status`")
+    ]
     computed: Annotated[bool, Meta(description="True if its query has stats; it then fires for any row")]
     query: Annotated[str, Meta(description="Its search or table query")]
     notify: Annotated[list[str], Meta(description="The names of its destinations")]
@@ -183,6 +186,7 @@ class Alert(Struct, frozen=True, kw_only=True, rename={"lasting": "for"}):
     changes: Annotated[str, Meta(description="For a digest: the time of day at which it is due")] | UnsetType = UNSET
     tz: Annotated[str, Meta(description="For a digest: the zone of that time")] | UnsetType = UNSET
     ranked: Annotated[bool, Meta(description="Present for a digest of the ranked changes")] | UnsetType = UNSET
+    status: Annotated[str, Meta(description="For a status rule: how long a problem must last")] | UnsetType = UNSET
     state: Annotated[
         Literal["ok", "firing", "muted", "unknown"], Meta(description="`unknown` unless a node has evaluated it")
     ]

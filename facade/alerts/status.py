@@ -11,14 +11,17 @@ from typing import NamedTuple
 from prometheus_client.core import GaugeMetricFamily, Metric
 
 from common import ids
-from common.alerts.protocol import AlertReport, InspectAlerts, RuleReport
+from common.alerts.protocol import AlertReport, DiagnosisShared, InspectAlerts, RuleReport, ShareDiagnosis
 from common.alerts.rule_encoding import RULES
-from common.errors import ServiceError
+from common.errors import PeerError, ServiceError
 from common.protocol.admin import Report
+from common.protocol.diagnosis import Diagnosis
+from common.rpc.client import ask
 from common.telemetry.metrics import Timing, gauges
 from common.text.durations import rough_duration
 from facade.client import replicated_objects
 from facade.client.client import Client
+from facade.status.concerns import Concern, Origin
 from facade.status.process_polling import Inquiry
 from facade.status.safety_and_warnings import some_names
 from facade.status.status_collection import ANSWER_S, SILENCE_S
@@ -26,6 +29,8 @@ from facade.status.status_collection import ANSWER_S, SILENCE_S
 LAG_S = 60.0  # A rule that lags this much gets a warning. After a takeover or a burst of records it catches up sooner.
 MISSED_MS = 86_400_000  # The warning that a rule has missed records stays for a day.
 RECOUNT_S = 10.0  # While no node evaluates the rules, they are counted in the log at most this often.
+SHARE_S = 5.0  # An evaluator of status rules gets the diagnosis this often.
+SEE_THE_RULES = "Run `threefold alerts list` for the reason, and correct the rule or its destination."
 _RULE_GAUGES = {
     "threefold_alert_firing_groups": "Groups of a rule that are firing",
     "threefold_alert_lag_seconds": "For how long a rule has not been at the end of the log",
@@ -44,6 +49,7 @@ class AlertStatus(NamedTuple):
         evaluators: the number of messages nodes that evaluate them.
         reports, heartbeat_error, store_error: as the first such node reports them.
         problem: why alerts do not work, as that node reports it. If no node evaluates, any node may report it.
+        wanting_diagnoses: the addresses of the nodes that evaluate a status rule.
     """
 
     rules: int = 0
@@ -52,6 +58,7 @@ class AlertStatus(NamedTuple):
     problem: str = ""
     heartbeat_error: str = ""
     store_error: str = ""
+    wanting_diagnoses: Sequence[str] = ()
 
 
 class AlertStatusPart:
@@ -75,7 +82,10 @@ class AlertStatusPart:
             client, InspectAlerts(), AlertReport, answer_s=answer_s, silence_s=SILENCE_S, clock=clock, now_ms=now_ms
         )
         self._inquiry = AlertInquiry(client, inquiry, answer_s=answer_s, clock=clock)
+        self._client = client
         self._scheduler = client.scheduler
+        self._clock = clock
+        self._share_at_s = float("-inf")
         self._now_ms = now_ms
         self._has_rules = False  # according to the last reports of logging nodes
         self.last = AlertStatus()
@@ -87,8 +97,8 @@ class AlertStatusPart:
         reports tell whether any rule is stored. If none was the last time, the messages nodes are not asked yet.
         `listed` has the addresses that the registry lists as alive.
         """
-        ask = partial(self._inquiry.status, messages_nodes, listed)
-        pending = self._scheduler.started(ask) if self._has_rules else None
+        inquire = partial(self._inquiry.status, messages_nodes, listed)
+        pending = self._scheduler.started(inquire) if self._has_rules else None
 
         def finish(reports: Mapping[str, Report]) -> None:
             """Set `last` from the messages nodes' answers, if the logging nodes report that there are rules."""
@@ -97,7 +107,7 @@ class AlertStatusPart:
             if pending:
                 self.last = self._scheduler.wait(pending)
             elif self._has_rules:  # This collection is the first to learn that there are rules.
-                self.last = ask()
+                self.last = inquire()
             else:
                 self.last = AlertStatus()
 
@@ -108,6 +118,18 @@ class AlertStatusPart:
 
     def warnings(self) -> Iterator[str]:
         return alert_warnings(self.last, self._now_ms())
+
+    def follow(self, diagnosis: Diagnosis) -> None:
+        """Every SHARE_S, send the diagnosis to the nodes that evaluate a status rule."""
+        if self._clock() < self._share_at_s:
+            return
+        self._share_at_s = self._clock() + SHARE_S
+        for address in self.last.wanting_diagnoses:
+            self._scheduler.spawn(self._share, address, ShareDiagnosis(diagnosis=diagnosis))
+
+    def _share(self, address: str, request: ShareDiagnosis) -> None:
+        with contextlib.suppress(PeerError):  # The next one follows soon.
+            ask(self._client.transport, address, request, DiagnosisShared, timeout_s=SILENCE_S)
 
     def metrics(self) -> Iterator[Metric]:
         return alert_metrics(self.last)
@@ -147,8 +169,8 @@ class AlertInquiry:
         the fresh ones. If no node evaluates the rules, they are counted in the log, so that the status can warn about
         them.
         """
-        answers = self._inquiry.replies(addresses, listed=listed).values()
-        fresh_first = sorted(answers, key=attrgetter("is_stale"))
+        answers = self._inquiry.replies(addresses, listed=listed)
+        fresh_first = sorted(answers.values(), key=attrgetter("is_stale"))
         reports = [answer.reply for answer in fresh_first]
         evaluating = [report for report in reports if report.is_evaluating]
         if evaluating:
@@ -163,6 +185,7 @@ class AlertInquiry:
                     problem=report.problem,
                     heartbeat_error=report.heartbeat_error,
                     store_error=report.store_error,
+                    wanting_diagnoses=[address for address, answer in answers.items() if answer.reply.wants_diagnoses],
                 )
 
         # No node can tell the number of rules. Count them in the background, and use the last known number meanwhile.
@@ -187,7 +210,7 @@ def why_unevaluated(status: AlertStatus) -> str:
     if status.evaluators or not status.rules:
         return ""
     rules = "1 alert rule" if status.rules == 1 else f"{status.rules:,} alert rules"
-    return f"no messages node evaluates the {rules}: notifications wait until one does"
+    return _outage_concern(f"no messages node evaluates the {rules}: notifications wait until one does", "the alerts")
 
 
 def alert_warnings(status: AlertStatus, now_ms: int) -> Iterator[str]:
@@ -197,11 +220,13 @@ def alert_warnings(status: AlertStatus, now_ms: int) -> Iterator[str]:
     if reason := why_unevaluated(status):
         yield reason
     if status.problem:
-        yield f"alerts do not work: {status.problem}"
+        yield _outage_concern(f"alerts do not work: {status.problem}", "the alerts")
     if status.heartbeat_error:
-        yield f"the heartbeat of alerts is not delivered: {status.heartbeat_error}"
+        text = f"the heartbeat of alerts is not delivered: {status.heartbeat_error}"
+        yield Concern(text, "the heartbeat", "Check its URL, and that the hosts reach it.", Origin.OUTAGE)
     if status.store_error:
-        yield f"notifications are sent but not stored, so they may be repeated: {status.store_error}"
+        text = f"notifications are sent but not stored, so they may be repeated: {status.store_error}"
+        yield _outage_concern(text, "the storage of notifications")
     yield from _evaluation_warnings(status.reports)
     yield from _delivery_warnings(status.reports)
     yield from _retention_warnings(status.reports, now_ms)
@@ -211,12 +236,13 @@ def _evaluation_warnings(reports: Sequence[RuleReport]) -> Iterator[str]:
     """Warn about rules that are broken, skip values, or lag behind the log."""
     broken = [rule for rule in reports if rule.is_broken]
     if broken:
-        yield f"{_named(broken)} cannot be evaluated: {_first_error(broken)}"
+        yield Concern(f"{_named(broken)} cannot be evaluated: {_first_error(broken)}", "broken rules", SEE_THE_RULES)
 
     skipping = [rule for rule in reports if rule.caveats and rule.caveats.skipped]
     if skipping:
         advice = "threefold alerts show names the columns"
-        yield f"{_named(skipping)} may miss what it watches, because some values are no numbers; {advice}"
+        text = f"{_named(skipping)} may miss what it watches, because some values are no numbers; {advice}"
+        yield Concern(text, "the values that rules skip", "Extract the numbers in the rule's query, as with `regexp`.")
 
     late = [rule for rule in reports if rule.lag_s >= LAG_S and not rule.is_broken]
     if late:
@@ -226,7 +252,7 @@ def _evaluation_warnings(reports: Sequence[RuleReport]) -> Iterator[str]:
         warning = f"{_named(late)} {verb} {rough_duration(lag_s)} behind the log"
         if unread:
             warning += f", with {unread:,} records to read"
-        yield warning
+        yield Concern(warning, "the lag of rules", "Narrow or remove the costliest rules.", Origin.OUTAGE)
 
 
 def _delivery_warnings(reports: Sequence[RuleReport]) -> Iterator[str]:
@@ -234,17 +260,17 @@ def _delivery_warnings(reports: Sequence[RuleReport]) -> Iterator[str]:
     retrying = [rule for rule in reports if rule.pending]
     if retrying:
         deliveries = _deliveries(sum(rule.pending for rule in retrying))
-        yield f"retrying {deliveries} of {_named(retrying)}{_reason(retrying)}"
+        yield _outage_concern(f"retrying {deliveries} of {_named(retrying)}{_reason(retrying)}", "the deliveries")
 
     # These rules have an error that no other warning mentions.
     blocked = [rule for rule in reports if rule.error and not (rule.is_broken or rule.pending or rule.failed)]
     if blocked:
-        yield f"{_named(blocked)} may not reach everybody{_reason(blocked)}"
+        yield _outage_concern(f"{_named(blocked)} may not reach everybody{_reason(blocked)}", "the deliveries")
 
     failed = [rule for rule in reports if rule.failed]
     if failed:
         deliveries = _deliveries(sum(rule.failed for rule in failed))
-        yield f"gave up on {deliveries} of {_named(failed)}{_reason(failed)}"
+        yield Concern(f"gave up on {deliveries} of {_named(failed)}{_reason(failed)}", "the deliveries", SEE_THE_RULES)
 
 
 def _retention_warnings(reports: Sequence[RuleReport], now_ms: int) -> Iterator[str]:
@@ -253,7 +279,13 @@ def _retention_warnings(reports: Sequence[RuleReport], now_ms: int) -> Iterator[
     if missed:
         latest_ms = max(rule.missed_ms for rule in missed)
         age = rough_duration(max(now_ms - latest_ms, 0) / 1_000)
-        yield f"retention removed records before {_named(missed)} saw them, {age} ago"
+        text = f"retention removed records before {_named(missed)} saw them, {age} ago"
+        yield Concern(text, "the records that rules have missed", "Raise the limits of retention.")
+
+
+def _outage_concern(text: str, subject: str) -> Concern:
+    """A concern about alerts that a host which is down, cut off or full may cause."""
+    return Concern(text, subject, SEE_THE_RULES, Origin.OUTAGE)
 
 
 def alert_metrics(status: AlertStatus) -> Iterator[Metric]:

@@ -11,7 +11,7 @@ import msgspec
 
 from common.alerts import titles
 from common.alerts.destinations import catalog
-from common.alerts.rules import LATE_MS, RULE_NAME, Group, Rule, Severity, pager_refusal
+from common.alerts.rules import LATE_MS, RULE_NAME, Group, Rule, RuleKind, Severity, pager_refusal
 from common.errors import CostlyQueryError, RequestError
 from common.formats.lines.catalog import FormatCatalog
 from common.protocol.log_message import MESSAGE_BYTES, NAME_CHARACTERS
@@ -41,6 +41,10 @@ MOST_LABELS = 20
 LABEL_CHARACTERS = 200
 RUNBOOK_CHARACTERS = 500
 
+LEAST_STATUS_MS = 10_000  # Facades share their status every few seconds.
+
+_STATUS_BY = ("subject",)
+_NO_MESSAGE = "-*"
 _LABEL_NAME = "[A-Za-z][A-Za-z0-9_]{0,63}"  # valid in Alertmanager
 _TABLE_EXAMPLE = "| stats p99(took_ms) as p99 by host | where p99>500"
 
@@ -49,6 +53,8 @@ def rule(
     name: str, body: AlertRequest, topics: Topics, *, has_topics: bool, formats: FormatCatalog | None = None
 ) -> Rule:
     """Validate a request body and build a rule that reads `topics`. `check_destinations` validates `notify`."""
+    if body.status is not None:
+        return _status_rule(name, body, topics)
     if body.query is msgspec.UNSET and body.changes is None:
         raise RequestError('a rule needs a query, such as "level>=error"; only a digest of changes does without')
     text = body.query or ""
@@ -136,7 +142,7 @@ def group(given: Mapping[str, Scalar | None], rule: Rule) -> Group:
     values = []
     for name in rule.by:
         value = given[name]
-        length = dimensions.COMPUTED_CHARACTERS if rule.plan else dimensions.characters_of(name)
+        length = dimensions.COMPUTED_CHARACTERS if rule.kind is RuleKind.COMPUTED else dimensions.characters_of(name)
         values.append(None if value is None else _text(value)[:length])
     return tuple(values)
 
@@ -209,6 +215,32 @@ def duration_ms(given: str | float | None, member: str, least_ms: int = 0, most_
             f"such as 30s, 5m or 1h30m, not {str(given)[:40]!r}"
         )
     return round(nanoseconds / durations.NS_PER_MS)
+
+
+def _status_rule(name: str, body: AlertRequest, topics: Topics) -> Rule:
+    """Validate and build a rule on the cluster's status, which takes only the options about its notifications."""
+    allowed = ("status", "notify", "remind", "severity", "labels", "runbook", "title")
+    for member, value in msgspec.to_builtins(body).items():
+        is_given = value is not False and value not in (None, "", [])
+        if is_given and member not in allowed:
+            raise RequestError(f"status watches the cluster's status instead of messages; write it without {member}")
+    if topics is not None:
+        raise RequestError("status watches the whole cluster, so it cannot be limited to topics")
+    built = Rule(
+        name=rule_name(name),
+        query="",
+        search=search_params.search({"q": _NO_MESSAGE}, has_topics=False),
+        notify=names(body.notify),
+        by=_STATUS_BY,
+        status_ms=duration_ms(body.status, "status", LEAST_STATUS_MS, LATE_MS),
+        remind_ms=duration_ms(body.remind, "remind", 1_000),
+        severity=_severity(body.severity),
+        labels=_labels(body.labels or {}, _STATUS_BY),
+        runbook=_runbook(body.runbook or ""),
+        title=(body.title or "").strip(),
+    )
+    titles.check(built)
+    return built
 
 
 def _check_condition(body: AlertRequest, *, is_computed: bool) -> None:

@@ -10,6 +10,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from common.data_folder import set_aside
 from common.protocol.admin import Report, TopicReport
 from common.text.plurals import counted
+from facade.status.concerns import Concern
 from facade.status.schema import LogStatus
 
 
@@ -36,9 +37,11 @@ def set_aside_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
     """Warn about each node that still has folders which a restore or a repair has set aside."""
     for address, report in reports.items():
         if paths := [f"{report.folder}/{set_aside.FOLDER}/{name}" for name in report.set_aside]:
-            yield (
+            yield Concern(
                 f"{address} has data that was set aside, which may hold erased text: "
-                f"when you no longer need it, run `rm -r {shlex.join(paths)}` there"
+                f"when you no longer need it, run `rm -r {shlex.join(paths)}` there",
+                f"the data that {address} has set aside",
+                f"When you no longer need it, delete it from the folder {set_aside.FOLDER} in that host's data folder.",
             )
 
 
@@ -46,10 +49,12 @@ def stray_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
     """Warn about each node that keeps unlisted files, because it cannot prove that they are redundant."""
     for address, report in reports.items():
         if report.strays:
-            yield (
+            yield Concern(
                 f"{address} keeps {counted(report.strays, 'unlisted file')}, such as {report.first_stray}, that may "
                 "have the only copy of some messages. Reads and erasures do not reach them: stop that host, and run "
-                f"`threefold repair --data {shlex.quote(report.folder)}` there"
+                f"`threefold repair --data {shlex.quote(report.folder)}` there",
+                f"the unlisted files of {address}",
+                "Stop that host, and run `threefold repair` there.",
             )
 
 

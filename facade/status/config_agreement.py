@@ -15,8 +15,9 @@ from common.errors import ForeignError, OutdatedError
 from common.protocol.admin import Report
 from common.protocol.cluster_identity import Profile
 from common.protocol.messages import OLDEST_PEER, UPGRADE_ADVICE
+from facade.status.concerns import Concern, Origin
 from facade.status.differing_settings import setting_warnings
-from facade.status.safety_and_warnings import MAY_DIE, describe_difference, words
+from facade.status.safety_and_warnings import MAY_DIE, SAME_SETTING, archive_concern, describe_difference, words
 
 
 def disagreements(nodes: Mapping[str, Report]) -> Iterator[str]:
@@ -36,7 +37,8 @@ def disagreements(nodes: Mapping[str, Report]) -> Iterator[str]:
     # Safe means that any two nodes may die. If only some nodes can read the archived messages, losing those loses
     # access to them. If the archive fails at all nodes, the loss of two changes nothing.
     if failing and works_somewhere:
-        yield f"only some nodes can use the archive; it fails at {words(failing)}: {archives[failing[0]].problem}"
+        problem = archives[failing[0]].problem
+        yield archive_concern(f"only some nodes can use the archive; it fails at {words(failing)}: {problem}")
 
 
 def agreement_warnings(
@@ -60,14 +62,15 @@ def agreement_warnings(
         if report.profile and is_outdated(report.version):
             outdated.add(report.profile.address)
     if outdated:
-        yield f"a release before {OLDEST_PEER} runs at {words(sorted(outdated))}: {UPGRADE_ADVICE}"
+        text = f"a release before {OLDEST_PEER} runs at {words(sorted(outdated))}: {UPGRADE_ADVICE}"
+        yield Concern(text, "the hosts' releases", "Upgrade those hosts.")
 
     yield from setting_warnings({address: report.profile for address, report in nodes.items() if report.profile})
     for address in sorted(foreign.keys() - outdated):
         yield f"{address} is not used: {foreign[address].reason}"
     for profile in profiles:
         if profile.foreign_calls:  # This is a finished sentence about calls from another cluster.
-            yield profile.foreign_calls
+            yield _foreign_calls_concern(profile)
 
 
 def filter_warnings(nodes: Mapping[str, Report], own: Mapping[str, str]) -> Iterator[str]:
@@ -78,7 +81,9 @@ def filter_warnings(nodes: Mapping[str, Report], own: Mapping[str, str]) -> Iter
     for key, effect in FILTERED.items():
         of_nodes = {settings[key] for settings in _settings(nodes).values() if key in settings}
         if key in own and of_nodes and own[key] not in of_nodes:
-            yield f"{key} is {own[key]} at this server, unlike at every logging node: {effect}"
+            yield Concern(
+                f"{key} is {own[key]} at this server, unlike at every logging node: {effect}", key, SAME_SETTING
+            )
 
 
 def _settings(nodes: Mapping[str, Report]) -> dict[str, Mapping[str, str]]:
@@ -97,7 +102,12 @@ def listed_elsewhere(profiles: Mapping[str, Profile], node_count: int) -> list[s
     called_nodes = sum(profile.address in profile.nodes for profile in called)
     if node_count > MAY_DIE and called_nodes < node_count:
         return []
-    return [profile.foreign_calls for profile in called]
+    return [_foreign_calls_concern(profile) for profile in called]
+
+
+def _foreign_calls_concern(profile: Profile) -> Concern:
+    remedy = "Correct the addresses at the caller. If both belong to one cluster, merge their logs."
+    return Concern(profile.foreign_calls, "the calls from another cluster", remedy)
 
 
 def missed_revocations(absent: Sequence[str]) -> str:
@@ -120,15 +130,19 @@ def token_warnings(profiles: Mapping[str, Profile], absent: Sequence[str] = ()) 
         if profile.token_digest:
             by_digest[profile.token_digest].append(address)
     if by_digest and absent:
-        yield missed_revocations(absent)
+        yield Concern(missed_revocations(absent), "missed revocations", origin=Origin.OUTAGE)
     if unreadable := by_digest.pop(UNREADABLE, None):
-        yield (
+        yield Concern(
             f"the token file is missing or invalid at {words(unreadable)}, so its earlier tokens stay in use: "
-            "run `threefold config check` there"
+            "run `threefold config check` there",
+            "the token file",
+            "Correct the file; `threefold config check` on that host says what is wrong.",
         )
     if len(by_digest) > 1:
-        yield (
+        yield Concern(
             f"the tokens differ between hosts, with one set at {', another at '.join(map(words, by_digest.values()))}: "
             "a removed token may still work, and a client may be refused after a failover. Compare the token files, "
-            "and keep every token that is in use; `threefold tokens add` and `remove` reach all hosts with --cluster"
+            "and keep every token that is in use; `threefold tokens add` and `remove` reach all hosts with --cluster",
+            "the hosts' tokens",
+            "Merge the token files of the hosts, and keep every token that is in use.",
         )

@@ -6,6 +6,7 @@ from typing import Protocol
 from prometheus_client.core import Metric
 
 from common.protocol.admin import Report
+from common.protocol.diagnosis import Diagnosis
 
 
 class StatusPart(Protocol):
@@ -21,5 +22,8 @@ class StatusPart(Protocol):
         """The reason why the cluster is not safe; "" if this part knows none."""
 
     def warnings(self) -> Iterator[str]: ...
+
+    def follow(self, diagnosis: Diagnosis) -> None:
+        """Take note of the latest diagnosis, without waiting. A running facade calls this every second."""
 
     def metrics(self) -> Iterator[Metric]: ...

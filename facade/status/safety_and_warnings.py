@@ -7,6 +7,7 @@ that copies messages into the Hazelcast map. Most functions yield sentences for 
 
 import shlex
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from functools import partial
 from itertools import combinations
 from operator import attrgetter
 
@@ -15,6 +16,7 @@ from common.protocol.admin import ArchiveReport, Report, Sealing
 from common.protocol.messages import State
 from common.text.durations import rough_duration
 from facade.client.clock_skew import CLOCKS_MS
+from facade.status.concerns import Concern, Origin
 from facade.status.schema import ClusterStatus, MemberStatus, NodeStatus, StatusEvent
 
 MAY_DIE = 2  # In a safe cluster, this many nodes may die at once without loss.
@@ -33,6 +35,17 @@ SEALING_SAVES = 0.9  # Sealing saves this share of the space, because real logs 
 GB = 1e9
 BURST = 5  # This many failed attempts at one node between two statuses make a `retry-burst` event.
 
+FREE_THE_DISK = (
+    "Free some space there, or enlarge the disk. If the log itself fills it, lower retention_gb on every host, or with "
+    "an archive [archive] local_gb on this one."
+)
+SAME_SETTING = "Give every host the same value in its config.toml, and restart the hosts that you have changed."
+CHECK_THE_NETWORK = "Check that all hosts run and reach each other, and read their logs."
+CHECK_THE_MAP = "Check that the hosts reach each other on the map's port, and that Java has enough memory."
+REPLICATION = "the replication"  # the subjects of several concerns
+MAP = "the Hazelcast map"
+TOO_FEW_NODES = "the number of hosts"
+
 Change = tuple[str, str, str]  # kind, subject, text
 
 
@@ -48,10 +61,11 @@ def why_not_safe(
     yield from _problems(nodes, registry_answers=registry_answers)
     yield from disagreements
     if not nodes:
-        yield "no logging node is known"
+        yield _replication_concern("no logging node is known")
     elif len(nodes) <= MAY_DIE:
         subject = "is only 1 logging node" if len(nodes) == 1 else f"are only {len(nodes)} logging nodes"
-        yield f"there {subject}, but three are needed to survive the loss of two"
+        text = f"there {subject}, but three are needed to survive the loss of two"
+        yield Concern(text, TOO_FEW_NODES, "Add a host: `threefold invite host` prints a code for it.")
 
 
 def is_one_copy(nodes: Sequence[NodeStatus], *, registry_answers: bool) -> bool:
@@ -62,20 +76,40 @@ def is_one_copy(nodes: Sequence[NodeStatus], *, registry_answers: bool) -> bool:
 def _problems(nodes: Sequence[NodeStatus], *, registry_answers: bool) -> Iterator[str]:
     """Yield what is wrong with the registries, the nodes' states and the in-sync set, the most serious first."""
     if not registry_answers:
-        yield "no registry answers"
-    yield from _faults(nodes)
+        yield _replication_concern("no registry answers")
+    yield from (Concern(fault, REPLICATION, origin=Origin.REPEAT) for fault in _faults(nodes))  # of `node_faults`
 
     unlisted = [node.address for node in nodes if not node.listed]
     if unlisted:
-        yield f"{words(unlisted)} {_is_or_are(unlisted)} not listed by a registry"
+        yield _replication_concern(f"{words(unlisted)} {_is_or_are(unlisted)} not listed by a registry")
 
-    yield from _out_of_sync([node for node in nodes if node.state == State.READY])
+    yield from map(_replication_concern, _out_of_sync([node for node in nodes if node.state == State.READY]))
 
     registered = {node.address for node in nodes}
     in_sync = {address for node in nodes for address in node.in_sync}
     unregistered = sorted(in_sync - registered)
     if unregistered:
-        yield f"{words(unregistered)} {_is_or_are(unregistered)} in the in-sync set, and no registry names the address"
+        yield _replication_concern(
+            f"{words(unregistered)} {_is_or_are(unregistered)} in the in-sync set, and no registry names the address"
+        )
+
+
+def _replication_concern(text: str) -> Concern:
+    return Concern(text, REPLICATION, CHECK_THE_NETWORK, Origin.OUTAGE)
+
+
+def node_faults(nodes: Sequence[NodeStatus]) -> Iterator[Concern]:
+    """Yield a concern for each single node that is down, is not ready, or cannot write."""
+    for node in nodes:
+        for text in _faults([node]):
+            if node.state == DOWN:
+                remedy = "Start it, or check its network. If it is gone for good, replace it."
+                yield Concern(text, f"the host of {node.address}", remedy, Origin.HOST_DOWN)
+                continue
+            remedy = "Read the log of that host. If it is only copying the log from the others, wait."
+            if _is_almost_full(node):
+                remedy = FREE_THE_DISK
+            yield Concern(text, f"the logging node {node.address}", remedy)
 
 
 def _faults(nodes: Sequence[NodeStatus]) -> Iterator[str]:
@@ -120,7 +154,7 @@ def describe_difference(difference: Difference, effects: Mapping[str, str]) -> s
     """A sentence that says who has which value of a setting, and the consequence if `effects` has its key."""
     values = ", but ".join(f"{value} at {words(addresses)}" for value, addresses in difference.addresses.items())
     effect = f": {effects[difference.key]}" if difference.key in effects else ""
-    return f"{difference.key} is {values}{effect}"
+    return Concern(f"{difference.key} is {values}{effect}", difference.key, SAME_SETTING)
 
 
 def some_names(noun: str, names: Sequence[str], limit: int = 5) -> str:
@@ -146,28 +180,39 @@ def clock_warnings(nodes: Sequence[NodeStatus], facade: str) -> Iterator[str]:
     ahead_s = {node.address: node.clock_ahead_s for node in nodes if node.clock_ahead_s is not None}
     wrong = {address: seconds for address, seconds in ahead_s.items() if abs(seconds) > CLOCKS_S}
 
+    # Each facade compares with its own clock, so they blame different hosts for one fault. Hence the common subject.
+    concern = partial(Concern, subject="the clocks", remedy="Synchronise the clocks of all hosts, such as with NTP.")
+
     # Several nodes that all differ from this facade, but agree with each other, show that the facade is wrong.
     if len(ahead_s) > 1 and wrong == ahead_s and max(ahead_s.values()) - min(ahead_s.values()) <= CLOCKS_S:
         seconds = -sum(ahead_s.values()) / len(ahead_s)
         name = f"this server, {facade}," if facade else "this server"
-        yield f"the clock of {name} is {_ahead_or_behind(seconds)} those of all logging nodes"
+        yield concern(f"the clock of {name} is {_ahead_or_behind(seconds)} those of all logging nodes")
         return
     for address, seconds in wrong.items():
-        yield f"the clock of {address} is {_ahead_or_behind(seconds)} that of this server"
+        yield concern(f"the clock of {address} is {_ahead_or_behind(seconds)} that of this server")
 
 
 def disk_warnings(nodes: Sequence[NodeStatus]) -> Iterator[str]:
     """Warn about each node whose disk will be full within SOON_S, or is almost full already."""
     for node in nodes:
+        disk = f"the disk of {node.address}"
+        is_fault_reported = bool(node.reason) and _is_almost_full(node)  # by `node_faults`, with the same remedy
+        origin = Origin.REPEAT if is_fault_reported else Origin.OWN
         if node.full_in_s is not None and node.full_in_s < SOON_S:
             when = f" in about {rough_duration(node.full_in_s)}" if node.full_in_s else ""
-            yield f"the disk of {node.address} is full{when}"
-        elif node.free_bytes is not None:
-            # Nodes do not report the size of their disk, so estimate it. A large disk is not almost full while it has
-            # LOW_BYTES free, nor a small one while it has LOW_SHARE.
-            disk_bytes = max(node.free_bytes + node.journal_bytes, DISK_BYTES)
-            if node.free_bytes < min(LOW_BYTES, LOW_SHARE * disk_bytes):
-                yield f"the disk of {node.address} is almost full: {node.free_bytes / 1e6:.0f} MB are free"
+            yield Concern(f"{disk} is full{when}", disk, FREE_THE_DISK, origin)
+        elif node.free_bytes is not None and _is_almost_full(node):
+            text = f"{disk} is almost full: {node.free_bytes / 1e6:.0f} MB are free"
+            yield Concern(text, disk, FREE_THE_DISK, origin)
+
+
+def _is_almost_full(node: NodeStatus) -> bool:
+    """A large disk is not almost full while it has LOW_BYTES free, nor a small one while it has LOW_SHARE."""
+    if node.free_bytes is None:
+        return False
+    disk_bytes = max(node.free_bytes + node.journal_bytes, DISK_BYTES)  # Nodes do not report the size of their disk.
+    return node.free_bytes < min(LOW_BYTES, LOW_SHARE * disk_bytes)
 
 
 def full_disk_advice(nodes: Sequence[NodeStatus], reports: Mapping[str, Report]) -> Iterator[str]:
@@ -177,9 +222,10 @@ def full_disk_advice(nodes: Sequence[NodeStatus], reports: Mapping[str, Report])
     """
     archiving = [node for node in nodes if node.address in reports and reports[node.address].archive]
     if short := [node.address for node in archiving if any(disk_warnings([node]))]:
-        yield (
+        yield Concern(
             f"to make room at {words(short)}, lower [archive] local_gb there and restart: "
-            "it limits the copies of archived messages on the disk, and lowering it loses no message"
+            "it limits the copies of archived messages on the disk, and lowering it loses no message",
+            origin=Origin.REPEAT,
         )
 
 
@@ -201,9 +247,9 @@ def member_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
         if report.engine != "hazelcast" or report.state is not State.READY:
             continue
         if report.own_member and node not in running:
-            yield f"{node} runs without its Hazelcast member"
+            yield _map_concern(f"{node} runs without its Hazelcast member")
         elif not visible[node]:
-            yield f"{node} reaches no Hazelcast member"
+            yield _map_concern(f"{node} reaches no Hazelcast member")
 
     # The map is split if a node does not see the member that another node runs. A member that listens only on loopback
     # is meant to be alone, and does not count.
@@ -213,8 +259,12 @@ def member_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
         if unseen:
             same_side = sorted(member for other, member in running.items() if visible[other] == visible[node])
             verb = "does" if len(same_side) == 1 else "do"
-            yield f"the Hazelcast map is split: {words(same_side)} {verb} not see {words(unseen)}"
+            yield _map_concern(f"the Hazelcast map is split: {words(same_side)} {verb} not see {words(unseen)}")
             return  # The other side would only describe the same split.
+
+
+def _map_concern(text: str) -> Concern:
+    return Concern(text, MAP, CHECK_THE_MAP, Origin.OUTAGE)
 
 
 def _has_own_map(report: Report) -> bool:
@@ -226,7 +276,7 @@ def map_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
     """Warn if the feeder has been unable to confirm for INCOMPLETE_S that the Hazelcast map is complete."""
     for address, report in reports.items():
         if report.map and report.map.unverified_s >= INCOMPLETE_S:
-            yield (
+            yield _map_concern(
                 f"the Hazelcast map has been incomplete or unresponsive for {rough_duration(report.map.unverified_s)} "
                 f"({address} feeds it); reads use the disk"
             )
@@ -244,7 +294,7 @@ def feeder_warnings(nodes: Sequence[NodeStatus], reports: Mapping[str, Report]) 
     # one that does not. If none reaches it, `member_warnings` says so.
     connected = [bool(report.members) for report in reports.values() if report.engine == "hazelcast"]
     if any(connected) and not all(connected) and not any(report.map for report in reports.values()):
-        yield "no node feeds the Hazelcast map: it may lack messages and keep erased ones"
+        yield _map_concern("no node feeds the Hazelcast map: it may lack messages and keep erased ones")
 
 
 def sealing_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
@@ -257,14 +307,17 @@ def sealing_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
         # Estimate the saving at the largest node, from the bytes that are neither sealed yet nor keys.
         largest = max(undecided, key=lambda report: report.journal_bytes)
         saving = SEALING_SAVES * max(largest.journal_bytes - largest.sealed_bytes - largest.key_bytes, 0)
-        yield (
+        yield Concern(
             f"set [storage] seal = true to save about {_size(saving)} of {_size(largest.journal_bytes)} on each node "
-            "and speed up searches; back up with `threefold backup` from then on (seal = false hides this advice)"
+            "and speed up searches; back up with `threefold backup` from then on (seal = false hides this advice)",
+            "[storage] seal",
+            "Set [storage] seal to true or false on every host.",
         )
 
     for address, report in reports.items():
         if report.sealing in (Sealing.ON, Sealing.WAITING) and report.sealing_reason and report.state is State.READY:
-            yield f"{address} cannot seal: {report.sealing_reason}"
+            remedy = "Start the node that it names, or free some space on its disk."
+            yield Concern(f"{address} cannot seal: {report.sealing_reason}", remedy=remedy, origin=Origin.OUTAGE)
 
 
 def archive_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
@@ -305,7 +358,12 @@ def archive_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
         if (is_lost or damaged) and "threefold repair" not in problem:  # The advice must not stand twice.
             folder = shlex.quote(reports[min(archives)].folder or "FOLDER")
             effects.append(f"if its data cannot be put back, stop the host, and run `threefold repair --data {folder}`")
-        yield "; ".join([f"the archive fails at {words(sorted(archives))}: {problem}", *effects])
+        text = "; ".join([f"the archive fails at {words(sorted(archives))}: {problem}", *effects])
+        yield archive_concern(text)
+
+
+def archive_concern(text: str) -> Concern:
+    return Concern(text, "the archive", "Check the bucket, its keys, and that these hosts reach it.")
 
 
 def _size(size_bytes: float) -> str:

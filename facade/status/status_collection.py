@@ -16,14 +16,17 @@ import structlog
 
 from common import VERSION, ids
 from common.client.peer_health import NodeCounts
+from common.cluster.roster import Roster
 from common.errors import ForeignError
 from common.protocol.admin import HEALTH, Health, Inspect, LeaseInfo, Leases, ListLeases, Report, TopicReport
 from common.protocol.cluster_identity import Profile
+from common.protocol.diagnosis import Diagnosis
 from common.protocol.messages import Lookup, LookupResult
 from common.telemetry.metrics import quantile
 from facade.client.client import Client
 from facade.scheduler import SingleFlight
 from facade.status import backup_status, topics
+from facade.status.concerns import Origin, as_concern, of_server
 from facade.status.config_agreement import (
     agreement_warnings,
     disagreements,
@@ -31,12 +34,15 @@ from facade.status.config_agreement import (
     listed_elsewhere,
     token_warnings,
 )
+from facade.status.diagnosis import diagnose
 from facade.status.feature_interface import StatusPart
+from facade.status.host_down_warnings import PeerWatch
 from facade.status.process_polling import Inquiry, TimedReply
 from facade.status.safety_and_warnings import (
     DOWN,
     ONE_COPY,
     SAFE,
+    TOO_FEW_NODES,
     archive_warnings,
     changes,
     clock_warnings,
@@ -96,11 +102,12 @@ class _MemberView(NamedTuple):
 
 
 class _Verdict(NamedTuple):
-    """Whether the cluster is safe. The fields are those of ClusterStatus."""
+    """Whether the cluster is safe. `problems` has all reasons against; the other fields are those of ClusterStatus."""
 
     safe: bool
     one_copy: bool
     reason: str
+    problems: Sequence[str] = ()
 
 
 class RequestRate:
@@ -163,6 +170,7 @@ class StatusCollector:
         warnings: about unprotected interfaces of this facade, which precede those about the cluster.
         auth_warnings: returns the problems of this facade with the cluster's tokens.
         is_single_host: True while `threefold serve` runs the cluster on one host, whose one copy is intended.
+        roster: returns the hosts of the cluster, or None unless `threefold serve` runs it.
         command_of: spells a command of `threefold cluster` for a warning, so that it finds this cluster.
         answer_s: how long a collection waits for all registries, then for all others.
         clock: seconds from any start.
@@ -171,6 +179,7 @@ class StatusCollector:
     Attributes:
         last: the last status, without events; None before the first collection.
         topics: the state of the topics at the last collection.
+        diagnosis: the problems that the last collection has found.
     """
 
     def __init__(
@@ -183,12 +192,15 @@ class StatusCollector:
         warnings: Sequence[str] = (),
         auth_warnings: Callable[[], Sequence[str]] = list,
         is_single_host: Callable[[], bool] = lambda: False,
+        roster: Callable[[], Roster | None] = lambda: None,
         command_of: topics.CommandOf = topics.plain_command,
         answer_s: float = ANSWER_S,
         clock: Callable[[], float] = time.perf_counter,
         now_ms: Callable[[], int] = ids.now_ms,
     ) -> None:
         self._is_single_host = is_single_host
+        self._roster = roster
+        self._peer_watch = PeerWatch(clock)
         self._command_of = command_of
         self._clock = clock
         self._now_ms = now_ms
@@ -202,6 +214,7 @@ class StatusCollector:
         self.request_rate = RequestRate()
         self.last: ClusterStatus | None = None
         self.topics: list[TopicReport] = []
+        self.diagnosis = Diagnosis()
         self.parts = parts
         self._events: deque[StatusEvent] = deque(maxlen=EVENTS)
         self._shared = SingleFlight(self._scheduler, self._with_events, clock=clock)
@@ -233,6 +246,12 @@ class StatusCollector:
         is_due = self._clock() >= self._quiet_until_s
         if is_due or self._fingerprint(self._registry_replies()) != self._collected_fingerprint:
             self.status()
+
+        # Nobody may be reading the status, so pass on what is wrong.
+        if roster := self._roster():
+            self._peer_watch.check(roster, self.diagnosis.silent)
+        for part in self.parts:
+            part.follow(self.diagnosis)
 
     def status(self, *, max_age_s: float = MAX_AGE_S) -> ClusterStatus:
         """The status with the latest events, at most `max_age_s` old; shared by the requests of a facade."""
@@ -311,10 +330,37 @@ class StatusCollector:
         # A node that copies the files of a peer has no engine yet, and reports no topics.
         opened = {address: report for address, report in reports.items() if report.engine}
         self.topics = topics.combined(opened)
+        warnings = [
+            *(of_server(warning, self._own) for warning in self._warnings),
+            *agreement_warnings(reports, [answer.reply for answer in answers.values()], self._foreign),
+            *filter_warnings(reports, self._settings),
+            *topics.topic_warnings(opened, self._command_of),
+            *self._check_tokens(profiles, nodes),
+            *clock_warnings(nodes, self._own),
+            *disk_warnings(nodes),
+            *full_disk_advice(nodes, reports),
+            *sealing_warnings(reports),
+            *archive_warnings(reports),
+            *backup_status.set_aside_warnings(reports),
+            *backup_status.stray_warnings(reports),
+            *backup_status.unreadable_warnings(reports),
+            *member_warnings(steady),
+            *feeder_warnings(nodes, steady),
+            *map_warnings(reports),
+            *(warning for part in self.parts for warning in part.warnings()),
+        ]
+        self.diagnosis = diagnose(
+            [*verdict.problems, *warnings],
+            nodes,
+            reports,
+            server=self._own,
+            roster=self._roster(),
+            now_ms=self._now_ms(),
+        )
         return ClusterStatus(
             safe=verdict.safe,
             one_copy=verdict.one_copy,
-            reason=verdict.reason,
+            reason=str(verdict.reason),
             cluster_id=next((node.cluster_id for node in nodes if node.cluster_id), ""),
             time=ids.text_of_ms(self._now_ms()),
             engine=next((report.engine for report in opened.values()), ""),
@@ -335,25 +381,7 @@ class StatusCollector:
             log=backup_status.log_status(self.topics, reports, self._now_ms()) or msgspec.UNSET,
             hazelcast=_hazelcast_status(reports, self._members),
             traffic=self.request_rate.last(),
-            warnings=[
-                *self._warnings,
-                *agreement_warnings(reports, [answer.reply for answer in answers.values()], self._foreign),
-                *filter_warnings(reports, self._settings),
-                *topics.topic_warnings(opened, self._command_of),
-                *self._check_tokens(profiles, nodes),
-                *clock_warnings(nodes, self._own),
-                *disk_warnings(nodes),
-                *full_disk_advice(nodes, reports),
-                *sealing_warnings(reports),
-                *archive_warnings(reports),
-                *backup_status.set_aside_warnings(reports),
-                *backup_status.stray_warnings(reports),
-                *backup_status.unreadable_warnings(reports),
-                *member_warnings(steady),
-                *feeder_warnings(nodes, steady),
-                *map_warnings(reports),
-                *(warning for part in self.parts for warning in part.warnings()),
-            ],
+            warnings=[*map(str, warnings)],
             events=[],
         )
 
@@ -368,16 +396,19 @@ class StatusCollector:
         """Decide whether the cluster is safe, is a healthy single host, or has a problem, and name the worst one."""
         # A conflict is a sign that another cluster lists these nodes, or a difference between them that affects safety.
         conflicts = [*listed_elsewhere(profiles, len(nodes)), *disagreements(reports)]
-        problem = next(why_not_safe(nodes, registry_answers=registry_answers, disagreements=conflicts), "")
+        problems = list(why_not_safe(nodes, registry_answers=registry_answers, disagreements=conflicts))
         # A single host always has the problem of too few nodes, but its one copy is intended.
         one_copy = self._is_single_host() and not conflicts and is_one_copy(nodes, registry_answers=registry_answers)
-        if problem and not one_copy:
-            return _Verdict(safe=False, one_copy=False, reason=problem)
+        if problems and not one_copy:
+            reason = problems[0]
+            if self._is_single_host():
+                problems = [problem for problem in problems if as_concern(problem).subject != TOO_FEW_NODES]
+            return _Verdict(safe=False, one_copy=False, reason=reason, problems=problems)
 
         # The log itself is fine, but a feature such as alerts may have a reason of its own.
         for part in self.parts:
             if reason := part.why_not_safe():
-                return _Verdict(safe=False, one_copy=False, reason=reason)
+                return _Verdict(safe=False, one_copy=False, reason=reason, problems=[reason])
         if one_copy:
             return _Verdict(safe=False, one_copy=True, reason=ONE_COPY)
         return _Verdict(safe=True, one_copy=False, reason=SAFE)
@@ -388,10 +419,11 @@ class StatusCollector:
         # stored.
         is_serving = any(node.listed for node in nodes)
         absent = [node.address for node in nodes if is_serving and node.state == DOWN]
-        warnings = [*self._auth_warnings(), *token_warnings(profiles, absent)]
+        own_warnings = [of_server(warning, self._own, Origin.OUTAGE) for warning in self._auth_warnings()]
+        warnings = [*own_warnings, *token_warnings(profiles, absent)]
         for warning in warnings:
             if self.last is None or warning not in self.last.warnings:
-                log.warning("tokens may be out of date", reason=warning)
+                log.warning("tokens may be out of date", reason=str(warning))
         return warnings
 
     def _registry_replies(self) -> dict[str, TimedReply[Leases]]:

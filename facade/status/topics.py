@@ -26,7 +26,8 @@ from common.protocol.admin import AbsentHost, ConfirmedLimit, Report, TopicRepor
 from common.protocol.messages import State
 from common.settings import CoreConfig
 from common.topics import TopicSettings, shown_name
-from facade.status.safety_and_warnings import describe_difference, some_names, words
+from facade.status.concerns import Concern, Origin
+from facade.status.safety_and_warnings import SAME_SETTING, describe_difference, some_names, words
 from facade.status.schema import TopicStatus
 
 KEYS = UNDECLARED.__struct_fields__
@@ -135,9 +136,11 @@ def topic_warnings(nodes: Mapping[str, Report], command_of: CommandOf) -> Iterat
     yield from _retention_problems(nodes)
     for where, topics in missing.items():
         verb, whose = ("is", "its") if len(topics) == 1 else ("are", "their")
-        yield f"{_named(topics)} {verb} {where}: {whose} messages are kept, and none is removed or erased"
+        text = f"{_named(topics)} {verb} {where}: {whose} messages are kept, and none is removed or erased"
+        yield Concern(text, _named(topics), "Declare each topic in the config.toml of every host.")
     for address, obstacle in sorted(obstacles.items()):
-        yield from _obstacle_warnings(address, obstacle, command_of)
+        for text in _obstacle_warnings(address, obstacle, command_of):
+            yield Concern(text, f"the settings of {address}", origin=Origin.OUTAGE)
 
 
 def _in_force(topic: str, nodes: Mapping[str, Report], reports: Mapping[str, TopicReport]) -> TopicSettings:
@@ -177,7 +180,8 @@ def _differences(topic: str, reports: Mapping[str, TopicReport], in_force: Topic
     table = f"topics.{topic}" if topic else "storage"
     settings = {node: {key: as_written(getattr(report, key)) for key in KEYS} for node, report in reports.items()}
     for difference in differences(settings):
-        yield f"[{table}] {describe_difference(difference, effects)}"
+        text = f"[{table}] {describe_difference(difference, effects)}"
+        yield Concern(text, f"[{table}] {difference.key}", SAME_SETTING)
 
 
 def _note_obstacles(
@@ -251,7 +255,8 @@ def _retention_problems(nodes: Mapping[str, Report]) -> Iterator[str]:
     for address, report in nodes.items():
         if failing := [topic for topic in report.topics if topic.problem]:
             names = _named([topic.topic for topic in failing])
-            yield f"retention of {names} waits at {address}: {failing[0].problem}"
+            text = f"retention of {names} waits at {address}: {failing[0].problem}"
+            yield Concern(text, f"retention at {address}", origin=Origin.OUTAGE)
 
 
 def _named(topics: Sequence[str]) -> str:

@@ -40,6 +40,7 @@ from common.client.log import LogClient, loop_time
 from common.errors import CostlyQueryError, TableLimitError, UnavailableError
 from common.flow_control.batches import batched
 from common.flow_control.pacing import Pacer
+from common.protocol.diagnosis import HOST_DOWN, Diagnosis
 from common.protocol.messages import LIST_BYTES, REASON_CHARACTERS, TAIL_S
 from common.protocol.search import NO_SEARCH
 from common.query.result_warnings import Caveats
@@ -47,6 +48,7 @@ from common.runtime import process
 from nodes.alerts.active_rule import CHANGE_ATTEMPTS, CHECKPOINT_S, ActiveRule
 from nodes.alerts.cluster_uptime import LogUptime
 from nodes.alerts.conditions import ConditionState, sources
+from nodes.alerts.conditions.lasting_problems import LastingProblems
 from nodes.alerts.conditions.log_queries import Tables
 from nodes.alerts.conditions.notification_builder import RuleNotifier, forget, forget_texts
 from nodes.alerts.delivery_sender import DEFECT
@@ -155,6 +157,20 @@ class RuleEvaluator:
         if saves:
             self._save()
         await self.outbox.close(saves=saves)
+
+    @property
+    def wants_diagnoses(self) -> bool:
+        return any(active.rule.status_ms for active in self._rules.values())
+
+    def observe_diagnosis(self, diagnosis: Diagnosis) -> None:
+        """Show a facade's diagnosis to the status rules. The next round makes their notifications."""
+        self._follow_clock()
+
+        # A dead host is one notification, so it is left to a rule on the hosts' warnings about it, if there is one.
+        has_rule_for_hosts = any(HOST_DOWN in active.rule.query for active in self._rules.values())
+        for active in self._rules.values():
+            if isinstance(active.condition, LastingProblems):
+                active.condition.observe_diagnosis(diagnosis, self._now_ms(), reports_down_hosts=not has_rule_for_hosts)
 
     def reports(self, name: str) -> tuple[RuleReport, ...]:
         """The state of one rule with its groups and history, or of all rules without."""

@@ -10,12 +10,13 @@ import structlog
 
 from common import ids
 from common.alerts.notifications import Notification, Occasion
-from common.alerts.protocol import AlertReport, Delivery, SentTest
+from common.alerts.protocol import AlertReport, Delivery, DiagnosisShared, SentTest
 from common.alerts.rules import TOPIC, pager_refusal
 from common.client.discovery import Discovery
 from common.client.log import LogClient, RetryPolicy, loop_time
 from common.client.read_your_writes import Session
 from common.errors import CostlyQueryError, UnavailableError
+from common.protocol.diagnosis import Diagnosis
 from common.protocol.messages import REASON_CHARACTERS, Code, Failure, Tail, Tailed, failure
 from nodes.alerts.delivery_sender import DEFECT
 from nodes.alerts.destinations import DeliveryError, Destinations, NotificationContent, missing_destination
@@ -109,7 +110,14 @@ class AlertService:
             store_error=self._evaluator.outbox.problem[:REASON_CHARACTERS] if self._evaluator else "",
             clock_ms=self._clock.local_ms(),
             median_ms=self._clock.now_ms(),
+            wants_diagnoses=self._evaluator is not None and self._evaluator.wants_diagnoses,
         )
+
+    def observe_diagnosis(self, diagnosis: Diagnosis) -> DiagnosisShared:
+        """Pass a facade's diagnosis on to the status rules, unless another node has taken them over meanwhile."""
+        if self._evaluator:
+            self._evaluator.observe_diagnosis(diagnosis)
+        return DiagnosisShared()
 
     async def announce_restore(self, marker: Path) -> None:
         """Queue the notice for every destination, if `threefold restore` has left this marker."""

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from msgspec import structs
 
 from common import ids
-from common.alerts.protocol import InspectAlerts, SendTest
+from common.alerts.protocol import InspectAlerts, SendTest, ShareDiagnosis
 from common.client.discovery import Discovery
 from common.client.log import LogClient, RetryPolicy
 from common.errors import Cause, CostlyQueryError, InvalidMessageError, PeerError, RefusedError, UnavailableError
@@ -78,6 +78,8 @@ class MessagesNode:
                 return self._alerts.report(name)
             case SendTest(name=name) if self._alerts:
                 return await self._alerts.send_test(name)
+            case ShareDiagnosis(diagnosis=diagnosis) if self._alerts:
+                return self._alerts.observe_diagnosis(diagnosis)
             case _:
                 raise InvalidMessageError(f"the messages node does not answer {type(request).__name__}")
 

@@ -797,6 +797,7 @@ class Client:
         changes: str | None = None,
         tz: str | None = None,
         ranked: bool | None = None,
+        status: Duration | None = None,
         every: Duration | None = None,
         for_: Duration | None = None,
         delay: Duration | None = None,
@@ -827,6 +828,7 @@ class Client:
             changes: send a digest of the important changes each day at this time, such as `08:00`. It needs no query.
             tz: with `changes`, the zone of that time, such as `Europe/Berlin`; by default UTC.
             ranked: with `changes`, report only what matters, with the gravest change first.
+            status: fire for each problem that the cluster's status has had for this time. It takes no query.
             every: a window ends this often; by default, windows do not overlap.
             for_: with a window, fire only when the condition has lasted this long, and resolve as long after its end.
             delay: with a window or `absent`, how late records may arrive.
@@ -850,6 +852,7 @@ class Client:
         condition["ranked"] = ranked or None
         condition["regressions"] = regressions or None
         condition["skip_ignored"] = skip_ignored or None
+        condition["status"] = status
         timing = {"every": every, "for": for_, "delay": delay}
         on_call = {"remind": remind, "severity": severity, "labels": labels, "runbook": runbook, "title": title}
         parameters = self._topics | ({"dry_run": "true"} if dry_run else {})

@@ -214,11 +214,6 @@ class HostsClient:
             roster = roster.merged(shared.hosts)
         return roster
 
-    def silent_peers(self, roster: Roster) -> set[str]:
-        """The other hosts whose logging node does not answer."""
-        peers = set(roster.active) - {roster.own}
-        return peers - self._reports(peers).keys()
-
     def profiles(self, hosts: Iterable[str]) -> dict[str, Profile]:
         """Fetch the profile of each host that answers, by host.
 

@@ -22,7 +22,6 @@ from common.runtime import memory_budget
 from common.runtime.idle_memory import IdleMemory
 from scripts.launcher import cluster_secret
 from scripts.launcher.cluster import Cluster
-from scripts.launcher.host_down_warnings import PeerWatch
 from scripts.launcher.host_removal_watch import RemovalWatch
 from scripts.launcher.notify_config_reload import NotifyRelay
 from scripts.launcher.supervisor import SignalPause, Supervisor
@@ -61,7 +60,6 @@ def run_until_stopped(cluster: Cluster, supervisor: Supervisor, relay: NotifyRel
     # UNSTORED_SIGNAL means that the roster file may be out of date, so the watch then asks the other hosts soon.
     removal_watch = RemovalWatch(roster_file, cluster.hosts_client)
     signal.signal(UNSTORED_SIGNAL, lambda *_: removal_watch.doubt())
-    peer_watch = PeerWatch(lambda roster: cluster.hosts_client(roster).silent_peers(roster))
     pause = SignalPause()
     idle_memory = IdleMemory()
     try:
@@ -72,9 +70,8 @@ def run_until_stopped(cluster: Cluster, supervisor: Supervisor, relay: NotifyRel
                 roster_with_keys = roster
             if roster.is_removed and _hand_over(cluster, supervisor, removal_watch, signals):
                 return
-            # Pass edits of [notify] on to the processes, and log a warning for each peer that is down.
+            # Pass edits of [notify] on to the processes.
             relay.check()
-            peer_watch.check(roster)
             supervisor.check(is_starting=is_starting)  # This restarts the processes that have ended.
             if is_starting and cluster.all_are_ready():
                 is_starting = False
@@ -87,7 +84,6 @@ def run_until_stopped(cluster: Cluster, supervisor: Supervisor, relay: NotifyRel
         log.info("stopping")
         supervisor.stop()
         removal_watch.close()
-        peer_watch.close()
         pause.close()
 
 

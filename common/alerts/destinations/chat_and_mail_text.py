@@ -134,9 +134,6 @@ class NoticeLayout(Layout):
             ]
         )
 
-    def _captioned(self, facts: list[tuple[str, str]]) -> str:
-        return "\n".join(plain(f"{caption}: {text}", FACT_BYTES, self.escapes) for caption, text in facts if text)
-
     def _group(self, content: NotificationContent) -> list[str]:
         """Return the `name=value` texts that name a group in a summary, except for values that its title shows.
 
@@ -262,7 +259,8 @@ def _title(content: NotificationContent) -> str:
     notification = content.notification
     rule = content.rule
     template = titles.template_of(rule)
-    if not template or notification.shown_kind is not rule.kind:  # The rule may have changed since.
+    is_join = rule.status_ms and content.is_event
+    if not template or (notification.shown_kind is not rule.kind and not is_join):  # The rule may have changed since.
         return ""
 
     cells: dict[str, titles.Cell] = {**content.group}
@@ -417,6 +415,8 @@ def _resolved_at(content: NotificationContent) -> str:
 def _facts(content: NotificationContent) -> list[tuple[str, str]]:
     """Return the (caption, text) pairs of a body: where it happened, and the numbers that the heading lacks."""
     notification = _without_example_column(content).notification
+    if content.rule.status_ms and not content.has_ended:
+        return rendering.problem_facts(notification)
     facts = _places(content)
     unit = unit_failure_text.failed_unit(content.notification)
     title = _title(content)

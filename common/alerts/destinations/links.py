@@ -7,7 +7,7 @@ import contextlib
 import functools
 import re
 from collections.abc import Mapping
-from urllib.parse import quote, urlencode
+from urllib.parse import quote, urlencode, urljoin
 
 from common import ids
 from common.alerts.destinations import new_kinds_text
@@ -36,9 +36,12 @@ def search_link(page_url: str, content: NotificationContent, *, like_example: bo
 
     If that URL would be too long, it leaves out the group, or else only points to the first message. For a digest, it
     opens the Changes view. With `like_example`, the search has only the lines that the rule may show as examples.
+    A status rule has no lines, so its link opens the cluster view.
     """
     notification = content.notification
     rule = content.rule
+    if rule.status_ms:
+        return urljoin(page_url, "cluster")
     times = _time_parameters(notification)
     view = {"topic": ",".join(map(shown_name, rule.topics or ())), **times}
     if notification.shown_kind is RuleKind.CHANGES:
@@ -94,10 +97,13 @@ def named_links(page_url: str, contents: Contents, *, like_example: bool = False
     """
     summary = combined(contents)
     is_digest = summary.notification.shown_kind is RuleKind.CHANGES
+    view = "search"
+    if is_digest:
+        view = "changes"
+    elif summary.rule.status_ms:
+        view = "status"
     links = {
-        "Open the changes" if is_digest else "Open the search": search_link(
-            page_url, summary, like_example=like_example
-        ),
+        f"Open the {view}": search_link(page_url, summary, like_example=like_example),
         "Runbook": summary.rule.runbook,
         "What changed": "" if is_digest else _changes_link(page_url, summary),
     }

@@ -19,7 +19,7 @@ from common.alerts import digests
 from common.alerts.destinations import new_kinds_text
 from common.alerts.destinations.content import Contents, NotificationContent, combined
 from common.alerts.destinations.error_summary import error_line, without_trace
-from common.alerts.notifications import CAUSE, LINES, PATTERN, Notification, Occasion
+from common.alerts.notifications import CAUSE, LINES, PATTERN, PROBLEM, Notification, Occasion
 from common.alerts.rules import RuleKind
 from common.protocol.log_message import Message
 from common.query import service_and_host
@@ -79,6 +79,8 @@ class Layout:
         if whole.notification.is_digest:
             return self._digest(whole)
         values = plain(format_pairs(whole.notification.values), FACT_BYTES, self.escapes)
+        if whole.rule.status_ms:
+            values = self._captioned(problem_facts(whole.notification))
         entries = "\n".join(self._summary_lines(contents)) if len(contents) > 1 else ""
         metadata = self._metadata(whole)
         room = self.limit - sum(len(f"{paragraph}\n\n".encode()) for paragraph in (values, entries, metadata))
@@ -89,6 +91,9 @@ class Layout:
         """Count the leading notifications that fit into the body of one summary."""
         room = self.limit - SAMPLES_BYTES - len(self._metadata(contents[0]).encode())
         return count_within(room, (len(entry.encode()) + 1 for entry in self._summary_lines(contents)))
+
+    def _captioned(self, facts: list[tuple[str, str]]) -> str:
+        return "\n".join(plain(f"{caption}: {text}", FACT_BYTES, self.escapes) for caption, text in facts if text)
 
     def _digest(self, content: NotificationContent) -> str:
         """Write the body of a daily digest: numbered changes, notes and metadata.
@@ -188,10 +193,11 @@ class Layout:
     def _metadata(self, content: NotificationContent) -> str:
         """The last paragraph of a body: a "Caption: value" line each for the group, the time, the query and so on."""
         notification, rule = content.notification, content.rule
+        query = plain(re.sub(r"\s*\n\s*", " ", rule.query), FACT_BYTES, self.escapes) or "*"
         metadata = [
             *(("Group", pair) for pair in self._group(content)),
             ("Time", _time_range(notification)),
-            ("Query", plain(re.sub(r"\s*\n\s*", " ", rule.query), FACT_BYTES, self.escapes) or "*"),
+            ("Query", "" if rule.status_ms else query),
             ("Topic", plain(",".join(map(shown_name, rule.topics or ())), NAME_BYTES)),
             ("Labels", plain(format_pairs(rule.labels), FACT_BYTES, self.escapes)),
             ("Messages", ", ".join(_message_ids(content))),
@@ -361,7 +367,7 @@ def _event(content: NotificationContent) -> str:
     notification = content.notification
     rule = content.rule
     state = _STATES[notification.occasion]
-    measure = plain(_values_or_count(content), NAME_BYTES)
+    measure = plain(_values_or_count(content), VALUE_BYTES if rule.status_ms else NAME_BYTES)
 
     # The rule's threshold or duration is quoted only while it fires, and only if the rule is still of the same type.
     if not notification.occasion.is_firing or notification.kind != rule.kind:
@@ -388,9 +394,16 @@ def _values_or_count(content: NotificationContent) -> str:
         return new_kinds_text.event(notification)
     if notification.is_digest:
         return counted(notification.count, "change")
+    if content.rule.status_ms:
+        return str(dict(notification.values).get(PROBLEM, ""))
     if notification.values or not notification.count:
         return format_pairs(notification.values)
     return f"{notification.count:,} match{'' if notification.count == 1 else 'es'}"
+
+
+def problem_facts(notification: Notification) -> list[tuple[str, str]]:
+    """Return the (caption, text) pairs of a status rule's firing, such as ("Remedy", "Free some space there.")."""
+    return [(name.replace("_", " ").capitalize(), str(text)) for name, text in notification.values]
 
 
 def main_fields(message: Message, content: NotificationContent) -> list[tuple[str, str]]:

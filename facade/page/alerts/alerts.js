@@ -20,7 +20,9 @@ const MUTES = { "1h": "1 hour", "8h": "8 hours", "1d": "1 day", "7d": "7 days" }
 
 /** A link to the search of a rule, or to the group and the time range of one of its notifications. */
 function SearchLink({ rule, entry, children }) {
-  return html`<a href=${searchOf(rule, useStoredOutline(rule.query), entry)}>${children}</a>`;
+  const outline = useStoredOutline(rule.query);
+  if (rule.status) return html`<a href="./cluster">Show the status</a>`; // such a rule reads no messages
+  return html`<a href=${searchOf(rule, outline, entry)}>${children}</a>`;
 }
 
 const mayBeAbsent = (name) => name[0] !== "@" || [...SOURCES, ...SPACED_NAMES].includes(name);
@@ -50,6 +52,7 @@ function conditionOf(rule) {
     absent: `No match for ${absent}`,
     computed: `Each row for a window of ${window}`,
   };
+  if (rule.status) conditions.any = `Each problem that the status has had for ${rule.status}`;
   const parts = [
     rule.changes ? `A digest of changes at ${rule.changes} ${rule.tz}` : conditions[computed ? "computed" : kind],
     rule.per_kind && "per kind",
@@ -211,7 +214,7 @@ function Rule({ rule, destinations, isEvaluated, onChange, onRemoved }) {
     !isEvaluated || state === "unknown"
       ? []
       : [
-          ["last matched", rule.last_matched ? moment(rule.last_matched, true) : "not yet"],
+          ...(rule.status ? [] : [["last matched", rule.last_matched ? moment(rule.last_matched, true) : "not yet"]]),
           ["last fired", rule.last_fired ? moment(rule.last_fired, true) : "never"],
           ["lag", rule.lag_s >= 1 ? `${number(Math.round(rule.lag_s))} s, ${number(rule.behind)} records` : "none"],
           [

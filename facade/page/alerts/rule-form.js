@@ -30,6 +30,7 @@ const KINDS = {
   },
   absent: { text: "no message matches", main: ["absent", "by", "cooldown"], more: ["delay", "remind"] },
   changes: { text: "a day has important changes", main: ["changes", "tz"], more: [] },
+  status: { text: "the status has a problem", main: ["status"], more: ["remind"] },
   computed: { text: "the table has a row", main: ["window", "every", "for", "cooldown"], more: ["delay", "remind"] },
 };
 const SENDERS = {
@@ -43,6 +44,7 @@ const INPUTS = {
   absent: ["For", { placeholder: "26h", required: true }],
   new: ["Not seen for", { placeholder: "30d", required: true }],
   changes: ["Send the digest at", { placeholder: "08:00", required: true, pattern: ".*\\S.*" }],
+  status: ["Lasting at least", { placeholder: "2m", required: true }],
   tz: ["Time zone", { placeholder: "UTC" }],
   for: ["Lasting at least", { placeholder: "fire at once" }],
   delay: ["Allow a delay of", { placeholder: "learned from the log" }],
@@ -72,7 +74,7 @@ export function RuleForm({ initial, destinations, onSaved }) {
   const isComputed = useRef(Boolean(initial.computed)); // stays as it is while the query is incomplete
   if (isStored) isComputed.current = Boolean(initial.computed);
   else if (!outline.isPending && !outline.error) isComputed.current = Boolean(outline.is_computed);
-  const kinds = kindsOf(isComputed.current);
+  const kinds = initial.status ? ["status"] : kindsOf(isComputed.current);
   const kind = kindAmong(kinds, values);
   const rule = ruleOf(values, kind, isStored ? values.query : outline.stored);
   const mistake = isStored ? undefined : outline.error;
@@ -108,7 +110,7 @@ export function RuleForm({ initial, destinations, onSaved }) {
   }
   return html`<form class="rule" ref=${form} onSubmit=${submit}>
     ${isNew && html`<label>Name <input required maxlength="64" pattern="[A-Za-z0-9][A-Za-z0-9._\\-]*" title="Letters, digits, dots, hyphens and underscores, such as many-5xx" ...${bound("name")} /></label>`}
-    <label>Query <textarea placeholder="all messages" ...${bound("query")} /></label>
+    ${!initial.status && html`<label>Query <textarea placeholder="all messages" ...${bound("query")} /></label>`}
     <label>Notify when <select ...${bound("kind")} value=${kind}>${kinds.map((name) => html`<option key=${name} value=${name}>${KINDS[name].text}</option>`)}</select></label>
     ${KINDS[kind].main.map(input)}
     ${kind === "new" && storedGrouping !== "per_kind" && html`<label>Tell messages apart <select ...${bound("grouping")}><option value=${storedGrouping}>as this rule has so far</option><option value="per_kind">per kind, as the Errors view does</option></select></label>`}
@@ -127,7 +129,7 @@ export function RuleForm({ initial, destinations, onSaved }) {
       <legend>Send to</legend>
       ${[...destinations, ...missing].map(({ name, kind }) => html`<label key=${name}><input type="checkbox" checked=${notify.includes(name)} onChange=${() => toggle(name)} /> ${name} (${kind})</label>`)}
     </fieldset>
-    ${mistake ? html`<p class="preview" role="status">No preview: ${visible(mistake.message)}</p>` : html`<${Preview} name=${initial.name ?? "preview"} rule=${rule} />`}
+    ${mistake ? html`<p class="preview" role="status">No preview: ${visible(mistake.message)}</p>` : !initial.status && html`<${Preview} name=${initial.name ?? "preview"} rule=${rule} />`}
     ${error && html`<p class="wrong" role="alert">${error}</p>`}
     <button>${isNew ? "Create alert" : "Save changes"}</button>
   </form>`;

@@ -19,6 +19,7 @@ from nodes.alerts.conditions.absence import Absence
 from nodes.alerts.conditions.any_match import AnyMatch
 from nodes.alerts.conditions.base import Condition
 from nodes.alerts.conditions.daily_digest import DailyDigest
+from nodes.alerts.conditions.lasting_problems import LastingProblems
 from nodes.alerts.conditions.new_kinds import NewKinds
 from nodes.alerts.conditions.notification_builder import closing_notifications
 from nodes.alerts.conditions.state import ConditionState, GroupState, condition_id, sources
@@ -80,7 +81,8 @@ def condition_of(entry: RuleEntry, rule: Rule, state: ConditionState, start_ms: 
             checked_ms=state.checked_ms if is_digest else 0,
             digested_ms=state.digested_ms if is_digest else 0,
         )
-    return _CLASSES[rule.kind](entry, rule, state, start_ms)
+    condition_class = LastingProblems if rule.status_ms else _CLASSES[rule.kind]
+    return condition_class(entry, rule, state, start_ms)
 
 
 def _carried_over(group: GroupState, *, same_topics: bool) -> GroupState:

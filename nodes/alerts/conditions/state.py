@@ -197,6 +197,7 @@ class ConditionState(Struct, omit_defaults=True):
         kinds, regressions: only for a rule that reports new kinds.
         digested_ms: the time from which the next digest reports.
         release: the version whose spelling the values of the groups have; see `group_renaming.py`.
+        hosts: for a status rule, the `since` of each host's last known join, by its address.
     """
 
     kind: RuleKind = RuleKind.ANY
@@ -216,6 +217,7 @@ class ConditionState(Struct, omit_defaults=True):
     regressions: StoredRegressions | None = None
     release: str = ""
     digested_ms: int = 0
+    hosts: dict[str, int] = {}
 
     def __post_init__(self) -> None:
         # Convert a state of release 0.3.0, which had no `has_unreported`: any `count` meant unreported matches. For an

@@ -31,7 +31,7 @@ from scripts.shared.legacy_client import ApiError
 MEMBERS = [  # The keys that a rule may have in a TOML file.
     *("query", "notify", "by", "cooldown", "above", "window", "absent", "topic"),
     *("every", "remind", "severity", "labels", "runbook", "delay", "for", "new", "per_kind", "per_frame"),
-    *("changes", "tz", "ranked", "regressions", "skip_ignored", "title"),
+    *("changes", "tz", "ranked", "regressions", "skip_ignored", "title", "status"),
 ]
 PREVIEW_LINES = 10
 CHECK_S = 3.0  # after this time, `list` checks no further rule for stopped groups
@@ -42,6 +42,7 @@ _CONDITIONS = {
     "computed": "for each row in {window}",
     "new": "for each kind of message not seen for {new}",
     "changes": "daily at {changes} {tz} if something important has changed",
+    "status": "for each problem that the status has had for {status}",
 }
 _GROUP_HELP = "The value of each dimension of the rule, such as host=web-1; FIELD alone for messages without it."
 _COLUMNS = ("name", "state", "query", "fires", "notify", "last fired", "problems")
@@ -87,6 +88,7 @@ def alerts() -> None:
 @click.option("--changes", metavar="TIME", help="Send a digest of the day's changes at this time, such as 08:00.")
 @click.option("--tz", metavar="ZONE", help="With --changes: a zone such as Europe/Berlin; by default the local one.")
 @click.option("--ranked", is_flag=True, default=None, help="With --changes: only what matters, the gravest first.")
+@click.option("--status", metavar="DURATION", help="Fire for each problem of the status lasting so long, such as 2m.")
 @click.option("--for", "for_", metavar="DURATION", help="With --window: fire and resolve only after this, such as 5m.")
 @click.option("--delay", metavar="DURATION", help="With --window or --absent: how late records may arrive, such as 5m.")
 @click.option("--remind", metavar="DURATION", help="Report a group again this often while it fires, such as 4h.")
@@ -101,11 +103,11 @@ def add(terminal: Terminal, /, name: str, query: str | None, **rule: Any) -> Non
     """Make or replace a rule, and show when it would have fired in the last day.
 
     If the QUERY has stats, each row that it gives for a --window is a firing group. With --absent, it also names the
-    groups that it watches, and those that have already stopped. Only --changes needs no QUERY.
+    groups that it watches, and those that have already stopped. Only --changes and --status need no QUERY.
     """
     if rule["changes"] is not None:
         rule["tz"] = rule["tz"] or local_zone()
-    elif query is None:
+    elif query is None and rule["status"] is None:
         raise click.MissingParameter(param_hint="'QUERY'", param_type="argument")
 
     # Store the rule first, so that a failed preview costs only a warning.
@@ -115,7 +117,8 @@ def add(terminal: Terminal, /, name: str, query: str | None, **rule: Any) -> Non
     if terminal.form == "table":
         click.echo(printable(f"{alert['change']} {name}: fires {_describe_condition(alert)}", sys.stdout))
     try:
-        preview = client.preview_alert(name, query, **rule)
+        if not alert.get("status"):  # Earlier statuses are not stored.
+            preview = client.preview_alert(name, query, **rule)
     except Error as error:
         notify("warning", f"the rule is stored, but there is no preview: {error}")
 
@@ -378,7 +381,7 @@ def _plan_changes(client: Client, rules: dict[str, dict[str, Any]], file: Path) 
         try:
             if unknown := sorted(rule.keys() - set(MEMBERS)):
                 mistakes.append(f"[alerts.{name}] has no key {unknown[0]!r}; {suggestion(unknown[0], MEMBERS)}")
-            elif "query" not in rule and "changes" not in rule:
+            elif rule.keys().isdisjoint(("query", "changes", "status")):
                 mistakes.append(f'[alerts.{name}] needs a query, such as query = "level>=error"')
             else:
                 alert = client.put_alert(name, **_arguments(rule), dry_run=True)
@@ -406,13 +409,15 @@ def _arguments(rule: dict[str, Any]) -> dict[str, Any]:
 
 def _describe_condition(alert: dict[str, Any]) -> str:
     """Describe when a rule fires, such as "above 100 in 5m, by host, cooldown 10m"."""
-    # The rule's "kind" is any, above or absent. Three further types show only in a member of their own.
+    # The rule's "kind" is any, above or absent. Four further types show only in a member of their own.
     if alert.get("computed"):  # The query has `stats`.
         rule_type = "computed"
     elif alert.get("new"):
         rule_type = "new"
     elif alert.get("changes"):
         rule_type = "changes"
+    elif alert.get("status"):
+        rule_type = "status"
     else:
         rule_type = alert["kind"]
     condition = _CONDITIONS[rule_type].format(**alert)

@@ -11,12 +11,12 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 
 from common.alerts.destinations import catalog
-from common.alerts.titles import SETUP_TITLES
+from common.alerts.titles import SETUP_TITLES, STATUS_TITLE
+from common.protocol.diagnosis import HOST_DOWN
 from common.query.dimensions import ENVIRONMENT, STATUS
 from common.query.text import FAILED_UNIT
 from scripts.client.errors import HintWarning, RefusedError
 from scripts.installer.host.alert_rule_updates import settings_of, update_of
-from scripts.launcher.host_down_warnings import HOST_DOWN
 from scripts.machine.access import SETTINGS, SetupError
 from scripts.machine.plan import SetupPlan, say
 from scripts.shared.local_host_service import CONFIG, NOTIFY_URL, LocalHost
@@ -38,8 +38,9 @@ RULES = {  # the arguments of `threefold alerts add`
     "log-backup": "@service=threefold-backup --absent 26h",
     "digest": "--changes 08:00 --ranked",
 }
-CLUSTER_RULES = {
-    # The other hosts log this every 30 s, and stop when the host is back or removed. See `launcher.peer_watch`.
+CLUSTER_RULES = {  # These watch Threefold's own hosts. A single host gets only the first.
+    "health": "--status 2m",
+    # The other hosts log this every 30 s, and stop when the host is back or removed. See `host_down_warnings`.
     "hosts": f"'\"{HOST_DOWN}\" cluster_host=* level>=warn' --above 0 --window 2m --every 1m --by cluster_host",
     # The quotes mean exactly this field. Without them, the status would advise @host, which journal entries have too.
     "host-backups": "'@service=threefold-backup \"host\"=*' --absent 26h --by @host",
@@ -48,6 +49,7 @@ TITLES = {name: known.title for name, known in SETUP_TITLES.items()} | {
     "new-errors": "{@service}{in_environment}: {error}",
     "failed-units": "{@host}{in_environment}: {error}",
     "failed-requests": "{@service}{in_environment}: {rate:%} of requests fail ({failed} of {requests})",
+    "health": STATUS_TITLE,
     "hosts": "Threefold: the host {cluster_host} is down, or cut off from the cluster",
     "host-backups": "{@host}: no backup of Threefold's log for {duration}",
 }
@@ -118,9 +120,13 @@ class SetupRules:
 
         # The file ADDED_RULES lists what earlier runs have added, so that a rule which the user removed stays away.
         skipped = [*self._machine.read(ADDED_RULES).split(), *added]
+        if skipped and "health" not in skipped:  # An upgrade must not begin to send notifications unasked.
+            skipped.append("health")
+            self._plan.add("check whether a rule reports the problems of the status", self._offer_health)
         if not has_backup:
             skipped += ["log-backup", "host-backups"]
-        rules = RULES | CLUSTER_RULES if is_joining or self._host.has_peers() else RULES
+        if not (is_joining or self._host.has_peers()):
+            skipped += ["hosts", "host-backups"]
 
         # An earlier setup's new-errors rule may report failed units already, so that rule is only offered.
         if "new-errors" in skipped and "failed-units" not in skipped:
@@ -128,7 +134,7 @@ class SetupRules:
             self._plan.add("check whether a rule reports failed units", self._offer_failed_units)
 
         # Each rule notifies the same destinations, except that the digest never goes to a pager.
-        for rule, arguments in rules.items():
+        for rule, arguments in (RULES | CLUSTER_RULES).items():
             names = self._notified
             if rule == "digest":
                 names = [name for name in names if not catalog.services()[self._destinations[name]].limits.is_pager]
@@ -159,6 +165,9 @@ class SetupRules:
             # In a pipe, the description of this step, which names the rule, is still on the line above.
             subject = f"the rule {name} is " if sys.stdout.isatty() else ""
             say(f"  {subject}left out, because no HTTP requests are logged; when some are, run setup again")
+            return
+        if name == "health" and not self._are_all_hosts_upgraded():
+            say(f"  the rule {name} is left out, because not all hosts are upgraded; when they are, run setup again")
             return
         existing = self._rule_names()
         if name == "failed-units" and name not in existing:
@@ -222,9 +231,19 @@ class SetupRules:
             say(f"  The query of new-errors then needs -{FAILED_UNIT}=*, or both rules report a first crash.")
         self._advise_detection()
 
+    def _offer_health(self) -> None:
+        """Print the command that adds the rule `health` to an older setup, unless there is a rule on the status."""
+        with self._host.client() as client:
+            if any(alert["name"] == "health" or alert.get("status") for alert in client.alerts()):
+                return
+        when = "" if self._are_all_hosts_upgraded() else " when all hosts are upgraded"
+        say(f"  To be told of a full disk, a host that joins, and other problems of the status, run this{when}:")
+        self._show_command("health")
+
     def _show_command(self, rule: str) -> None:
         notify = " ".join(f"--notify {name}" for name in self._notified)
-        say(f"    sudo threefold alerts add {rule} {RULES[rule]} {notify} --title {shlex.quote(TITLES[rule])}")
+        arguments = (RULES | CLUSTER_RULES)[rule]
+        say(f"    sudo threefold alerts add {rule} {arguments} {notify} --title {shlex.quote(TITLES[rule])}")
 
     def _advise_detection(self) -> None:
         if not self._host.load(self._host.served).storage.detect_formats:

@@ -1,38 +1,29 @@
 """The survivors log a host that is down, until it is back or removed."""
 
-from concurrent.futures import Future
 from types import SimpleNamespace
 
 from structlog.testing import capture_logs
 
 from common.cluster.roster import Roster
 from common.protocol.roster_exchange import HostEntry
-from scripts.launcher import host_down_warnings
+from facade.status.host_down_warnings import PeerWatch
 
 OWN, PEER, THIRD = "10.0.0.1:5000", "10.0.0.2:5000", "10.0.0.3:5000"
 ROSTER = Roster(OWN).merged(map(HostEntry, (OWN, PEER, THIRD)))
 
 
-def submit(function, roster):
-    future = Future()
-    future.set_result(function(roster))
-    return future
-
-
-def test_a_host_is_logged_while_it_stays_down_and_in_the_cluster(monkeypatch):
-    monkeypatch.setattr(host_down_warnings, "ThreadPoolExecutor", lambda _: SimpleNamespace(submit=submit))
-    world = SimpleNamespace(now_s=0, silent=[])
-    watch = host_down_warnings.PeerWatch(lambda _: world.silent, lambda: world.now_s)
+def test_a_host_is_logged_while_it_stays_down_and_in_the_cluster():
+    world = SimpleNamespace(now_s=0)
+    watch = PeerWatch(lambda: world.now_s)
 
     def logged_during(seconds, silent, roster=ROSTER):
-        world.silent = silent
         with capture_logs() as lines:
             for _ in range(seconds):
                 world.now_s += 1
-                watch.check(roster)
+                watch.check(roster, silent)
         return [line["cluster_host"] for line in lines]
 
     assert [OWN] == logged_during(65, [PEER])
     assert [] == logged_during(30, [])
-    assert [PEER, PEER] == logged_during(120, [PEER])
+    assert [PEER, PEER] == logged_during(120, [PEER, OWN])
     assert [] == logged_during(120, [PEER], ROSTER.without(PEER))

@@ -1,0 +1,59 @@
+"""Turns the concerns of one collection into a diagnosis, with one problem for each subject. It does no I/O."""
+
+from collections.abc import Iterable, Mapping, Sequence
+
+from common.cluster.roster import Roster, host_of_node
+from common.protocol.admin import Report
+from common.protocol.diagnosis import MOST_PROBLEMS, SUBJECT_CHARACTERS, Diagnosis, Problem
+from common.protocol.messages import REASON_CHARACTERS
+from facade.status.concerns import Concern, Origin, as_concern
+from facade.status.safety_and_warnings import DOWN, node_faults
+from facade.status.schema import NodeStatus
+
+
+def diagnose(
+    sentences: Iterable[str],
+    nodes: Sequence[NodeStatus],
+    reports: Mapping[str, Report],
+    *,
+    server: str,
+    roster: Roster | None,
+    now_ms: int,
+) -> Diagnosis:
+    """Build the diagnosis of the facade at `server`.
+
+    `sentences` are all its reasons why the cluster is not safe, and its warnings. `reports` are those of the `nodes`.
+    """
+    faults = list(node_faults(nodes))
+    problems = [_problem(concern, has_outage=bool(faults)) for concern in (*faults, *map(as_concern, sentences))]
+
+    # Of the problems with one subject, the first that is no side effect stands for all.
+    by_subject: dict[str, Problem] = {}
+    for problem in sorted(problems, key=lambda problem: problem.is_side_effect):
+        by_subject.setdefault(problem.subject, problem)
+
+    down = [node.address for node in nodes if node.state == DOWN]
+    uptimes_s = [_uptime_s(node, reports[node.address], now_ms) for node in nodes if node.address in reports]
+    return Diagnosis(
+        server=server,
+        problems=tuple(by_subject.values())[:MOST_PROBLEMS],
+        silent=(*down, *map(host_of_node, down)) if roster else tuple(down),
+        uptime_s=min(uptimes_s, default=0),
+        hosts=tuple(entry for entry in roster.entries if not entry.removed) if roster else (),
+    )
+
+
+def _problem(concern: Concern, *, has_outage: bool) -> Problem:
+    is_explained_by_outage = has_outage and concern.origin is Origin.OUTAGE
+    return Problem(
+        subject=str(concern.subject)[:SUBJECT_CHARACTERS],
+        text=str(concern)[:REASON_CHARACTERS],
+        remedy=concern.remedy,
+        is_side_effect=is_explained_by_outage or concern.origin is Origin.REPEAT,
+        is_host_down=concern.origin is Origin.HOST_DOWN,
+    )
+
+
+def _uptime_s(node: NodeStatus, report: Report, now_ms: int) -> int:
+    """For how long a node has been running. It reports its start by its own clock, which may be wrong."""
+    return round((now_ms - report.started_ms) / 1_000 + (node.clock_ahead_s or 0))

@@ -1,0 +1,43 @@
+"""Logs a warning for each host that the status shows as down, so that an alert rule can report it.
+
+The surviving hosts do this, because they know the roster (the list of hosts): the warnings end when a host is back or
+is removed. Each host also logs its own address regularly. A collector adds the machine's name to that line, so the log
+can still tell which machine a dead address belonged to.
+"""
+
+import time
+from collections.abc import Callable, Collection
+
+import structlog
+
+from common.cluster.roster import Roster
+from common.protocol.diagnosis import HOST_DOWN
+
+log = structlog.get_logger()
+
+DOWN_S = 75.0  # A host is reported after this time, so a restart within a minute is not.
+REPEAT_S = 30.0
+OWN_ADDRESS_EVERY_S = 3_600.0  # It is repeated, because retention removes it.
+
+
+class PeerWatch:
+    """Remembers when the next line about each host is due."""
+
+    def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
+        self._clock = clock
+        self._own_address_due_s = clock()
+        self._warning_due_s: dict[str, float] = {}  # by the address of each host that is down
+
+    def check(self, roster: Roster, silent: Collection[str]) -> None:
+        """Log the lines that are due. `silent` has the hosts that are down in the status. Call this regularly."""
+        now_s = self._clock()
+        if len(roster.entries) > 1 and now_s >= self._own_address_due_s:
+            self._own_address_due_s = now_s + OWN_ADDRESS_EVERY_S
+            log.info("this host is in a cluster", cluster_host=roster.own)
+
+        down = [host for host in roster.active if host in silent and host != roster.own]
+        self._warning_due_s = {host: self._warning_due_s.get(host, now_s + DOWN_S) for host in down}
+        for host in down:
+            if now_s >= self._warning_due_s[host]:
+                self._warning_due_s[host] = now_s + REPEAT_S
+                log.warning(HOST_DOWN, cluster_host=host)
