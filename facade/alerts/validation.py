@@ -55,6 +55,13 @@ def rule(
     """Validate a request body and build a rule that reads `topics`. `check_destinations` validates `notify`."""
     if body.status is not None:
         return _status_rule(name, body, topics)
+    return _message_rule(name, body, topics, has_topics=has_topics, formats=formats)
+
+
+def _message_rule(
+    name: str, body: AlertRequest, topics: Topics, *, has_topics: bool, formats: FormatCatalog | None
+) -> Rule:
+    """Validate and build a rule on the messages that match a query."""
     if body.query is msgspec.UNSET and body.changes is None:
         raise RequestError('a rule needs a query, such as "level>=error"; only a digest of changes does without')
     text = body.query or ""

@@ -74,6 +74,11 @@ class MessagesNode:
                 return await self._describe(request)
             case Count():  # Facades up to 0.8.0 send it. If it is slow, they ask a logging node themselves.
                 return await self._client.ask(structs.replace(request, ticket=0), Counted)
+            case _:
+                return await self._answer_about_alerts(request)
+
+    async def _answer_about_alerts(self, request: Request) -> Reply:
+        match request:
             case InspectAlerts(name=name) if self._alerts:
                 return self._alerts.report(name)
             case SendTest(name=name) if self._alerts:

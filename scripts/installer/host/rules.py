@@ -134,7 +134,8 @@ class SetupRules:
             self._plan.add("check whether a rule reports failed units", self._offer_failed_units)
 
         # Each rule notifies the same destinations, except that the digest never goes to a pager.
-        for rule, arguments in (RULES | CLUSTER_RULES).items():
+        # `health` comes first, because the rerun of an interrupted setup would only offer it.
+        for rule, arguments in ({"health": CLUSTER_RULES["health"]} | RULES | CLUSTER_RULES).items():
             names = self._notified
             if rule == "digest":
                 names = [name for name in names if not catalog.services()[self._destinations[name]].limits.is_pager]

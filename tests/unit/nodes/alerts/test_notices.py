@@ -33,7 +33,7 @@ def of_setup(name, *group, line="", title=None, is_previous=False, **notificatio
     """A content of one of setup's rules, or of the rule that the setup of 0.8.0 has stored."""
     arguments, usual_title = PREVIOUS_RULES[name] if is_previous else ((RULES | CLUSTER_RULES)[name], TITLES[name])
     options = add.make_context("add", [name, *shlex.split(arguments), "--notify=ops"]).params
-    body = {key: options[key] for key in ("query", "above", "window", "absent", "new", "per_kind", "changes")}
+    body = {key: options[key] for key in ("query", "above", "window", "absent", "new", "per_kind", "changes", "status")}
     rule = rule_of(name, **body, by=[*options["by"]], title=usual_title if title is None else title)
     lines = [Message(ids.new_id(), line, json.dumps(JOURNAL))] if line else []
     group += (None,) * (len(rule.by) - len(group)) if group else ()  # It has no environment.

@@ -123,7 +123,7 @@ def test_a_new_host_gets_everything_and_its_secrets_stay_private(machine):
 
     assert machine.read(setup.ADMIN_TOKEN) in output
     assert 30 == toml(machine, setup.CONFIG)["storage"]["retention_days"]
-    assert list(rules.RULES) == machine.rules
+    assert ["health", *rules.RULES] == machine.rules
     assert "alerts test" in machine.commands[-1]
     assert "--verify /mnt/disk/threefold" in machine.read(f"{UNITS}/{backups.BACKUP_UNIT}")
     assert collector_service.SOURCES in machine.command_of(collector_service.UNIT)
@@ -235,6 +235,20 @@ def test_an_older_set_up_is_only_offered_the_rule_for_failed_units(machine, adde
     assert "alerts add" not in run("--yes")
 
 
+def test_an_older_set_up_is_only_offered_the_rule_on_the_status(machine):
+    run(EVERYTHING)
+    machine.rules.remove("health")
+    assert "alerts add" not in run("--yes"), "the user has removed it"
+    machine.write(rules.ADDED_RULES, "\n".join(rules.RULES))
+
+    output = run("--yes")
+
+    assert "health" not in machine.rules
+    assert "alerts add health --status 2m --notify ops" in output
+    machine.rules.append("health")
+    assert "alerts add" not in run("--yes")
+
+
 def test_an_existing_set_up_is_shown_the_update_of_a_rule_which_yes_does_not_run(machine):
     run(EVERYTHING)
     stored = {"name": "new-errors", "notify": ["ops", "mail"], **settings_of(*rules.PREVIOUS_RULES["new-errors"])}
@@ -260,7 +274,7 @@ def test_while_other_hosts_run_the_previous_release_the_rules_are_added_in_its_f
     machine.client.put_alert.side_effect = RefusedError(409, "upgrade all hosts first")
 
     assert "new-errors is added in its earlier form" in run(EVERYTHING)
-    assert list(rules.RULES) == machine.rules
+    assert ["health", *rules.RULES] == machine.rules
 
 
 def test_a_host_that_was_set_up_by_hand_gets_only_the_missing_rules_that_apply(machine):
@@ -272,7 +286,7 @@ def test_a_host_that_was_set_up_by_hand_gets_only_the_missing_rules_that_apply(m
 
     run("--yes --backup /backups")
 
-    assert ["collectors", "failed-units", "new-errors", "log-backup"] == machine.rules
+    assert ["collectors", "health", "failed-units", "new-errors", "log-backup"] == machine.rules
     assert files.items() <= machine.files().items()
     assert not machine.has(collector_service.SOURCES)
     assert not machine.has(f"{UNITS}/{backups.BACKUP_TIMER}")

@@ -264,7 +264,7 @@ def test_a_cluster_gets_the_rules_about_its_hosts(installed):
 
     run("--yes")
 
-    assert [*rules.RULES, "hosts", "host-backups"] == installed.rules
+    assert ["health", *rules.RULES, "hosts", "host-backups"] == installed.rules
 
 
 @pytest.mark.parametrize("is_own", [True, False])
