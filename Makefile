@@ -160,6 +160,7 @@ systemd: $(TESTABLE)
 	$(BIN)/python -m tests.systemd.debian build
 	$(PYTEST) --exitfirst tests/systemd/scenarios.py tests/systemd/lifecycle.py tests/systemd/crashes.py
 	$(PYTEST) tests/systemd/changed_settings.py
+	$(PYTEST) tests/systemd/health.py
 
 # Pins what pyproject.toml asks for, with hashes and without addresses. The locks hold for Python 3.11 and later.
 LOCK := $(BIN)/uv pip compile --quiet --generate-hashes --no-header --no-emit-index-url --no-annotate \
