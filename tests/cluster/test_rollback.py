@@ -15,6 +15,7 @@ from urllib.parse import urlsplit
 import pytest
 import urllib3
 
+from common.data_folder import set_aside
 from common.security.tokens import digest_of
 from nodes.storage.db import metadata_tables, schema
 from scripts.client import Client
@@ -390,6 +391,26 @@ def test_the_update_of_a_rule_of_setup_keeps_its_memory_and_its_mutes_and_outliv
     assert 0 == host.running.stop()
     host.start(ROOT, "upgraded-again")
     assert host.call("GET", "/v1/alerts/new-errors")["skip_ignored"]
+
+
+def test_a_status_rule_outlives_a_rollback_and_stops_no_other_rule(host, tmp_path):
+    """Release 0.8.0 cannot evaluate it, but must read the state and the notifications that it has left."""
+    host.start(ROOT, "new")
+    host.call("PUT", "/v1/alerts/health", {"status": "10s", "notify": "ops"})
+    host.call("PUT", "/v1/alerts/paged", RULES["any"] | {"notify": "ops"})
+    set_aside.make(host.data, "repair")
+    wait_until(lambda: host.notifications("health"))
+    assert "delete it from the folder set-aside" in host.notifications("health")[0]["values"]["remedy"]
+    assert 0 == host.running.stop()
+
+    host.start(checkout_of(RELEASE_0_8, tmp_path), "rolled-back")
+    host.call("POST", "/v1/messages", [{"msg": "wake up", "fields": {"event": "paged"}}])
+    wait_until(lambda: host.notifications("paged"))
+    host.call("POST", "/v1/alerts/health/mute", {"for": "2h"})  # This copies the rule.
+    assert 0 == host.running.stop()
+
+    host.start(ROOT, "upgraded")
+    assert "10s" == host.call("GET", "/v1/alerts/health")["status"]
 
 
 def store(host, label, *, erasures):
