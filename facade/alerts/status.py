@@ -21,7 +21,7 @@ from common.telemetry.metrics import Timing, gauges
 from common.text.durations import rough_duration
 from facade.client import replicated_objects
 from facade.client.client import Client
-from facade.status.concerns import Concern, Origin
+from facade.status.concerns import Concern, ConcernOrigin
 from facade.status.process_polling import Inquiry
 from facade.status.safety_and_warnings import some_names
 from facade.status.status_collection import ANSWER_S, SILENCE_S
@@ -223,7 +223,7 @@ def alert_warnings(status: AlertStatus, now_ms: int) -> Iterator[str]:
         yield _outage_concern(f"alerts do not work: {status.problem}", "the alerts")
     if status.heartbeat_error:
         text = f"the heartbeat of alerts is not delivered: {status.heartbeat_error}"
-        yield Concern(text, "the heartbeat", "Check its URL, and that the hosts reach it.", Origin.OUTAGE)
+        yield Concern(text, "the heartbeat", "Check its URL, and that the hosts reach it.", ConcernOrigin.CUT_OFF)
     if status.store_error:
         text = f"notifications are sent but not stored, so they may be repeated: {status.store_error}"
         yield _outage_concern(text, "the storage of notifications")
@@ -252,7 +252,7 @@ def _evaluation_warnings(reports: Sequence[RuleReport]) -> Iterator[str]:
         warning = f"{_named(late)} {verb} {rough_duration(lag_s)} behind the log"
         if unread:
             warning += f", with {unread:,} records to read"
-        yield Concern(warning, "the lag of rules", "Narrow or remove the costliest rules.", Origin.OUTAGE)
+        yield Concern(warning, "the lag of rules", "Narrow or remove the costliest rules.", ConcernOrigin.OUTAGE)
 
 
 def _delivery_warnings(reports: Sequence[RuleReport]) -> Iterator[str]:
@@ -260,17 +260,17 @@ def _delivery_warnings(reports: Sequence[RuleReport]) -> Iterator[str]:
     retrying = [rule for rule in reports if rule.pending]
     if retrying:
         deliveries = _deliveries(sum(rule.pending for rule in retrying))
-        yield _outage_concern(f"retrying {deliveries} of {_named(retrying)}{_reason(retrying)}", "the deliveries")
+        yield _delivery_concern(f"retrying {deliveries} of {_named(retrying)}{_reason(retrying)}")
 
     # These rules have an error that no other warning mentions.
     blocked = [rule for rule in reports if rule.error and not (rule.is_broken or rule.pending or rule.failed)]
     if blocked:
-        yield _outage_concern(f"{_named(blocked)} may not reach everybody{_reason(blocked)}", "the deliveries")
+        yield _delivery_concern(f"{_named(blocked)} may not reach everybody{_reason(blocked)}")
 
     failed = [rule for rule in reports if rule.failed]
     if failed:
         deliveries = _deliveries(sum(rule.failed for rule in failed))
-        yield Concern(f"gave up on {deliveries} of {_named(failed)}{_reason(failed)}", "the deliveries", SEE_THE_RULES)
+        yield _delivery_concern(f"gave up on {deliveries} of {_named(failed)}{_reason(failed)}")
 
 
 def _retention_warnings(reports: Sequence[RuleReport], now_ms: int) -> Iterator[str]:
@@ -283,9 +283,13 @@ def _retention_warnings(reports: Sequence[RuleReport], now_ms: int) -> Iterator[
         yield Concern(text, "the records that rules have missed", "Raise the limits of retention.")
 
 
+def _delivery_concern(text: str) -> Concern:
+    return Concern(text, "the deliveries", SEE_THE_RULES, ConcernOrigin.CUT_OFF)
+
+
 def _outage_concern(text: str, subject: str) -> Concern:
     """A concern about alerts that a host which is down, cut off or full may cause."""
-    return Concern(text, subject, SEE_THE_RULES, Origin.OUTAGE)
+    return Concern(text, subject, SEE_THE_RULES, ConcernOrigin.OUTAGE)
 
 
 def alert_metrics(status: AlertStatus) -> Iterator[Metric]:

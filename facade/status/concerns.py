@@ -10,12 +10,13 @@ from typing import Self
 SEE_THE_MANUAL = "Run `threefold status` on a host, and look the message up in the manual's docs/reference/status.md."
 
 
-class Origin(enum.Enum):
+class ConcernOrigin(enum.Enum):
     """How a concern relates to the others, so that one fault is reported once."""
 
     OWN = enum.auto()  # It needs attention by itself.
     HOST_DOWN = enum.auto()  # It says that a host does not answer.
     OUTAGE = enum.auto()  # It is to be expected while a logging node is down, is not ready, or cannot write.
+    CUT_OFF = enum.auto()  # It is to be expected at a host that reaches none of the others.
     REPEAT = enum.auto()  # Another concern says the same.
 
 
@@ -27,9 +28,11 @@ class Concern(str):
 
     subject: str
     remedy: str
-    origin: Origin
+    origin: ConcernOrigin
 
-    def __new__(cls, text: str, subject: str = "", remedy: str = SEE_THE_MANUAL, origin: Origin = Origin.OWN) -> Self:
+    def __new__(
+        cls, text: str, subject: str = "", remedy: str = SEE_THE_MANUAL, origin: ConcernOrigin = ConcernOrigin.OWN
+    ) -> Self:
         concern = super().__new__(cls, text)
         concern.subject = subject or text.partition(": ")[0]
         concern.remedy = remedy
@@ -41,6 +44,6 @@ def as_concern(text: str) -> Concern:
     return text if isinstance(text, Concern) else Concern(text)
 
 
-def of_server(text: str, server: str, origin: Origin = Origin.OWN) -> Concern:
+def of_server(text: str, server: str, origin: ConcernOrigin = ConcernOrigin.OWN) -> Concern:
     """Make a concern of a warning that only the facade at `server` has, such as that its certificate expires."""
     return Concern(text, f"{server or 'a server'}: {as_concern(text).subject}", origin=origin)

@@ -15,7 +15,7 @@ from common.errors import ForeignError, OutdatedError
 from common.protocol.admin import Report
 from common.protocol.cluster_identity import Profile
 from common.protocol.messages import OLDEST_PEER, UPGRADE_ADVICE
-from facade.status.concerns import Concern, Origin
+from facade.status.concerns import Concern, ConcernOrigin
 from facade.status.differing_settings import setting_warnings
 from facade.status.safety_and_warnings import MAY_DIE, SAME_SETTING, archive_concern, describe_difference, words
 
@@ -130,7 +130,7 @@ def token_warnings(profiles: Mapping[str, Profile], absent: Sequence[str] = ()) 
         if profile.token_digest:
             by_digest[profile.token_digest].append(address)
     if by_digest and absent:
-        yield Concern(missed_revocations(absent), "missed revocations", origin=Origin.OUTAGE)
+        yield Concern(missed_revocations(absent), "missed revocations", origin=ConcernOrigin.OUTAGE)
     if unreadable := by_digest.pop(UNREADABLE, None):
         yield Concern(
             f"the token file is missing or invalid at {words(unreadable)}, so its earlier tokens stay in use: "

@@ -1,12 +1,12 @@
 """Turns the concerns of one collection into a diagnosis, with one problem for each subject. It does no I/O."""
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Container, Iterable, Mapping, Sequence
 
 from common.cluster.roster import Roster, host_of_node
 from common.protocol.admin import Report
 from common.protocol.diagnosis import MOST_PROBLEMS, SUBJECT_CHARACTERS, Diagnosis, Problem
 from common.protocol.messages import REASON_CHARACTERS
-from facade.status.concerns import Concern, Origin, as_concern
+from facade.status.concerns import Concern, ConcernOrigin, as_concern
 from facade.status.safety_and_warnings import DOWN, node_faults
 from facade.status.schema import NodeStatus
 
@@ -25,14 +25,21 @@ def diagnose(
     `sentences` are all its reasons why the cluster is not safe, and its warnings. `reports` are those of the `nodes`.
     """
     faults = list(node_faults(nodes))
-    problems = [_problem(concern, has_outage=bool(faults)) for concern in (*faults, *map(as_concern, sentences))]
+    down = [node.address for node in nodes if node.state == DOWN]
+
+    # Decide which kinds of concerns are only side effects now.
+    explained = {ConcernOrigin.REPEAT}
+    if faults:
+        explained.add(ConcernOrigin.OUTAGE)
+    if down and len(down) == len(nodes) - 1:
+        explained.add(ConcernOrigin.CUT_OFF)
+    problems = [_problem(concern, explained) for concern in (*faults, *map(as_concern, sentences))]
 
     # Of the problems with one subject, the first that is no side effect stands for all.
     by_subject: dict[str, Problem] = {}
     for problem in sorted(problems, key=lambda problem: problem.is_side_effect):
         by_subject.setdefault(problem.subject, problem)
 
-    down = [node.address for node in nodes if node.state == DOWN]
     uptimes_s = [_uptime_s(node, reports[node.address], now_ms) for node in nodes if node.address in reports]
     return Diagnosis(
         server=server,
@@ -43,14 +50,13 @@ def diagnose(
     )
 
 
-def _problem(concern: Concern, *, has_outage: bool) -> Problem:
-    is_explained_by_outage = has_outage and concern.origin is Origin.OUTAGE
+def _problem(concern: Concern, explained: Container[ConcernOrigin]) -> Problem:
     return Problem(
         subject=str(concern.subject)[:SUBJECT_CHARACTERS],
         text=str(concern)[:REASON_CHARACTERS],
         remedy=concern.remedy,
-        is_side_effect=is_explained_by_outage or concern.origin is Origin.REPEAT,
-        is_host_down=concern.origin is Origin.HOST_DOWN,
+        is_side_effect=concern.origin in explained,
+        is_host_down=concern.origin is ConcernOrigin.HOST_DOWN,
     )
 
 

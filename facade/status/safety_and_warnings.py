@@ -16,7 +16,7 @@ from common.protocol.admin import ArchiveReport, Report, Sealing
 from common.protocol.messages import State
 from common.text.durations import rough_duration
 from facade.client.clock_skew import CLOCKS_MS
-from facade.status.concerns import Concern, Origin
+from facade.status.concerns import Concern, ConcernOrigin
 from facade.status.schema import ClusterStatus, MemberStatus, NodeStatus, StatusEvent
 
 MAY_DIE = 2  # In a safe cluster, this many nodes may die at once without loss.
@@ -77,7 +77,9 @@ def _problems(nodes: Sequence[NodeStatus], *, registry_answers: bool) -> Iterato
     """Yield what is wrong with the registries, the nodes' states and the in-sync set, the most serious first."""
     if not registry_answers:
         yield _replication_concern("no registry answers")
-    yield from (Concern(fault, REPLICATION, origin=Origin.REPEAT) for fault in _faults(nodes))  # of `node_faults`
+    yield from (
+        Concern(fault, REPLICATION, origin=ConcernOrigin.REPEAT) for fault in _faults(nodes)
+    )  # of `node_faults`
 
     unlisted = [node.address for node in nodes if not node.listed]
     if unlisted:
@@ -95,7 +97,7 @@ def _problems(nodes: Sequence[NodeStatus], *, registry_answers: bool) -> Iterato
 
 
 def _replication_concern(text: str) -> Concern:
-    return Concern(text, REPLICATION, CHECK_THE_NETWORK, Origin.OUTAGE)
+    return Concern(text, REPLICATION, CHECK_THE_NETWORK, ConcernOrigin.OUTAGE)
 
 
 def node_faults(nodes: Sequence[NodeStatus]) -> Iterator[Concern]:
@@ -104,7 +106,7 @@ def node_faults(nodes: Sequence[NodeStatus]) -> Iterator[Concern]:
         for text in _faults([node]):
             if node.state == DOWN:
                 remedy = "Start it, or check its network. If it is gone for good, replace it."
-                yield Concern(text, f"the host of {node.address}", remedy, Origin.HOST_DOWN)
+                yield Concern(text, f"the host of {node.address}", remedy, ConcernOrigin.HOST_DOWN)
                 continue
             remedy = "Read the log of that host. If it is only copying the log from the others, wait."
             if _is_almost_full(node):
@@ -198,7 +200,7 @@ def disk_warnings(nodes: Sequence[NodeStatus]) -> Iterator[str]:
     for node in nodes:
         disk = f"the disk of {node.address}"
         is_fault_reported = bool(node.reason) and _is_almost_full(node)  # by `node_faults`, with the same remedy
-        origin = Origin.REPEAT if is_fault_reported else Origin.OWN
+        origin = ConcernOrigin.REPEAT if is_fault_reported else ConcernOrigin.OWN
         if node.full_in_s is not None and node.full_in_s < SOON_S:
             when = f" in about {rough_duration(node.full_in_s)}" if node.full_in_s else ""
             yield Concern(f"{disk} is full{when}", disk, FREE_THE_DISK, origin)
@@ -225,7 +227,7 @@ def full_disk_advice(nodes: Sequence[NodeStatus], reports: Mapping[str, Report])
         yield Concern(
             f"to make room at {words(short)}, lower [archive] local_gb there and restart: "
             "it limits the copies of archived messages on the disk, and lowering it loses no message",
-            origin=Origin.REPEAT,
+            origin=ConcernOrigin.REPEAT,
         )
 
 
@@ -264,7 +266,7 @@ def member_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
 
 
 def _map_concern(text: str) -> Concern:
-    return Concern(text, MAP, CHECK_THE_MAP, Origin.OUTAGE)
+    return Concern(text, MAP, CHECK_THE_MAP, ConcernOrigin.OUTAGE)
 
 
 def _has_own_map(report: Report) -> bool:
@@ -317,7 +319,7 @@ def sealing_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
     for address, report in reports.items():
         if report.sealing in (Sealing.ON, Sealing.WAITING) and report.sealing_reason and report.state is State.READY:
             remedy = "Start the node that it names, or free some space on its disk."
-            yield Concern(f"{address} cannot seal: {report.sealing_reason}", remedy=remedy, origin=Origin.OUTAGE)
+            yield Concern(f"{address} cannot seal: {report.sealing_reason}", remedy=remedy, origin=ConcernOrigin.OUTAGE)
 
 
 def archive_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
@@ -363,7 +365,9 @@ def archive_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
 
 
 def archive_concern(text: str) -> Concern:
-    return Concern(text, "the archive", "Check the bucket, its keys, and that these hosts reach it.")
+    return Concern(
+        text, "the archive", "Check the bucket, its keys, and that these hosts reach it.", ConcernOrigin.CUT_OFF
+    )
 
 
 def _size(size_bytes: float) -> str:

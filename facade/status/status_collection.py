@@ -26,7 +26,7 @@ from common.telemetry.metrics import quantile
 from facade.client.client import Client
 from facade.scheduler import SingleFlight
 from facade.status import backup_status, topics
-from facade.status.concerns import Origin, as_concern, of_server
+from facade.status.concerns import ConcernOrigin, as_concern, of_server
 from facade.status.config_agreement import (
     agreement_warnings,
     disagreements,
@@ -419,7 +419,7 @@ class StatusCollector:
         # stored.
         is_serving = any(node.listed for node in nodes)
         absent = [node.address for node in nodes if is_serving and node.state == DOWN]
-        own_warnings = [of_server(warning, self._own, Origin.OUTAGE) for warning in self._auth_warnings()]
+        own_warnings = [of_server(warning, self._own, ConcernOrigin.OUTAGE) for warning in self._auth_warnings()]
         warnings = [*own_warnings, *token_warnings(profiles, absent)]
         for warning in warnings:
             if self.last is None or warning not in self.last.warnings:

@@ -26,7 +26,7 @@ from common.protocol.admin import AbsentHost, ConfirmedLimit, Report, TopicRepor
 from common.protocol.messages import State
 from common.settings import CoreConfig
 from common.topics import TopicSettings, shown_name
-from facade.status.concerns import Concern, Origin
+from facade.status.concerns import Concern, ConcernOrigin
 from facade.status.safety_and_warnings import SAME_SETTING, describe_difference, some_names, words
 from facade.status.schema import TopicStatus
 
@@ -140,7 +140,7 @@ def topic_warnings(nodes: Mapping[str, Report], command_of: CommandOf) -> Iterat
         yield Concern(text, _named(topics), "Declare each topic in the config.toml of every host.")
     for address, obstacle in sorted(obstacles.items()):
         for text in _obstacle_warnings(address, obstacle, command_of):
-            yield Concern(text, f"the settings of {address}", origin=Origin.OUTAGE)
+            yield Concern(text, f"the settings of {address}", origin=ConcernOrigin.OUTAGE)
 
 
 def _in_force(topic: str, nodes: Mapping[str, Report], reports: Mapping[str, TopicReport]) -> TopicSettings:
@@ -256,7 +256,7 @@ def _retention_problems(nodes: Mapping[str, Report]) -> Iterator[str]:
         if failing := [topic for topic in report.topics if topic.problem]:
             names = _named([topic.topic for topic in failing])
             text = f"retention of {names} waits at {address}: {failing[0].problem}"
-            yield Concern(text, f"retention at {address}", origin=Origin.OUTAGE)
+            yield Concern(text, f"retention at {address}", origin=ConcernOrigin.OUTAGE)
 
 
 def _named(topics: Sequence[str]) -> str:

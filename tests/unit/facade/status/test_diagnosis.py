@@ -4,7 +4,7 @@ import msgspec
 import pytest
 
 from common.cluster.settings_comparison import MASKS
-from common.protocol.admin import Health
+from common.protocol.admin import ArchiveReport, Health
 from common.protocol.cluster_identity import Profile
 from common.protocol.messages import State
 from facade.status.status_collection import StatusCollector
@@ -63,6 +63,15 @@ def test_a_dead_host_is_one_problem_and_hides_no_other(cluster):
     assert [f"the host of {NODES[2]}", f"the disk of {NODES[0]}"] == list(found)
     assert [True, False] == [problem.is_host_down for problem in found.values()]
     assert (NODES[2],) == cluster.collector.diagnosis.silent
+
+
+@pytest.mark.parametrize(("dead", "is_reported"), [(NODES[2:], True), (NODES[1:], False)])
+def test_a_host_that_reaches_no_other_does_not_blame_the_archive(cluster, dead, is_reported):
+    cluster.reports[NODES[0]] = replica_report(archive=ArchiveReport(problem="the bucket does not answer"))
+    for address in dead:
+        cluster.transport.kill(address)
+
+    assert is_reported == ("the archive" in causes(cluster.collector))
 
 
 def test_nodes_that_are_out_of_sync_for_no_known_reason_are_a_problem(cluster):

@@ -274,7 +274,7 @@ def test_while_other_hosts_run_the_previous_release_the_rules_are_added_in_its_f
     machine.client.put_alert.side_effect = RefusedError(409, "upgrade all hosts first")
 
     assert "new-errors is added in its earlier form" in run(EVERYTHING)
-    assert ["health", *rules.RULES] == machine.rules
+    assert list(rules.RULES) == machine.rules, "that release cannot evaluate health in any form"
 
 
 def test_a_host_that_was_set_up_by_hand_gets_only_the_missing_rules_that_apply(machine):
