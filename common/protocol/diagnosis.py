@@ -13,7 +13,7 @@ SUBJECT_CHARACTERS = 120
 HOST_DOWN = "a host of the cluster is down"
 
 
-class Problem(Struct, frozen=True, kw_only=True, omit_defaults=True):
+class StatusProblem(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A warning of the status, or a reason why the cluster is not safe.
 
     Attributes:
@@ -41,7 +41,7 @@ class Diagnosis(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """
 
     server: Reason = ""
-    problems: Annotated[tuple[Problem, ...], Meta(max_length=MOST_PROBLEMS)] = ()
+    problems: Annotated[tuple[StatusProblem, ...], Meta(max_length=MOST_PROBLEMS)] = ()
     silent: Annotated[tuple[Reason, ...], Meta(max_length=HOST_ENTRIES)] = ()
     uptime_s: int = 0
     hosts: HostEntries = ()

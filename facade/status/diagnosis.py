@@ -4,7 +4,7 @@ from collections.abc import Container, Iterable, Mapping, Sequence
 
 from common.cluster.roster import Roster, host_of_node
 from common.protocol.admin import Report
-from common.protocol.diagnosis import MOST_PROBLEMS, SUBJECT_CHARACTERS, Diagnosis, Problem
+from common.protocol.diagnosis import MOST_PROBLEMS, SUBJECT_CHARACTERS, Diagnosis, StatusProblem
 from common.protocol.messages import REASON_CHARACTERS
 from facade.status.concerns import Concern, ConcernOrigin, as_concern
 from facade.status.safety_and_warnings import DOWN, node_faults
@@ -36,7 +36,7 @@ def diagnose(
     problems = [_problem(concern, explained) for concern in (*faults, *map(as_concern, sentences))]
 
     # Of the problems with one subject, the first that is no side effect stands for all.
-    by_subject: dict[str, Problem] = {}
+    by_subject: dict[str, StatusProblem] = {}
     for problem in sorted(problems, key=lambda problem: problem.is_side_effect):
         by_subject.setdefault(problem.subject, problem)
 
@@ -50,8 +50,8 @@ def diagnose(
     )
 
 
-def _problem(concern: Concern, explained: Container[ConcernOrigin]) -> Problem:
-    return Problem(
+def _problem(concern: Concern, explained: Container[ConcernOrigin]) -> StatusProblem:
+    return StatusProblem(
         subject=str(concern.subject)[:SUBJECT_CHARACTERS],
         text=str(concern)[:REASON_CHARACTERS],
         remedy=concern.remedy,

@@ -22,7 +22,8 @@ from common.cluster.settings_comparison import (
     differences,
 )
 from common.protocol.cluster_identity import Profile
-from facade.status.safety_and_warnings import describe_difference, some_names, words
+from facade.status.concerns import Concern
+from facade.status.safety_and_warnings import SAME_SETTING, describe_difference, some_names, words
 
 MOST_WARNINGS = 20  # about single keys; one more warning names the rest
 # The keys that each digest of the summary covers. `?` stands for a bracket.
@@ -39,7 +40,7 @@ def setting_warnings(profiles: Mapping[str, Profile]) -> Iterator[str]:
         warning = describe_difference(difference, PROMISED | FILTERED)
         if keys := _keys_behind(difference.key, values):
             warning += f"; compare {some_names('key', keys)}"
-        yield warning
+        yield Concern(warning, difference.key, SAME_SETTING)
 
     further = [
         difference
@@ -48,7 +49,7 @@ def setting_warnings(profiles: Mapping[str, Profile]) -> Iterator[str]:
     ]
     yield from map(_describe, further[:MOST_WARNINGS])
     if rest := [difference.key for difference in further[MOST_WARNINGS:]]:
-        yield f"the hosts also differ in {some_names('key', rest)}"
+        yield Concern(f"the hosts also differ in {some_names('key', rest)}", "further settings", SAME_SETTING)
 
 
 def _keys_behind(summary: str, values: Mapping[str, Mapping[str, str]]) -> list[str]:
@@ -81,4 +82,4 @@ def _describe(difference: Difference) -> str:
         else:
             phrases.append(f"{value} at {words(addresses)}")
     effect = f": {OTHER_DESTINATION}" if difference.key.startswith("[notify.") else ""
-    return f"{difference.key} is {', but '.join(phrases)}{effect}"
+    return Concern(f"{difference.key} is {', but '.join(phrases)}{effect}", difference.key, SAME_SETTING)

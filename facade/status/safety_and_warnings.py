@@ -39,7 +39,9 @@ FREE_THE_DISK = (
     "Free some space there, or enlarge the disk. If the log itself fills it, lower retention_gb on every host, or with "
     "an archive [archive] local_gb on this one."
 )
-SAME_SETTING = "Give every host the same value in its config.toml, and restart the hosts that you have changed."
+SAME_SETTING = (
+    "Give every host the same value. `threefold invite settings` passes on the settings of the host where you run it."
+)
 CHECK_THE_NETWORK = "Check that all hosts run and reach each other, and read their logs."
 CHECK_THE_MAP = "Check that the hosts reach each other on the map's port, and that Java has enough memory."
 REPLICATION = "the replication"  # the subjects of several concerns

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from common.alerts.notifications import PROBLEM, REMEDY, SEEN_BY, Notification, Occasion
 from common.alerts.protocol import MatchTally, Watch
 from common.alerts.rules import Group, Retirement, Rule, RuleEntry, RuleKind
-from common.protocol.diagnosis import Diagnosis, Problem
+from common.protocol.diagnosis import Diagnosis, StatusProblem
 from common.protocol.roster_exchange import HostEntry
 from nodes.alerts.conditions.base import Condition
 from nodes.alerts.conditions.notification_builder import ID_CHARACTERS
@@ -91,7 +91,7 @@ class LastingProblems(Condition):
     def _is_firing(self, key: Group) -> bool:
         return key in self.groups and self.groups[key].is_firing
 
-    def _note_problem(self, problem: Problem, diagnosis: Diagnosis, now_ms: int) -> None:
+    def _note_problem(self, problem: StatusProblem, diagnosis: Diagnosis, now_ms: int) -> None:
         """Extend the streak of a problem. If it has lasted, let its group fire with the latest wording."""
         key = (problem.subject,)
         streak = self._problems.setdefault(key, _Streak(now_ms, now_ms))

@@ -7,6 +7,7 @@ from common.cluster.settings_comparison import MASKS
 from common.protocol.admin import ArchiveReport, Health
 from common.protocol.cluster_identity import Profile
 from common.protocol.messages import State
+from common.security.tokens import digest_of
 from facade.status.status_collection import StatusCollector
 from tests.unit.facade.status.test_collector import FACADE, NODES, MemoryCluster, replica_report
 
@@ -53,7 +54,7 @@ def test_a_full_disk_is_one_problem_although_the_node_falls_out_of_sync(cluster,
 
 
 def test_a_dead_host_is_one_problem_and_hides_no_other(cluster):
-    cluster.reports[NODES[0]] = replica_report(profile=Profile(name="logs", token_digest="digest"))
+    cluster.reports[NODES[0]] = replica_report(profile=Profile(name="logs", token_digest=digest_of("admin")))
     cluster.healths = {NODES[0]: Health(0, free_bytes=10**6)}
     cluster.transport.kill(NODES[2])
     cluster.leases[2] = cluster.leases[2]._replace(listed=False, alive=False)

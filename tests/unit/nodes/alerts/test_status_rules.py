@@ -8,15 +8,15 @@ import pytest
 from common.alerts.destinations import links, rendering
 from common.alerts.destinations.chat_and_mail_text import NoticeLayout, heading
 from common.alerts.protocol import ShareDiagnosis
-from common.protocol.diagnosis import HOST_DOWN, Diagnosis, Problem
+from common.protocol.diagnosis import HOST_DOWN, Diagnosis, StatusProblem
 from common.protocol.roster_exchange import HostEntry
 from tests.support.alert_world import AlertWorld
 from tests.support.virtual_time import in_virtual_time
 
 NODE = "10.0.0.2:5002"
-DISK = Problem(subject="disk", text=f"the disk of {NODE} is full in about 9 days", remedy="Free some space.")
-MASKS = Problem(subject="masks", text="the masks differ")
-DOWN = Problem(subject="host", text=f"{NODE} is down", is_host_down=True)
+DISK = StatusProblem(subject="disk", text=f"the disk of {NODE} is full in about 9 days", remedy="Free some space.")
+MASKS = StatusProblem(subject="masks", text="the masks differ")
+DOWN = StatusProblem(subject="host", text=f"{NODE} is down", is_host_down=True)
 FIRST, SECOND = HostEntry("10.0.0.1:5000", 1), HostEntry("10.0.0.2:5000", 2)
 DURATION_S = 10
 ENOUGH_S = 2 * DURATION_S
