@@ -68,7 +68,8 @@ def test_a_dead_host_is_one_problem_and_hides_no_other(cluster):
 
 @pytest.mark.parametrize(("dead", "is_reported"), [(NODES[2:], True), (NODES[1:], False)])
 def test_a_host_that_reaches_no_other_does_not_blame_the_archive(cluster, dead, is_reported):
-    cluster.reports[NODES[0]] = replica_report(archive=ArchiveReport(problem="the bucket does not answer"))
+    figures = dict.fromkeys(("messages", "size_bytes", "copied_bytes", "waiting", "requests", "received_bytes"), 0)
+    cluster.reports[NODES[0]] = replica_report(archive=ArchiveReport(**figures, lag_s=0, problem="no answer"))
     for address in dead:
         cluster.transport.kill(address)
 
