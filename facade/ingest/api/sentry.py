@@ -14,6 +14,7 @@ from common.errors import RequestError, ServiceError
 from facade import content_coding
 from facade.api.event_senders import EventSender, admit_sender, key_in_request
 from facade.client.write_outcomes import KeyTakenError
+from facade.ingest.api.sentry_receipt import EnvelopeReceipt
 from facade.ingest.api.services import IngestServices
 from facade.ingest.api.upload import body_of, set_headers
 from facade.ingest.memory_limits import MEDIUM_BYTES, SMALL_BYTES
@@ -22,7 +23,6 @@ from facade.ingest.protocols.body_formats import Format, FormatOptions
 from facade.ingest.sending.batch import BatchOutcome
 from facade.ingest.sentry.drafts import RecordMaker
 from facade.ingest.sentry.envelopes import SentryEnvelope, dsn_in, parse_envelope, parse_single_event
-from facade.ingest.sentry.receiving import EnvelopeReceipt
 from facade.ingest.sink import Body, Producer, Upload
 
 WEB_BODY_BYTES = MEDIUM_BYTES  # Anybody can use the key of a web page, so its bombs must not get the large slot.

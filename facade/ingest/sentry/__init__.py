@@ -1,4 +1,4 @@
-"""Turns what Sentry's SDKs send into records. Start with `receiving`; the HTTP handlers are in `ingest.api.sentry`.
+"""Turns what Sentry's SDKs send into records. Start with the handlers in `ingest.api.sentry`.
 
 An SDK posts an *envelope*, which is a list of *items*. Each item has a type and a *payload*. An event, a log and a
 check-in each become a *draft*: a record whose fields may still be nested, unmasked and too large.
@@ -14,7 +14,6 @@ check-in each become a *draft*: a record whose fields may still be nested, unmas
 | `drafts`     | masks a draft, and turns it into a record                                  |
 | `grouping`   | derives its frame and its fingerprint, with `printing` for its stack trace |
 | `shortening` | fits the fields of that record into a message                              |
-| `receiving`  | decides whether each item is stored, declined or over the rate limit       |
 
 The protocol is described at https://develop.sentry.dev/sdk/.
 """
