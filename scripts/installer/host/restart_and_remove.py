@@ -28,14 +28,13 @@ def plan_restart(plan: SetupPlan, host: LocalHost) -> str:
         host.load(CONFIG)  # A mistake must show while the host still runs.
     DailyBackup(plan, host).plan_update()
     plan.add(f"restart {UNIT}", partial(collector_restart_remove.restart, machine, UNIT))
-    plan.add("wait until the host is in sync", host.wait_until_in_sync)
+    plan.add("wait until the host is in sync", partial(_wait_and_show_warnings, host))
     if machine.has(collector_service.CERTIFICATES):
         description = f"check that {collector_service.CERTIFICATES} has the cluster's current CA, and no earlier one"
         plan.add(description, partial(collector_trust.replace_cluster_ca, machine, host))
     summary = "The host is restarted, and in sync."
     if machine.command_of(collector_service.UNIT) is not None:  # after the host: a new collector may need a new server
         summary += f" {collector_restart_remove.plan_restart(plan)}"
-    plan.add("show the warnings of the status", host.show_warnings)
     if host.has_peers():  # A dead peer must stop a rolling upgrade, but not leave this machine half upgraded.
         plan.add("check that the other hosts are in sync", host.check_peers)
     return summary
@@ -97,6 +96,11 @@ def plan_removal(plan: SetupPlan, host: LocalHost) -> str:
     if machine.has(host.data):
         kept = {log: "the log; the account threefold stays as its owner"} | kept
     return collector_restart_remove.removal_summary(machine, kept | DailyBackup(plan, host).folders()) + advice
+
+
+def _wait_and_show_warnings(host: LocalHost) -> None:
+    host.wait_until_in_sync()
+    host.show_warnings()
 
 
 def _leave(machine: Machine, host: LocalHost, address: str) -> None:

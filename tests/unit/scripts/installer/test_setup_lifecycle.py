@@ -95,6 +95,12 @@ def test_a_restart_reaches_the_collector_only_once_the_host_is_in_sync(installed
     assert [local_host_service.UNIT, local_host_service.UNIT, collector_service.UNIT] == restarted(installed)
 
 
+def test_a_restart_prints_the_warnings_of_the_status(installed):
+    installed.client.cluster.return_value["warnings"] = ["[notify.ops] url differs"]
+
+    assert "warning: [notify.ops] url differs" in run("--restart --yes")
+
+
 def test_a_restart_is_completed_but_fails_while_a_peer_is_down(installed):
     add_peer(installed)
     installed.client.cluster.return_value = status({OWN: [OWN], PEER: []})
