@@ -2,6 +2,8 @@
 
 from collections.abc import Container, Iterable, Mapping, Sequence
 
+from msgspec import structs
+
 from common.cluster.roster import Roster, host_of_node
 from common.protocol.admin import Report
 from common.protocol.diagnosis import MOST_PROBLEMS, SUBJECT_CHARACTERS, Diagnosis, StatusProblem
@@ -22,14 +24,17 @@ def diagnose(
 ) -> Diagnosis:
     """Build the diagnosis of the facade at `server`.
 
-    `sentences` are all its reasons why the cluster is not safe, and its warnings. `reports` are those of the `nodes`.
+    `sentences` are all its reasons why the cluster is not safe, and its warnings. `reports` has the recent reports
+    of the `nodes`, including those that came too late for the status.
     """
+    has_late_node = any(node.state == DOWN and node.address in reports for node in nodes)
+    nodes = [_with_late_report(node, reports.get(node.address)) for node in nodes]
     faults = list(node_faults(nodes))
     down = [node.address for node in nodes if node.state == DOWN]
 
     # Decide which kinds of concerns are only side effects now.
     explained = {ConcernOrigin.REPEAT}
-    if faults:
+    if faults or has_late_node:
         explained.add(ConcernOrigin.OUTAGE)
     if down and len(down) == len(nodes) - 1:
         explained.add(ConcernOrigin.CUT_OFF)
@@ -48,6 +53,13 @@ def diagnose(
         uptime_s=min(uptimes_s, default=0),
         hosts=tuple(entry for entry in roster.entries if not entry.removed) if roster else (),
     )
+
+
+def _with_late_report(node: NodeStatus, report: Report | None) -> NodeStatus:
+    """The status shows an unlisted node as down unless it answers at once. But it may only be busy catching up."""
+    if report and node.state == DOWN:
+        return structs.replace(node, state=str(report.state), reason=report.reason)
+    return node
 
 
 def _problem(concern: Concern, explained: Container[ConcernOrigin]) -> StatusProblem:

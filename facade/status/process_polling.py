@@ -125,6 +125,12 @@ class Inquiry(Generic[ReplyType]):
                 replies[address] = process.last._replace(is_stale=True)
         return replies
 
+    def recent_replies(self, max_age_s: float) -> dict[str, ReplyType]:
+        """The last reply of each process that has replied within this time, even if that was too late for its round."""
+        oldest_ms = self._now_ms() - 1_000 * max_age_s
+        lasts = {address: process.last for address, process in self._processes.items() if process.last}
+        return {address: last.reply for address, last in lasts.items() if last.arrived_ms >= oldest_ms}
+
     def foreign(self) -> dict[str, ForeignError]:
         """The addresses of other clusters and of outdated releases, each with its refusal of the last round."""
         return {address: process.foreign for address, process in self._processes.items() if process.foreign}

@@ -71,6 +71,7 @@ log = structlog.get_logger()
 ANSWER_S = 0.2  # A collection waits this long, twice, so hanging processes delay the page by at most 0.5 s.
 # A listed process is down after this long without an answer. The peers of a hung node unlist it sooner.
 SILENCE_S = 2.0
+SLOW_S = 5.0  # For alerts, a node that has replied within this time is only slow, even if it is shown as down.
 SINGLE_SILENCE_S = 15.0  # A single host gets longer: it may be slow, and no old report can make it look safe.
 # A node's view of the Hazelcast members is judged once it has been the same for this long. A member starts within 5 s,
 # and three on one busy machine within 15 s.
@@ -352,7 +353,7 @@ class StatusCollector:
         self.diagnosis = diagnose(
             [*verdict.problems, *warnings],
             nodes,
-            reports,
+            self._ask_reports.recent_replies(SLOW_S),
             server=self._own,
             roster=self._roster(),
             now_ms=self._now_ms(),

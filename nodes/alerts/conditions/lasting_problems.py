@@ -52,6 +52,7 @@ class LastingProblems(Condition):
         if not self._diagnoses or now_ms - self._diagnoses.last_ms > GAP_MS:
             self._diagnoses = _Streak(now_ms, now_ms)
             self._problems = {key: _Streak(now_ms, now_ms) for key, group in self.groups.items() if group.is_firing}
+        step_ms = now_ms - self._diagnoses.last_ms
         self._diagnoses.last_ms = now_ms
 
         # A problem that another one explains does not begin to fire. But if it fires already, it is not over.
@@ -62,7 +63,9 @@ class LastingProblems(Condition):
 
         for key, streak in list(self._problems.items()):
             if self._is_firing(key):
-                self._end_if_gone(self.groups[key], streak, diagnosis, now_ms)
+                if _is_out_of_sight(self.groups[key], diagnosis):  # That time does not count towards its end.
+                    streak.last_ms = min(streak.last_ms + step_ms, now_ms)
+                self._end_if_gone(self.groups[key], streak, now_ms)
             elif now_ms - streak.last_ms > GAP_MS:
                 del self._problems[key]
         self._announce_joins(diagnosis.hosts, now_ms)
@@ -114,12 +117,8 @@ class LastingProblems(Condition):
             return lasted_ms >= MOST_POSTPONEMENT * duration_ms
         return lasted_ms >= duration_ms
 
-    def _end_if_gone(self, group: GroupState, streak: _Streak, diagnosis: Diagnosis, now_ms: int) -> None:
+    def _end_if_gone(self, group: GroupState, streak: _Streak, now_ms: int) -> None:
         """Resolve a firing group whose problem has been gone for the rule's duration."""
-        # The full disk of a host vanishes from the status when that host stops, although it is still full.
-        wording = f"{group.group[0]} {dict(group.values).get(PROBLEM)}"
-        if any(address in wording for address in diagnosis.silent):
-            streak.last_ms = now_ms
         if now_ms - streak.last_ms >= self.rule.status_ms:
             group.is_firing = False
             group.ending = MatchRange(0, (), min(group.since_ms, streak.last_ms), streak.last_ms + 1)
@@ -152,3 +151,9 @@ class LastingProblems(Condition):
             to_ms=now_ms + 1,
             values=((PROBLEM, f"the host {host.address} has joined the cluster"), (REMEDY, JOIN_REMEDY)),
         )
+
+
+def _is_out_of_sight(group: GroupState, diagnosis: Diagnosis) -> bool:
+    """True if a problem names a silent host. A full disk vanishes from the status when its host stops answering."""
+    wording = f"{group.group[0]} {dict(group.values).get(PROBLEM)}"
+    return any(address in wording for address in diagnosis.silent)

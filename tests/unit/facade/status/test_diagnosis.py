@@ -8,7 +8,7 @@ from common.protocol.admin import ArchiveReport, Health
 from common.protocol.cluster_identity import Profile
 from common.protocol.messages import State
 from common.security.tokens import digest_of
-from facade.status.status_collection import StatusCollector
+from facade.status.status_collection import SLOW_S, StatusCollector
 from tests.unit.facade.status.test_collector import FACADE, NODES, MemoryCluster, replica_report
 
 DAY_S = 86_400
@@ -74,6 +74,17 @@ def test_a_host_that_reaches_no_other_does_not_blame_the_archive(cluster, dead, 
         cluster.transport.kill(address)
 
     assert is_reported == ("the archive" in causes(cluster.collector))
+
+
+def test_a_node_that_catches_up_and_answers_late_is_not_taken_for_a_dead_host(cluster):
+    cluster.leases[2] = cluster.leases[2]._replace(listed=False)
+    cluster.reports[NODES[2]] = replica_report(state=State.JOINING)
+    cluster.collector.collect()
+    cluster.transport.hang(NODES[2])
+
+    assert [f"the logging node {NODES[2]}"] == list(causes(cluster.collector))
+    cluster.now_s += SLOW_S + 1
+    assert [f"the host of {NODES[2]}"] == list(causes(cluster.collector))
 
 
 def test_nodes_that_are_out_of_sync_for_no_known_reason_are_a_problem(cluster):

@@ -85,8 +85,12 @@ async def test_a_side_effect_neither_fires_nor_ends_and_a_silent_host_has_not_re
 
         await show(world, ENOUGH_S, *(msgspec.structs.replace(one, is_side_effect=True) for one in (DISK, MASKS)))
         await show(world, ENOUGH_S, silent=(NODE,))
-
         assert {"disk": ["firing"]} == world.told("health")
+
+        for _ in range(4):  # A host that answers only now and then still shows that the problem is gone.
+            await show(world, 5)
+            await show(world, 5, silent=(NODE,))
+        assert {"disk": ENDED} == world.told("health")
 
 
 @pytest.mark.usefixtures("one_host")
