@@ -4,20 +4,23 @@ import json
 import shlex
 
 import pytest
+import urllib3
 
+from common.security.tokens import digest_of
 from scripts.client import Client
 from scripts.client.client import connection_of
 from scripts.command_line.commands import kind_tables
 from scripts.mcp_server.results import RESULT_BYTES
 from scripts.mcp_server.tools import Tools
 from tests.support import commands
-from tests.support.dsn import add_dsn
+from tests.support.dsn import Dsn
 from tests.support.exceptions import node
 from tests.support.facade import MemorySystem
-from tests.support.sentry import crash, frame, send
+from tests.support.sentry import crash, envelope, frame
 from tests.support.servers import serving_http
 
 KIND = "TypeError at cart.js:pay"
+KEY = "5e" * 16  # of a DSN
 
 
 @pytest.fixture(scope="module")
@@ -128,11 +131,15 @@ def test_a_trace_with_only_frames_of_libraries_is_folded_and_flagged(client, thr
 @pytest.mark.slow
 def test_the_command_shows_the_source_the_variables_and_the_breadcrumbs_of_a_sentry_event():
     system = MemorySystem()
-    http = system.http()
     call = frame(context_line="    return row['vat']", vars={"row": "{}"})
-    send(http, add_dsn(http), crash(call, breadcrumbs=[{"category": "ui.click", "message": "pay\x07"}]))
-    with serving_http(http.app, scheduler=system.scheduler) as server:
-        printed = commands.threefold("--url", f"http://{server.address}", "error", "KeyError", "--full").stdout
+    item = crash(call, breadcrumbs=[{"category": "ui.click", "message": "pay\x07"}])
+    with serving_http(system.http().app, scheduler=system.scheduler) as server:
+        url = f"http://{server.address}"
+        added = urllib3.request("PUT", f"{url}/v1/dsn-keys/shop", json={"service": "shop", "sha256": digest_of(KEY)})
+        dsn = Dsn(KEY, added.json()["keys"][0]["project"])
+        assert 200 == urllib3.request("POST", url + dsn.path(), body=envelope(item), headers=dsn.headers).status
+        result = commands.threefold("--url", url, "error", "KeyError", "--full")
 
-    assert "  cart.py:23 in total\n      return row['vat']\n        row = {}\n" in printed
-    assert "  ui.click  pay\\x07\n" in printed
+    assert 0 == result.returncode, result.stderr
+    assert "  cart.py:23 in total\n      return row['vat']\n        row = {}\n" in result.stdout
+    assert "  ui.click  pay\\x07\n" in result.stdout
