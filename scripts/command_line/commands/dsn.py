@@ -1,11 +1,11 @@
 """`threefold dsn` adds, lists and revokes the keys with which Sentry's SDKs send events."""
 
-import ipaddress
 from collections.abc import Iterator
 from urllib.parse import urlsplit
 
 import click
 
+from common import hostport
 from common.security.dsn_keys import MAX_RATE, SERVER_RATE, WEB_RATE
 from common.topics import DEFAULT
 from scripts.client.connection import checked_url
@@ -118,7 +118,7 @@ def _notes(new_dsn: str, *, is_for_web: bool, has_public_url: bool) -> Iterator[
     """Yield the reasons why an SDK might not reach the server of a DSN. The SDK itself would fail silently."""
     server = urlsplit(new_dsn)
     host = server.hostname or ""
-    is_local = _is_loopback(host)
+    is_local = hostport.is_loopback(hostport.join(host, 1))
     if is_local and not has_public_url:
         yield "this DSN works only on this machine; elsewhere, replace its host with this server's address"
     if ":" in host:
@@ -127,10 +127,3 @@ def _notes(new_dsn: str, *, is_for_web: bool, has_public_url: bool) -> Iterator[
         yield "if this server's certificate is from a private CA, such as the cluster's, the SDK must trust that CA"
     if server.scheme == "http" and is_for_web and not is_local:
         yield "browsers do not let an https:// page send to this DSN; such a page needs a server or proxy with HTTPS"
-
-
-def _is_loopback(host: str) -> bool:
-    try:
-        return ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        return host == "localhost"
