@@ -11,7 +11,7 @@ import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
 from itertools import dropwhile
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
@@ -38,6 +38,8 @@ from facade.ingest.parsing.record_times import ns_of
 from facade.ingest.records import NO_FIELDS, DecodedBatch, ExactBatch, ExactRecord, Item, LogRecord, ParsedBatch
 
 FIELDS_PER_CHECKPOINT = 32
+
+T = TypeVar("T")
 
 # The fields that a line has at a position instead of behind their names, as in access logs and prefixes. Those
 # of other line formats follow FORMAT_FIELD in their record.
@@ -179,8 +181,13 @@ class Masker:
 
         The result has a (name, value) for each field of each group, in the same order. See `nested_masking`.
         """
-        search = _RecordSecrets(self._masks, groups, [], self._copies_of_defaults)
-        return [search.masked_leaves(group.items()) for group in groups]
+        # Each line of a private key may be a value of its own, as in the source lines of a frame.
+        texts = (value for group in groups for name, value in group.items() if name and isinstance(value, str))
+        known = self._copies_of_defaults
+        if key_lines := [line for text in _paced(texts) for line in self._known_secrets(text)]:
+            known = Copies([*known.values, *key_lines])
+        search = _RecordSecrets(self._masks, groups, [], known)
+        return [search.masked_leaves(group.items()) for group in _paced(groups)]
 
     def safe_cut(self, text: str, cut: int) -> int:
         """Return the last position up to `cut` at which the text can be split without hiding a secret from the masks.
@@ -276,10 +283,10 @@ class _RecordSecrets:
         self._fields_from_format = {name for members in objects for name in dropwhile(FORMAT_FIELD.__ne__, members)}
 
         # These are masked because of a sibling, like `h.value` beside `h.name=password`.
-        self._value_fields = {field for members in objects for field in _value_fields_of_pairs(masks, members)}
+        self._value_fields = {field for members in _paced(objects) for field in _value_fields_of_pairs(masks, members)}
 
         # Search the fields, and below the lines. The results are cached, and each secret joins `_secret_values`.
-        for members in objects:
+        for members in _paced(objects):
             for name, value in _paced(leaves_of(members)):
                 self._edits_of_field(name, value)
         # A secret such as `ab=cd` may have been parsed as a pair, which leaks `ab` as a field's name. Keep such secrets
@@ -430,9 +437,9 @@ def _any_contains(texts: Sequence[str], value: str) -> bool:
     return any(value in text and next(places(value, text), None) is not None for text in texts)
 
 
-def _paced(leaves: Iterable[tuple[str, Any]]) -> Iterator[tuple[str, Any]]:
-    for count, leaf in enumerate(leaves, 1):
-        yield leaf
+def _paced(items: Iterable[T]) -> Iterator[T]:
+    for count, item in enumerate(items, 1):
+        yield item
         if not count % FIELDS_PER_CHECKPOINT:
             checkpoint()
 

@@ -8,12 +8,14 @@ together, and the results are put back in their places. The items of an array ha
 
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from itertools import pairwise
 from typing import Any
 
 from common.formats.lossless_values import Leaf, unique
 from facade.ingest.cooperative_yielding import checkpoint
 
 _REPR_OF_STRING = re.compile(r"""(?P<opening>b?(?P<quote>['"]))(?P<text>.+)(?P=quote)""", re.DOTALL)
+_LONG_OPTION = re.compile(r"--(?P<name>[\w-]{1,64})")
 _PATH_CHARACTERS = 256  # Only the end of a longer path is kept, so that a long name is not copied for each value.
 
 Group = dict[str, Any]
@@ -31,8 +33,9 @@ def masked_nested(members: Mapping[str, Any], mask: GroupMask) -> dict[str, Any]
 def _groups(value: Any, path: str) -> Iterator[Group]:
     """Yield the groups of a value, in the order in which `_rebuilt` takes their values."""
     checkpoint()
+    path = path[-_PATH_CHARACTERS:]
     if isinstance(value, Mapping):
-        prefix = f"{path[-_PATH_CHARACTERS:]}." if path else ""
+        prefix = f"{path}." if path else ""
         yield {prefix + name: _unquoted(member) for name, member in value.items() if _is_scalar(member)}
         for name, member in value.items():
             if path:  # A sender has chosen this name, and it may be a secret, like a token that is the key of a cache.
@@ -43,8 +46,8 @@ def _groups(value: Any, path: str) -> Iterator[Group]:
         yield {path: value[0]}
         yield {f"{path}.{_unquoted(value[0])}": _unquoted(value[1])}
     elif isinstance(value, list):
-        for item in value:
-            yield from _groups(item, path)
+        for previous, item in pairwise([None, *value]):
+            yield from _groups(item, _path_of_item(path, previous))
     elif value is not None:
         yield {path: _unquoted(value)}
 
@@ -54,6 +57,7 @@ def _rebuilt(value: Any, masked_values: Iterator[Any], *, is_top: bool = True) -
 
     The names of the top object are our own, and are not masked.
     """
+    checkpoint()
     if isinstance(value, Mapping):
         scalars = {name: _requoted(member, next(masked_values)) for name, member in value.items() if _is_scalar(member)}
         pairs = []
@@ -65,6 +69,12 @@ def _rebuilt(value: Any, masked_values: Iterator[Any], *, is_top: bool = True) -
     if isinstance(value, list):
         return [_rebuilt(item, masked_values, is_top=False) for item in value]
     return None if value is None else _requoted(value, next(masked_values))
+
+
+def _path_of_item(path: str, previous: object) -> str:
+    """Name an item of an array. In a command line such as ["sync", "--password", "x"], an option names its value."""
+    option = _LONG_OPTION.fullmatch(_unquoted(previous)) if isinstance(previous, str) else None
+    return f"{path}.{option['name']}" if option else path
 
 
 def _is_scalar(value: object) -> bool:
