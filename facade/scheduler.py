@@ -40,6 +40,33 @@ def is_abandoned() -> bool:
     return closed is not None and closed.is_set()
 
 
+class CpuMeter:
+    """A context manager that measures the CPU time of the current greenlet, without that of the others.
+
+    It calls `charge` with the seconds since the last call, whenever the greenlet begins to wait and at the end.
+    """
+
+    def __init__(self, charge: Callable[[float], None]) -> None:
+        self._charge = charge
+
+    def __enter__(self) -> None:
+        self._token = _cpu_meter.set(self)
+        self.start()
+
+    def __exit__(self, *_error: object) -> None:
+        self.stop()
+        _cpu_meter.reset(self._token)
+
+    def start(self) -> None:
+        self._started_s = time.thread_time()
+
+    def stop(self) -> None:
+        self._charge(time.thread_time() - self._started_s)
+
+
+_cpu_meter: ContextVar[CpuMeter | None] = ContextVar("cpu_meter", default=None)
+
+
 class Event:
     """Like threading.Event, for the greenlets of one thread."""
 
@@ -243,10 +270,14 @@ class Scheduler:
         Raises: the error of the future, or TimeoutError after `timeout_s`.
         """
         if not future.done():
+            if meter := _cpu_meter.get():
+                meter.stop()
             if self._hub:
                 self._switch_until(future, timeout_s)
             else:
                 self._run_until(future, timeout_s)
+            if meter:
+                meter.start()
             if not future.done():
                 raise TimeoutError
         return future.result()

@@ -27,9 +27,15 @@ T = TypeVar("T")
 
 
 class Turns:
-    """A context manager in which `checkpoint` lets other requests run; sooner while `is_contended` returns True."""
+    """A context manager in which `checkpoint` lets other requests run; sooner while `is_contended` returns True.
 
-    def __init__(self, scheduler: "Scheduler", is_contended: Callable[[], bool]) -> None:
+    `check` is called after each pause, and raises an error to end the work.
+    """
+
+    def __init__(
+        self, scheduler: "Scheduler", is_contended: Callable[[], bool], check: Callable[[], None] = lambda: None
+    ) -> None:
+        self._check = check
         self._scheduler = scheduler
         self._is_contended = is_contended
         self.length_s = SHORT_TURN_S if is_contended() else TURN_S
@@ -41,6 +47,7 @@ class Turns:
         idle = self._scheduler.event()
         self._scheduler.when_idle(idle.set, PAUSE_S)
         idle.wait()
+        self._check()
         self.length_s = SHORT_TURN_S if self._is_contended() else TURN_S
         self.ends_s = time.perf_counter() + self.length_s
 

@@ -79,6 +79,7 @@ class Producer(Struct, frozen=True):
         timing: collects the time that the upload waits for nodes.
         peer, source: of a shipper whose repeated requests are to be recognised; see `Attempt`.
         untrusted_name: the name of a sender that may hold only one memory slot at a time, or "".
+        check: is called between the turns of an upload, and raises an error if its sender may not continue.
     """
 
     token: str = ""
@@ -87,6 +88,7 @@ class Producer(Struct, frozen=True):
     peer: HttpPeer | None = None
     source: tuple[object, ...] = ()
     untrusted_name: str = ""
+    check: Callable[[], None] = lambda: None
 
 
 class Sink:
@@ -196,7 +198,7 @@ class Sink:
         memory = Reservation(self._budget, producer.untrusted_name)
         try:
             data = _read(body, memory, min(limit_bytes, body.limit_bytes), is_snappy=is_snappy)
-            with Turns(self._client.scheduler, self._client.posts.has_single_posts):
+            with Turns(self._client.scheduler, self._client.posts.has_single_posts, producer.check):
                 yield data, memory
         finally:
             memory.release()

@@ -24,10 +24,10 @@ from facade.ingest.sending.batch import BatchOutcome
 from facade.ingest.sentry.drafts import RecordMaker
 from facade.ingest.sentry.envelopes import SentryEnvelope, dsn_in, parse_envelope, parse_single_event
 from facade.ingest.sink import Body, Producer, Upload
+from facade.scheduler import CpuMeter
 
 WEB_BODY_BYTES = MEDIUM_BYTES  # Anybody can use the key of a web page, so its bombs must not get the large slot.
 COSTLY_BYTES = 32_768  # Decoding and masking a larger body needs a memory slot, of which a key gets one at a time.
-BYTES_PER_EVENT = 1_048_576  # Each such part of a body costs as much of the key's rate limit as one more event.
 
 _BYTES = Format(lambda body, _options, _limits: body)
 _OPTIONS = FormatOptions(reads_lines=False, masks_secrets=True)
@@ -62,29 +62,16 @@ def _receive(
     received_ns = time.time_ns()
     if sender.is_for_web:
         body = replace(body, limit_bytes=WEB_BODY_BYTES)
-    # Event ids are scoped by service and not by key, so an event that is resent with a new key is still stored once.
-    producer = Producer(
-        f"sentry/{sender.service}", lambda _index: sender.topic, request.context.timing, untrusted_name=sender.name
-    )
+    producer = _producer(sender, request)
 
-    # Large and invalid bodies count against the rate limit too, so that a flood of them is soon refused unread.
-    surcharge = 0
-    try:
-        with services.sink.open(_BYTES, body, producer, _OPTIONS) as (upload, data):
-            surcharge = len(data) // BYTES_PER_EVENT
-            if len(data) > COSTLY_BYTES:
-                upload.reserve(SMALL_BYTES)
-            envelope = parse(data)
-            receipt = EnvelopeReceipt(envelope, sender)
-            maker = _record_maker(services, sender, upload, received_ns, ns_of(envelope.headers.get("sent_at")))
-            batch = upload.store_premasked(map(maker.record, receipt.drafts()))
-            _require_stored(batch, has_event=bool(receipt.event))
-    except RequestError:
-        surcharge += 1
-        raise
-    finally:
-        for _ in range(surcharge):  # One at a time, because `take` charges nothing if the budget is too small for all.
-            sender.take(1)
+    with CpuMeter(sender.quota.charge_cpu), services.sink.open(_BYTES, body, producer, _OPTIONS) as (upload, data):
+        if len(data) > COSTLY_BYTES:
+            upload.reserve(SMALL_BYTES)
+        envelope = parse(data)
+        receipt = EnvelopeReceipt(envelope, sender)
+        maker = _record_maker(services, sender, upload, received_ns, ns_of(envelope.headers.get("sent_at")))
+        batch = upload.store_premasked(map(maker.record, receipt.drafts()))
+        _require_stored(batch, has_event=bool(receipt.event))
 
     for kind, count in receipt.declined.items():
         services.declined.add(sender.topic, sender.service, kind, count)
@@ -93,6 +80,22 @@ def _receive(
     if not sender.is_for_web:  # The public has no business with the addresses of nodes.
         set_headers(response, batch)
     response.data = json.dumps({"id": receipt.event.event_id} if receipt.event else {}).encode()
+
+
+def _producer(sender: EventSender, request: falcon.Request) -> Producer:
+    """Describe a sender to the sink.
+
+    Event ids are scoped by service and not by key, so an event that is resent with a new key is still stored once. Web
+    pages have a scope of their own, so that the public cannot suppress a server's event by sending its id first.
+    """
+    scope = "sentry-web" if sender.is_for_web else "sentry"
+    return Producer(
+        f"{scope}/{sender.service}",
+        lambda _index: sender.topic,
+        request.context.timing,
+        untrusted_name=sender.name,
+        check=sender.quota.require_cpu,
+    )
 
 
 def _record_maker(

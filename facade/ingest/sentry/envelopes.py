@@ -19,6 +19,7 @@ from facade import content_coding
 from facade.ingest import json_decoding
 from facade.ingest.cooperative_yielding import checkpoint
 from facade.ingest.json_decoding import LENIENT
+from facade.ingest.sentry.payloads import check_container_count
 from facade.ingest.sentry.values import as_text
 
 MAX_ITEMS = 1_000  # SDKs send a few items in an envelope, or at most 100 sessions.
@@ -61,6 +62,7 @@ def parse_single_event(body: bytes) -> SentryEnvelope:
         except ValueError as error:
             raise RequestError(f"the event is neither JSON nor valid Base64: {error}") from error
         body = content_coding.decoded(compressed, content_coding.DEFLATE, MAX_LEGACY_BYTES)
+    check_container_count(body, "the event")
     declared_type = json_decoding.members(body, "type").get("type", b"")
     is_transaction = bytes(declared_type).strip() == b'"transaction"'
     return SentryEnvelope({}, [EnvelopeItem("transaction" if is_transaction else "event", memoryview(body))])

@@ -5,6 +5,7 @@ The results have the protocol's own structure and names. Unknown members, and th
 
 from typing import Any
 
+from facade.ingest.cooperative_yielding import checkpoint
 from facade.ingest.sentry.values import as_entries, as_list, as_object, as_text, without_empty
 
 Json = dict[str, Any]
@@ -62,6 +63,7 @@ def _separate_stacktrace(event: Json) -> object:
 
 
 def _valid_exception(exception: Json) -> Json:
+    checkpoint()
     frames = [valid for frame in frames_of(exception) if (valid := _valid_frame(frame))]
     return without_empty(
         {
@@ -73,6 +75,7 @@ def _valid_exception(exception: Json) -> Json:
 
 
 def _valid_frame(frame: Json) -> Json:
+    checkpoint()
     return without_empty(
         {
             **_texts(frame, _FRAME_TEXTS),
@@ -84,6 +87,7 @@ def _valid_frame(frame: Json) -> Json:
 
 
 def _valid_breadcrumb(breadcrumb: Json) -> Json:
+    checkpoint()
     timestamp = breadcrumb.get("timestamp")  # either seconds since 1970, or RFC 3339
     return without_empty(
         {

@@ -171,15 +171,16 @@ def _variables_of(text: str, level: str, fields: Json, chain: list[Json], langua
 def _fingerprint_of(given: Sequence[str], variables: Mapping[str, str]) -> str:
     """Join the parts of a fingerprint, with their variables replaced: ["{{default}}", "eu"] gives "{{ default }}, eu".
 
-    An unknown variable stays as it is.
+    An unknown variable stays as it is. So does a repeated one, because its value may be long.
     """
+    unused = dict(variables)
     parts = []
     has_own_part = False
     for part in given[:FINGERPRINT_PARTS]:
         variable = _VARIABLE.fullmatch(part)
         name = variable[1] if variable else ""
         has_own_part |= name != "default"
-        parts.append(variables.get(name, part))
+        parts.append(variables[name] if name == "default" else unused.pop(name, part))
     if not has_own_part:
         return DEFAULT
 

@@ -8,7 +8,7 @@ from common.query.level_fields import INFO
 from facade.ingest import json_decoding
 from facade.ingest.json_decoding import Raw
 from facade.ingest.sentry.drafts import RecordDraft
-from facade.ingest.sentry.payloads import Payload
+from facade.ingest.sentry.payloads import Payload, check_container_count
 from facade.ingest.sentry.values import as_level, as_object, as_text
 
 MAX_LOGS = 10_000  # in one item; SDKs send at most 1,000
@@ -30,6 +30,7 @@ _FIELD_OF_ATTRIBUTE = {
 
 def split_logs(payload: Raw) -> list[Raw]:
     """Split the payload of a `log` item into the JSON of each log. Raises RequestError if it is malformed."""
+    check_container_count(payload, "a log item")
     logs = json_decoding.members(payload, "items").get("items", b"")
     if json_decoding.kind(logs) != b"[":
         raise RequestError('a log item must be like {"items":[{"body":"disk full"}]}')

@@ -11,7 +11,7 @@ from collections import deque
 from itertools import islice
 from typing import Any, NamedTuple
 
-from common.errors import RequestError
+from common.errors import RequestError, TooLargeError
 from common.formats.unwrapping import as_unicode
 from facade.ingest import json_decoding
 from facade.ingest.cooperative_yielding import checkpoint
@@ -24,6 +24,7 @@ MAX_DEPTH = 16  # The variables of a frame begin at depth 7. Values below this d
 MAX_VALUES = 250  # of a pruned object or array
 SMALLEST_SHARE_BYTES = 32  # An object or array keeps only as many values as can have this much of its budget.
 SCANNED_ITEMS = 100_000  # The rest of a longer array is not even searched for its last items.
+MAX_CONTAINERS = 500_000  # objects and arrays in a payload; even skipping more would take seconds
 
 _WHOLE_ESCAPES = re.compile(rb'"(?:[^"\\]++|\\u[0-9a-fA-F]{4}|\\["\\/bfnrt])*+')
 _LONGEST_SECRET = 256  # in characters
@@ -40,6 +41,7 @@ def decode_payload(raw: Raw, what: str) -> Payload:
     """Decode a JSON object of any size. Raises RequestError, which calls it `what`, if it is not a valid object."""
     if json_decoding.kind(raw) != b"{":
         raise RequestError(f"{what} must be a JSON object")
+    check_container_count(raw, what)
     decoder = _PruningDecoder()
     try:
         members = decoder.decode(raw, PAYLOAD_BYTES, ())
@@ -47,6 +49,15 @@ def decode_payload(raw: Raw, what: str) -> Payload:
         reason = str(error).removeprefix("the body is ").partition(";")[0]
         raise type(error)(f"{what} cannot be read: {reason}") from error
     return Payload(members, decoder.pruned)
+
+
+def check_container_count(raw: Raw, what: str) -> None:
+    """Raise TooLargeError for JSON with too many objects and arrays. To be quick, it counts brackets in strings too."""
+    if len(raw) <= MAX_CONTAINERS:
+        return
+    data = bytes(raw)
+    if data.count(b"{") + data.count(b"[") > MAX_CONTAINERS:
+        raise TooLargeError(f"{what} is over the limit of {MAX_CONTAINERS} objects and arrays")
 
 
 class _PruningDecoder:

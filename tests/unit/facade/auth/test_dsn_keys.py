@@ -1,6 +1,7 @@
 """DSN keys: who manages them, who may send with them, and at what rate. The facades have nodes in memory."""
 
 import gzip
+import itertools
 
 import pytest
 from structlog.testing import capture_logs
@@ -14,9 +15,11 @@ from facade.auth.cross_site_protection import Origins, sdk_project
 from facade.auth.dsn_keys import DsnKeys
 from facade.features import ROUTES
 from facade.ingest.api.sentry import WEB_BODY_BYTES
+from facade.scheduler import CpuMeter
 from scripts.command_line.admin import tokens
 from tests.support.dsn import Dsn, add_dsn
 from tests.support.facade import NODES, MemorySystem
+from tests.support.sentry import envelope, event
 
 SITE = "https://shop.example"
 TOPICS = {"web": config.TopicSettings(retention_gb=1), "audit": config.TopicSettings(retention_days=7)}
@@ -290,6 +293,45 @@ def test_a_flood_of_oversized_bodies_is_refused_unread_whatever_the_rate(system,
     assert 200 == send(http, flooded).status_code
 
 
+def test_a_key_that_has_used_up_its_cpu_time_is_refused_until_it_has_repaid_it(system, http, monkeypatch):
+    other, flooded = (add_dsn(http, name, topic="web", origins=[SITE]) for name in ("other", "flooded"))
+    with monkeypatch.context() as patch:
+        patch.setattr("time.thread_time", itertools.count(step=10).__next__)  # The limit is 6 s per minute.
+        patch.setattr("facade.ingest.cooperative_yielding.SHORT_TURN_S", 60)
+        assert 400 == send(http, flooded, "torn").status_code
+
+    refused = send(http, flooded)
+
+    assert 429 == refused.status_code
+    assert "41::key" == refused.headers["X-Sentry-Rate-Limits"]
+    assert 200 == send(http, other).status_code
+    system.advance(60)
+    assert 200 == send(http, flooded).status_code
+
+
+def test_a_costly_event_is_abandoned_when_its_key_runs_out_of_cpu_time(http, monkeypatch):
+    monkeypatch.setattr("facade.auth.event_quotas.WEB_CPU_S", 0.005)
+    dsn = add_dsn(http, topic="web", origins=[SITE])
+
+    refused = send(http, dsn, envelope(event(extra={"rows": [[]] * 400_000})))
+
+    assert 429 == refused.status_code
+    assert "CPU time" in refused.text
+    assert [] == http.simulate_get("/v1/messages", params={"topic": "web"}).json["messages"]
+
+
+def test_a_request_is_not_charged_for_the_work_of_others_while_it_waits(system, monkeypatch):
+    work_s, charges = [], []
+    monkeypatch.setattr("time.thread_time", lambda: sum(work_s))
+
+    with CpuMeter(charges.append):
+        work_s.append(1)
+        system.scheduler.wait(system.scheduler.started(lambda: work_s.append(100)))
+        work_s.append(2)
+
+    assert [1, 2] == charges
+
+
 def test_the_server_logs_no_refusal_as_an_error_and_never_logs_a_key(http, monkeypatch):
     """Its own log may be collected, and anybody could then cause rows in Errors, and alerts."""
     monkeypatch.setattr("common.telemetry.logs.should_log_failure", lambda _type: True)
@@ -299,6 +341,7 @@ def test_the_server_logs_no_refusal_as_an_error_and_never_logs_a_key(http, monke
         send(http, dsn._replace(project="1"))
         send(http, dsn, Origin=SITE)
         send(http, dsn, "torn")
+        send(http, dsn)
         send(http, dsn)
 
     assert [401, 403, 400, 429] == [line["status"] for line in lines]

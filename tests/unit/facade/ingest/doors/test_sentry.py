@@ -4,6 +4,7 @@ import base64
 import gzip
 import json
 import time
+import tracemalloc
 import zlib
 from datetime import datetime
 
@@ -12,6 +13,7 @@ import pytest
 
 from common.config import Limits, TopicSettings
 from common.topics import BUILT_IN_MASK
+from facade.ingest.filters.builtin.masks import BuiltInMasks
 from tests.support.dsn import add_dsn
 from tests.support.facade import NODES
 from tests.support.ingest import http_with, stored
@@ -268,21 +270,66 @@ def test_a_web_page_has_a_lower_limit_on_the_decompressed_size(web):
     assert 200 == http.simulate_post(of_server.path(), body=body, headers=of_server.headers).status_code
 
 
-@pytest.mark.parametrize("body", [b"torn", envelope(("attachment", bytes(MIB)))], ids=["invalid", "large"])
-def test_a_flood_of_costly_bodies_runs_into_the_rate_limit(http, body):
-    dsn = add_dsn(http, rate=2)
-
-    statuses = [http.simulate_post(dsn.path(), body=body, headers=dsn.headers).status_code for _ in range(5)]
-
-    assert 429 == statuses[-1]
-
-
-def test_small_declined_items_do_not_use_up_the_rate_limit(http):
+def test_declined_items_and_invalid_envelopes_do_not_use_up_the_rate_limit(http):
     dsn = add_dsn(http, rate=1)
-    for _ in range(5):
-        send(http, dsn, ("session", {}))
+    send(http, dsn, ("session", {}))
+    send(http, dsn, ("replay_recording", bytes(2 * MIB)))
+    http.simulate_post(dsn.path(), body=b"torn", headers=dsn.headers)
 
     assert 200 == send(http, dsn, event()).status_code
+
+
+def test_a_mass_of_brackets_is_refused_without_parsing_it(http, dsn):
+    brackets = b'{"items":' + b"[" * 3 * MIB
+
+    responses = [send(http, dsn, (item_type, brackets)) for item_type in ("event", "log")]
+    responses.append(http.simulate_post(dsn.path("store"), body=brackets, headers=dsn.headers))
+
+    for response in responses:
+        assert 413 == response.status_code
+        assert "objects and arrays" in response.json["detail"]
+
+
+@pytest.mark.parametrize(
+    "members",
+    [
+        {"extra": {"n" * 20_000: [[str(number), 0] for number in range(300)]}},
+        {"message": "ab " * 5_000, "fingerprint": ["{{ message }}"] * 100},
+    ],
+    ids=["name", "fingerprint"],
+)
+def test_a_long_text_is_not_copied_for_each_of_its_uses(http, dsn, members):
+    send(http, dsn, event("The first event loads the masks: password=1"))
+    tracemalloc.start()
+    try:
+        response = send(http, dsn, event(**members))
+        _, peak_bytes = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+
+    assert 200 == response.status_code
+    assert peak_bytes < 4 * MIB
+
+
+def test_others_get_a_turn_while_many_small_values_are_masked(http, dsn, monkeypatch):
+    steps = []
+    monkeypatch.setattr("facade.ingest.filters.masking.checkpoint", lambda: steps.append("|"))
+    monkeypatch.setattr(BuiltInMasks, "may_match", lambda *_: steps.append("."))
+
+    send(http, dsn, event(extra={"rows": list(range(300))}))
+
+    assert steps.count(".") > 300
+    assert max(map(len, "".join(steps).split("|"))) < 100
+
+
+def test_a_web_page_cannot_suppress_the_event_of_a_server_by_sending_its_id_first(web):
+    http, public = web
+    real = event("real")
+
+    send(http, public, event("forged", event_id=real[1]["event_id"]))
+    send(http, add_dsn(http, "page", name="server", topic="web"), real)
+
+    assert ["forged", "real"] == texts(http)
 
 
 def test_members_of_any_type_are_tolerated(http, dsn):
@@ -306,6 +353,9 @@ def test_members_of_any_type_are_tolerated(http, dsn):
         crash(frame(vars={"form": f"<QueryDict: {{'password': ['{HIDDEN}']}}>"})),
         crash(frame(vars={"password": repr(HIDDEN), "args": [repr(HIDDEN)], "cache": {HIDDEN: 1}})),
         crash(frame(pre_context=[f'API_KEY = "{HIDDEN}"'])),
+        crash(frame(vars={"command": ["'mysql'", "'--password'", repr(HIDDEN), "'shop'"]})),
+        crash(frame(post_context=['KEY = """-----BEGIN PRIVATE KEY-----', f"MIIEvQIBADANB{HIDDEN * 3}"])),
+        event(extra={"sys.argv": ["sync.py", "--api-key", HIDDEN]}),
         event(request={"headers": {"Authorization": f"Bearer {HIDDEN}"}}),
         event(request={"headers": [["Cookie", f"theme=dark; sid={HIDDEN}"]]}),
         event(request={"cookies": {"sid": HIDDEN}}),
