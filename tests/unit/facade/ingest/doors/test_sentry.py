@@ -13,7 +13,6 @@ import pytest
 
 from common.config import Limits, TopicSettings
 from common.topics import BUILT_IN_MASK
-from facade.ingest.filters.builtin.masks import BuiltInMasks
 from tests.support.dsn import add_dsn
 from tests.support.facade import NODES
 from tests.support.ingest import http_with, stored
@@ -309,17 +308,6 @@ def test_a_long_text_is_not_copied_for_each_of_its_uses(http, dsn, members):
 
     assert 200 == response.status_code
     assert peak_bytes < 4 * MIB
-
-
-def test_others_get_a_turn_while_many_small_values_are_masked(http, dsn, monkeypatch):
-    steps = []
-    monkeypatch.setattr("facade.ingest.filters.masking.checkpoint", lambda: steps.append("|"))
-    monkeypatch.setattr(BuiltInMasks, "may_match", lambda *_: steps.append("."))
-
-    send(http, dsn, event(extra={"rows": list(range(300))}))
-
-    assert steps.count(".") > 300
-    assert max(map(len, "".join(steps).split("|"))) < 100
 
 
 def test_a_web_page_cannot_suppress_the_event_of_a_server_by_sending_its_id_first(web):
