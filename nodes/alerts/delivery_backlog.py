@@ -43,6 +43,7 @@ class QueuedDelivery(Struct, eq=False):
         may_overtake: the delivery before it keeps failing for an unknown cause, so this one gets one attempt.
         failed_s: when its last attempt failed; None if the time since then does not count as tried.
         max_batch: the largest summary in which it may be sent.
+        is_reviewed: the log has not refuted it, and no request has failed since; see `split_review.py`.
         erased_group: the values that its delivery has lost, if the destination needs them to end the alert.
     """
 
@@ -56,6 +57,7 @@ class QueuedDelivery(Struct, eq=False):
     may_overtake: bool = False
     failed_s: float | None = None
     max_batch: int = sys.maxsize
+    is_reviewed: bool = False
     erased_group: Group = ()
 
     @property
@@ -236,6 +238,7 @@ class RuleBacklog:
             if earlier.is_unsent and _merge_key(earlier.delivery) == key:
                 combined = merged(earlier.delivery.notification, delivery.notification)
                 delivery.notification = replace(combined, id=secrets.token_hex(16))
+                delivery.may_lack_matches &= earlier.delivery.may_lack_matches
                 new.turn_s = earlier.turn_s
                 new.held_s = earlier.held_s or new.held_s  # keep the old wait for a commit, or a flood would extend it
                 return [earlier.delivery]

@@ -36,6 +36,7 @@ from nodes.alerts.destination_backoff import BACKOFF, DestinationPause
 from nodes.alerts.erased_groups import RuleGroup
 from nodes.alerts.pager_messages import Dispatch, event_of, expiry_of, fires_again, present_state, with_erased_values
 from nodes.alerts.repeat_schedule import Resending
+from nodes.alerts.split_review import RECHECK_S, SplitReview, Verdict
 
 log = structlog.get_logger()
 
@@ -49,12 +50,20 @@ class DeliveryQueue:
     """Sends the pending deliveries of one destination, one request at a time, and records the outcomes."""
 
     def __init__(
-        self, destination: str, ledger: Ledger, sender: DeliverySender, now_ms: Callable[[], int], elected_ms: int
+        self,
+        destination: str,
+        ledger: Ledger,
+        sender: DeliverySender,
+        now_ms: Callable[[], int],
+        elected_ms: int,
+        *,
+        review: SplitReview,
     ) -> None:
         self.resending = Resending(ledger.told[destination], self._still_fires)
         self._destination = destination
         self._ledger = ledger
         self._sender = sender
+        self._review = review
         self._now_ms = now_ms
         self._elected_ms = elected_ms  # the start of the evaluator's term
         self._limits = sender.limits(destination)
@@ -157,7 +166,8 @@ class DeliveryQueue:
                 continue
             due = self._next_probe() if self._pause.needs_probe else self._next_turn()
             if due:
-                await self._attempt(self._next_messages(self._without_repeats(due)))
+                credible = await self._without_false_firings(due)
+                await self._attempt(self._next_messages(self._without_repeats(credible)))
 
             # If a further request is allowed, repeat open alerts. With nothing to do at all, sleep.
             has_resent = self._wait_s() <= 0 and await self._resend()
@@ -269,6 +279,30 @@ class DeliveryQueue:
             return ()  # the end is no longer true, so the alert stays open
         return until_first_end(queued)
 
+    async def _without_false_firings(self, due: Sequence[QueuedDelivery]) -> list[QueuedDelivery]:
+        """Hold back or drop the deliveries that only a network split has caused, and return the others."""
+        verdicts = await self._review.verdicts(due, self._queued)
+        credible = []
+        for waiting in due:
+            notification = waiting.delivery.notification
+            if self._backlogs[notification.rule].waiting.get(notification.id) is not waiting:
+                continue  # It was merged or finished during the review.
+            match verdicts.get(waiting):
+                case None:
+                    credible.append(waiting)
+                case Verdict.DROP:
+                    self.drop(waiting.delivery)
+                case Verdict.HOLD:
+                    waiting.turn_s = loop_time() + RECHECK_S
+                    waiting.failed_s = None
+                    waiting.delivery.error = ""
+                case Verdict.UNREACHABLE:
+                    waiting.turn_s = loop_time() + RECHECK_S
+                    self._count_as_tried(waiting, self._review.connection_error)
+
+        # A mute may have begun during the review.
+        return [*self._due(credible)]
+
     def _without_repeats(self, due: Sequence[QueuedDelivery]) -> list[QueuedDelivery]:
         """Drop the deliveries that only report another window of an announced burst, and return the others.
 
@@ -378,6 +412,8 @@ class DeliveryQueue:
         messages = [*map(self._message, dispatches)]
         try:
             dispatches = dispatches[: self._sender.fitting(messages)]
+            for dispatch in dispatches:
+                self._review.note_attempt(dispatch.settled[0])
             with _in_flight(dispatches):
                 warning = await self._request(messages[: len(dispatches)])
         except DeliveryError as error:
@@ -456,6 +492,7 @@ class DeliveryQueue:
         """
         self._backlogs[delivery.notification.rule].remove(delivery)
         delivery.attempts += 1
+        self._review.note_arrival(delivery)
         self._ledger.confirm(delivery, warning)
         for overtaken in list(self._queued(delivery.subject)):
             if not overtaken.delivery.is_state or overtaken.delivery.sequence > delivery.sequence:
@@ -482,6 +519,7 @@ class DeliveryQueue:
         # this one counts as no attempt for any of them.
         is_bisected = len(batch) > 1 and error.scope in (FailureScope.MESSAGE, FailureScope.UNKNOWN)
         for waiting in batch:
+            waiting.is_reviewed = False
             if is_bisected:
                 waiting.max_batch = len(batch) // 2
                 waiting.failed_s = None
@@ -505,6 +543,7 @@ class DeliveryQueue:
         else:
             return
         for waiting in self._waiting():
+            waiting.is_reviewed = False
             if self._is_withheld(waiting):
                 # It is held back on purpose, as by a mute, so its clock stops.
                 waiting.failed_s = None

@@ -65,6 +65,9 @@ class StoredDelivery(Struct, kw_only=True, omit_defaults=True):
         delivered_to: the e-mail recipients that have accepted it. Retries go only to the others.
         tried_s: for how long evaluators have tried to send it.
         failed_ms: when it was given up.
+        may_lack_matches: it reports an absence, and was made while a host was missing; see `split_review.py`.
+        may_have_arrived: a split may have caused it, and an attempt to send it has begun.
+        arrived_in_split: a split may have caused it, and a side without a majority has delivered it.
     """
 
     notification: Notification
@@ -86,6 +89,9 @@ class StoredDelivery(Struct, kw_only=True, omit_defaults=True):
     tried_s: float = 0
     failed_ms: int = 0
     receipt: Receipt = _NO_RECEIPT
+    may_lack_matches: bool = False
+    may_have_arrived: bool = False
+    arrived_in_split: bool = False
 
     @property
     def key(self) -> DeliveryKey:
@@ -116,12 +122,13 @@ class StoredDelivery(Struct, kw_only=True, omit_defaults=True):
         return self.state == "delivered" or (self.is_sign_off and self.state == "failed")
 
     @property
-    def progress(self) -> tuple[bool, int, int, float, int]:
+    def progress(self) -> tuple[bool, int, int, bool, float, int]:
         """A key that compares two stored copies of the same delivery. The copy with the higher key is the newer."""
         return (
             self.state != "pending",
             self.receipt.sequence,
             len(self.delivered_to),
+            self.may_have_arrived,
             self.tried_s,
             len(self.label_sets),
         )
@@ -142,4 +149,5 @@ class StoredDelivery(Struct, kw_only=True, omit_defaults=True):
             alert_key=self.alert_key,
             sequence=self.sequence,
             routed=self.routed,
+            may_lack_matches=self.may_lack_matches,
         )

@@ -64,6 +64,9 @@ class DeliverySender:
     def revision(self, destination: str) -> object:
         return self._destinations.revision(destination)
 
+    async def connection_error(self, destination: str) -> str:
+        return await self._destinations.connection_error(destination)
+
     def find_rule(self, delivery: StoredDelivery) -> Rule | None:
         return delivery.earlier or self._store.last_rule(delivery.notification.rule, delivery.origin)
 

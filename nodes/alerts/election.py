@@ -12,6 +12,7 @@ from common.client.discovery import MESSAGES, Discovery
 from common.errors import PeerError, UnavailableError
 from common.rpc.client import expected
 from nodes.alerts.median_clock import epoch_of
+from nodes.alerts.network_side import NetworkSide
 
 ASK_S = 1.0  # The timeout for the answer of one node.
 SILENT_S = 5.0  # a listed node that does not answer keeps its rank for this long, because it may only be busy
@@ -25,11 +26,13 @@ class Election:
 
     Attributes:
         epochs: the clocks of the nodes that have answered at the last look; see `median_clock.py`.
+        side: how many of the nodes have answered.
         predecessor_epoch_ms: the time of the last other node that evaluated, unless this one has evaluated since.
     """
 
     def __init__(self, address: str, discovery: Discovery) -> None:
         self.epochs: list[int] = []
+        self.side = NetworkSide()
         self.predecessor_epoch_ms: int | None = None
         self._address = address
         self._discovery = discovery
@@ -63,6 +66,7 @@ class Election:
             if answered_s >= asked_s or (address in listed and now_s - answered_s < SILENT_S)
         }
         reports = {address: report for address, (_answered_s, report) in self._answers.items()}
+        self.side.note(len(reports) + 1, len(self._discovery.registries))
 
         # The lowest rank wins: first the nodes without a problem, and among them the lowest address.
         own_rank = has_problem, hostport.split(self._address)

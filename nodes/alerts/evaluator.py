@@ -56,6 +56,7 @@ from nodes.alerts.destinations import Destinations
 from nodes.alerts.erased_groups import erased_values
 from nodes.alerts.log_poller import RATE_S, Arrivals
 from nodes.alerts.median_clock import TOLERANCE_MS, epoch_of
+from nodes.alerts.network_side import NetworkSide
 from nodes.alerts.outbox import Outbox
 from nodes.alerts.replacing_erased_examples import SourceSearch
 from nodes.alerts.store import AlertStore
@@ -81,6 +82,7 @@ class RuleEvaluator:
 
     Args:
         predecessor_epoch_ms: the clock by which the stored states were made, if that is known; see `median_clock.py`.
+        side: tells whether hosts are missing; by default, none is.
     """
 
     def __init__(
@@ -90,11 +92,13 @@ class RuleEvaluator:
         destinations: Destinations,
         now_ms: Callable[[], int],
         predecessor_epoch_ms: int | None,
+        *,
+        side: NetworkSide | None = None,
     ) -> None:
         self._client = client
         self._now_ms = now_ms
         self._store = AlertStore(client, now_ms)
-        self.outbox = Outbox(self._store, client, destinations, now_ms)
+        self.outbox = Outbox(self._store, client, destinations, now_ms, side)
         self._arrivals = Arrivals(client)
         self._log_uptime = LogUptime(discovery)
         self._tables = Tables(client, self._table_rest_s)

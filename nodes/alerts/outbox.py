@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from common.alerts.notifications import Notification, Occasion
 from common.alerts.protocol import RuleReport
-from common.alerts.rules import Rule, pager_refusal
+from common.alerts.rules import Rule, RuleKind, pager_refusal
 from common.client.log import LogClient, loop_time
 from common.errors import UnavailableError
 from common.flow_control.backoff import Backoff
@@ -29,6 +29,8 @@ from nodes.alerts.delivery_report import history, with_deliveries
 from nodes.alerts.delivery_sender import DeliverySender
 from nodes.alerts.destinations import Destinations, missing_destination
 from nodes.alerts.erased_groups import RuleGroup
+from nodes.alerts.network_side import NetworkSide
+from nodes.alerts.split_review import SplitReview
 from nodes.alerts.store import AlertStore, RuleProgress
 
 log = structlog.get_logger()
@@ -47,10 +49,17 @@ class Outbox:
     """
 
     def __init__(
-        self, store: AlertStore, client: LogClient, destinations: Destinations, now_ms: Callable[[], int]
+        self,
+        store: AlertStore,
+        client: LogClient,
+        destinations: Destinations,
+        now_ms: Callable[[], int],
+        side: NetworkSide | None = None,
     ) -> None:
         self.problem = ""
         self._store = store
+        self._client = client
+        self._side = side or NetworkSide()
         self._destinations = destinations
         self._now_ms = now_ms
         self._elected_ms = now_ms()
@@ -115,6 +124,7 @@ class Outbox:
         # one.
         draft = StoredDelivery(notification=notification, origin=origin, destination="", by=rule.by)
         draft.earlier = rule if is_earlier else None
+        draft.may_lack_matches = notification.kind is RuleKind.ABSENT and draft.is_firing and self._side.may_lack_matches
         notify = (self._store.last_rule(rule.name, origin) or rule).notify
 
         # A known id is a repeat, as after a takeover. It is sent only if it says that the group fires or has ended, and
@@ -265,8 +275,9 @@ class Outbox:
     def _queue(self, destination: str) -> DeliveryQueue:
         """Return the queue of a destination, and create and start it on first use."""
         if destination not in self._queues:
+            review = SplitReview(destination, self._side, self._client, self._ledger, self._sender, now_ms=self._now_ms)
             self._queues[destination] = DeliveryQueue(
-                destination, self._ledger, self._sender, self._now_ms, self._elected_ms
+                destination, self._ledger, self._sender, self._now_ms, self._elected_ms, review=review
             )
             self._queue_tasks += process.in_background(self._queues[destination].run())
         return self._queues[destination]

@@ -23,6 +23,7 @@ from nodes.alerts.destinations import DeliveryError, Destinations, NotificationC
 from nodes.alerts.election import Election
 from nodes.alerts.evaluator import RuleEvaluator
 from nodes.alerts.median_clock import MedianClock
+from nodes.alerts.network_side import NetworkSide
 from nodes.alerts.outbox import Outbox
 from nodes.alerts.restore_notice import announce_restore
 from nodes.alerts.store import AlertStore
@@ -83,7 +84,7 @@ class AlertService:
                 # Start or stop evaluating if the outcome of the election has changed.
                 if is_elected and not term:
                     log.info("this node evaluates the alert rules", node=self._address)
-                    term = asyncio.create_task(self._evaluate(election.predecessor_epoch_ms))
+                    term = asyncio.create_task(self._evaluate(election.predecessor_epoch_ms, election.side))
                 elif term and not is_elected:
                     log.info("another node evaluates the alert rules", node=self._address)
                     term.cancel()
@@ -161,7 +162,7 @@ class AlertService:
 
         return SentTest(deliveries=tuple(await asyncio.gather(*map(attempt, rule.notify))))
 
-    async def _evaluate(self, predecessor_epoch_ms: int | None) -> None:
+    async def _evaluate(self, predecessor_epoch_ms: int | None, side: NetworkSide) -> None:
         """Run rounds of evaluation until cancelled.
 
         After a crash, a new evaluator starts from what is stored, and inherits the deliveries that the previous one
@@ -172,7 +173,7 @@ class AlertService:
         previous: Outbox | None = None
         while True:
             evaluator = RuleEvaluator(
-                self._client, self._discovery, self._destinations, self._clock.now_ms, predecessor_epoch_ms
+                self._client, self._discovery, self._destinations, self._clock.now_ms, predecessor_epoch_ms, side=side
             )
             predecessor_epoch_ms = None  # after a restart, this node is its own predecessor
             resets = self._session.resets

@@ -38,6 +38,7 @@ from tests.support.memory_transport import AsyncMemoryTransport
 
 HOSTS = ("a", "b", "c")
 START_MS = 1_800_000_000_000
+CONNECT_S = 10
 
 
 def now_ms():
@@ -91,6 +92,10 @@ class Receivers:
         self.received[name] += contents
         return ""
 
+    async def connection_error(self, _name):
+        """See Destinations. One that is `down` still accepts connections."""
+        return ""
+
     async def heartbeat(self):
         """See Destinations."""
         if "heartbeat" in self.down:
@@ -102,6 +107,28 @@ class Receivers:
         return sum(
             {content.notification.id: content.notification.count for content in self.received[name][::-1]}.values()
         )
+
+
+class _HostReceivers:
+    """The receivers as one host reaches them. Like TCP, an attempt keeps trying to connect until its timeout."""
+
+    def __init__(self, world, host):
+        self._world, self._host = world, host
+
+    def __getattr__(self, name):
+        return getattr(self._world.receivers, name)
+
+    async def connection_error(self, _name):
+        for _ in range(CONNECT_S):
+            if self._host not in self._world.offline:
+                return ""
+            await asyncio.sleep(1)
+        return "no answer"
+
+    async def send(self, name, *contents):
+        if error := await self.connection_error(name):
+            raise DeliveryError(error)
+        return await self._world.receivers.send(name, *contents)
 
 
 class _HostTransport(AsyncMemoryTransport):
@@ -129,6 +156,7 @@ class AlertWorld:
 
     Attributes:
         blocked: pairs of a host and an address that it cannot reach.
+        offline: the hosts that cannot reach the receivers.
         lost_replies: the number of further appends whose replies get lost.
         is_full: the logging nodes refuse what the alert services write.
         skew_ms: how far the clock of each host is ahead.
@@ -141,6 +169,7 @@ class AlertWorld:
         self.is_full, self.skew_ms = False, dict.fromkeys(HOSTS, 0)
         self.handlers, self.services, self._running = {}, {}, {}
         self.blocked, self.apart, self.lost_replies = set(), set(), 0
+        self.offline = set()
         self.requests, self.changed = Counter(), asyncio.Event()
         self._tasks = []
 
@@ -168,7 +197,7 @@ class AlertWorld:
         transport = _HostTransport(self, host)
         discovery = Discovery(transport, [f"{other}:1" for other in HOSTS])
         service = self.services[host] = AlertService(
-            f"{host}:3", discovery, self.receivers, heartbeat_s=10, now_ms=lambda: self.clock_ms(host)
+            f"{host}:3", discovery, _HostReceivers(self, host), heartbeat_s=10, now_ms=lambda: self.clock_ms(host)
         )
         node = MessagesNode(discovery, alerts=service)
         self.handlers |= {f"{host}:1": registry, f"{host}:2": self.logs[host].handle, f"{host}:3": node.handle}

@@ -8,6 +8,8 @@ from urllib.parse import quote, unquote, urlsplit
 
 from common.alerts.destinations.rendering import plain
 
+DEFAULT_PORTS = {"http": 80, "https": 443, "smtp": 25, "smtps": 465}
+STARTTLS_PORT = 587
 REASON_BYTES = 300
 SECRET_CHARACTERS = 6  # a shorter part of a URL, such as "api", is no secret by itself
 
@@ -20,6 +22,14 @@ class DestinationAccess(NamedTuple):
     token: str = ""
     user: str = ""
     password: str = ""
+
+    @property
+    def address(self) -> tuple[str, int]:
+        """The host and the port of its URL."""
+        parts = urlsplit(self.url)
+        is_starttls = parts.scheme == "smtp" and self.tls is not None
+        default_port = STARTTLS_PORT if is_starttls else DEFAULT_PORTS[parts.scheme]
+        return parts.hostname or "", parts.port or default_port
 
     @property
     def basic(self) -> str:

@@ -109,6 +109,20 @@ class Destinations:
         self._accepted[name] += 1
         return warning
 
+    async def connection_error(self, name: str) -> str:
+        """Connect to a destination without sending anything. Return why that fails, or ""."""
+        if not (destination := self.settings(name)):
+            return missing_destination(name)
+
+        def connect(attempt: DeliveryAttempt) -> None:
+            attempt.connect(*self._secrets.of(name, destination).address, tls=None).close()
+
+        try:
+            await self._lanes[name].run(connect, destination.timeout_s)
+        except DeliveryError as error:
+            return str(error)
+        return ""
+
     async def heartbeat(self) -> None:
         """Request the heartbeat URL once, if there is one; raises DeliveryError if that fails."""
 

@@ -95,17 +95,9 @@ def _submit(
     attempt: DeliveryAttempt, sender: str, recipients: list[str], access: DestinationAccess, message: EmailMessage
 ) -> Refusals:
     """Hand a message to the server, in a session of its own, and return the recipients that it has refused."""
-    parts = urlsplit(access.url)
     tls = access.tls
-    is_smtps = parts.scheme == "smtps"
-    if is_smtps:  # TLS from the first byte
-        default_port = 465
-    elif tls:  # STARTTLS
-        default_port = 587
-    else:
-        default_port = 25
-    port = parts.port or default_port
-    with contextlib.closing(_Session(attempt, parts.hostname or "", port, tls if is_smtps else None)) as session:
+    is_smtps = urlsplit(access.url).scheme == "smtps"  # TLS from the first byte
+    with contextlib.closing(_Session(attempt, *access.address, tls if is_smtps else None)) as session:
         session.ehlo_or_helo_if_needed()
         if tls and not is_smtps:
             if not session.has_extn("starttls"):

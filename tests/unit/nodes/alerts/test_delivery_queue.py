@@ -13,6 +13,8 @@ from common.client.log import loop_time
 from common.errors import DeliveryError, FailureScope
 from nodes.alerts import delivery_queue
 from nodes.alerts.delivery_ledger import Ledger
+from nodes.alerts.network_side import NetworkSide
+from nodes.alerts.split_review import SplitReview
 from nodes.alerts.delivery_queue import COMMIT_S, DeliveryQueue
 from nodes.alerts.destinations import DeliveryLimits
 from tests.support.notifications import NOW_MS, content_of
@@ -40,7 +42,8 @@ class ScriptedCourier:
         self.failures, self.requests, self.times_s, self.sent = {}, [], [], []
         self.delivered_to = ()
         self.ledger = Ledger()
-        self.queue = DeliveryQueue("ops", self.ledger, self, lambda: NOW_MS, NOW_MS)
+        review = SplitReview("ops", NetworkSide(), None, self.ledger, self, now_ms=lambda: NOW_MS)
+        self.queue = DeliveryQueue("ops", self.ledger, self, lambda: NOW_MS, NOW_MS, review=review)
 
     async def add(self, *deliveries, wait_s=MOMENT_S):
         """Queue deliveries whose commit succeeds at once."""

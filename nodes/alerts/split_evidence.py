@@ -1,0 +1,162 @@
+"""Searches the log for evidence that a firing was caused only by a split, and so is false.
+
+A host that is cut off takes the other hosts for dead, and their senders for silent. When the logs have merged, two
+things can *refute* such a firing:
+
+- An absence is refuted by matches that leave no gap as long as the rule's time.
+- "The host A is down" is refuted if A was serving on a larger side then. While a host misses others, it logs a
+  *sighting* with the hosts of its own side. Of two equal sides, as in a cluster of two, the one wins that was still
+  delivering notifications.
+
+Whatever is not refuted counts as true.
+"""
+
+import bisect
+import json
+from collections.abc import Sequence
+from operator import attrgetter
+from typing import NamedTuple
+
+from common import ids
+from common.alerts.rules import Group, Rule, RuleKind
+from common.client.log import LogClient
+from common.protocol.diagnosis import DOWN_HOST_FIELD, HOST_DOWN, SIDE_FIELD
+from common.protocol.log_message import Message
+from common.protocol.messages import PAGE_MESSAGES, Page, Read
+from common.query.parser import parse
+from common.query.protocol.search import encoded_search
+from nodes.alerts.conditions.log_queries import Tables
+from nodes.alerts.conditions.time_range_sets import Span
+from nodes.alerts.conditions.tracing_rows_to_messages import Row
+from nodes.alerts.delivery_ledger import Ledger
+from nodes.alerts.delivery_record import StoredDelivery
+
+SAME_TIME_MS = 60_000  # Each host logs a sighting every 30 s, and their clocks may differ a little.
+STEPS = 4  # The rule's time is searched in this many steps, because a table names only the last match of each.
+MOST_SIGHTINGS = 100_000  # about a week of a split
+_SIGHTINGS_QUERY = f'"{HOST_DOWN}" OR {SIDE_FIELD}=*'
+
+
+class HostSighting(NamedTuple):
+    """A host's line about others that it misses.
+
+    Attributes:
+        side: the hosts that it reaches, including itself. It is empty in the lines of release 0.8.0.
+        down_host: the host that the line reports as down, or "".
+    """
+
+    time_ms: int
+    side: frozenset[str]
+    down_host: str
+
+
+def blames_a_host(delivery: StoredDelivery, rule: Rule) -> bool:
+    """True for a state of a rule such as `hosts` of setup, whose groups are the hosts that are logged as down."""
+    is_about_hosts = HOST_DOWN in rule.query and rule.by == delivery.by == (DOWN_HOST_FIELD,)
+    return is_about_hosts and rule.kind is RuleKind.ABOVE and bool(delivery.notification.group)
+
+
+class SplitEvidence:
+    """One look at the log, whose queries are shared by several firings. Its methods raise like those of `Tables`."""
+
+    def __init__(self, client: LogClient, ledger: Ledger) -> None:
+        self._client = client
+        self._ledger = ledger
+        self._tables = Tables(client, rest_s=lambda _worked_s: 0.0)
+        self._steps: dict[tuple[str, Span], dict[Group, Row]] = {}  # by the name of the rule
+
+    async def refutes(self, firing: StoredDelivery, rule: Rule, until_ms: int) -> bool:
+        """Check whether a firing is false, both for its own time and at `until_ms`, up to which its group has fired."""
+        notification = firing.notification
+        until_ms = max(until_ms, notification.to_ms)
+        if blames_a_host(firing, rule):
+            return await self._was_serving(rule, str(notification.group[0]), (notification.from_ms, until_ms))
+
+        # The last match is dated before `from_ms` if its sender's clock is behind, and then so is the gap.
+        last_match_ms = max(map(ids.time_ms, notification.sources), default=notification.from_ms)
+        reported = min(last_match_ms, notification.from_ms), notification.to_ms
+
+        # A real silence between these two spans is reported by the side that has the matches.
+        latest = max(until_ms - 2 * _allowed_ms(rule), reported[0]), until_ms
+        for span in (reported, latest):
+            if await self._may_have_gap(rule, notification.group, span):
+                return False
+        return True
+
+    async def _may_have_gap(self, rule: Rule, group: Group, span: Span) -> bool:
+        """False if the group has matches throughout `span`, each within the rule's time of the one before."""
+        allowed_ms = _allowed_ms(rule)
+        step_ms = max(allowed_ms // STEPS, 1)
+        last_ms, end_ms = span
+        has_match = False
+        for start_ms in range(last_ms - last_ms % step_ms, end_ms, step_ms):
+            if start_ms - last_ms > allowed_ms:
+                return True
+            row = (await self._step(rule, (start_ms, start_ms + step_ms))).get(group)
+            if row and row.last_ms > last_ms:
+                if row.last_ms - last_ms > allowed_ms:
+                    return True
+                last_ms = row.last_ms
+                has_match = True
+        return not has_match or end_ms - last_ms >= allowed_ms
+
+    async def _step(self, rule: Rule, span: Span) -> dict[Group, Row]:
+        if (rule.name, span) not in self._steps:
+            self._steps[rule.name, span] = await self._tables.counts(rule, span)
+        return self._steps[rule.name, span]
+
+    async def _was_serving(self, rule: Rule, host: str, span: Span) -> bool:
+        """True if there are lines in `span` that report the host as down, and each one is contradicted."""
+        from_ms, to_ms = span
+        sightings = await self._sightings(rule, (from_ms - SAME_TIME_MS, to_ms + SAME_TIME_MS))
+        accusations = [line for line in sightings if line.down_host == host and from_ms <= line.time_ms < to_ms]
+        witnesses = [line for line in sightings if host in line.side]
+        return bool(accusations) and all(self._is_contradicted(line, witnesses, rule) for line in accusations)
+
+    def _is_contradicted(self, accusation: HostSighting, witnesses: Sequence[HostSighting], rule: Rule) -> bool:
+        """Check whether another side, which wins over the accuser's, had the accused host at that time."""
+        if not accusation.side:
+            return False
+        first = bisect.bisect_left(witnesses, accusation.time_ms - SAME_TIME_MS, key=attrgetter("time_ms"))
+        end = bisect.bisect_right(witnesses, accusation.time_ms + SAME_TIME_MS, key=attrgetter("time_ms"))
+        sizes = [len(line.side) for line in witnesses[first:end] if line.side.isdisjoint(accusation.side)]
+        largest = max(sizes, default=0)
+        if largest == len(accusation.side):
+            return any(self._was_reported_down(rule, accuser, accusation.time_ms) for accuser in accusation.side)
+        return largest > len(accusation.side)
+
+    def _was_reported_down(self, rule: Rule, host: str, time_ms: int) -> bool:
+        """True if a destination was told that the host is down during the split that includes `time_ms`."""
+        states = [delivery for delivery in self._ledger.of_rule(rule.name) if delivery.notification.group == (host,)]
+        told_ms = [state.notification.made_ms for state in states if state.is_firing and state.arrived_in_split]
+        ends_ms = [state.notification.made_ms for state in states if not state.is_firing]
+
+        # An end between the two times shows that they belong to different splits.
+        for made_ms in told_ms:
+            if not any(min(made_ms, time_ms) < end_ms < max(made_ms, time_ms) for end_ms in ends_ms):
+                return True
+        return False
+
+    async def _sightings(self, rule: Rule, span: Span) -> list[HostSighting]:
+        """Return all sightings in `span`, the oldest first, or [] if there are too many."""
+        search = encoded_search(parse(_SIGHTINGS_QUERY))
+        after, before = ids.first_id(max(span[0], 0)), ids.first_id(span[1])
+        sightings: list[HostSighting] = []
+        while len(sightings) < MOST_SIGHTINGS:
+            request = Read(after=after, before=before, limit=PAGE_MESSAGES, search=search, topics=rule.topics)
+            page = await self._client.ask(request, Page)
+            sightings += map(_sighting_of, page.entries)
+            if not page.next:
+                return sightings
+            after = page.next
+        return []
+
+
+def _sighting_of(message: Message) -> HostSighting:
+    fields = json.loads(message.fields or "{}")
+    side = frozenset(str(fields.get(SIDE_FIELD, "")).split(",")) - {""}
+    return HostSighting(ids.time_ms(message.id), side, str(fields.get(DOWN_HOST_FIELD, "")))
+
+
+def _allowed_ms(rule: Rule) -> int:
+    return rule.absent_ms + rule.delay_ms

@@ -1,0 +1,175 @@
+"""Keeps the firings that a split has caused from reaching a destination, if the log refutes them before they are sent.
+
+A firing is a *suspect* if it says that a host is down, or reports an absence while a host is missing. Before an
+attempt, `split_evidence.py` searches the log. A refuted firing stays queued while its group fires, because the fault
+may yet become real. Then it is dropped together with its end.
+
+When a cut ends, the destination can be reached some seconds before the logs have merged. So a side without a majority
+first only tries to connect. If that has failed and then succeeds, its suspects wait for MERGE_S.
+"""
+
+import asyncio
+import contextlib
+import enum
+import math
+from collections.abc import Callable, Sequence
+from typing import NamedTuple
+
+import structlog
+
+from common.alerts.rules import RuleKind
+from common.client.log import LogClient, loop_time
+from common.errors import CostlyQueryError, DeliveryError, TableLimitError, UnavailableError
+from nodes.alerts.delivery_backlog import QueuedDelivery
+from nodes.alerts.delivery_ledger import Ledger
+from nodes.alerts.delivery_record import StoredDelivery, Subject
+from nodes.alerts.delivery_sender import DeliverySender
+from nodes.alerts.network_side import AFTERMATH_S, NetworkSide
+from nodes.alerts.split_evidence import SplitEvidence, blames_a_host
+
+log = structlog.get_logger()
+
+MERGE_S = 45.0  # enough for the hosts to connect again, and to exchange their latest records
+RECHECK_S = 10.0  # the pause of a suspect that is held back
+EVIDENCE_S = 10.0  # After this time, the suspects that are not refuted yet are sent.
+
+QueueOf = Callable[[Subject], Sequence[QueuedDelivery]]
+
+
+class Verdict(enum.Enum):
+    """What becomes of a delivery that is not to be sent now."""
+
+    HOLD = enum.auto()
+    UNREACHABLE = enum.auto()  # It is held too, and that counts as a failed attempt.
+    DROP = enum.auto()
+
+
+class _Refuted(NamedTuple):
+    """When a group's false firings were last dropped, and whether an earlier attempt may have delivered one."""
+
+    dropped_s: float
+    may_have_arrived: bool
+
+
+class SplitReview:
+    """Reviews the due deliveries of one destination.
+
+    Attributes:
+        connection_error: why the destination could not be reached at the last try.
+    """
+
+    def __init__(
+        self,
+        destination: str,
+        side: NetworkSide,
+        client: LogClient,
+        ledger: Ledger,
+        sender: DeliverySender,
+        *,
+        now_ms: Callable[[], int],
+    ) -> None:
+        self.connection_error = ""
+        self._destination = destination
+        self._side = side
+        self._client = client
+        self._ledger = ledger
+        self._sender = sender
+        self._now_ms = now_ms
+        self._merged_s = -math.inf  # until when suspects wait for the logs to merge
+        self._refuted: dict[Subject, _Refuted] = {}
+
+    async def verdicts(self, due: Sequence[QueuedDelivery], queue_of: QueueOf) -> dict[QueuedDelivery, Verdict]:
+        """Return those of the due deliveries that must not be sent now. `queue_of` gives all those of a subject."""
+        suspects = [waiting for waiting in due if not waiting.is_reviewed and self._is_suspect(waiting.delivery)]
+        verdicts = await self._judge(suspects, queue_of) if suspects else {}
+        if not self._refuted:
+            return verdicts
+
+        # The end of a dropped firing is dropped too. But once a true firing goes out, the next end belongs to that.
+        oldest_s = loop_time() - AFTERMATH_S
+        self._refuted = {subject: last for subject, last in self._refuted.items() if last.dropped_s > oldest_s}
+        for waiting in due:
+            delivery = waiting.delivery
+            if delivery.is_firing and waiting not in verdicts:
+                self._refuted.pop(delivery.subject, None)
+            elif not delivery.is_firing and self._ends_nothing(delivery):
+                verdicts[waiting] = Verdict.DROP
+        return verdicts
+
+    def note_attempt(self, waiting: QueuedDelivery) -> None:
+        """Record that a request with this delivery begins. Even one that fails may arrive, and then needs its end."""
+        if self._is_suspect(waiting.delivery) and not waiting.delivery.may_have_arrived:
+            waiting.delivery.may_have_arrived = True
+            self._ledger.record(waiting.delivery)
+
+    def note_arrival(self, delivery: StoredDelivery) -> None:
+        """Record whether a side without a majority has delivered a suspect, which is evidence for that side."""
+        delivery.arrived_in_split = self._side.lacks_majority and self._is_suspect(delivery)
+
+    def _is_suspect(self, delivery: StoredDelivery) -> bool:
+        rule = self._sender.find_rule(delivery)
+        if not (rule and delivery.is_firing) or delivery.had_values:
+            return False
+        is_same_absence = rule.kind is RuleKind.ABSENT and rule.by == delivery.by
+        return (delivery.may_lack_matches and is_same_absence) or blames_a_host(delivery, rule)
+
+    def _ends_nothing(self, end: StoredDelivery) -> bool:
+        refuted = self._refuted.get(end.subject)
+        if not refuted or refuted.may_have_arrived:
+            return False
+        return not self._ledger.is_open(self._destination, end.subject)
+
+    async def _judge(self, suspects: Sequence[QueuedDelivery], queue_of: QueueOf) -> dict[QueuedDelivery, Verdict]:
+        """Return the verdicts on those suspects that must not be sent now, and mark the others as reviewed."""
+        await self._try_connecting()
+        if self.connection_error:
+            return dict.fromkeys(suspects, Verdict.UNREACHABLE)
+        if loop_time() < self._merged_s:
+            return dict.fromkeys(suspects, Verdict.HOLD)
+
+        # If the log cannot tell in time, the remaining suspects are in doubt, and so are sent.
+        refuted = []
+        evidence = SplitEvidence(self._client, self._ledger)
+        with contextlib.suppress(TimeoutError, UnavailableError, CostlyQueryError, TableLimitError, DeliveryError):
+            async with asyncio.timeout(EVIDENCE_S):
+                for waiting in suspects:
+                    firing = waiting.delivery
+                    until_ms = self._fired_until_ms(firing, queue_of(firing.subject))
+                    if await evidence.refutes(firing, self._sender.rule(firing), until_ms):
+                        refuted.append(waiting)
+
+        verdicts = {waiting: self._dispose_of(waiting, queue_of(waiting.delivery.subject)) for waiting in refuted}
+        for waiting in suspects:
+            waiting.is_reviewed = waiting not in verdicts
+        return verdicts
+
+    async def _try_connecting(self) -> None:
+        """Update `connection_error`, and begin the wait for the merge if the destination has just become reachable."""
+        was_unreachable = bool(self.connection_error)
+        self.connection_error = ""
+        if self._side.lacks_majority:
+            self.connection_error = await self._sender.connection_error(self._destination)
+        if was_unreachable and not self.connection_error:
+            self._merged_s = loop_time() + MERGE_S
+
+    def _fired_until_ms(self, firing: StoredDelivery, queued: Sequence[QueuedDelivery]) -> int:
+        """Return the time up to which a firing stands for its group: until the next delivery, or else until now."""
+        for waiting in queued:
+            if waiting.delivery.sequence > firing.sequence:
+                return waiting.delivery.notification.made_ms
+        return self._now_ms() if self._still_fires(firing) else firing.notification.to_ms
+
+    def _still_fires(self, firing: StoredDelivery) -> bool:
+        return self._ledger.latest.get(firing.subject, firing).is_firing
+
+    def _dispose_of(self, refuted: QueuedDelivery, queued: Sequence[QueuedDelivery]) -> Verdict:
+        """Hold a refuted firing if nothing else would report that its group fires, and otherwise drop it."""
+        firing = refuted.delivery
+        is_last = not queued or queued[-1] is refuted
+        if is_last and self._still_fires(firing):
+            return Verdict.HOLD
+        earlier = self._refuted.get(firing.subject)
+        may_have_arrived = firing.may_have_arrived or bool(earlier and earlier.may_have_arrived)
+        self._refuted[firing.subject] = _Refuted(loop_time(), may_have_arrived)
+        log.info("a firing is withheld, because only a network split caused it", rule=firing.notification.rule)
+        return Verdict.DROP
