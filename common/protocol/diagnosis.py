@@ -11,6 +11,8 @@ MOST_PROBLEMS = 100
 SUBJECT_CHARACTERS = 120
 # Hosts log this about each host that is down. Stored rules search for the text, so it must not change.
 HOST_DOWN = "a host of the cluster is down"
+DOWN_HOST_FIELD = "cluster_host"  # the address of that host
+SIDE_FIELD = "serving_hosts"  # the addresses of the hosts that the logging one reaches, separated by commas
 
 
 class StatusProblem(Struct, frozen=True, kw_only=True, omit_defaults=True):

@@ -3,15 +3,19 @@
 The surviving hosts do this, because they know the roster (the list of hosts): the warnings end when a host is back or
 is removed. Each host also logs its own address regularly. A collector adds the machine's name to that line, so the log
 can still tell which machine a dead address belonged to.
+
+A host that is cut off logs the same about the healthy ones. So each line also lists the hosts of its own side, by which
+`nodes/alerts/split_evidence.py` later tells who was right.
 """
 
+import math
 import time
 from collections.abc import Callable, Collection
 
 import structlog
 
 from common.cluster.roster import Roster
-from common.protocol.diagnosis import HOST_DOWN
+from common.protocol.diagnosis import DOWN_HOST_FIELD, HOST_DOWN, SIDE_FIELD
 
 log = structlog.get_logger()
 
@@ -27,6 +31,8 @@ class PeerWatch:
         self._clock = clock
         self._own_address_due_s = clock()
         self._warning_due_s: dict[str, float] = {}  # by the address of each host that is down
+        self._silent_s: dict[str, float] = {}  # when each host was last silent
+        self._has_logged_side = False  # since hosts began to be down
 
     def check(self, roster: Roster, silent: Collection[str]) -> None:
         """Log the lines that are due. `silent` has the hosts that are down in the status. Call this regularly."""
@@ -37,7 +43,20 @@ class PeerWatch:
 
         down = [host for host in roster.active if host in silent and host != roster.own]
         self._warning_due_s = {host: self._warning_due_s.get(host, now_s + DOWN_S) for host in down}
+        self._silent_s = {
+            host: now_s if host in silent else self._silent_s.get(host, -math.inf) for host in roster.active
+        }
+
+        # At the end of a cut, the hosts return one by one. Those that are only just back are not yet of this side.
+        side = {SIDE_FIELD: ",".join(host for host in roster.active if now_s - self._silent_s[host] >= REPEAT_S)}
+
+        # If a cut ends just after the other side's first warning, this line is the only evidence against that.
+        is_warning_near = any(due_s - now_s <= REPEAT_S for due_s in self._warning_due_s.values())
+        if is_warning_near and not self._has_logged_side:
+            log.info("this host serves without some of the others", **side)
+        self._has_logged_side = is_warning_near
+
         for host in down:
             if now_s >= self._warning_due_s[host]:
                 self._warning_due_s[host] = now_s + REPEAT_S
-                log.warning(HOST_DOWN, cluster_host=host)
+                log.warning(HOST_DOWN, **{DOWN_HOST_FIELD: host}, **side)

@@ -124,7 +124,9 @@ class Outbox:
         # one.
         draft = StoredDelivery(notification=notification, origin=origin, destination="", by=rule.by)
         draft.earlier = rule if is_earlier else None
-        draft.may_lack_matches = notification.kind is RuleKind.ABSENT and draft.is_firing and self._side.may_lack_matches
+        draft.may_lack_matches = (
+            notification.kind is RuleKind.ABSENT and draft.is_firing and self._side.may_lack_matches
+        )
         notify = (self._store.last_rule(rule.name, origin) or rule).notify
 
         # A known id is a repeat, as after a takeover. It is sent only if it says that the group fires or has ended, and

@@ -163,10 +163,11 @@ class AlertWorld:
         requests: how many of each type were sent.
     """
 
-    def __init__(self):
+    def __init__(self, hosts=HOSTS):
+        self.hosts = hosts
         self._origins = itertools.count(3, 2)
-        self.receivers, self.logs = Receivers(), {host: ModelLog(self, host, next(self._origins)) for host in HOSTS}
-        self.is_full, self.skew_ms = False, dict.fromkeys(HOSTS, 0)
+        self.receivers, self.logs = Receivers(), {host: ModelLog(self, host, next(self._origins)) for host in hosts}
+        self.is_full, self.skew_ms = False, dict.fromkeys(self.hosts, 0)
         self.handlers, self.services, self._running = {}, {}, {}
         self.blocked, self.apart, self.lost_replies = set(), set(), 0
         self.offline = set()
@@ -174,7 +175,7 @@ class AlertWorld:
         self._tasks = []
 
     async def __aenter__(self):
-        for host in HOSTS:
+        for host in self.hosts:
             self.start(host)
         return self
 
@@ -191,11 +192,11 @@ class AlertWorld:
             if isinstance(request, Ping):
                 return Status(service="registry", state=State.READY)
             port = 2 if request.name == "logging-service" else 3
-            listed = tuple(f"{other}:{port}" for other in HOSTS if self.reaches(host, other))
+            listed = tuple(f"{other}:{port}" for other in self.hosts if self.reaches(host, other))
             return LookupResult(name=request.name, values=listed)
 
         transport = _HostTransport(self, host)
-        discovery = Discovery(transport, [f"{other}:1" for other in HOSTS])
+        discovery = Discovery(transport, [f"{other}:1" for other in self.hosts])
         service = self.services[host] = AlertService(
             f"{host}:3", discovery, _HostReceivers(self, host), heartbeat_s=10, now_ms=lambda: self.clock_ms(host)
         )
@@ -225,9 +226,9 @@ class AlertWorld:
             self.kill(host)
 
     def power_on(self):
-        for host in HOSTS:
+        for host in self.hosts:
             self.logs[host].started_s = asyncio.get_running_loop().time()
-        for host in HOSTS:
+        for host in self.hosts:
             if host not in self.services:
                 self.start(host)
 
@@ -243,7 +244,7 @@ class AlertWorld:
     def replicate(self):
         """Copy records between the hosts that reach each other."""
         for host, log in self.logs.items():
-            for source in (self.logs[other] for other in HOSTS if self.reaches(host, other)):
+            for source in (self.logs[other] for other in self.hosts if self.reaches(host, other)):
                 for origin, records in source.records.items():
                     copied = log.records.setdefault(origin, [])
                     copied += records[len(copied) :]

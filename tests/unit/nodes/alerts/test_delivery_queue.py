@@ -13,10 +13,10 @@ from common.client.log import loop_time
 from common.errors import DeliveryError, FailureScope
 from nodes.alerts import delivery_queue
 from nodes.alerts.delivery_ledger import Ledger
-from nodes.alerts.network_side import NetworkSide
-from nodes.alerts.split_review import SplitReview
 from nodes.alerts.delivery_queue import COMMIT_S, DeliveryQueue
 from nodes.alerts.destinations import DeliveryLimits
+from nodes.alerts.network_side import NetworkSide
+from nodes.alerts.split_review import SplitReview
 from tests.support.notifications import NOW_MS, content_of
 from tests.support.virtual_time import in_virtual_time
 from tests.unit.nodes.alerts.test_delivery_ledger import delivery

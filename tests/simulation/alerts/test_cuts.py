@@ -1,0 +1,106 @@
+"""A host that returns from a cut blames nobody else, and nothing true is withheld."""
+
+from asyncio import create_task, sleep
+
+import pytest
+
+from tests.simulation.alerts.cuts import CALM_S, SENDER, cut_trial
+from tests.simulation.alerts.receivers import KINDS
+from tests.support.virtual_time import in_virtual_time
+
+ENDED, OPEN = [False], [True]
+SLOW = pytest.mark.slow
+
+
+def assert_alerts(trial, expected):
+    assert dict.fromkeys(KINDS, expected) == trial.alerts()
+
+
+@pytest.mark.parametrize(
+    ("seed", "hosts", "victim", "seconds"),
+    [
+        pytest.param(0, "abc", "a", 240, marks=SLOW),  # It goes on evaluating afterwards.
+        pytest.param(1, "abc", "c", 240, marks=SLOW),  # It hands its deliveries over.
+        pytest.param(2, "abc", "b", 700, marks=SLOW),
+        pytest.param(3, "abc", "a", 95, marks=SLOW),
+        (4, "bc", "c", 100),
+        pytest.param(5, "bc", "b", 400, marks=SLOW),
+    ],
+)
+@in_virtual_time
+async def test_only_the_host_that_was_cut_off_is_reported_and_so_are_its_errors(seed, hosts, victim, seconds):
+    async with cut_trial(seed, hosts) as trial:
+        cut = create_task(trial.cut(victim, seconds))
+        await sleep(30)
+        trial.world.post("boom", victim)
+        await cut
+        await sleep(CALM_S)
+
+        rules = ["hosts", "collectors"] if seconds > 180 else ["hosts"]
+        assert_alerts(trial, {(rule, victim): ENDED for rule in rules})
+        assert {("errors", ""), *((rule, victim) for rule in rules)} == trial.webhook_groups()
+
+
+@SLOW
+@in_virtual_time
+async def test_a_cut_off_host_that_reaches_the_receivers_reports_in_doubt_and_ends_each_alert():
+    async with cut_trial(6) as trial:
+        await trial.cut("a", 240, is_offline=False)
+        await sleep(CALM_S)
+
+        groups = [*(("hosts", host) for host in "abc"), *(("collectors", host) for host in (*"abc", SENDER))]
+        assert_alerts(trial, dict.fromkeys(groups, ENDED))
+
+
+@SLOW
+@in_virtual_time
+async def test_a_lone_survivor_reports_the_dead_hosts_once_it_reaches_the_receivers():
+    async with cut_trial(7) as trial:
+        trial.world.offline.add("c")
+        trial.world.kill("a")
+        trial.world.kill("b")
+        await sleep(240)
+        trial.world.offline.clear()
+        await sleep(90)
+
+        assert_alerts(trial, {(rule, host): OPEN for rule in ("hosts", "collectors") for host in "ab"})
+
+
+@SLOW
+@pytest.mark.parametrize("stops_after_s", [0, 200])
+@in_virtual_time
+async def test_a_sender_that_stops_during_the_cut_is_reported(stops_after_s):
+    async with cut_trial(8) as trial:
+        cut = create_task(trial.cut("a", 240))
+        await sleep(stops_after_s)
+        trial.stopped.add(SENDER)
+        await cut
+        await sleep(CALM_S)
+
+        assert_alerts(trial, {("hosts", "a"): ENDED, ("collectors", "a"): ENDED, ("collectors", SENDER): OPEN})
+
+
+@SLOW
+@in_virtual_time
+async def test_a_host_that_dies_while_its_false_firing_is_held_back_is_reported():
+    async with cut_trial(9) as trial:
+        await trial.cut("a", 150)
+        await sleep(15)
+        trial.world.kill("b")
+        await sleep(CALM_S)
+
+        for alerts in trial.alerts().values():
+            assert OPEN == alerts["hosts", "b"]
+            assert ("hosts", "c") not in alerts
+
+
+@SLOW
+@pytest.mark.parametrize(("hosts", "blamed"), [("abc", "c"), ("bc", "bc")])
+@in_virtual_time
+async def test_if_no_side_reaches_the_receivers_only_a_larger_side_is_believed(hosts, blamed):
+    async with cut_trial(10, hosts) as trial:
+        trial.world.offline.update(hosts)
+        await trial.cut("c", 100)
+        await sleep(CALM_S)
+
+        assert_alerts(trial, {("hosts", host): ENDED for host in blamed})
