@@ -27,7 +27,15 @@ from urllib3 import exceptions
 
 from . import failover, slow_responses
 from .backoff import Backoff
-from .errors import BrokenStreamError, Error, HttpsRequiredError, NoServerError, RefusedError, UnavailableError
+from .errors import (
+    BrokenStreamError,
+    Error,
+    HttpsRequiredError,
+    NoServerError,
+    RefusedError,
+    UnavailableError,
+    UntrustedError,
+)
 from .failover import HEALTH_S, AbandonedError
 from .suggestions import Suggestion
 
@@ -281,13 +289,14 @@ class Connection:
         ends_s = now_s + retry_s
         pauses = self._backoff.pauses()
         may_be_stored = False  # by any attempt so far
+        failures: list[UnavailableError] = []
         # When each server may be asked next, by its index; `facades` is the number of servers. The dictionary's order
         # is the order of asking, which begins with the server that answered last.
-        first = self._current
-        not_before_s = {(first + step) % self.facades: now_s for step in range(self.facades)}
+        not_before_s = {(self._current + step) % self.facades: now_s for step in range(self.facades)}
         while True:
             due = [index for index, due_s in not_before_s.items() if due_s <= now_s]
-            failures: list[UnavailableError] = []
+            # An untrusted server is not asked again, so its failure counts for the later rounds too.
+            failures = [earlier for earlier in failures if isinstance(earlier, UntrustedError)]
             while due:
                 index = due.pop(0)
                 try:
@@ -325,7 +334,7 @@ class Connection:
             self._adapt_head_start(failures)
             now_s = max(now_s, self._clock())
             if now_s >= ends_s or not not_before_s:
-                raise _most_informative(failures or [failure])
+                raise _most_informative([*failures, failure])
             # Wait for the pause of the back-off, and until some server's Retry-After is over, but not beyond the end.
             next_round_s = max(now_s + next(pauses), min(not_before_s.values()))
             next_round_s = min(next_round_s, ends_s)
@@ -468,11 +477,15 @@ def _body_then_call(body: bytes, work: Callable[[], object]) -> Iterator[bytes]:
 def _most_informative(failures: Sequence[UnavailableError]) -> UnavailableError:
     """Choose the failure to raise after all servers have failed: the last one that is informative.
 
-    A server's own error says more than an abandoned attempt or a proxy's 404.
+    A server's own error says more than an abandoned attempt or a proxy's 404. And a rejected certificate says more than
+    another server that is down, because it does not end by itself.
     """
     last = failures[-1]
     informative = (error for error in reversed(failures) if not isinstance(error, AbandonedError | NoServerError))
     failure = next(informative, last)
+    is_servers_answer = bool(failure.problem_type)
+    if not is_servers_answer:
+        failure = next((error for error in reversed(failures) if isinstance(error, UntrustedError)), failure)
     failure.may_be_stored = last.may_be_stored  # That covers all attempts so far.
     return failure
 
@@ -592,8 +605,9 @@ def _failure(error: Exception) -> UnavailableError:
         reason += "; this port does not serve HTTPS: use http://, or set [facade] tls_cert and tls_key"
     # Only a request that failed before the connection was established, including TLS, is certainly not stored.
     has_not_connected = isinstance(error, exceptions.ConnectTimeoutError | exceptions.NewConnectionError)
-    is_unsent = has_not_connected or is_plain_port or _is_untrusted(error)
-    return UnavailableError(reason, may_be_stored=not is_unsent)
+    if _is_untrusted(error):
+        return UntrustedError(reason)
+    return UnavailableError(reason, may_be_stored=not (has_not_connected or is_plain_port))
 
 
 def _readable_reason(error: Exception) -> str:

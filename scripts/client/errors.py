@@ -75,6 +75,10 @@ class NoServerError(UnavailableError):
     """
 
 
+class UntrustedError(UnavailableError):
+    """Raised when a server presents a certificate that the client does not trust."""
+
+
 class HttpsRequiredError(Exception):
     """The `__cause__` of a RefusedError for an unencrypted request to a port that serves HTTPS."""
 

@@ -10,7 +10,7 @@ import time
 from collections.abc import Callable, Iterable
 from datetime import UTC, datetime
 
-from ..client.errors import Error, RefusedError
+from ..client.errors import Error, UnavailableError
 from ..client.idempotency_keys import new_key
 from .delivery import REQUEST_BYTES, Post
 from .problem_reports import NO_HEARTBEAT, Reports
@@ -82,11 +82,10 @@ class Heartbeat:
             post(self._query, json.dumps({"key": new_key(), "chunks": [chunk]}).encode())
         except Error as error:
             self._due_s = self._clock() + min(self._interval_s, RETRY_S)
-
-            # Warnings are throttled by subject. An outage shares that of the delivery, so that it is not reported
-            # twice.
-            subject = "heartbeat" if isinstance(error, RefusedError) else "delivery"
-            self._reports.warn(f"{NO_HEARTBEAT}: {error}", subject)
+            if isinstance(error, UnavailableError):
+                self._reports.outage(error, f"{NO_HEARTBEAT}: {error}")
+            else:
+                self._reports.warn(f"{NO_HEARTBEAT}: {error}", "heartbeat")
         else:
             # Even if this request was slow, leave half an interval for sending logs before the next heartbeat.
             self._due_s = max(now_s + self._interval_s, self._clock() + self._interval_s / 2)

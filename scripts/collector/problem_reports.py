@@ -12,6 +12,7 @@ from collections.abc import Callable, Container
 from contextlib import suppress
 from typing import Any
 
+from ..client.errors import UnavailableError, UntrustedError
 from .source_interface import SERVICE, Batch, Source, entries_chunk
 from .state import State
 
@@ -21,6 +22,10 @@ MAX_SUBJECTS = 10_000  # limit on the subjects that are remembered
 MAX_WAITING = 1_000  # limit on the reports of one level that wait for a server; further ones are only printed
 REPORT_BYTES = 1_000  # a generous size of one report
 OVERFLOW = "there were more reports than can wait for a server; the collector's own output has the rest"
+DISTRUST = (
+    "this collector does not trust the server's certificate. If the cluster has a new CA, run "
+    "`sudo threefold invite collector` on a host, and `sudo threefold setup --join` here; its lines wait until then"
+)
 
 # `threefold setup` looks for these in the journal, to tell whether the collector delivers.
 RETRYING = "; retrying"
@@ -72,10 +77,22 @@ class Reports(Source):
         if self._printed.allows(subject or text):
             self.say(f"warning: {text}")
 
-    def resolved(self, text: str, subject: str) -> None:
-        """Say that a problem is over, if there was a warning about it."""
-        if self._printed.forget(subject):
-            self.say(text)
+    def outage(self, error: UnavailableError, text: str) -> None:
+        """Warn with `text` that no server takes requests, unless that was printed lately.
+
+        A rejected certificate has a subject of its own. It often follows a restart of the hosts, whose warning would
+        otherwise hide it.
+        """
+        if isinstance(error, UntrustedError):
+            self.warn(f"{DISTRUST}. The error is: {text}", "trust")
+        else:
+            self.warn(text, "delivery")
+
+    def end_outage(self) -> None:
+        """Say that records are stored again, if there was a warning about an outage."""
+        had_warned = [self._printed.forget(subject) for subject in ("delivery", "trust")]
+        if any(had_warned):
+            self.say(STORED_AGAIN)
 
     def say(self, text: str) -> None:
         with suppress(OSError):  # a full disk or a closed pipe must not stop the shipping

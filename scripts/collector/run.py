@@ -27,7 +27,7 @@ from .heartbeat import Heartbeat
 from .open_sources import Inputs, open_inputs
 from .options import Settings
 from .parsing_advice import POINTER
-from .problem_reports import RETRYING, STORED_AGAIN, Reports
+from .problem_reports import RETRYING, Reports
 from .server_urls import KnownHosts
 from .source_settings import Plan, plan_of
 from .state import State, StateError, UnsavedState
@@ -182,7 +182,7 @@ class _Loop:
                 if query != general:
                     self._check_source(name, query, general)
         except UnavailableError as error:
-            self._reports.warn(f"{error}{RETRYING}", "delivery")
+            self._reports.outage(error, f"{error}{RETRYING}")
 
     def _check_source(self, name: str, query: str, general: str) -> None:
         """Raise RefusedError with the `name` of a source, if a server refuses that source's query string."""
@@ -225,7 +225,7 @@ class _Loop:
                     pauses = BACKOFF.pauses()
                     succeeded_s = time.monotonic()
                     if has_sent:
-                        self._reports.resolved(STORED_AGAIN, "delivery")
+                        self._reports.end_outage()
                         gather_until_s = poll_at_s + POLL_S  # the time of the poll after the next
                         continue  # there may be more, so it does not sleep
                     if once and self._delivery.is_drained():
@@ -234,11 +234,17 @@ class _Loop:
             except Error as error:
                 if once and now_s - succeeded_s > ONCE_S:
                     raise
-                self._reports.warn(f"{error}{RETRYING}", "delivery" if isinstance(error, UnavailableError) else "")
+                self._warn_of_retry(error)
                 # Back off, at least for as long as the server has asked, up to RETRY_AFTER_S.
                 retry_after_s = min(getattr(error, "retry_after_s", 0.0), RETRY_AFTER_S)
                 retry_at_s = time.monotonic() + max(retry_after_s, next(pauses))
             time.sleep(max(0.0, poll_at_s - time.monotonic()))
+
+    def _warn_of_retry(self, error: Error) -> None:
+        if isinstance(error, UnavailableError):
+            self._reports.outage(error, f"{error}{RETRYING}")
+        else:
+            self._reports.warn(f"{error}{RETRYING}")
 
     def _may_gather(self) -> bool:
         """True if the waiting lines may go with those of the next poll: they are few, and no signal has arrived."""

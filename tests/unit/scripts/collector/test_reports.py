@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from scripts.collector import problem_reports as module
-from scripts.collector.problem_reports import Reports
+from scripts.collector.problem_reports import STORED_AGAIN, Reports
 from tests.support.waiting import ManualClock
 from tests.unit.scripts.collector.fakes import MemoryState
 
@@ -51,10 +51,10 @@ def test_an_unreadable_file_is_printed_every_ten_minutes_and_stored_once_a_day(c
 def test_the_end_of_a_problem_is_told_once_and_its_return_at_once(capsys):
     reports = Reports(MemoryState(), ManualClock(1_000.0))
     for _ in range(2):
-        reports.resolved("up", "delivery")
+        reports.end_outage()
         reports.warn("down", "delivery")
         reports.warn("still down", "delivery")
-    assert ["down", "up", "down"] == [line.rpartition(": ")[2] for line in capsys.readouterr().err.splitlines()]
+    assert ["down", STORED_AGAIN, "down"] == [line.rpartition(": ")[2] for line in capsys.readouterr().err.splitlines()]
     assert reports.is_drained()
 
 
