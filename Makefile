@@ -159,6 +159,7 @@ image: $(CHECKABLE)
 systemd: $(TESTABLE)
 	$(BIN)/python -m tests.systemd.debian build
 	$(PYTEST) --exitfirst tests/systemd/scenarios.py tests/systemd/lifecycle.py tests/systemd/crashes.py
+	$(PYTEST) tests/systemd/total_loss.py
 	$(PYTEST) tests/systemd/changed_settings.py
 	$(PYTEST) tests/systemd/health.py
 

@@ -7,12 +7,13 @@ import os
 import re
 from collections.abc import Callable
 from contextlib import suppress
+from http import HTTPStatus
 from typing import Any
 
 from common import config
 from common.cluster import roster
 from scripts.client import Client, connection
-from scripts.client.errors import UnavailableError
+from scripts.client.errors import RefusedError, UnavailableError
 from scripts.machine.access import SETTINGS, Machine, SetupError
 from scripts.machine.plan import say
 from scripts.shared.certificate_pinning import pinned_context
@@ -94,8 +95,7 @@ class LocalHost:
             # The host writes this file (serve.toml) when it starts, so it has not got that far yet.
             if not self._machine.has(self.served):
                 return False
-            with self.client() as client:
-                status = client.cluster()
+            status = self._first_status()
             address = roster.ports_of(self.load(self.served).serve.host).node
             nodes = status["logging_nodes"]
 
@@ -121,6 +121,20 @@ class LocalHost:
         with self.client() as client:
             for warning in client.cluster().get("warnings", ()):
                 say(f"  warning: {warning}")
+
+    def _first_status(self) -> dict[str, Any]:
+        """Return the status of a host that may only just have started. Raises like the client."""
+        with self.client() as client:
+            try:
+                return client.cluster()
+            except RefusedError as error:
+                if error.status != HTTPStatus.UNAUTHORIZED:
+                    raise
+
+            # The status does not wait for the log, so with a new data folder it does not know the cluster's tokens yet.
+            # Any other request waits until they are read.
+            client.position()
+            return client.cluster()
 
     def check_peers(self) -> None:
         """Raise SetupError unless all hosts are in sync within PEERS_S.

@@ -19,6 +19,7 @@ from scripts.collector.delivery import REQUEST_BYTES
 from scripts.collector.position_backups import REFILL, read_positions, rewind
 from scripts.installer import collector_service
 from scripts.installer.host.backups import DailyBackup
+from scripts.installer.host.collector_after_restore import reconnect_collector
 from scripts.machine.access import Machine, SetupError
 from scripts.machine.plan import SetupPlan, say
 from scripts.recovery import last_restore
@@ -114,6 +115,7 @@ def plan_refill(plan: SetupPlan, host: LocalHost, backup_time: datetime | None) 
     # The collector starts last, once the host is in sync.
     plan.add(f"start {UNIT}", partial(machine.start, UNIT))
     plan.add("wait until the host is in sync", host.wait_until_in_sync)
+    plan.add("check the collector's URLs and token", partial(reconnect_collector, machine, host))
     plan.add(f"start {collector_service.UNIT}, and wait until it has caught up", partial(_catch_up, machine, state))
 
     summary = "The collector runs, and continues from the positions of the backup."
@@ -165,7 +167,7 @@ def _catch_up(machine: Machine, state: Path) -> None:
     Raises SetupError if it reports a loss, or takes over CATCH_UP_S.
     """
     started_s = ids.now_ms() // 1_000
-    machine.start(collector_service.UNIT)
+    collector_service.start(machine)
     machine.sleep(collector_service.WATCH_S)  # It searches for the rotated files first.
     for _ in range(CATCH_UP_S):
         machine.check_running(collector_service.UNIT)

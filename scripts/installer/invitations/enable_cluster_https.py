@@ -131,10 +131,12 @@ class HostOpening:
         if "FACADE_URL" not in variables:
             return
 
-        # The files need an edit only if the collector does not trust the cluster's CA yet.
+        # The files need an edit only if the collector does not trust the cluster's CA yet, or has no URL for it, as after
+        # a restore on a new machine.
         ca_pem = certificate_authority.read_authority(machine.path(SECRETS)).pem
         trusted = machine.read(collector_service.CERTIFICATES)
-        if variables.get("FACADE_CA_FILE") != collector_service.CERTIFICATES or ca_pem not in trusted:
+        is_trusting = variables.get("FACADE_CA_FILE") == collector_service.CERTIFICATES and ca_pem in trusted
+        if not is_trusting or "https://" not in variables["FACADE_URL"]:
             roster = self._roster()
             if not self._accepts(roster.own, variables.get("FACADE_TOKEN", "")):
                 say(f"  {collector_service.ENVIRONMENT} is kept, because its token does not belong to this cluster")

@@ -55,6 +55,8 @@ EXEMPTIONS = [
     Exemption("backup", "^Restore", 2, SERVE),
     Exemption("backup", "^Send again.*--refill", 1, "tests/systemd/lifecycle.py"),
     Exemption("sentry", ": (sh|toml):", 4, "tests/interface/sentry/test_sdks.py"),
+    Exemption("backup", "^On a new machine", 8, "tests/systemd/total_loss.py"),
+    Exemption("backup", "^When all machines", 6, "tests/systemd/total_loss.py"),
     Exemption("single-sign-on", ALL, 2, "tests/interface/page/test_single_sign_on.py"),
     Exemption("tokens", "^Require tokens", 2, "tests/stack/manual/setting.py"),
     Exemption("tokens", "^(Add and revoke|Rotate)", 6, "tests/cluster/test_runbooks.py"),
@@ -75,7 +77,6 @@ EXEMPTIONS = [
     Exemption("operation", "runuser", 1, SYSTEMD),
     Exemption("operation", "^Move or copy it", 2, "needs a stopped host"),
     Exemption("backup", "threefold repair", 2, "needs a stopped host"),
-    Exemption("backup", "^On a new machine", 8, SYSTEMD),
     Exemption("upgrade", "^Upgrade: sh", 3, SYSTEMD),
 ]
 

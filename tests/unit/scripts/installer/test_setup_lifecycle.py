@@ -13,7 +13,7 @@ from common import ids
 from common.cluster.roster import Roster, write_roster
 from common.data_folder import last_backup
 from common.protocol.roster_exchange import HostEntry
-from scripts.client.errors import UnavailableError
+from scripts.client.errors import RefusedError, UnavailableError
 from scripts.collector.position_backups import read_positions
 from scripts.collector.state import State
 from scripts.installer import collector_service
@@ -149,6 +149,18 @@ def test_a_refill_names_the_command_for_the_other_hosts_before_it_waits_for_them
     installed.client.cluster.return_value = status({OWN: [], PEER: []})
 
     assert "--backup-time 1970-01-01T00:00:01.500Z" in run("--refill --yes", 1)
+
+
+def test_a_refill_waits_until_the_host_has_read_the_clusters_tokens(installed, monkeypatch):
+    save_positions(installed, monkeypatch, 1_000)
+    restore(installed, 1_500)
+    unknown = RefusedError(401, "the token is unknown")
+    installed.client.cluster.side_effect = [unknown, unknown, status({OWN: [OWN]})]
+    installed.client.position.side_effect = [UnavailableError("no node is ready"), "position"]
+    run("--refill --yes")
+
+    installed.client.cluster.side_effect = installed.client.position.side_effect = unknown
+    assert "401" in run("--refill --yes", 1)
 
 
 def test_the_note_of_a_restore_is_not_written_through_a_link(machine):

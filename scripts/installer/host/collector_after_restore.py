@@ -1,0 +1,58 @@
+"""Adapts the connection of a host's own collector to a restored log, as a step of `threefold setup --refill`.
+
+After all machines were lost, that connection comes from a backup of the settings. It names hosts that no longer exist,
+and its token may be newer than the restored log.
+"""
+
+import re
+import secrets
+from http import HTTPStatus
+
+from common.cluster.roster import https_url
+from scripts.client.connection import split_urls
+from scripts.client.errors import RefusedError
+from scripts.installer import collector_service
+from scripts.installer.join_requests import without_proxy
+from scripts.machine.access import Machine, SetupError
+from scripts.machine.plan import say
+from scripts.shared.local_host_service import LocalHost
+
+
+def reconnect_collector(machine: Machine, host: LocalHost) -> None:
+    """Drop the URLs of hosts that are not in the cluster, and replace a token that the running host does not know.
+
+    Only a connection such as an invitation makes is changed: to this host, and with the cluster's CA to the others.
+    """
+    variables = collector_service.read_variables(machine)
+    roster = host.roster()
+    if not roster or variables.get("FACADE_CA_FILE") != collector_service.CERTIFICATES:
+        return
+    facade = host.load(host.served).facade
+    urls = split_urls(variables.get("FACADE_URL", ""))
+    if not facade.cluster_https or facade.local_url not in urls:
+        return
+
+    known_urls = {facade.local_url, *map(https_url, roster.active)}
+    if dead_urls := [url for url in urls if url not in known_urls]:
+        _set_variable(machine, "FACADE_URL", ",".join(url for url in urls if url in known_urls))
+        say(f"  it no longer sends to {', '.join(dead_urls)}, because the restored cluster has no such hosts")
+
+    if _is_refused(facade.local_url, variables.get("FACADE_TOKEN", ""), machine):
+        token = host.threefold("tokens", "add", f"collector-{secrets.token_hex(3)}", "--scope", "write", "--cluster")
+        _set_variable(machine, "FACADE_TOKEN", token)
+        say("  it has a new token, because the restored log lacks its old one")
+
+
+def _is_refused(url: str, token: str, machine: Machine) -> bool:
+    """Send a test line, and return whether the token is unknown. The collector itself reports other failures."""
+    try:
+        with without_proxy():
+            collector_service.send_test_line(url, token, str(machine.path(collector_service.CERTIFICATES)))
+    except SetupError as error:
+        return isinstance(error.__cause__, RefusedError) and error.__cause__.status == HTTPStatus.UNAUTHORIZED
+    return False
+
+
+def _set_variable(machine: Machine, name: str, value: str) -> None:
+    others = re.sub(rf"(?m)^{name}=.*\n?", "", machine.read(collector_service.ENVIRONMENT))
+    machine.write(collector_service.ENVIRONMENT, f"{name}={value}\n{others}", 0o600)
