@@ -131,8 +131,8 @@ class HostOpening:
         if "FACADE_URL" not in variables:
             return
 
-        # The files need an edit only if the collector does not trust the cluster's CA yet, or has no URL for it, as after
-        # a restore on a new machine.
+        # The files need an edit only if the collector does not trust the cluster's CA yet, or has no URL for it, as
+        # after a restore on a new machine.
         ca_pem = certificate_authority.read_authority(machine.path(SECRETS)).pem
         trusted = machine.read(collector_service.CERTIFICATES)
         is_trusting = variables.get("FACADE_CA_FILE") == collector_service.CERTIFICATES and ca_pem in trusted

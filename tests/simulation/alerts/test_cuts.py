@@ -54,6 +54,20 @@ async def test_a_cut_off_host_that_reaches_the_receivers_reports_in_doubt_and_en
 
 @SLOW
 @in_virtual_time
+async def test_a_false_firing_whose_failed_attempt_may_have_arrived_gets_its_end():
+    async with cut_trial(11, "abc") as trial:
+        trial.world.receivers.down["webhook"] = 0
+        await trial.cut("a", 100, is_offline=False)
+        await sleep(20)
+        trial.world.receivers.down.clear()
+        await sleep(CALM_S)
+
+        assert {("hosts", "a"): ENDED} == trial.alerts()["webhook"]
+        assert {("hosts", host) for host in "abc"} == trial.webhook_groups()
+
+
+@SLOW
+@in_virtual_time
 async def test_a_lone_survivor_reports_the_dead_hosts_once_it_reaches_the_receivers():
     async with cut_trial(7) as trial:
         trial.world.offline.add("c")

@@ -18,10 +18,12 @@ from scripts.collector.position_backups import read_positions
 from scripts.collector.state import State
 from scripts.installer import collector_service
 from scripts.installer.collector_restart_remove import REMOVED_UNITS
+from scripts.installer.collector_service import ENVIRONMENT
 from scripts.installer.host import backups, resend_after_restore, rules
 from scripts.installer.host import command as setup
+from scripts.installer.host.collector_after_restore import reconnect_collector
 from scripts.light_cli.program import main as light_main
-from scripts.machine.access import UNITS
+from scripts.machine.access import UNITS, SetupError
 from scripts.machine.plan import ERASE_LINE
 from scripts.recovery import last_restore
 from scripts.shared import local_host_service
@@ -161,6 +163,29 @@ def test_a_refill_waits_until_the_host_has_read_the_clusters_tokens(installed, m
 
     installed.client.cluster.side_effect = installed.client.position.side_effect = unknown
     assert "401" in run("--refill --yes", 1)
+
+
+@pytest.mark.parametrize("is_token_known", [True, False])
+def test_a_refill_drops_the_urls_of_lost_hosts_and_replaces_an_unknown_token(installed, monkeypatch, is_token_known):
+    def send_test_line(*_connection):
+        if not is_token_known:
+            raise SetupError("refused") from RefusedError(401, "the token is unknown")
+
+    add_peer(installed)
+    local, peer = "http://127.0.0.1:5000", "https://10.0.0.2:5443"
+    urls = f"{local},https://10.0.0.9:5443,{peer}"
+    installed.write(ENVIRONMENT, collector_service.environment_text(urls, "old", collector_service.CERTIFICATES))
+    monkeypatch.setattr(collector_service, "send_test_line", send_test_line)
+    host = local_host_service.LocalHost(installed, "threefold")
+    host.load = lambda _name: SimpleNamespace(facade=SimpleNamespace(cluster_https=True, local_url=local))
+    host.threefold = lambda *_arguments: "new"
+
+    reconnect_collector(installed, host)
+
+    variables = collector_service.read_variables(installed)
+    assert f"{local},{peer}" == variables["FACADE_URL"]
+    assert ("old" if is_token_known else "new") == variables["FACADE_TOKEN"]
+    assert collector_service.CERTIFICATES == variables["FACADE_CA_FILE"]
 
 
 def test_the_note_of_a_restore_is_not_written_through_a_link(machine):
