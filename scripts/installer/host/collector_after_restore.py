@@ -28,16 +28,17 @@ def reconnect_collector(machine: Machine, host: LocalHost) -> None:
     if not roster or variables.get("FACADE_CA_FILE") != collector_service.CERTIFICATES:
         return
     facade = host.load(host.served).facade
-    urls = split_urls(variables.get("FACADE_URL", ""))
-    if not facade.cluster_https or facade.local_url not in urls:
+    local_url = facade.local_url.rstrip("/")
+    urls = [url.rstrip("/") for url in split_urls(variables.get("FACADE_URL", ""))]
+    if not facade.cluster_https or local_url not in urls:
         return
 
-    known_urls = {facade.local_url, *map(https_url, roster.active)}
+    known_urls = {local_url, *map(https_url, roster.active)}
     if dead_urls := [url for url in urls if url not in known_urls]:
         _set_variable(machine, "FACADE_URL", ",".join(url for url in urls if url in known_urls))
         say(f"  it no longer sends to {', '.join(dead_urls)}, because the restored cluster has no such hosts")
 
-    if _is_refused(facade.local_url, variables.get("FACADE_TOKEN", ""), machine):
+    if _is_refused(local_url, variables.get("FACADE_TOKEN", ""), machine):
         token = host.threefold("tokens", "add", f"collector-{secrets.token_hex(3)}", "--scope", "write", "--cluster")
         _set_variable(machine, "FACADE_TOKEN", token)
         say("  it has a new token, because the restored log lacks its old one")

@@ -177,7 +177,7 @@ def test_a_refill_drops_the_urls_of_lost_hosts_and_replaces_an_unknown_token(ins
     installed.write(ENVIRONMENT, collector_service.environment_text(urls, "old", collector_service.CERTIFICATES))
     monkeypatch.setattr(collector_service, "send_test_line", send_test_line)
     host = local_host_service.LocalHost(installed, "threefold")
-    host.load = lambda _name: SimpleNamespace(facade=SimpleNamespace(cluster_https=True, local_url=local))
+    installed.write(host.served, '[facade]\naddress = "127.0.0.1:5000"\ncluster_https = true\n')
     host.threefold = lambda *_arguments: "new"
 
     reconnect_collector(installed, host)
