@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
 from common.errors import FatalError
+from common.extras import install_hint
 from common.telemetry import request_context
 
 if TYPE_CHECKING:
@@ -30,9 +31,7 @@ def configure(service: str, environ: Mapping[str, str] = os.environ) -> None:
     try:  # imported here, because OpenTelemetry would take a tenth of the start of every process
         from common.telemetry.spans import SpanRecorder  # noqa: PLC0415
     except ImportError as error:
-        raise FatalError(
-            f"{ENDPOINT} is set, and OpenTelemetry is not installed; in a checkout: pip install '.[otel]'"
-        ) from error
+        raise FatalError(f"{ENDPOINT} is set, but the `otel` extra is not installed: {install_hint('otel')}") from error
     global _recorder  # noqa: PLW0603 (OpenTelemetry's provider is global, too)
     _recorder = SpanRecorder(service)
 

@@ -30,6 +30,7 @@ from common.cluster.process_cluster_id import IdFollower
 from common.cluster.roster import RosterFile
 from common.config import config_option
 from common.errors import FatalError, InvalidMessageError, RequestError, ServiceError, without_pattern
+from common.extras import install_hint
 from common.files import arriving_lines, why_no_text
 from common.flow_control.batches import batched
 from common.formats import lossless_values
@@ -192,8 +193,7 @@ def _table_export(
     try:
         from scripts.iceberg.command import export_table  # noqa: PLC0415 (optional, and slow to import)
     except ImportError as error:
-        advice = "in a checkout: pip install '.[iceberg]'"
-        raise FatalError(f"--iceberg needs the extra iceberg; {advice} ({error})") from error
+        raise FatalError(f"--iceberg needs the `iceberg` extra ({error}): {install_hint('iceberg')}") from error
     except Exception as error:  # pyiceberg parses its configuration when it is imported.
         raise FatalError(f"pyiceberg cannot start; check .pyiceberg.yaml and PYICEBERG_*: {error}") from error
     every_s = every_ms / 1_000 if follow else None

@@ -2,6 +2,7 @@
 
 import click
 
+from common.extras import install_hint
 from scripts.command_line.commands.shared_options import Terminal
 from scripts.shared.legacy_client import ApiError
 
@@ -18,5 +19,5 @@ def mcp(terminal: Terminal, /) -> None:
     try:
         from scripts.mcp_server.server import LogServer  # noqa: PLC0415 (optional, and slow to import)
     except ImportError as error:
-        raise ApiError(f"this command needs the extra mcp; in a checkout: pip install '.[mcp]' ({error})") from error
+        raise ApiError(f"this command needs the `mcp` extra ({error}): {install_hint('mcp')}") from error
     LogServer(terminal.client(RETRY_S)).run("stdio")

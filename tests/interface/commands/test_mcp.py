@@ -228,7 +228,8 @@ def test_without_the_sdk_the_command_names_the_extra(log, monkeypatch):
     ended = run(log, "mcp")
     assert ended.returncode == 1
     assert ended.stdout == ""
-    assert "[mcp]" in ended.stderr
+    assert "`mcp` extra" in ended.stderr
+    assert "'mcp>=" in ended.stderr
 
 
 def test_an_error_with_a_new_code_is_reported_and_listed_as_a_kind(agent, client, log, receiver):

@@ -201,7 +201,7 @@ def test_without_an_endpoint_no_span_is_recorded():
 def test_an_endpoint_without_the_packages_is_an_error(monkeypatch):
     """Otherwise spans would be missing without a reason; without an endpoint the packages are optional."""
     monkeypatch.setitem(sys.modules, "common.telemetry.spans", None)  # Another test may have imported it already.
-    with pytest.raises(FatalError, match="OpenTelemetry is not installed; in a checkout: pip install"):
+    with pytest.raises(FatalError, match=r"`otel` extra is not installed: .*opentelemetry-sdk"):
         tracing.configure("test", {tracing.ENDPOINT: "http://127.0.0.1:1"})
     tracing.configure("test", {})
 
