@@ -48,7 +48,9 @@ def _check_name(name: str) -> None:
     if name in service_and_host.DERIVED:
         raise ValueError("this name is derived from other fields; name those, such as host")
     if name.lower() in ("msg", "message"):
-        raise ValueError("the text of a record is no field; use mask_patterns, or a longer name such as error.message")
+        raise ValueError(
+            "the text of a record is not a field; use mask_patterns, or a longer name such as error.message"
+        )
     if name.startswith(("*.", ".*")) or name.endswith(".*"):
         raise ValueError("write password or *password*, without the dot: a name applies at any depth and to members")
     has_letters = all(re.search(r"[^\W_]", part) for part in name.split("."))

@@ -16,7 +16,7 @@ def check_formats(config: Config) -> None:
     by_service: dict[str, str] = {}  # the name of each service's format
     for name, description in config.formats.items():
         if name in ("auto", "none"):
-            raise ConfigError(f"[formats.{name}] needs another name, such as shop: `parse={name}` has a meaning")
+            raise ConfigError(f"[formats.{name}] needs another name, such as shop: `parse={name}` is reserved")
         for service in description.services:
             if by_service.setdefault(service, name) != name:
                 raise ConfigError(

@@ -202,7 +202,7 @@ def check_and_record_home(
                 )
             raise FatalError(
                 f"{folder} is a copy of {original.path}, and would change the archive or the peers of that host. "
-                f"To try it out, {'; also '.join(remedies)}. {joining}To let it replace the original for good, {advice}"
+                f"To try it out, {'; also '.join(remedies)}. {joining}To replace the original permanently, {advice}"
             )
 
     home = Home(

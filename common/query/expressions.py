@@ -57,7 +57,7 @@ class Arithmetic(PlanNode, frozen=True):
 
     def __post_init__(self) -> None:
         if len(self.operands) != len(_scalar(self.function).inputs):
-            raise ValueError(f"{self.function} has a wrong number of operands")
+            raise ValueError(f"{self.function} has the wrong number of operands")
 
 
 Formula = Value | Constant | Milliseconds | Literal | Arithmetic

@@ -63,7 +63,7 @@ def _message_rule(
 ) -> Rule:
     """Validate and build a rule on the messages that match a query."""
     if body.query is msgspec.UNSET and body.changes is None:
-        raise RequestError('a rule needs a query, such as "level>=error"; only a digest of changes does without')
+        raise RequestError('a rule needs a query, such as "level>=error"; only a digest of changes needs none')
     text = body.query or ""
 
     # A window without `above` makes sense only for a query with `stats`. So a malformed `stats` is then parsed as a
@@ -349,7 +349,7 @@ def _table_dimensions(plan: Plan, given: tuple[str, ...]) -> tuple[str, ...]:
     schema = plan.schema()
     if not schema.is_grouped:  # the evaluator follows groups, and a row for each message has none
         raise RequestError(
-            f"a rule on a table needs stats, as in {_TABLE_EXAMPLE}; to be told of each match, leave out sort and limit"
+            f"a rule on a table needs stats, as in {_TABLE_EXAMPLE}; to be alerted on each match, omit sort and limit"
         )
 
     # The rule's groups are the dimensions of the table. A separate `by` may only repeat them.

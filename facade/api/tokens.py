@@ -76,7 +76,7 @@ def put(services: Services, request: falcon.Request, response: falcon.Response, 
     is_repeated = token in valid and token in stored
     if not is_repeated:
         if any(other.name == token.name for other in valid):
-            raise RequestError(f"there is a token {token.name} already: use another name, or remove that token first")
+            raise RequestError(f"the token {token.name} already exists: use another name, or remove that token first")
         if any(other.sha256 == token.sha256 for other in (*valid, *stored)):
             raise RequestError("a token with this hash exists or was revoked: make a new random token")
         if len(valid) >= MAX_TOKENS:

@@ -24,15 +24,15 @@ export function SignIn({ error }) {
     });
   }
   return html`<section class="signin">
-    <h1>${session.name ? "Sign in with more rights" : "Sign in"}</h1>
+    <h1>${session.name ? "Sign in with more permissions" : "Sign in"}</h1>
     ${session.name && html`<p>${error}</p>`}
     <form onSubmit=${submit}>
       <label>Token <input ref=${input} type="password" name="token" required autocomplete="current-password" /></label>
       ${failure && html`<p class="wrong" role="alert">Not signed in: ${failure}</p>`}
       <button>Sign in</button>
     </form>
-    <p>No token yet? An operator makes one with <code>threefold tokens add NAME --scope edit --cluster</code></p>
-    <p>Searching needs the scope read, changing alerts edit, sending messages write, and seeing the cluster admin.</p>
+    <p>No token yet? An operator can create one with <code>threefold tokens add NAME --scope edit --cluster</code></p>
+    <p>You need the read scope to search, edit to change alerts, write to send messages, and admin to see the cluster.</p>
   </section>`;
 }
 

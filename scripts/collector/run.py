@@ -291,7 +291,7 @@ class _Loop:
                 outcome = outcomes.get(timeout=POLL_S)
                 break
             if time.monotonic() >= self._ends_s:
-                raise UnavailableError("no server has answered before the stop", may_be_stored=True)
+                raise UnavailableError("no server answered before the collector stopped", may_be_stored=True)
             self._delivery.poll()
         try:
             if isinstance(outcome, Exception):

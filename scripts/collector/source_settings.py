@@ -130,7 +130,7 @@ def _read(path: str) -> dict[str, Any]:
     except OSError as error:
         raise ValueError(f"cannot read it: {error.strerror}") from error
     if len(data) > FILE_BYTES:
-        raise ValueError(f"it has over {FILE_BYTES} bytes, so it is no list of sources")
+        raise ValueError(f"it has over {FILE_BYTES} bytes, so it cannot be a list of sources")
     try:
         text = data.decode("utf-16" if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) else "utf-8-sig")
         return tomllib.loads(text.replace("\r\n", "\n").replace("\r", "\n"))
@@ -162,9 +162,9 @@ def _parse_table(table: dict[str, Any], folder: str, *, misplaced: tuple[str, ..
         if key in misplaced:
             raise ValueError(f"{key} belongs {place}")
         if key in _VARIABLES:
-            raise ValueError(f"{key} is no key of this file; set the variable {_VARIABLES[key]}")
+            raise ValueError(f"{key} cannot be set in this file; set the variable {_VARIABLES[key]}")
         if key == "again":
-            raise ValueError("again is no key of this file, or each run would store everything anew; give --again")
+            raise ValueError("again cannot be set in this file, or each run would store everything anew; use --again")
         if key not in _OPTIONS:
             raise ValueError(f"unknown key {key!r}; {_suggestion(key)}")
         values[key] = _field_assignments(value) if key == "field" else _checked_value(_OPTIONS[key], value)
@@ -214,7 +214,7 @@ def _checked_value(option: Option, value: object) -> object:
     if option.is_repeated:
         texts = value if isinstance(value, list) else [value]
         if not all(isinstance(text, str) for text in texts):
-            raise ValueError(f"{option.key} needs a list of texts, such as [{example}], not {value!r}")
+            raise ValueError(f"{option.key} needs a list of strings, such as [{example}], not {value!r}")
         return texts
     if not isinstance(value, str):
         raise ValueError(f"{option.key} needs a text in quotes, such as {example}, not {value!r}")  # noqa: TRY004

@@ -223,7 +223,7 @@ class Program(CommandGroup):
     type=click.Path(path_type=Path),
     help="Certificates (PEM) that an https URL is checked against. Default: FACADE_CA_FILE, else the system's.",
 )
-@click.option("--token", default="", envvar="FACADE_TOKEN", help="Bearer token; better: set FACADE_TOKEN instead.")
+@click.option("--token", default="", envvar="FACADE_TOKEN", help="Bearer token. Setting FACADE_TOKEN is safer.")
 @click.option(
     "-o",
     "--output",

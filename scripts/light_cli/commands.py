@@ -87,13 +87,13 @@ def add_read_options(parser: argparse.ArgumentParser) -> None:
         dest="since",
         metavar="TIME",
         default="",
-        help="Only messages from 1h ago, 14:30 or 2026-11-24 on.",
+        help="Start time, such as 1h (ago), 14:30 or 2026-11-24.",
     )
     add("--to", "--until", dest="until", metavar="TIME", default="", help="Only messages before this time.")
     add("--limit", metavar="N", type=_count, default=100, help="Maximum number; by default 100.")
     add("--all", action="store_true", help="Print all, without a limit.")
     add("--order", choices=("asc", "desc"), default="asc", help="Sort order by time; by default asc.")
-    add("-C", "--context", metavar="N", type=_context_count, default=0, help="Also N messages around each match.")
+    add("-C", "--context", metavar="N", type=_context_count, default=0, help="Show N messages around each match.")
     add("--topic", metavar="NAME", action="append", default=[], help="Only messages of this topic.")
     add("--full", action="store_true", help="On a terminal, show all lines and fields.")
     add("-o", "--output", choices=FORMATS, default="table", help="Output format; by default table.")
@@ -182,7 +182,7 @@ def _read_corrected(options: argparse.Namespace, suggestion: Suggestion) -> int:
 def _offer(options: argparse.Namespace, suggestion: Suggestion) -> None:
     _report(f"try: {_corrected_command(options, suggestion)}")
     if suggestion.is_table:
-        _report("note: the light client has no command query; use the web UI, or the package threefold")
+        _report("note: the light client has no `query` command; use the web UI, or a full installation")
 
 
 def _corrected_command(options: argparse.Namespace, suggestion: Suggestion) -> str:

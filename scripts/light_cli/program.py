@@ -92,14 +92,14 @@ def _exit_without_command(arguments: list[str]) -> NoReturn:
     parser.add_argument("--version", action="version", version=f"threefold {_version()} (light client)")
     _add_connection_options(parser)
     parser.parse_known_args(arguments)  # This exits for --help and --version.
-    parser.error(f"the light client has the commands {', '.join(COMMANDS)}; the package threefold has the others")
+    parser.error(f"the light client has the commands {', '.join(COMMANDS)}; a full installation has the others")
 
 
 def _add_connection_options(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
     add("--url", action="append", default=[], help="URL of a server; the last one is tried first. Default: FACADE_URL.")
     add("--ca-file", metavar="PATH", help="Certificates (PEM) for https. Default: FACADE_CA_FILE, else the system's.")
-    add("--token", help="Bearer token; better: set FACADE_TOKEN instead.")
+    add("--token", help="Bearer token. Setting FACADE_TOKEN is safer.")
 
 
 def _version() -> str:

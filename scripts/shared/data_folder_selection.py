@@ -217,7 +217,7 @@ def check_token_file_is_own(path: Path, data: Path, file: Path) -> None:
         if used and Path(str(used)).resolve() == file.resolve():
             raise FatalError(
                 f"{data} is a copy of {original.path}, which uses {file} too. To change the tokens of both, use "
-                f"{_data_options([Path(original.path)])}. If the copy has replaced the original for good, start it "
+                f"{_data_options([Path(original.path)])}. If the copy has permanently replaced the original, start it "
                 "once with --take-over"
             )
 

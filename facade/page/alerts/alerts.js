@@ -64,7 +64,7 @@ function conditionOf(rule) {
     delay && `records may be ${delay} late`,
     topic?.length && `in the topic ${topic}`,
     by?.length && `by ${by}`,
-    cooldown && `at most once in ${cooldown}`,
+    cooldown && `at most once every ${cooldown}`,
     remind && `reminds after ${remind}`,
   ];
   return visible(`${parts.filter(Boolean).join(", ")}; to ${notify.join(", ")}`);
@@ -130,7 +130,7 @@ function History({ rule }) {
   const [answer, error] = useDetails(rule);
   if (!answer) return html`<p>${error ? visible(error.message) : "Loading …"}</p>`;
   if (!answer.history?.length)
-    return html`<p>${answer.state === "unknown" ? "Unknown while no node evaluates it." : "No notification yet."}</p>`;
+    return html`<p>${answer.state === "unknown" ? "Unknown while no node evaluates it." : "No notifications yet."}</p>`;
   const [singular, plural] = rule.changes ? ["change", "changes"] : ["match", "matches"];
   return html`<ol class="events">${answer.history.map(
     (entry) => html`<li key=${entry.id}>
@@ -272,7 +272,7 @@ export function AlertsView() {
     <header><${Navigation} current="Alerts" /><${State} ...${cluster} /><${Account} /></header>
     <main class="alerts">
       <h1 ref=${heading} tabindex="-1">Alerts</h1>
-      ${error && !isLocked(error) && html`<p class="notice" role="alert">The alerts cannot be read${answer && ", so this list is out of date"}: ${visible(error.message)}</p>`}
+      ${error && !isLocked(error) && html`<p class="notice" role="alert">The alerts could not be loaded${answer && ", so this list is out of date"}: ${visible(error.message)}</p>`}
       ${
         answer &&
         html`

@@ -49,8 +49,8 @@ const INPUTS = {
   for: ["Lasting at least", { placeholder: "fire at once" }],
   delay: ["Allow a delay of", { placeholder: "learned from the log" }],
   by: ["Separately by", { placeholder: "optional, such as host" }],
-  cooldown: ["At most once in", { placeholder: "no cooldown" }],
-  every: ["Evaluate every", { placeholder: "once a window" }],
+  cooldown: ["At most once every", { placeholder: "no cooldown" }],
+  every: ["Evaluate every", { placeholder: "once per window" }],
   remind: ["Remind after", { placeholder: "never" }],
   topic: ["Topics", { placeholder: "all" }],
   title: ["Title", { placeholder: "{@host}: {count} payments failed" }],
@@ -113,8 +113,8 @@ export function RuleForm({ initial, destinations, onSaved }) {
     ${!initial.status && html`<label>Query <textarea placeholder="all messages" ...${bound("query")} /></label>`}
     <label>Notify when <select ...${bound("kind")} value=${kind}>${kinds.map((name) => html`<option key=${name} value=${name}>${KINDS[name].text}</option>`)}</select></label>
     ${KINDS[kind].main.map(input)}
-    ${kind === "new" && storedGrouping !== "per_kind" && html`<label>Tell messages apart <select ...${bound("grouping")}><option value=${storedGrouping}>as this rule has so far</option><option value="per_kind">per kind, as the Errors view does</option></select></label>`}
-    ${kind === "changes" && !isRanked(initial) && html`<label>Report <select ...${bound("ranked")}><option value="">as this rule has so far</option><option value="true">what matters, as the Changes view does</option></select></label>`}
+    ${kind === "new" && storedGrouping !== "per_kind" && html`<label>Tell messages apart <select ...${bound("grouping")}><option value=${storedGrouping}>as before</option><option value="per_kind">per kind, as the Errors view does</option></select></label>`}
+    ${kind === "changes" && !isRanked(initial) && html`<label>Report <select ...${bound("ranked")}><option value="">as before</option><option value="true">what matters, as the Changes view does</option></select></label>`}
     ${kind === "new" && values.grouping === "per_kind" && html`<label>If a resolved kind is back <select ...${bound("regressions")}><option value="report">report it once</option><option value="">stay quiet</option></select></label>`}
     ${kind === "new" && values.grouping === "per_kind" && html`<label>If a kind is ignored <select ...${bound("skip_ignored")}><option value="skip">stay quiet</option><option value="">report it anyway</option></select></label>`}
     <details open=${!isNew || Boolean(initial.topic)}>
@@ -244,7 +244,7 @@ function Preview({ name, rule }) {
         ),
       PREVIEW_MS,
     );
-    setText("Trying it on the last day …");
+    setText("Testing it against the last day …");
     setSenders(null);
     return () => {
       clearTimeout(timer);

@@ -46,7 +46,7 @@ function Report({ view, answer, marking, onChoose }) {
       ${!view.from && " For more than the last hour, choose a range or drag across the chart."}
     </p>
     ${!changes.length && html`<p class="unchanged" role="status">${answer.hidden ? "Only ignored kinds have changed." : "Nothing has changed."}</p>`}
-    <ol aria-label="Changes, the gravest first">
+    <ol aria-label="Changes, most serious first">
       ${changes.map((row, at) => html`<${Row} key=${row.finding + row.query} row=${row} topic=${view.topic} marking=${marking} mark=${at + 1} timeText=${timeText} onChoose=${onChoose} />`)}
     </ol>
     ${leftOut > 0 && html`<p class="left-out">${number(leftOut)} less important ${leftOut === 1 ? "change is" : "changes are"} left out. Narrow the range or the search to see more.</p>`}

@@ -38,7 +38,7 @@ function Key({ series: { name, kind, total, term, change }, unit, onTerm, onPoin
   return html`<li class=${kind} onPointerEnter=${() => onPoint(name)} onPointerLeave=${() => onPoint(null)}
     onfocusin=${() => onPoint(name)} onfocusout=${() => onPoint(null)}>${
       term && onTerm
-        ? html`<button type="button" title="Click: only this value. Shift and click: exclude it" onClick=${(event) => onTerm(term, event.shiftKey)}>${content}</button>`
+        ? html`<button type="button" title="Click: only this value. Shift-click: exclude it" onClick=${(event) => onTerm(term, event.shiftKey)}>${content}</button>`
         : html`<span>${content}</span>`
     }</li>`;
 }

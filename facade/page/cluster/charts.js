@@ -57,7 +57,7 @@ export function Charts({ sample }) {
   const samples = useSamples(sample);
   return html`<section class="charts">
     <h2>The last five minutes</h2>
-    <${Chart} title="Requests a second" members=${{ rate: "requests_per_s" }} samples=${samples} />
+    <${Chart} title="Requests per second" members=${{ rate: "requests_per_s" }} samples=${samples} />
     <${Chart} title="Latency" unit="milliseconds" members=${{ p50: "p50_ms", p99: "p99_ms" }} samples=${samples} />
   </section>`;
 }

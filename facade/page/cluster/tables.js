@@ -134,7 +134,7 @@ export function Others({ view }) {
 export function Timeline({ view }) {
   return html`<section>
     <h2>What happened</h2>
-    <ol class="events" tabindex="0" aria-label="The newest first">
+    <ol class="events" tabindex="0" aria-label="Newest first">
       ${view.events.map(
         (event, index) => html`<li key=${view.events.length - index}>
         <time datetime=${event.time}>${clock(event.time)}</time> <span class="kind ${event.kind}">${event.kind}</span> <span class="text">${event.text}</span>

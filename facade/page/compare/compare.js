@@ -30,10 +30,10 @@ export function Comparison({ counts, against, go, onChoose }) {
       ${errors > 0 && errors < counts.total() && html` <button type="button" class="offer" onClick=${() => go({ levels: ["fatal", "error"] })}>Compare error rates</button>`}
     </p>
     ${answer.approximate && html`<p class="notice">Approximate: a rare value may be missing.</p>`}
-    <ol aria-label="Findings, the strongest first">
+    <ol aria-label="Findings, strongest first">
       ${findings.map((finding, at) => html`<${Finding} key=${finding.query} counts=${counts} range=${range} finding=${finding} isFirst=${at === 0} onChoose=${onChoose} />`)}
     </ol>
-    ${!findings.length && html`<p role="status">Nothing stands out by more than chance.</p>`}
+    ${!findings.length && html`<p role="status">Nothing stands out beyond chance.</p>`}
     ${answer.more_findings && html`<p>There are more findings. Narrow the search to see them.</p>`}
     ${notes.map((note) => html`<p>${visible(note)}</p>`)}
     <p><label><input type="checkbox" checked=${hasBookkeeping} onChange=${() => setBookkeeping(!hasBookkeeping)} /> Include bookkeeping fields</label></p>

@@ -40,7 +40,7 @@ export function CopyButton({ label, text }) {
   }
   return html`<button type="button" class="copy" aria-live="polite" onClick=${click} onBlur=${() => setCopied(null)}>${copied === text ? "Copied" : label}</button>
     <${Dialog} dialog=${dialog} title=${label}>
-      <p>The browser does not let this page copy. The text is selected, so you can copy it yourself.</p>
+      <p>The browser does not allow this page to use the clipboard. The text is selected, so you can copy it yourself.</p>
       <textarea ref=${area} class="uncopied" readonly aria-label="The text to copy"></textarea>
     <//>`;
 }

@@ -98,7 +98,7 @@ function AtAGlance({ page }) {
       ${firstRelease && html`<small>first seen in ${firstRelease === release ? "this release" : html`<${ShortValue} value=${firstRelease} />`}</small>`}
     <//>`
     }
-    ${occurrence && html`<${Fact} label="Users affected">${users === null ? html`<b>Unknown</b><small>its lines name no user</small>` : html`<b>${number(users)}</b>`}<//>`}
+    ${occurrence && html`<${Fact} label="Users affected">${users === null ? html`<b>Unknown</b><small>no user is logged</small>` : html`<b>${number(users)}</b>`}<//>`}
   </dl>`;
 }
 

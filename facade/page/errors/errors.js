@@ -108,8 +108,8 @@ function Kind({ kind, view, environment, isHidden, marking }) {
 
 function statusOf({ kinds, newSince, notes, marks, hidden }) {
   if (marks === "hidden") return "";
-  if (!kinds.length && hidden) return "No open error.";
-  if (!kinds.length) return notes.length ? "" : "No error found.";
+  if (!kinds.length && hidden) return "No open errors.";
+  if (!kinds.length) return notes.length ? "" : "No errors found.";
   return `New kinds did not occur before ${moment(newSince, false)}.`;
 }
 
@@ -155,7 +155,7 @@ export function Errors({ counts, environment, hint, go }) {
     </div>
     ${hint && html`<p class="notice hint">${hint}</p>`}
     ${answer?.notes.map((note) => html`<p class="notice">${note}</p>`)}
-    <ol aria-label="Kinds of errors, the new ones first" ...${returnToRow}>
+    <ol aria-label="Kinds of errors, new ones first" ...${returnToRow}>
       ${answer?.kinds.map((kind) => html`<${Kind} key=${kind.query} kind=${kind} view=${counts.view} environment=${environment} isHidden=${isHidden} marking=${marking} />`)}
     </ol>
     ${error && html`<p class="end wrong" role="alert">${error}</p>`}

@@ -67,7 +67,7 @@ export function RelatedLines({ related, occurrence, topic }) {
       <p>${summaryOf(related)}</p>
       <a href=${viewUrl({ topic, ...search })}>${more ? "Show more in the log" : "Open in the log"}</a>
     </div>
-    <ol class="wrapped" aria-label="Lines, the oldest first" style=${{ "--service-width": width, "--service-limit": width }} onKeyDown=${press}>
+    <ol class="wrapped" aria-label="Lines, oldest first" style=${{ "--service-width": width, "--service-limit": width }} onKeyDown=${press}>
       ${messages.map(
         (
           message,

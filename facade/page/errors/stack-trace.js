@@ -88,7 +88,7 @@ function Exception({ exception: { type, message, frames }, role, untyped, culpri
   return html`<li class="exception">
     <h3>${role && html`<small>${role}</small> `}<bdi>${visible(type) || untyped}</bdi></h3>
     ${message && html`<p><bdi>${visible(message)}</bdi></p>`}
-    ${frames.length > 0 && html`<ol class="calls" aria-label="Calls, the innermost first">${frameGroups(frames).map(group)}</ol>`}
+    ${frames.length > 0 && html`<ol class="calls" aria-label="Calls, innermost first">${frameGroups(frames).map(group)}</ol>`}
   </li>`;
 }
 
@@ -96,7 +96,7 @@ export function StackTrace({ stack }) {
   const culprit = culpritOf(stack);
   const causes = stack.exceptions.filter(({ beside }) => !beside).length;
   const roleAt = (index) => (index >= causes ? "Also" : causes > 1 && (index === 0 ? "Root cause" : "Which led to"));
-  return html`<ol class="stack" aria-label="Stack trace, the root cause first">
+  return html`<ol class="stack" aria-label="Stack trace, root cause first">
     ${stack.exceptions.map((exception, index) => html`<${Exception} exception=${exception} role=${roleAt(index)} untyped=${stack.text ? "Error" : "Sent from"} culprit=${culprit} />`)}
   </ol>`;
 }

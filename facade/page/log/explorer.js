@@ -91,7 +91,7 @@ function lazy(name, load) {
     useLayoutEffect(() => {
       load().then(setModule, () => setModule({ hasFailed: true }));
     }, []);
-    if (hasFailed) return html`<${Failure} message="The view cannot be loaded. Reload the page." />`;
+    if (hasFailed) return html`<${Failure} message="The view could not be loaded. Reload the page." />`;
     return View && html`<${View} ...${properties} />`;
   };
 }
@@ -231,18 +231,18 @@ function AlertButton({ view }) {
     setForm(
       await import("../alerts/rule-from-search.js").then(
         ({ AlertMe }) => html`<${AlertMe} key=${{}} view=${view} />`,
-        () => html`<p class="wrong">The form cannot be loaded. Reload the page.</p>`,
+        () => html`<p class="wrong">The form could not be loaded. Reload the page.</p>`,
       ),
     );
   }
-  return html`<button type="button" class="alert-me" title="Be notified of matches of this search, or of new kinds of errors" onClick=${open}>Add alert</button>
+  return html`<button type="button" class="alert-me" title="Get notified of matches for this search, or of new kinds of errors" onClick=${open}>Add alert</button>
     <${Dialog} dialog=${dialog} title="Add an alert">${form}<//>`;
 }
 
 /** Stands in place of the results if the URL has an invalid parameter. Any change of the view drops it. */
 function InvalidLink({ view, go }) {
   return html`<section class="empty">
-    <h1>This link has a mistake</h1>
+    <h1>This link is not valid</h1>
     <p class="wrong" role="alert">${visible(view.error)}</p>
     <button type="button" onClick=${() => go({ search: view.search })}>Search without it</button>
   </section>`;

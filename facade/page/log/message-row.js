@@ -47,7 +47,7 @@ function Field({ field, isColumn, actions: { onTerm, onEverywhere, onColumn } })
       <span class="uses">
         <button type="button" aria-label=${`Only ${label}`} title="Only messages with this value" onClick=${() => onTerm(term, false)}>Only</button>
         <button type="button" aria-label=${`Without ${label}`} title="Exclude messages with this value" onClick=${() => onTerm(term, true)}>Without</button>
-        ${field.value.trim() && html`<button type="button" aria-label=${`Find everywhere: ${label}`} title="This value in any field or text, the oldest first" onClick=${() => onEverywhere(field)}>Find everywhere</button>`}
+        ${field.value.trim() && html`<button type="button" aria-label=${`Find everywhere: ${label}`} title="This value in any field or text, oldest first" onClick=${() => onEverywhere(field)}>Find everywhere</button>`}
         ${onColumn && html`<button type="button" aria-label=${`Column ${field.name}`} aria-pressed=${isColumn} onClick=${() => onColumn(field.name)}>Column</button>`}
       </span>
     </dd>
@@ -205,7 +205,7 @@ function Pair({ field, onTerm }) {
     rank >= RANK.origin && "dim",
   ];
   const whole = visible(`${name}=${value.slice(0, 500)}`);
-  const title = isMember ? whole : `${whole}\nClick: only this value. Shift and click: exclude it`;
+  const title = isMember ? whole : `${whole}\nClick: only this value. Shift-click: exclude it`;
   return html`<span class=${classes.filter(Boolean).join(" ")} title=${title} onClick=${(event) => isMember || onTerm(fieldTerm(field), event.shiftKey)}>
     <i><bdi>${visible(label)}</bdi>=</i><${Value} ...${field} value=${shownValue} />
   </span>`;

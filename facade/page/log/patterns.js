@@ -92,8 +92,8 @@ export function Patterns({ counts, onlyNew, hint, onChoose }) {
       return `There are more than these ${number(count)} patterns. Narrow the search to see the others.`;
     }
     if (answer.approximate) return "";
-    if (!onlyNew) return count ? "" : "No message found.";
-    if (!counts.total()) return "No message found.";
+    if (!onlyNew) return count ? "" : "No messages found.";
+    if (!counts.total()) return "No messages found.";
     if (count) return `These kinds did not occur before ${moment(view.from)}.`;
     return `Every kind of message in this range also occurred before ${moment(view.from)}.`;
   }
@@ -101,7 +101,7 @@ export function Patterns({ counts, onlyNew, hint, onChoose }) {
     ${failure?.view === view && html`<p class="notice wrong" role="alert">${failure.message}</p>`}
     ${hint && html`<p class="notice hint">${hint}</p>`}
     ${answer?.approximate && html`<p class="notice">Approximate: ${answer.note ?? "patterns may be missing, and counts too low."}</p>`}
-    <ol aria-label="Patterns, the most frequent first">
+    <ol aria-label="Patterns, most frequent first">
       ${answer?.patterns.map((pattern) => html`<${Pattern} key=${pattern.query} pattern=${pattern} onChoose=${onChoose} onChart=${() => chart(pattern)} />`)}
     </ol>
     ${error && html`<p class="end wrong" role="alert">${error}</p>`}

@@ -10,7 +10,7 @@ export function Connect({ topic }) {
   const options = `--url ${shellWord(server)}${topic && ` --topic ${shellWord(topic)}`}`;
   return html`<section class="empty connect">
     <h1>No messages yet</h1>
-    <p>Connect a log, and its messages appear here at once.${needsToken() && " Set FACADE_TOKEN to a token with the scope write first."}</p>
+    <p>Connect a log, and its messages appear here at once.${needsToken() && " Set FACADE_TOKEN to a token with the write scope first."}</p>
     <h2>A Linux machine</h2>
     <${Command} label="Ship a machine" text=${`threefold collect ${options} --journal '/var/log/*.log'`} />
     <p>Add <code>--docker</code> for its containers.</p>

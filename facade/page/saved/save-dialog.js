@@ -88,7 +88,7 @@ function SavedSearches() {
     ${failure && html`<p class="wrong" role="alert">${visible(failure.message)}</p>`}
     ${(filter || searches.length > UNFILTERED) && html`<input aria-label="Filter saved searches" placeholder="Filter" value=${filter} onInput=${({ target }) => setFilter(target.value)} />`}
     <ul>${shown.map((search) => html`<${Entry} key=${search.name} search=${search} change=${change} />`)}</ul>
-    <p>Your team shares these searches. Pinned ones make the <a href="overview">overview</a>.</p>
+    <p>Your team shares these searches. Pinned ones appear in the <a href="overview">overview</a>.</p>
   </div>`;
 }
 

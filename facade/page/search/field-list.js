@@ -89,7 +89,7 @@ function Expanded({ field, counts, display, go, actions }) {
 function ExpandedSource({ source, counts, display, go, onTerm }) {
   const { name, label, values, hasMore, notice } = source;
   const [showsAll, setShowsAll] = useState(false);
-  if (!values.length) return html`<p>${notice ?? "No message names one."}</p>`;
+  if (!values.length) return html`<p>${notice ?? "No values found."}</p>`;
   const isLevel = name === "@level";
   const canSplit = !isLevel && !counts.view.outline.table; // the chart shows the levels anyway
   const isSplit = display.by === name;

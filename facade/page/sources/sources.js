@@ -107,7 +107,7 @@ function Listing({ view }) {
   const caption = "Level and time are the shares of the lines that have a level, and a time of their own.";
   return html`
     ${[hint, ...notes].filter(Boolean).map((note) => html`<p class="notice">${visible(note)}</p>`)}
-    ${rows.length ? html`<section><${Table} caption=${caption} columns=${COLUMNS} rows=${rows} /></section>` : html`<p>No message found.</p>`}
+    ${rows.length ? html`<section><${Table} caption=${caption} columns=${COLUMNS} rows=${rows} /></section>` : html`<p>No messages found.</p>`}
     <${Declined} totals=${answer.declined} />
     <${Uncollected} logs=${answer.uncollected} />
     ${sources.map((source, index) => (source.remedy || source.older_query) && html`<${Remedy} key=${index} source=${source} index=${index} view=${view} />`)}`;

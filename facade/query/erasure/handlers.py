@@ -558,4 +558,4 @@ def _interruption_message(error: Exception) -> str:
 
 def _raise_if_cancelled(must_end: Callable[[], bool]) -> None:
     if must_end():
-        raise UnavailableError("the erasure", "its client has left, or its token was changed")
+        raise UnavailableError("the erasure", "its client disconnected, or its token was changed")

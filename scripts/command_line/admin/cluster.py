@@ -218,9 +218,9 @@ def compact(cluster: Cluster) -> None:
 @click.argument("limits", nargs=-1)
 @_with_cluster
 def confirm_retention(cluster: Cluster, address: str, limits: tuple[str, ...]) -> None:
-    """Confirm LIMITS of retention in the name of the host ADDRESS, which is down.
+    """Confirm LIMITS of retention on behalf of the host ADDRESS, which is down.
 
-    They count as its settings until it returns, so messages beyond them may be removed at once, for good. `threefold
+    They count as its settings until it returns, so messages beyond them may be removed at once, permanently. `threefold
     status` prints the command when a host that is down keeps a limit from applying.
     """
     node = confirm_retention_options.node_named(address, cluster.logging_nodes())

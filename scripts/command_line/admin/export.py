@@ -69,7 +69,7 @@ Report = Callable[[int], object]  # gets the number of messages that are done
 
 @click.command()
 @click.option("--topic", "names", multiple=True, metavar="NAME", help="Only this topic; repeat it, or use commas.")
-@click.option("--iceberg", "table", metavar="NAMESPACE.TABLE", help="Write what is new to this Iceberg table instead.")
+@click.option("--iceberg", "table", metavar="NAMESPACE.TABLE", help="Write new messages to this Iceberg table instead.")
 @click.option("--catalog", metavar="NAME", help="The table's catalog in pyiceberg's configuration, if not its default.")
 @click.option("--cluster", metavar="NAME", help="This cluster's name in the table, from its first run on; else its id.")
 @click.option("--follow", is_flag=True, help="Keep the table up to date until interrupted.")
@@ -119,7 +119,7 @@ def main(path: Path, names: tuple[str, ...] = (), table: str | None = None, **ta
 
 
 @click.command()
-@click.option("--topic", "name", default=DEFAULT, metavar="NAME", help="The topic of lines that name none.")
+@click.option("--topic", "name", default=DEFAULT, metavar="NAME", help="The topic for lines that have none.")
 @click.option("--mask", is_flag=True, help="Apply the masks of each message's topic, as the server does to new ones.")
 @config_option
 def import_command(path: Path, name: str = DEFAULT, *, mask: bool = False) -> None:

@@ -25,7 +25,7 @@ from common.runtime import cpu_check
 @click.option(
     "--quick", is_flag=True, help="Look only for missing objects in the bucket, and download none to check it."
 )
-@click.option("--without-peers", is_flag=True, help="Give up messages although other hosts may have them.")
+@click.option("--without-peers", is_flag=True, help="Give up on messages even if other hosts may have them.")
 @click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 @config_option
 def main(

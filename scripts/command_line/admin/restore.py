@@ -16,7 +16,7 @@ from scripts.launcher.cluster import Cluster
 @click.command()
 @click.argument("source")
 @click.option("--node", default=1, show_default=True, help="Number of the logging node that gets the backup.")
-@click.option("--replace", is_flag=True, help="Set the present log aside, and keep erased messages erased.")
+@click.option("--replace", is_flag=True, help="Set the current log aside, and keep erased messages erased.")
 @click.option("--partial", is_flag=True, help="Restore what can be read of a partial or damaged SOURCE.")
 @click.option("--without-archive", is_flag=True, help="Restore a full backup as it is, without asking the bucket.")
 @click.option("--merge", is_flag=True, help="Add the messages to a running cluster that SOURCE does not come from.")

@@ -46,7 +46,7 @@ _secrets = click.option(
 
 @click.group(cls=CommandGroup)
 def main() -> None:
-    """Add, list and remove tokens: in the token file of this host, or with --cluster at all hosts."""
+    """Add, list and remove tokens: in the token file of this host, or with --cluster on all hosts."""
 
 
 @_connection

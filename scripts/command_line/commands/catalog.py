@@ -47,7 +47,7 @@ CLIENT_COMMANDS = {
     ),
     "sources": ClientCommand(
         "sources:sources",
-        "List each service with its files or containers, how their lines are read, and what would read them better.",
+        "List each service with its files or containers, how their lines are read, and how to parse them better.",
     ),
     "get": ClientCommand("read:get", "Print the message with this ID."),
     "erase": ClientCommand("erase:erase", "Erase messages permanently, by their ids or by a query."),

@@ -40,7 +40,7 @@ EXAMPLE_CHARACTERS = 300
 @click.option(
     "--ranked/--no-ranked",
     default=None,
-    help="The most useful answer that this release can give, the gravest first. The default for a table at a terminal.",
+    help="The most useful answer that this release can give, worst first. The default for a table at a terminal.",
 )
 @click.option("--show-ignored", is_flag=True, help="In a ranked answer, also list the changes of ignored kinds.")
 @read_topics_option

@@ -55,7 +55,7 @@ def compare(
     """Rank the field values and patterns that stand out in the matches of QUERY.
 
     Each has its share of the matches, of the other messages, and of the matches before --since. Its rate is the share
-    of its own messages that match. Differences that chance explains are not listed.
+    of its own messages that match. Differences that may be due to chance are not listed.
     """
     parameters = {**search, **query((), top=str(top), **given)}
     if by == "kind":

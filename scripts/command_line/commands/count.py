@@ -62,9 +62,9 @@ SHORTER_STEPS = 60  # A step is divided into this many to find the start of a sh
 @click.option("--sort", metavar="NAME", default="", help="Choose the groups by sum, mean, min, max or p95 of --of.")
 @click.option("--step", metavar="LENGTH", default=WHOLE_RANGE, help=f"Count each step of time, such as {EXAMPLES}.")
 @click.option("--tz", metavar="ZONE", help="Time zone of the steps, such as Europe/Berlin; by default the local one.")
-@click.option("--of", metavar="FIELD", default="", help="Also the sum, mean, maximum and percentiles of this field.")
+@click.option("--of", metavar="FIELD", default="", help="Show the sum, mean, maximum and percentiles of this field.")
 @click.option("--percentiles", metavar="LIST", default="", help="Percentiles for --of, such as 50,99.9.")
-@click.option("--bins", type=click.IntRange(2, 100), help="Also the distribution of --of, in up to so many bins.")
+@click.option("--bins", type=click.IntRange(2, 100), help="Show the distribution of --of, in this many bins at most.")
 @time_options
 @read_topics_option
 @form_option

@@ -36,7 +36,7 @@ _BY_ID_COLUMNS = ("time", "token", "message")
     metavar="FILE",
     type=click.File("rb"),
     multiple=True,
-    help="Erase the messages whose ids are in FILE, one a line; - is stdin.",
+    help="Erase the messages whose ids are in FILE, one per line; - is stdin.",
 )
 @read_topics_option
 @time_options

@@ -38,7 +38,7 @@ def marks() -> None:
 
 @marks.command(cls=QueryCommand)
 @_query_argument
-@click.option("--for", "duration", metavar="DURATION", help="Only for this time, such as 7d; by default for good.")
+@click.option("--for", "duration", metavar="DURATION", help="Only for this long, such as 7d; by default indefinitely.")
 @_all_option
 @time_options
 @read_topics_option
@@ -58,7 +58,7 @@ def ignore(
 
 @marks.command(cls=QueryCommand)
 @_query_argument
-@click.option("--next-release", is_flag=True, help="It is back only with a release that has not had it so far.")
+@click.option("--next-release", is_flag=True, help="Reopen it only if it occurs in a release not yet affected.")
 @_all_option
 @time_options
 @read_topics_option

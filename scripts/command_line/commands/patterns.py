@@ -30,7 +30,7 @@ EXAMPLE_CHARACTERS = 200
 
 
 @click.command(cls=SearchCommand)
-@click.option("--new-since", metavar="TIME", help="Only patterns that did not occur before 1h ago, 14:30 or a date.")
+@click.option("--new-since", metavar="TIME", help="Only patterns first seen since TIME, such as 1h (ago) or 14:30.")
 @click.option("--top", type=click.IntRange(1, 1_000), default=PATTERNS, show_default=True, help="Number of patterns.")
 @click.option("--queries", is_flag=True, help="Also print the query that finds the messages of each pattern.")
 @kind_tables.by_option

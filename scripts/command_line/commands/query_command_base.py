@@ -209,7 +209,7 @@ def _is_time(text: str) -> bool:
 
 def from_option(*aliases: str) -> Callable[[Callable[..., None]], Callable[..., None]]:
     return click.option(
-        "--from", *aliases, "since", metavar="TIME", help="Only messages from 1h ago, 14:30 or 2026-11-24 on."
+        "--from", *aliases, "since", metavar="TIME", help="Start time, such as 1h (ago), 14:30 or 2026-11-24."
     )
 
 

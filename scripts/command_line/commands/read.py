@@ -38,7 +38,7 @@ context_option = click.option(
     type=click.IntRange(0, CONTEXT_MESSAGES),
     default=0,
     metavar="N",
-    help="Also N messages around each match.",
+    help="Show N messages around each match.",
 )
 position_option = click.option(
     "--position-file",

@@ -42,7 +42,7 @@ STORE_AGAIN_ADVICE = (
 @form_option
 @click.pass_obj
 def sources(terminal: Terminal, /, search: Parameters, top: int, **given: str | None) -> None:
-    """List each service with its files or containers, how their lines are read, and what would read them better.
+    """List each service with its files or containers, how their lines are read, and how to parse them better.
 
     `level` is the share of the lines that have a level. `time` is the share of the newest ones that have a time of
     their own. Each remedy has been tried on the newest lines.

@@ -37,7 +37,7 @@ class _TableCommand(SearchCommand):
 @click.command("query", cls=_TableCommand)
 @click.option("--step", metavar="LENGTH", help=f"Also group by time, in steps such as 100ms, {EXAMPLES}.")
 @click.option("--tz", metavar="ZONE", help="Time zone of the steps, such as Europe/Berlin; by default the local one.")
-@click.option("--from", "--since", "since", metavar="TIME", help="Only messages from 1h ago, 14:30 or 2026-11-24 on.")
+@click.option("--from", "--since", "since", metavar="TIME", help="Start time, such as 1h (ago), 14:30 or 2026-11-24.")
 @click.option("--to", "--until", "until", metavar="TIME", help="Only messages before this time.")
 @read_topics_option
 @click.option("-o", "--output", "form", type=click.Choice([*FORMATS, "csv"]), help="Output format.")

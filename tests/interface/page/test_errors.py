@@ -84,7 +84,7 @@ def test_what_is_broken_and_since_when(strict_page, log, now):
 
 def test_chosen_levels_replace_that_of_errors_and_a_new_kind_appears_by_itself(strict_page, log):
     strict_page.goto(url(log, view="errors", levels="warn", q="mail OR post | rename service as app"))
-    expect(strict_page.locator(".patterns .end")).to_have_text("No error found.")
+    expect(strict_page.locator(".patterns .end")).to_have_text("No errors found.")
     post(log, {"msg": raised("OSError: no mail", "send")["msg"], "fields": {"level": "warn"}})
     list_messages(strict_page.locator(".error-kind", has_text="NEW"))
     expect(texts(strict_page)).to_contain_text(["OSError: no mail"])

@@ -356,7 +356,7 @@ def test_a_running_process_follows_valid_edits_of_the_destinations_only(tmp_path
         ({"alerts": {"public_url": "https://logs.test/?a"}}, "no query"),
         ({"alerts": {"heartbeat_url": "https://user:secret@beat.test/"}}, "must not contain a user"),
         ({"alerts": {"heartbeat_url": "https://beat.test:0/"}}, "and a host"),
-        ({"storage": {"mask_fields": ["Message"]}}, "the text of a record is no field"),
+        ({"storage": {"mask_fields": ["Message"]}}, "the text of a record is not a field"),
         ({"storage": {"mask_fields": ["*a*b*"]}}, "at most two stars"),
         ({"storage": {"mask_fields": ["user.*"]}}, "without the dot"),
         ({"storage": {"mask_fields": [" password"]}}, "the name of a field"),

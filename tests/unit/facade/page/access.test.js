@@ -30,10 +30,10 @@ test("a refusal has the server's status, message and position", async () => {
 
 test("a lost connection and a failed gateway both mean that the server does not answer", async () => {
   serve(() => Promise.reject(new TypeError("Failed to fetch")));
-  await assert.rejects(ask("v1/messages"), /does not answer/);
+  await assert.rejects(ask("v1/messages"), /is not responding/);
 
   serve(() => response({}, { status: 502 }));
-  await assert.rejects(ask("v1/messages"), /does not answer/);
+  await assert.rejects(ask("v1/messages"), /is not responding/);
 
   serve(() => response({}, { status: 500 }));
   await assert.rejects(ask("v1/messages"), /HTTP status 500/);

@@ -285,7 +285,7 @@ def test_a_source_overrides_flags_which_override_the_top_of_the_file_but_lists_a
         ('keep_deleted = "1GB"\nkeep-deleted = "2GB"', "twice"),
         ('[[source]]\npath = "a"', "did you mean patterns"),
         (f"{REST}fields.version = 1.10", "a text"),
-        ("[[source]]\npatterns = ['a', 1]", "list of texts"),
+        ("[[source]]\npatterns = ['a', 1]", "list of strings"),
         ("source = 1", "double brackets"),
         ("source = [{ journal = true }, 'a']", "double brackets"),
         ("[[source]]\npatterns = ''", "empty"),
@@ -293,7 +293,7 @@ def test_a_source_overrides_flags_which_override_the_top_of_the_file_but_lists_a
         (f"{REST}fields = ['a=b', 1]", "needs a table"),
         (f"{REST}fields = 'a=b'", "needs a table"),
         (f"{REST}fields.'a=b' = 'c'", "without ="),
-        pytest.param("#" * (FILE_BYTES + 1), "no list of sources", id="a log"),
+        pytest.param("#" * (FILE_BYTES + 1), "cannot be a list of sources", id="a log"),
         ("[[source]]\njournal = true\n" * 2, "already read by"),
     ],
 )

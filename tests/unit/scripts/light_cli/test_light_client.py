@@ -128,7 +128,7 @@ def test_another_command_is_refused_with_the_package_that_has_it(capsys):
     with pytest.raises(SystemExit, match="2"):
         main(["--token", "send", "status"])
 
-    assert "the package threefold" in capsys.readouterr().err
+    assert "a full installation" in capsys.readouterr().err
 
 
 def test_the_value_of_an_option_before_the_command_is_no_command(capsys):
