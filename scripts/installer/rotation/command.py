@@ -74,11 +74,21 @@ def _join(plan: SetupPlan, host: RotatingHost, *, dry_run: bool, yes: bool) -> N
             "--join needs a code from `threefold rotate`, typed in or as the first line of stdin. "
             "To get one, run `sudo threefold rotate --code` on a host that has the new secrets"
         )
-    restarts = other_host.plan_join(plan, host, code)
+    earlier_ca = host.ca_fingerprint()
+    earlier_admin_token = host.local.token()
+    other_host.plan_join(plan, host, code)
     plan.carry_out(is_confirmed=yes)
-    if not dry_run:
-        summary = remaining_work.after_all_secrets if restarts else remaining_work.after_admin_token
-        say(f"\n{summary(host)}")
+    if dry_run:
+        return
+
+    # A code does not say what is new in it, and may even come from a host that still has the old secrets.
+    if host.ca_fingerprint() != earlier_ca:
+        summary = remaining_work.after_all_secrets(host)
+    elif host.local.token() != earlier_admin_token:
+        summary = remaining_work.after_admin_token(host)
+    else:
+        summary = remaining_work.after_equal_secrets(host, code.address)
+    say(f"\n{summary}")
 
 
 def _check_has_secrets_to_share(host: RotatingHost) -> None:

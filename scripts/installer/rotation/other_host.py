@@ -1,10 +1,8 @@
 """Plans `threefold rotate --join`, with which a host takes over the secrets that another one has made."""
 
-from contextlib import suppress
 from functools import partial
 
 from common.cluster.roster import https_address
-from common.errors import ConfigError
 from common.files import flush_folder, write_private
 from common.runtime.file_ownership import as_owner_of
 from common.security import certificate_authority
@@ -24,15 +22,15 @@ from scripts.machine.plan import SetupPlan
 from scripts.shared.local_host_service import SECRETS, UNIT
 
 
-def plan_join(plan: SetupPlan, host: RotatingHost, code: InvitationCode) -> bool:
-    """Add the steps that install the secrets of a code. Return whether the host restarts for that."""
+def plan_join(plan: SetupPlan, host: RotatingHost, code: InvitationCode) -> None:
+    """Add the steps that install the secrets of a code."""
     machine = host.machine
     if code.address == https_address(host.roster.own):
         raise SetupError("this host has made the code, and has its secrets: use the code on another host")
     Enrollment(machine, code).inviter.check()
 
     # The CA's certificate is installed last. So a running host that has the code's CA lacks at most the admin token.
-    must_restart = _ca_fingerprint(host) != code.fingerprint or not machine.is_active(UNIT)
+    must_restart = host.ca_fingerprint() != code.fingerprint or not machine.is_active(UNIT)
     if must_restart:
         plan.add(f"get the secrets from {code.address}, and restart with them", partial(_install_all, host, code))
         plan.note(host.effect_on_writes())
@@ -48,7 +46,6 @@ def plan_join(plan: SetupPlan, host: RotatingHost, code: InvitationCode) -> bool
     plan.add("give this machine's collector the CA, and a token if its own is revoked", partial(_renew_collector, host))
     if host.served.storage.min_in_sync > 1:  # The first host could not write to the log while it was alone.
         plan.add("give the saved searches to the new admin token", host.hand_over_searches)
-    return must_restart
 
 
 def _install_all(host: RotatingHost, code: InvitationCode) -> None:
@@ -57,6 +54,7 @@ def _install_all(host: RotatingHost, code: InvitationCode) -> None:
     with host.stopped():
         host.tokens.store_revocations(secrets.revocations)
         host.tokens.store_revocations(map(revocation_of, _earlier_admin_tokens(host, secrets)))
+        host.tokens.store_revocations(map(revocation_of, _earlier_collector_tokens(host, secrets)))
         _install_tokens(host, secrets)
         with as_owner_of(folder):
             write_private(folder / cluster_secret.FILE, f"{secrets.cluster_secret}\n")
@@ -69,7 +67,7 @@ def _install_all(host: RotatingHost, code: InvitationCode) -> None:
 def _install_admin_token(host: RotatingHost, code: InvitationCode) -> None:
     """Install the tokens of a code on the running host, which gets the revocations through the log."""
     secrets = bundle.fetch(host, code)
-    if secrets.cluster_secret != cluster_secret.read_secret(host.machine.path(SECRETS)).hex():
+    if not _has_cluster_secret(host, secrets):
         raise SetupError(f"this host has another cluster secret, and must restart: run `sudo systemctl stop {UNIT}`")
     _install_tokens(host, secrets)
 
@@ -85,6 +83,21 @@ def _earlier_admin_tokens(host: RotatingHost, secrets: SecretsBundle) -> list[To
     """Return the admin tokens that the new one replaces here. The first host may not have known all of them."""
     new_hashes = {digest_of(secrets.admin_token), *(token.sha256 for token in secrets.file_tokens)}
     return [token for token in host.tokens.admin_tokens() if token.sha256 not in new_hashes]
+
+
+def _earlier_collector_tokens(host: RotatingHost, secrets: SecretsBundle) -> list[Token]:
+    """Return the collectors' tokens that date from the old secrets. The first host may not have known all of them.
+
+    For example, this host may have admitted a collector during the split. A host that already has the new cluster
+    secret may know the tokens that were made since, so it revokes none.
+    """
+    if _has_cluster_secret(host, secrets):
+        return []
+    return [token for token in host.tokens.collector_tokens() if token not in secrets.file_tokens]
+
+
+def _has_cluster_secret(host: RotatingHost, secrets: SecretsBundle) -> bool:
+    return secrets.cluster_secret == cluster_secret.read_secret(host.machine.path(SECRETS)).hex()
 
 
 def _renew_collector(host: RotatingHost) -> None:
@@ -106,10 +119,3 @@ def _renew_collector(host: RotatingHost) -> None:
             ) from error
         collector_service.save_token(host.machine, secret)
     host.update_collector()
-
-
-def _ca_fingerprint(host: RotatingHost) -> str:
-    """Return the fingerprint of this host's CA, or "" if an interrupted run has left it incomplete."""
-    with suppress(ConfigError):
-        return certificate_authority.read_authority(host.machine.path(SECRETS)).fingerprint
-    return ""

@@ -48,6 +48,20 @@ def after_admin_token(host: RotatingHost) -> str:
     return _summary("This host has the new admin token, and refuses the old one.", tasks)
 
 
+def after_equal_secrets(host: RotatingHost, source: str) -> str:
+    """Return the summary for a host that has joined before, or has got its code from one that has not joined yet."""
+    with host.local.client() as client:
+        tokens = client.tokens()["tokens"]
+    tasks = [
+        f"Check that `threefold rotate` has run on {source}. If not, both hosts still trust the old secrets: "
+        "run `sudo threefold rotate --code` on a host that has the new ones, and join again."
+    ]
+    if others := _other_tokens(host, tokens):
+        tasks.append(f"Revoke any token that you have not added yourself:{others}")
+    tasks.append("After a theft, go through the list in docs/operate/stolen-host.md.")
+    return _summary(f"This host already had the same secrets as {source}.", tasks)
+
+
 def _client_tasks(host: RotatingHost, tokens: ListedTokens) -> Iterator[str]:
     """Yield the tasks that reconnect the clients which the rotation has locked out."""
     valid_names = {token["name"] for token in tokens if token["state"] != "revoked"}
@@ -80,6 +94,8 @@ def _service_tasks(host: RotatingHost) -> Iterator[str]:
     destinations = host.local.load(CONFIG).notify if machine.has(CONFIG) else {}
     if destinations:
         yield f"Replace the URLs and passwords of the destinations at their services: {', '.join(destinations)}."
+    if served.facade.tls_key:
+        yield "Revoke the old machine's TLS certificate, and replace [facade] tls_key if that machine had the same key."
     if served.archive.url.startswith("file:"):
         yield "Withdraw the old machine's access to the folder of the archive."
     elif served.archive.url:

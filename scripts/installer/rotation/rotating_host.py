@@ -1,12 +1,12 @@
 """The steps of `threefold rotate` that the first host and the other hosts have in common."""
 
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 from common import config
-from common.errors import FatalError
+from common.errors import ConfigError, FatalError
 from common.files import flush_folder
-from common.security import invitations
+from common.security import certificate_authority, invitations
 from scripts.client.errors import Error
 from scripts.installer import collector_service
 from scripts.installer.invitations import collector_trust, shared_settings
@@ -54,6 +54,12 @@ class RotatingHost:
             self.machine.run("systemctl", "start", UNIT)
             raise SetupError(str(error)) from error
         self.machine.run("systemctl", "start", UNIT)
+
+    def ca_fingerprint(self) -> str:
+        """Return the fingerprint of this host's CA, or "" if an interrupted run has left it incomplete."""
+        with suppress(ConfigError):
+            return certificate_authority.read_authority(self.machine.path(SECRETS)).fingerprint
+        return ""
 
     def cancel_invitations(self) -> None:
         """Delete this host's codes. They would hand out the old secrets, or a token to whoever has stolen one."""

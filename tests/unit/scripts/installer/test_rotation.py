@@ -198,6 +198,41 @@ def test_a_collector_keeps_the_name_to_which_its_idempotency_keys_belong(hosts):
     assert added.token.name == "collector-second-111111"
 
 
+def test_a_joining_host_revokes_the_collectors_that_it_has_admitted_during_the_split(hosts):
+    def admit(name):
+        entries = token_cache_file.load(hosts.second.path(COPY)).values()
+        token_cache_file.save(hosts.second.path(COPY), [*entries, entry_of(name, f"SECRET-{name}", TOKEN_AUTHOR)])
+
+    code = hosts.rotate()
+    admit("during")
+    hosts.join(code)
+    assert not accepts(hosts.second, "SECRET-during")
+
+    admit("afterwards")
+    hosts.second.stopped_units.add(UNIT)
+    hosts.join(code)
+    assert accepts(hosts.second, "SECRET-afterwards")
+
+
+def test_a_host_can_join_after_it_has_made_secrets_of_its_own_by_mistake(hosts):
+    code = hosts.rotate()
+    hosts.run(hosts.second)
+
+    hosts.join(code)
+
+    assert hosts.first.read(TOKEN_FILE) == hosts.second.read(TOKEN_FILE)
+    assert accepts(hosts.second, collector_token(hosts.second))
+
+
+def test_a_code_from_a_host_with_the_old_secrets_is_not_reported_as_a_rotation(hosts):
+    hosts.site.open("collector")
+
+    output = hosts.join(hosts.run(hosts.first, "--code").stdout)
+
+    assert "already had the same secrets" in output
+    assert "refuses the old" not in output
+
+
 def test_an_invited_collector_gets_its_name_again_only_after_its_revocation(site):  # noqa: F811
     earlier = Inviter(parse_code(site.open("collector")), "k" * 32).redeem()["token"]
     name = site.tokens.find(earlier).name
