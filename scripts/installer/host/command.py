@@ -29,6 +29,7 @@ from scripts.installer.host.backups import DailyBackup
 from scripts.installer.host.rules import SetupRules
 from scripts.installer.invitations import sync_progress
 from scripts.installer.invitations.new_host import HostJoin
+from scripts.installer.rotation.host_tokens import new_admin_name
 from scripts.installer.unit_templates import template
 from scripts.launcher.ports import is_free
 from scripts.machine.access import UNITS, Machine, SetupError
@@ -408,7 +409,7 @@ class HostSetup:
         """Exchange the new admin token, which only this host's token file has, for a token of the whole cluster."""
         token_file = self._machine.path(f"{SECRETS}/tokens.toml")
         local_hash = tokens.digest_of(self._local.token())
-        name = f"admin-{secrets.token_hex(3)}"
+        name = new_admin_name()
         shared = self._local.threefold("tokens", "add", name, "--scope", "admin", "--cluster")
         self._machine.write(ADMIN_TOKEN, f"{shared}\n", 0o600)
         content = tokens.load(token_file)

@@ -1,7 +1,6 @@
 """Implements `threefold invite`, which prints a code with which a machine joins, or gets this host's settings."""
 
 import sys
-import time
 from collections.abc import Sequence
 from contextlib import redirect_stdout
 from functools import partial
@@ -10,24 +9,22 @@ from typing import Literal
 import click
 
 from common import hostport
-from common.cluster.roster import https_address
 from common.errors import FatalError
-from common.runtime import file_ownership
-from common.security import certificate_authority
-from common.security.invitations import FOLDER, LONGEST_S, Invitation, InvitationStore, Role, content_digest
+from common.security.invitations import FOLDER, LONGEST_S, Role
 from scripts.client import durations
 from scripts.client.errors import Error
 from scripts.installer.host.backups import DailyBackup
 from scripts.installer.host.rules import retire_dead_host
 from scripts.installer.invitation_codes import InvitationCode
 from scripts.installer.invitations import shared_settings
+from scripts.installer.invitations.code_issuing import issue_code
 from scripts.installer.invitations.enable_cluster_https import HostOpening
 from scripts.installer.invitations.settings_restart import LOSS_FLAG, LOSS_HELP
 from scripts.installer.invitations.settings_transfer import offer_settings
 from scripts.machine.access import Machine, SetupError
 from scripts.machine.installation import running_installation
 from scripts.machine.plan import SetupPlan, say
-from scripts.shared.local_host_service import SECRETS, LocalHost
+from scripts.shared.local_host_service import LocalHost
 from scripts.shared.removed_host_notice import removed_host_notice
 
 
@@ -162,27 +159,12 @@ def _plan_removals(plan: SetupPlan, host: LocalHost, opening: HostOpening, names
 
 
 def _make_code(machine: Machine, host: LocalHost, role: Role, valid_s: float, backup_target: str) -> InvitationCode:
-    """Store a new invitation that is valid for `valid_s` seconds, and return its code.
-
-    An invitation for a host includes the settings and secrets, and the code has a digest of them.
-    """
-    now_s = time.time()
-    invitation = Invitation(role, now_s + valid_s)
-    digest = ""
-    if role == "host":
-        files = shared_settings.shared_files(machine, host)
-        terms = shared_settings.host_terms(machine, host, backup_target)
-        invitation = Invitation(role, now_s + valid_s, terms, files)
-        digest = content_digest(terms, files)
-
-    # This runs as root, but the host's account must be able to use the stored invitation.
-    folder = machine.path(host.data)
-    with file_ownership.as_owner_of(folder):
-        secret = InvitationStore(folder).add(invitation, now_s)
-    address = https_address(host.load(host.served).serve.host)
-    return InvitationCode(
-        role, address, certificate_authority.read_authority(machine.path(SECRETS)).fingerprint, secret, digest
-    )
+    """Return the code for a new machine. Only the invitation of a host includes the settings and secrets."""
+    if role != "host":
+        return issue_code(machine, host, role, valid_s, files={})
+    files = shared_settings.shared_files(machine, host)
+    terms = shared_settings.host_terms(machine, host, backup_target)
+    return issue_code(machine, host, role, valid_s, files, terms=terms)
 
 
 def _cancel(machine: Machine, host: LocalHost, *, dry_run: bool) -> None:

@@ -6,24 +6,20 @@ host has started are passed on. On each other host, `threefold setup --settings`
 
 import os
 import secrets
-import time
 from collections.abc import Mapping
 from dataclasses import replace
 
 import tomli
 
 from common import config
-from common.cluster.roster import https_address
 from common.config.shared_values import is_own
 from common.errors import ConfigError
-from common.runtime import file_ownership
-from common.security import certificate_authority
-from common.security.invitations import Invitation, InvitationStore, content_digest, hosts_only
-from common.security.tokens import new_secret
+from common.security.invitations import content_digest
 from facade import tls_settings
 from nodes.alerts.destinations import Destinations
 from scripts.installer.invitation_codes import InvitationCode, parse_code
 from scripts.installer.invitations import shared_settings
+from scripts.installer.invitations.code_issuing import invitation_secret, issue_code, own_address, own_fingerprint
 from scripts.installer.invitations.config_editing import edited, values_in
 from scripts.installer.invitations.settings_restart import (
     REJECTED,
@@ -34,7 +30,6 @@ from scripts.installer.invitations.settings_restart import (
 )
 from scripts.installer.invitations.shared_settings import VARIABLES
 from scripts.installer.join_requests import Inviter
-from scripts.launcher import cluster_secret
 from scripts.machine.access import SETTINGS, Machine, SetupError
 from scripts.machine.plan import SetupPlan, ask_secret, say
 from scripts.shared.local_host_service import CONFIG, SECRETS, LocalHost
@@ -67,14 +62,7 @@ def offer_settings(
             say("A real run would print a code.")
             return None
 
-    code_secret = new_secret()
-    now_s = time.time()
-    invitation = Invitation("settings", now_s + valid_s, files=files)
-    secret = _invitation_secret(machine, code_secret)
-    folder = machine.path(host.data)
-    with file_ownership.as_owner_of(folder):
-        InvitationStore(folder).add(invitation, now_s, secret)
-    return InvitationCode("settings", _address(host), _fingerprint(machine), code_secret, content_digest(None, files))
+    return issue_code(machine, host, "settings", valid_s, files)
 
 
 def take_settings(plan: SetupPlan, host: LocalHost, *, allows_loss: bool, dry_run: bool, yes: bool) -> None:
@@ -84,9 +72,9 @@ def take_settings(plan: SetupPlan, host: LocalHost, *, allows_loss: bool, dry_ru
     # In a pipe, the code arrives only once the edited host is in sync again. So look at nothing before that.
     code = _ask_code()
     check_host(machine, host)
-    if code.fingerprint != _fingerprint(machine):
+    if code.fingerprint != own_fingerprint(machine):
         raise SetupError("the code was made by a host with another CA, so it is not from this host's cluster")
-    if code.address == _address(host):
+    if code.address == own_address(host):
         say("This host has made the code, so there is nothing to change.")
         return
 
@@ -118,7 +106,7 @@ def _ask_code() -> InvitationCode:
 
 def _fetch(machine: Machine, code: InvitationCode) -> dict[str, str]:
     """Return the files that a code stands for, verified by its digest."""
-    as_host = replace(code, secret=_invitation_secret(machine, code.secret))
+    as_host = replace(code, secret=invitation_secret(machine, "settings", code.secret))
     files: dict[str, str] = Inviter(as_host, secrets.token_urlsafe()).redeem()["files"]
     if content_digest(None, files) != code.content_digest:
         raise SetupError(
@@ -187,15 +175,3 @@ def _check_named_files(machine: Machine, settings: config.Config) -> None:
             machine.run("runuser", "--user=threefold", "--", "test", "-r", name)
         except SetupError as error:
             raise SetupError(f"the host cannot read {name}: run `sudo chown threefold: {name}`") from error
-
-
-def _invitation_secret(machine: Machine, code_secret: str) -> str:
-    return hosts_only(code_secret, cluster_secret.read_secret(machine.path(SECRETS)))
-
-
-def _fingerprint(machine: Machine) -> str:
-    return certificate_authority.read_authority(machine.path(SECRETS)).fingerprint
-
-
-def _address(host: LocalHost) -> str:
-    return https_address(host.load(host.served).serve.host)

@@ -1,16 +1,13 @@
 """Packs the secrets of this host into an invitation for another host of the cluster, and fetches them there."""
 
-import time
-
 import msgspec
 from msgspec import Struct
 
-from common.cluster.roster import https_address
-from common.runtime.file_ownership import as_owner_of
 from common.security import certificate_authority
-from common.security.invitations import Invitation, InvitationStore, content_digest
+from common.security.invitations import content_digest
 from common.security.tokens import Token, TokenEntry
 from scripts.installer.invitation_codes import InvitationCode
+from scripts.installer.invitations.code_issuing import issue_code
 from scripts.installer.joining import Enrollment
 from scripts.installer.rotation.host_tokens import is_setup_admin
 from scripts.installer.rotation.rotating_host import RotatingHost
@@ -62,12 +59,7 @@ def make_code(host: RotatingHost) -> InvitationCode:
     )
 
     files = {NAME: msgspec.json.encode(bundle).decode()}
-    now_s = time.time()
-    data_folder = machine.path(host.local.data)
-    with as_owner_of(data_folder):
-        secret = InvitationStore(data_folder).add(Invitation("secrets", now_s + VALID_S, files=files), now_s)
-    address = https_address(host.roster.own)
-    return InvitationCode("secrets", address, authority.fingerprint, secret, content_digest(None, files))
+    return issue_code(machine, host.local, "secrets", VALID_S, files)
 
 
 def fetch(host: RotatingHost, code: InvitationCode) -> SecretsBundle:

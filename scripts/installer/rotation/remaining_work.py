@@ -52,10 +52,11 @@ def after_equal_secrets(host: RotatingHost, source: str) -> str:
     """Return the summary for a host that has joined before, or has got its code from one that has not joined yet."""
     with host.local.client() as client:
         tokens = client.tokens()["tokens"]
-    tasks = [
+    check_source = (
         f"Check that `threefold rotate` has run on {source}. If not, both hosts still trust the old secrets: "
         "run `sudo threefold rotate --code` on a host that has the new ones, and join again."
-    ]
+    )
+    tasks = [check_source]
     if others := _other_tokens(host, tokens):
         tasks.append(f"Revoke any token that you have not added yourself:{others}")
     tasks.append("After a theft, go through the list in docs/operate/stolen-host.md.")
@@ -94,6 +95,8 @@ def _service_tasks(host: RotatingHost) -> Iterator[str]:
     destinations = host.local.load(CONFIG).notify if machine.has(CONFIG) else {}
     if destinations:
         yield f"Replace the URLs and passwords of the destinations at their services: {', '.join(destinations)}."
+    if served.alerts.has_heartbeat:
+        yield "Replace the URL of the heartbeat at its service."
     if served.facade.tls_key:
         yield "Revoke the old machine's TLS certificate, and replace [facade] tls_key if that machine had the same key."
     if served.archive.url.startswith("file:"):

@@ -6,10 +6,10 @@ from contextlib import contextmanager, suppress
 from common import config
 from common.errors import ConfigError, FatalError
 from common.files import flush_folder
-from common.security import certificate_authority, invitations
+from common.security import invitations
 from scripts.client.errors import Error
 from scripts.installer import collector_service
-from scripts.installer.invitations import collector_trust, shared_settings
+from scripts.installer.invitations import code_issuing, collector_trust, shared_settings
 from scripts.installer.rotation.host_tokens import HostTokens, is_setup_admin
 from scripts.machine.access import SETTINGS, Machine, SetupError
 from scripts.machine.plan import say
@@ -58,7 +58,7 @@ class RotatingHost:
     def ca_fingerprint(self) -> str:
         """Return the fingerprint of this host's CA, or "" if an interrupted run has left it incomplete."""
         with suppress(ConfigError):
-            return certificate_authority.read_authority(self.machine.path(SECRETS)).fingerprint
+            return code_issuing.own_fingerprint(self.machine)
         return ""
 
     def cancel_invitations(self) -> None:

@@ -1,0 +1,53 @@
+"""Stores an invitation of any role on this host, and makes the code that redeems it."""
+
+import time
+
+from common.cluster.roster import https_address
+from common.runtime.file_ownership import as_owner_of
+from common.security import certificate_authority
+from common.security.invitations import HostTerms, Invitation, InvitationStore, Role, content_digest, hosts_only
+from common.security.tokens import new_secret
+from scripts.installer.invitation_codes import InvitationCode
+from scripts.launcher import cluster_secret
+from scripts.machine.access import Machine
+from scripts.shared.local_host_service import SECRETS, LocalHost
+
+
+def issue_code(
+    machine: Machine,
+    host: LocalHost,
+    role: Role,
+    valid_s: float,
+    files: dict[str, str],
+    *,
+    terms: HostTerms | None = None,
+) -> InvitationCode:
+    """Store an invitation that is valid for `valid_s` seconds, and return its code. Raises FatalError or OSError."""
+    now_s = time.time()
+    invitation = Invitation(role, now_s + valid_s, terms, files)
+    code_secret = new_secret()
+    secret = invitation_secret(machine, role, code_secret)
+
+    # This runs as root, but the host's account must be able to use the stored invitation.
+    folder = machine.path(host.data)
+    with as_owner_of(folder):
+        InvitationStore(folder).add(invitation, now_s, secret)
+    digest = content_digest(terms, files) if files else ""
+    return InvitationCode(role, own_address(host), own_fingerprint(machine), code_secret, digest)
+
+
+def invitation_secret(machine: Machine, role: Role, code_secret: str) -> str:
+    """Return the secret that opens an invitation. For settings, only a host of the cluster can derive it."""
+    if role != "settings":
+        return code_secret
+    return hosts_only(code_secret, cluster_secret.read_secret(machine.path(SECRETS)))
+
+
+def own_address(host: LocalHost) -> str:
+    """Return the address that the codes of this host name."""
+    return https_address(host.load(host.served).serve.host)
+
+
+def own_fingerprint(machine: Machine) -> str:
+    """Return the fingerprint of this host's CA. Raises ConfigError if that is missing or incomplete."""
+    return certificate_authority.read_authority(machine.path(SECRETS)).fingerprint
