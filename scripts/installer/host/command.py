@@ -171,6 +171,7 @@ def config_text(days: int, gigabytes: int, *, masks_secrets: bool = True) -> str
     """The config.toml of a new host with these limits of retention."""
     text = (
         f"# See docs/operate/configuration.md. After a change: systemctl restart {UNIT}\n"
+        "# With several hosts, run this instead: threefold invite settings\n"
         "[storage]\n"
         "# The oldest messages are deleted beyond either limit. 0 means no limit.\n"
         f"retention_days = {days}\n"

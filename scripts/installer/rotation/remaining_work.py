@@ -28,10 +28,10 @@ def after_all_secrets(host: RotatingHost) -> str:
             f"Run `sudo threefold rotate --join` on {', '.join(missing)}. Until then, they trust the old secrets. "
             "If one of them is stolen or gone, run `sudo threefold cluster remove ADDRESS --force` here instead."
         )
-    tasks += _client_tasks(host, tokens)
     tasks += _token_tasks(host, tokens)
     if dsn_names:
         tasks.append(f"Revoke any DSN key that you have not added yourself: {', '.join(dsn_names)}.")
+    tasks += _client_tasks(host, tokens)
     tasks += _service_tasks(host)
     return _summary("This host has the new secrets, and refuses the old ones.", tasks)
 
