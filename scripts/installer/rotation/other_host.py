@@ -29,7 +29,7 @@ def plan_join(plan: SetupPlan, host: RotatingHost, code: InvitationCode) -> None
         raise SetupError("this host has made the code, and has its secrets: use the code on another host")
     Enrollment(machine, code).inviter.check()
 
-    # The CA's certificate is installed last. So a running host that has the code's CA lacks at most the admin token.
+    # Only the admin token is installed after the CA. So a running host with the code's CA lacks at most that token.
     must_restart = host.ca_fingerprint() != code.fingerprint or not machine.is_active(UNIT)
     if must_restart:
         plan.add(f"get the secrets from {code.address}, and restart with them", partial(_install_all, host, code))
@@ -49,6 +49,10 @@ def plan_join(plan: SetupPlan, host: RotatingHost, code: InvitationCode) -> None
 
 
 def _install_all(host: RotatingHost, code: InvitationCode) -> None:
+    """Restart the host with the secrets of a code.
+
+    As on the first host, the new admin token is saved last. So `rotate --code` never hands out a mixture of secrets.
+    """
     secrets = bundle.fetch(host, code)
     folder = host.machine.path(SECRETS)
     with host.stopped():
@@ -61,7 +65,7 @@ def _install_all(host: RotatingHost, code: InvitationCode) -> None:
             write_private(folder / certificate_authority.KEY, secrets.ca_key)
             flush_folder(folder)
             write_private(folder / certificate_authority.CERTIFICATE, secrets.ca_certificate)
-            flush_folder(folder)
+        host.save_admin_token(secrets.admin_token)
 
 
 def _install_admin_token(host: RotatingHost, code: InvitationCode) -> None:
@@ -70,13 +74,13 @@ def _install_admin_token(host: RotatingHost, code: InvitationCode) -> None:
     if not _has_cluster_secret(host, secrets):
         raise SetupError(f"this host has another cluster secret, and must restart: run `sudo systemctl stop {UNIT}`")
     _install_tokens(host, secrets)
+    host.save_admin_token(secrets.admin_token)
 
 
 def _install_tokens(host: RotatingHost, secrets: SecretsBundle) -> None:
     revoked = [entry.token for entry in secrets.revocations]
     host.tokens.edit_file(added=secrets.file_tokens, removed=[*revoked, *_earlier_admin_tokens(host, secrets)])
     host.cancel_invitations()
-    host.save_admin_token(secrets.admin_token)
 
 
 def _earlier_admin_tokens(host: RotatingHost, secrets: SecretsBundle) -> list[Token]:

@@ -72,8 +72,8 @@ def _client_tasks(host: RotatingHost, tokens: ListedTokens) -> Iterator[str]:
     if without_token := sorted(revoked_writers - valid_names):
         yield (
             "Invite each machine that only collects again: `sudo threefold invite collector` here, and "
-            "`sudo threefold setup --join` there. Other hosts need no invitation. "
-            f"These collectors have no valid token: {', '.join(without_token)}."
+            "`sudo threefold setup --join` there. On hosts, `rotate` renews the token itself. "
+            f"Including those of old machines, these collectors have no valid token: {', '.join(without_token)}."
         )
     yield f"Give the new admin token to those who need it. It is in {ADMIN_TOKEN}."
     if host.served.facade.cluster_https:

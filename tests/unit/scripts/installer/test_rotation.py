@@ -371,6 +371,8 @@ def test_a_rerun_completes_after_a_kill_at_each_step_of_a_join(hosts, monkeypatc
         hosts.join(codes[-1])
 
     for _ in kills(hosts.second, join_with_a_new_code, monkeypatch):
+        if hosts.second.read(ADMIN_TOKEN) != old_files[ADMIN_TOKEN]:  # Then `rotate --code` would work here.
+            assert all(hosts.first.read(name) == hosts.second.read(name) for name in SHARED)
         hosts.join(codes[-1])
         assert_is_locked_out(hosts.second, old_files)
         assert hosts.first.read(TOKEN_FILE) == hosts.second.read(TOKEN_FILE)
