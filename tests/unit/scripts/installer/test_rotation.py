@@ -19,6 +19,7 @@ from facade.invitations import routes
 from scripts.installer import collector_service
 from scripts.installer.invitation_codes import parse_code
 from scripts.installer.invitations import collector_trust
+from scripts.installer.invitations.config_editing import edited
 from scripts.installer.join_requests import Inviter
 from scripts.installer.rotation import command
 from scripts.launcher import cluster_secret
@@ -284,6 +285,21 @@ def test_a_joining_host_hands_over_the_searches_if_the_first_could_not_write(hos
 
     admin = Tokens(hosts.second.path(TOKEN_FILE)).find(hosts.second.read(ADMIN_TOKEN).strip())
     hosts.second.client.hand_over_searches.assert_called_once_with("admin", admin.name)
+
+
+def test_the_list_names_the_heartbeat_and_a_certificate_of_the_operator(hosts):
+    keys = {
+        ("alerts", "heartbeat_url"): "https://beat.example/",
+        ("facade", "tls_cert"): "a",
+        ("facade", "tls_key"): "b",
+    }
+    hosts.first.rewrite(CONFIG, edited(hosts.first.read(CONFIG), keys))
+    hosts.first.serve()
+
+    output = hosts.run(hosts.first).stderr
+
+    assert "heartbeat" in output
+    assert "tls_key" in output
 
 
 def test_a_single_host_prints_no_code(hosts):
