@@ -103,7 +103,9 @@ CLUE = f"(?i:{_NAME_WITH_SUFFIXES}{_AFTER_NAME}|{_OPTION}|{_SINGLE_COOKIE}|{_NES
 def _kind_of(name: str) -> SecretKind | None:
     """Classify a name by its last words. Known harmless names, such as `page_token`, give None."""
     if _IN_COOKIES.search(name):
-        return SecretKind.COOKIE
+        # An ordinary word in a cookie is a setting, unless the cookie's own name says that it is a password.
+        is_password = _kind_of(name.rpartition(".")[2]) is SecretKind.PASSWORD
+        return SecretKind.PASSWORD if is_password else SecretKind.COOKIE
     words = _BETWEEN_WORDS.sub("_", name).lower().strip("_")
     if _HARMLESS.search(words) or name.endswith(".pw"):  # The latter is a domain.
         return None

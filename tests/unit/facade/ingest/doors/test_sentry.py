@@ -365,6 +365,13 @@ def test_secrets_are_masked_even_if_the_host_has_no_masks(http, dsn, item):
     assert BUILT_IN_MASK in record
 
 
+def test_a_word_in_a_cookie_is_masked_only_if_the_cookie_is_a_password(http, dsn):
+    send(http, dsn, crash(frame(vars={"cookies": {"password": "'sunshine'", "theme": "'dark'"}})))
+
+    (innermost,) = frames_in(only_record(http)[1])
+    assert {"password": repr(BUILT_IN_MASK), "theme": "'dark'"} == innermost["vars"]["cookies"]
+
+
 def test_the_masks_and_drops_of_the_host_apply_and_leave_valid_json(system):
     settings = {"mask_keys": ("email", "address"), "mask_patterns": (r"\d{6}",), "drop": ("sentry.release=old",)}
     http = http_with(system, **settings)
