@@ -33,12 +33,14 @@ TRACE_LINES = 50  # on each side of the occurrence
 SOURCE_MS = 24 * 3_600_000  # The lines of the same source are searched this far back.
 SOURCE_LINES = 20
 TITLE_CHARACTERS = 300
+RECORDS_PER_OCCURRENCE = 3  # a Sentry event, the SDK's log, and the line in a file
+SAME_OCCURRENCE_MS = 5_000
 
 
 def read_occurrence(
     log: PageReader, query: str, span: IdBounds, chosen: Message | None
 ) -> tuple[Message, Occurrence] | None:
-    """Describe the message `chosen`, or else the newest match of a query. `span` includes all matches.
+    """Describe the message `chosen`, or else the newest occurrence among a query's matches, which `span` includes.
 
     Returns None if the matches were removed after they had been counted.
     """
@@ -46,9 +48,10 @@ def read_occurrence(
         message = chosen
         older = log.messages(query, span._replace(before=message.id), 1, newest_first=True)
         newer = log.messages(query, span._replace(after=message.id), 1)
-    elif newest := log.messages(query, span, 2, newest_first=True):
-        message, *older = newest
-        newer = []
+    elif newest := log.messages(query, span, RECORDS_PER_OCCURRENCE + 1, newest_first=True):
+        index = _index_of_event(newest[:RECORDS_PER_OCCURRENCE])
+        message, *older = newest[index:]
+        newer = newest[:index][::-1]
     else:
         return None
     fields = fields_of(message.fields)
@@ -110,6 +113,18 @@ def title_of(message: Message, kind: str) -> str:
     if len(title) > TITLE_CHARACTERS:
         return f"{title[:TITLE_CHARACTERS]}…"
     return title or "An error without a text"
+
+
+def _index_of_event(newest: list[Message]) -> int:
+    """Return the index of the Sentry event that has just preceded the newest message, or else 0.
+
+    A program that sends an exception often logs it a moment later. Only the event has its variables and breadcrumbs.
+    """
+    earliest_ms = ids.time_ms(newest[0].id) - SAME_OCCURRENCE_MS
+    for index, message in enumerate(newest):
+        if ids.time_ms(message.id) >= earliest_ms and sentry_events.is_event(fields_of(message.fields)):
+            return index
+    return 0
 
 
 def _stack_in(text: str, fields: Mapping[str, FieldValue]) -> StackTraceBody | None:

@@ -6,6 +6,7 @@ These routes take a DSN key instead of a token. `facade.ingest.sentry` turns the
 import json
 import time
 from collections.abc import Callable
+from functools import partial
 
 import falcon
 from msgspec.structs import replace
@@ -70,7 +71,9 @@ def _receive(
         envelope = parse(data)
         receipt = EnvelopeReceipt(envelope, sender)
         maker = _record_maker(services, sender, upload, received_ns, ns_of(envelope.headers.get("sent_at")))
-        batch = upload.store_premasked(map(maker.record, receipt.drafts()))
+        # The events of web pages are not remembered, because a flood of them would displace those of servers.
+        make = maker.record if sender.is_for_web else partial(services.logged_exceptions.record, maker, sender.name)
+        batch = upload.store_premasked(map(make, receipt.drafts()))
         _require_stored(batch, has_event=bool(receipt.event))
 
     for kind, count in receipt.declined.items():

@@ -1,9 +1,10 @@
 """The dependencies of the handlers that store messages."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from facade.api.services import Services
 from facade.ingest.encoding.message_maker import MessageMaker
+from facade.ingest.sentry.logged_exceptions import LoggedExceptions
 from facade.ingest.sink import Sink
 
 
@@ -14,7 +15,9 @@ class IngestServices(Services):
     Attributes:
         maker: builds messages from posted data, and enforces the size limits.
         sink: stores what clients post.
+        logged_exceptions: remembers the latest events of Sentry's SDKs, for the logs that follow them.
     """
 
     maker: MessageMaker
     sink: Sink
+    logged_exceptions: LoggedExceptions = field(default_factory=LoggedExceptions)

@@ -15,5 +15,7 @@ check-in each become a *draft*: a record whose fields may still be nested, unmas
 | `grouping`   | derives its frame and its fingerprint, with `printing` for its stack trace |
 | `shortening` | fits the fields of that record into a message                              |
 
+`logged_exceptions` gives a log the stack trace of the event for the same exception.
+
 The protocol is described at https://develop.sentry.dev/sdk/.
 """

@@ -67,8 +67,8 @@ class RecordMaker:
     received_ns: int
     sent_ns: int
 
-    def record(self, draft: RecordDraft) -> LogRecord:
-        """Mask and shorten a draft. The result is within the limits of a message."""
+    def record(self, draft: RecordDraft, stacktrace: str = "") -> LogRecord:
+        """Mask and shorten a draft, so that it fits into a message. `stacktrace` is a masked one for a log."""
         masked = self.mask(without_empty({_TEXT: draft.text, **draft.fields}))
         whole_text = masked.pop(_TEXT)
         text = truncated(whole_text, self.limits.message_bytes)
@@ -80,7 +80,6 @@ class RecordMaker:
         # A mask may have replaced a number with a string, so the types are checked again.
         exceptions = valid_exceptions(as_list(masked.pop(names.EXCEPTION, None)))
         breadcrumbs = valid_breadcrumbs(as_list(masked.pop(names.BREADCRUMBS, None)))
-        stacktrace = ""
         if draft.event_id:
             fingerprint = masked.pop(GIVEN_FINGERPRINT, [])
             grouping = grouping_of(text, draft.level, masked, exceptions, fingerprint)

@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from common import ids
 from common.alerts.rules import Group, Rule
+from common.formats import sentry_fields
 from common.formats.exceptions.sentry_events import is_event
 from common.protocol.log_message import Message, fields_of
 from common.query.dimensions import ENVIRONMENT
@@ -26,12 +27,13 @@ class _ReportedKind(NamedTuple):
     group: Group
     form: str
     signature: str
-    is_event: bool
+    was_sent: bool
 
 
 def was_sent(example: Message | None) -> bool:
-    """True for a record that was an event of a Sentry SDK."""
-    return example is not None and is_event(fields_of(example.fields))
+    """True for a record from a Sentry SDK: an event, or the SDK's own log of it, which may have an earlier time."""
+    fields = fields_of(example.fields) if example else {}
+    return is_event(fields) or sentry_fields.SDK in fields
 
 
 class UnpairedReports:
@@ -46,11 +48,11 @@ class UnpairedReports:
             return False
         index = rule.by.index(ENVIRONMENT)
         report = _ReportedKind(key.group[:index] + key.group[index + 1 :], key.form, key.signature, was_sent(example))
-        if not report.is_event and key.group[index] is not None:
+        if not report.was_sent and key.group[index] is not None:
             return False
 
         first_ms = ids.time_ms(example.id)
-        counterpart_ms = self._first_ms.pop(report._replace(is_event=not report.is_event), None)
+        counterpart_ms = self._first_ms.pop(report._replace(was_sent=not report.was_sent), None)
         if counterpart_ms is not None and abs(first_ms - counterpart_ms) <= SAME_OCCURRENCE_MS:
             return True
         self._first_ms[report] = first_ms

@@ -262,6 +262,6 @@ def test_a_failed_request_of_django_is_masked_and_shares_a_row_with_its_logged_t
     assert "2retnuh" not in str(list(shops.client.read("@service=django")))
     assert {"website.py:price": 1} == shops.values("django", "sentry.event_id=*", "@error(frame)")
 
-    # The SDK's own copy of the log line has no exception, so it is a row of its own, as the manual says.
+    # The three messages are the event, the SDK's own log, and the line that the program has printed.
     counts = {row["title"]: row["messages"] for row in shops.rows_of_errors("django")}
-    assert {"KeyError: 'coffee'": 2, "Internal Server Error: <*>": 1} == counts
+    assert {"KeyError: 'coffee'": 3} == counts

@@ -24,6 +24,11 @@ def send(world, environment="staging"):
     world.post("TypeError: no cart", service="shop", level="error", **fields)
 
 
+def send_log(world):
+    fields = {names.SDK: "sentry.javascript.node 11.0.0", names.STACKTRACE: TRACE, names.ENVIRONMENT: "staging"}
+    world.post("cannot pay", service="shop", level="error", **fields)
+
+
 def environments(world):
     sent = {content.notification.id: content.notification for content in world.receivers.received["ops"]}
     return [notification.group[1] for notification in sent.values()]
@@ -31,8 +36,8 @@ def environments(world):
 
 @pytest.mark.parametrize(
     ("first", "second", "pause_s", "reported"),
-    [(log, send, 0, "staging"), (send, log, 8, "staging"), (log, send, 8, None)],
-    ids=["together", "sent first", "logged first"],
+    [(log, send, 0, "staging"), (send, log, 8, "staging"), (log, send, 8, None), (send_log, log, 0, "staging")],
+    ids=["together", "sent first", "logged first", "the SDK's log"],
 )
 @in_virtual_time
 async def test_it_is_new_once_although_only_the_event_names_an_environment(first, second, pause_s, reported):

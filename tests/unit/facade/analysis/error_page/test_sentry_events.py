@@ -1,6 +1,7 @@
 """What Errors and the page of an error make of the events of Sentry's SDKs."""
 
 import json
+import time
 
 import pytest
 
@@ -259,3 +260,69 @@ def test_the_page_opens_whatever_a_writer_has_stored_in_the_fields_of_an_event(h
     fields = {"sentry.fingerprint": "a", "sentry.exception": value, "sentry.breadcrumbs": value, "level": "error"}
     assert 201 == http.simulate_post("/v1/messages", json={"msg": "failed", "fields": fields}).status_code
     assert 1 == page_of_newest(http)["messages"]
+
+
+TRACE_ID = "ab" * 16
+KIND = "KeyError at cart.py:total"
+
+
+def traced(exception, at_s, message="cannot pay", **members):
+    """An event of Python's SDK with a trace id."""
+    circumstances = {"timestamp": at_s, "contexts": {"trace": {"trace_id": TRACE_ID}}, **members}
+    return event(message, exception={"values": [exception]}, **circumstances)
+
+
+def missing_key(key="vat", **members):
+    return raised("KeyError", repr(key), ("/app/cart.py", "total", OWN), **members)
+
+
+def error_log(at_s, text="cannot pay", **members):
+    return logs(text, **{"level": "error", "timestamp": at_s, "trace_id": TRACE_ID, **members})
+
+
+def test_the_sdks_log_of_an_exception_has_the_kind_of_its_event(http, sent):
+    at_s = time.time() - 60
+    request = {"url": "https://shop.example/cart/7"}
+    crash_of_view = traced(missing_key(mechanism={"type": "django"}), at_s, None, request=request)
+
+    sent(traced(missing_key(), at_s), crash_of_view)
+    sent(error_log(at_s - 0.01), error_log(at_s + 0.01, "Internal Server Error: /cart/7"))
+
+    assert {KIND: 4} == counts(http)
+
+
+@pytest.mark.parametrize(
+    ("delay_s", "members"),
+    [(30, {}), (0, {"trace_id": "cd" * 16}), (0, {"body": "cannot ship"}), (0, {"level": "info"})],
+)
+def test_another_log_gets_no_stack_trace(http, sent, delay_s, members):
+    at_s = time.time() - 60
+
+    sent(traced(missing_key(), at_s), error_log(at_s + delay_s, **members))
+
+    assert {"shop": 1} == counts(http, "@service", "exception.stacktrace=*")
+
+
+def test_a_log_gets_no_stack_trace_if_its_event_is_in_doubt_or_of_another_key(http, sent):
+    at_s = time.time() - 60
+
+    sent(traced(missing_key(), at_s))
+    send(http, add_dsn(http, "other"), error_log(at_s))
+    sent(traced(missing_key("price"), at_s), error_log(at_s))
+
+    assert {"shop": 2} == counts(http, "@service", "exception.stacktrace=*")
+
+
+@pytest.mark.parametrize(("delay_s", "shows_event"), [(1, True), (30, False)])
+def test_the_page_opens_with_the_event_of_an_exception_that_was_logged_a_moment_later(http, sent, delay_s, shows_event):
+    at_s = time.time() - 60
+    trace = "Traceback (most recent call last):\n  File \"/app/cart.py\", line 7, in total\nKeyError: 'vat'"
+    sent(traced(missing_key(), at_s))
+    line = {"msg": trace, "time": at_s + delay_s, "level": "error", "service": "shop"}
+    http.simulate_post("/v1/ingest", body=json.dumps(line), headers={"Content-Type": "application/x-ndjson"})
+
+    occurrence = http.simulate_get("/v1/error", params={"kind": KIND}).json["occurrence"]
+
+    assert shows_event == ("sentry.event_id" in occurrence["message"]["fields"])
+    assert shows_event == bool(occurrence["newer"])
+    assert shows_event != bool(occurrence["older"])

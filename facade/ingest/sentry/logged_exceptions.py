@@ -1,0 +1,69 @@
+"""Gives an SDK's log the stack trace of the event that reports the same exception, so that both have one kind.
+
+For `logger.exception("cannot pay")`, Python's SDK sends an event at once, and a few seconds later a log that has only
+the text. The two have the same trace id and text, and almost the same time. Only this process remembers the event, so a
+log that reaches another server is stored as it was sent.
+"""
+
+from collections import deque
+from typing import NamedTuple
+
+from common.formats import sentry_fields as names
+from common.query.level_fields import ERROR, FATAL
+from facade.ingest.parsing.record_times import ns_of
+from facade.ingest.records import LogRecord
+from facade.ingest.sentry.drafts import RecordDraft, RecordMaker
+from facade.ingest.sentry.values import as_text
+
+REMEMBERED_EVENTS = 256
+SAME_OCCURRENCE_NS = 5 * 10**9  # Between the two, a busy program may take seconds to serialize its local variables.
+
+
+class _RecentEvent(NamedTuple):
+    """`identity` is a hash, because the text in it is not masked. `stacktrace` is masked, and may be empty."""
+
+    identity: int
+    time_ns: int
+    stacktrace: str
+
+
+class LoggedExceptions:
+    """Remembers the latest events of a server, and finds the one that belongs to a log."""
+
+    def __init__(self) -> None:
+        self._events: deque[_RecentEvent] = deque(maxlen=REMEMBERED_EVENTS)
+
+    def record(self, maker: RecordMaker, key_name: str, draft: RecordDraft) -> LogRecord:
+        """Make the record of a draft that was sent with the DSN key `key_name`. A log may get a stack trace."""
+        trace_id = draft.fields.get(names.TRACE_ID)
+        if not trace_id or draft.level not in (ERROR, FATAL):
+            return maker.record(draft)
+
+        identity = hash((key_name, trace_id, _logged_text(draft)))
+        time_ns = ns_of(draft.timestamp)
+        if not draft.event_id:
+            return maker.record(draft, self._stacktrace_of(identity, time_ns))
+
+        record = maker.record(draft)
+        self._events.append(_RecentEvent(identity, time_ns, record.fields.get(names.STACKTRACE, "")))
+        return record
+
+    def _stacktrace_of(self, identity: int, time_ns: int) -> str:
+        """Return the stack trace of a log's event, or "" if there is none, or if it could be one of several."""
+        stacktraces = {
+            event.stacktrace
+            for event in tuple(self._events)  # Another thread may append meanwhile.
+            if event.identity == identity and abs(event.time_ns - time_ns) <= SAME_OCCURRENCE_NS
+        }
+        return stacktraces.pop() if len(stacktraces) == 1 else ""
+
+
+def _logged_text(draft: RecordDraft) -> str:
+    """Return the text of a draft. For the crash of a Django view, return the line that Django logs about it."""
+    exceptions = draft.fields.get(names.EXCEPTION)
+    is_django_crash = exceptions and exceptions[-1].get("mechanism", {}).get("type") == "django"
+    if not is_django_crash:
+        return draft.text
+    url = as_text(draft.fields[names.REQUEST].get("url"))
+    path = url.partition("://")[2].partition("/")[2]
+    return f"Internal Server Error: /{path}"
