@@ -17,6 +17,7 @@ MAX_RATE = 1_000_000  # events per minute
 SERVER_RATE = 6_000  # The default for a program on a server, in events per minute.
 WEB_RATE = 600  # The default for web pages is lower, because anybody can use their key.
 ANY_ORIGIN = "*"
+WEB_TOPIC = "browser"  # The usual topic of keys for web pages, which `threefold setup` declares on a new host.
 
 # Any scheme is allowed, because apps that embed a browser have origins such as capacitor://localhost.
 _ORIGIN = re.compile(r"[a-z][a-z0-9+.-]{0,31}://((\*\.)?[a-z0-9._-]{1,253}|\[[0-9a-f:.]{2,45}\])(:[1-9][0-9]{0,4})?")

@@ -12,7 +12,7 @@ from urllib.parse import urlsplit
 import falcon
 
 from common.errors import CrossSiteError, ForbiddenError, UnauthenticatedError
-from common.security.dsn_keys import DsnKey
+from common.security.dsn_keys import WEB_TOPIC, DsnKey
 from common.topics import TopicSettings
 from facade.api.services import Services
 from facade.auth.cross_site_protection import is_cross_site
@@ -87,7 +87,7 @@ def topic_problem(key: DsnKey, topics: Mapping[str, TopicSettings]) -> str:
     """Explain why a key may not write into its topic, given the declared `topics`. Return "" if it may."""
     has_own_size_limit = bool(key.topic) and key.topic in topics and topics[key.topic].retention_gb > 0
     if key.is_for_web and not has_own_size_limit:
-        topic = key.topic or "web"
+        topic = key.topic or WEB_TOPIC
         return (
             "a key for web pages is public, so it needs a topic with a size limit of its own: put `retention_gb = 1` "
             f"under `[topics.{topic}]` in config.toml on every host, restart them, and create the key for that topic "
@@ -119,7 +119,7 @@ def _check_page(key: DsnKey, request: falcon.Request) -> None:
     if not key.is_for_web:
         raise CrossSiteError(
             f"the request comes from a web page ({origin[:100]}), but its DSN is not for web pages; "
-            "`threefold dsn add SERVICE --web ORIGIN --topic TOPIC` creates one that is"
+            "`threefold dsn add SERVICE --web ORIGIN` creates one that is"
         )
     if not key.allows_origin(origin):
         raise CrossSiteError(f"this DSN is not for pages of {origin[:100]}; `threefold dsn list` shows its origins")

@@ -6,7 +6,7 @@ from urllib.parse import urlsplit
 import click
 
 from common import hostport
-from common.security.dsn_keys import MAX_RATE, SERVER_RATE, WEB_RATE
+from common.security.dsn_keys import MAX_RATE, SERVER_RATE, WEB_RATE, WEB_TOPIC
 from common.topics import DEFAULT
 from scripts.client.connection import checked_url
 from scripts.command_line.commands.query_command_base import notify
@@ -39,14 +39,14 @@ def _validate_not_empty(_context: click.Context, _argument: click.Parameter, tex
 
 @dsn.command()
 @click.argument("service", callback=_validate_not_empty)
-@click.option("--topic", default=DEFAULT, show_default=True, metavar="NAME", help="Topic of its events.")
+@click.option("--topic", metavar="NAME", help=f"Topic of its events. Default: {DEFAULT}, or {WEB_TOPIC} with --web.")
 @click.option(
     "--web",
     "origins",
     multiple=True,
     metavar="ORIGIN",
     help="Make a key for the pages of this site, such as https://shop.example; may be repeated. "
-    "Needs a --topic that has its own retention_gb.",
+    "Its topic needs its own retention_gb.",
 )
 @click.option(
     "--rate",
@@ -67,7 +67,7 @@ def add(
     terminal: Terminal,
     service: str,
     *,
-    topic: str,
+    topic: str | None,
     origins: tuple[str, ...],
     rate: int | None,
     name: str,
@@ -80,6 +80,8 @@ def add(
 
     Example: threefold dsn add shop
     """
+    if topic is None:
+        topic = WEB_TOPIC if origins else DEFAULT
     client = terminal.client()
     added = client.add_dsn(service, topic=topic, origins=origins, rate=rate, name=name, public_url=public_url)
     if terminal.form == "table":

@@ -21,6 +21,7 @@ from common import hostport
 from common.alerts.destinations import catalog
 from common.cluster.roster import FIRST_PORT, OFFSETS
 from common.security import tokens
+from common.security.dsn_keys import WEB_TOPIC
 from scripts.client.errors import Error, RefusedError
 from scripts.collector import heartbeat, uncollected_log_search
 from scripts.installer import ADD_USAGE, JOIN_USAGE, NO_CONNECTION_OPTIONS, OPTIONS, collector_service, joining
@@ -48,6 +49,7 @@ from scripts.shared.local_host_service import (
 )
 
 RETENTION_GB = 20
+WEB_TOPIC_GB = 1
 URL_KINDS = [  # the destinations that need only a URL
     kind for kind, service in catalog.services().items() if "https" in service.schemes and service.auth != "in_request"
 ]
@@ -167,18 +169,25 @@ def _check_usage(
         raise click.UsageError(JOIN_USAGE)
 
 
-def config_text(days: int, gigabytes: int, *, masks_secrets: bool = True) -> str:
-    """The config.toml of a new host with these limits of retention."""
-    text = (
-        f"# See docs/operate/configuration.md. After a change: systemctl restart {UNIT}\n"
-        "# With several hosts, run this instead: threefold invite settings\n"
+def config_text(days: int, gigabytes: int, *, is_new: bool = True) -> str:
+    """The first config.toml of a host with these limits of retention. Only a new host gets masks and a topic."""
+    text = f"# See docs/operate/configuration.md. After a change: systemctl restart {UNIT}\n"
+    text += "# With several hosts, run this instead: threefold invite settings\n"
+    if is_new:  # This table comes first, so that a key which somebody appends to the file belongs to [storage].
+        text += (
+            "# For the errors that web pages send with Sentry's SDK; see docs/use/sentry.md.\n"
+            f"[topics.{WEB_TOPIC}]\n"
+            f"retention_days = {days}\n"
+            f"retention_gb = {WEB_TOPIC_GB}\n\n"
+        )
+    text += (
         "[storage]\n"
         "# The oldest messages are deleted beyond either limit. 0 means no limit.\n"
         f"retention_days = {days}\n"
         f"retention_gb = {gigabytes}\n"
         "detect_formats = true\n"
     )
-    if masks_secrets:
+    if is_new:
         text += "# Passwords, tokens, keys and card numbers are replaced; see docs/use/mask-secrets.md.\n"
         text += "mask_secrets = true\n"
     return text
@@ -347,7 +356,7 @@ class HostSetup:
             days = collector_service.HISTORY_DAYS if days is None else days
             gigabytes = min(RETENTION_GB, half_of_free_gb) if gigabytes is None else gigabytes
 
-        text = config_text(days or 0, gigabytes or 0, masks_secrets=not is_existing)
+        text = config_text(days or 0, gigabytes or 0, is_new=not is_existing)
         limits = " or ".join(f"{limit} {unit}" for limit, unit in ((days, "days"), (gigabytes, "GB")) if limit)
         purpose = "detect formats" if is_existing else "detect formats, mask passwords and other secrets"
         plan.add_file(CONFIG, text, f"{purpose}, and delete {f'messages beyond {limits}' if limits else 'nothing'}")

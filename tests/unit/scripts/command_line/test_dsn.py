@@ -2,6 +2,7 @@
 
 import json
 import re
+from unittest.mock import Mock
 
 import pytest
 from click.testing import CliRunner
@@ -54,3 +55,11 @@ def test_the_public_url_becomes_part_of_the_dsn_without_its_login(run, name, url
 def test_wrong_usage_adds_no_key(run, arguments):
     assert 2 == run("add", *arguments).exit_code
     assert "\tbad\t" not in run("list").stdout
+
+
+def test_a_key_for_web_pages_is_for_the_topic_that_setup_declares():
+    client = Mock(**{"add_dsn.return_value": {"dsn": "https://key@logs.example/123456"}})
+
+    CliRunner().invoke(dsn, ["add", "page", "--web", "https://shop.example"], obj=Terminal(lambda _: client, "table"))
+
+    assert "browser" == client.add_dsn.call_args.kwargs["topic"]

@@ -216,6 +216,8 @@ def test_an_existing_log_loses_and_repeats_no_line(machine, files, days, since, 
     storage = toml(machine, setup.CONFIG)["storage"]
     assert days == storage["retention_days"]
     assert bool(days) == bool(storage["retention_gb"])
+    web_topic = {"browser": {"retention_days": days, "retention_gb": 1}}
+    assert (web_topic if files == TRIAL else None) == toml(machine, setup.CONFIG).get("topics")
     assert since == toml(machine, collector_service.SOURCES).get("since")
     assert positions == machine.read(f"{collector_service.STATE}/state.sqlite")
     assert (files != TRIAL) == ("--port 7000" in machine.command_of(setup.UNIT))
