@@ -193,7 +193,7 @@ class DeliveryError(ThreefoldError):
 
 
 class OverrunError(ThreefoldError):
-    """Raised when some work has used up its `common.query.cost.TimeBudget`, or its result is no longer wanted."""
+    """Raised when some work has used up its `search_cost_limits.TimeBudget`, or its result is no longer wanted."""
 
 
 class RequestError(ThreefoldError):

@@ -3,6 +3,6 @@
 DESIGN.md in this folder gives an overview.
 """
 
-from common.runtime import startup
+from common.runtime import fast_startup
 
-startup.speed_up_imports()
+fast_startup.speed_up_imports()

@@ -17,17 +17,16 @@ from msgspec.structs import replace
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 
 from common import config, hostport
-from common.cluster.roster import RosterFile, https_address
+from common.cluster.host_roster import RosterFile, https_address
 from common.config import config_option
-from common.runtime import idle_memory, process
-from common.security import keyring
+from common.runtime import idle_memory_release, process_setup
+from common.security import curve_keyring
 from common.security.tokens import Tokens
 from common.telemetry import logs
-from facade import tls_settings
-from facade import workers as worker_processes
-from facade.assembly import Assembly
-from facade.features import ROUTES
-from facade.scheduler import Scheduler
+from facade import tls_settings, worker_processes
+from facade.component_wiring import Assembly
+from facade.feature_wiring import ROUTES
+from facade.greenlet_scheduler import Scheduler
 from facade.server.certificate import RELOAD_S, CertificateFiles
 from facade.server.host_certificate import HostCertificate
 from facade.server.server import HttpServer
@@ -55,18 +54,18 @@ def main(port: int | None, workers: int | None, path: Path, server: str | None =
     settings = config.load(path, config.with_server(os.environ, server))
 
     # If root starts the facade, the files that it creates must still belong to the owner of the data folder.
-    process.write_as_owner_of(path.parent / settings.storage.directory)
+    process_setup.write_as_owner_of(path.parent / settings.storage.directory)
     logs.set_shows_writes(shown=settings.logs_writes)
 
     # Allow no more client connections than the process has file descriptors for.
-    connections = process.connections_for_clients(settings.limits.connections)
+    connections = process_setup.connections_for_clients(settings.limits.connections)
     settings = replace(settings, limits=replace(settings.limits, connections=connections))
 
     # Work out the address, and load the credentials and certificates before anything listens.
     host, configured_port = hostport.split(settings.facade.address)
     address = hostport.join(host, port or configured_port)
-    tokens = process.tokens_of(settings, path.parent)
-    keys = process.keyring_of(settings, path.parent, settings.serve.host or address)
+    tokens = process_setup.tokens_of(settings, path.parent)
+    keys = process_setup.keyring_of(settings, path.parent, settings.serve.host or address)
     hosts = RosterFile.of(settings, path.parent)
     warnings = hostport.facade_warnings(address, authenticates=settings.authenticates_clients)
     certificates = _certificate_files(settings, path.parent, address)
@@ -132,7 +131,7 @@ def _serve(
     *,
     https: HttpsListener | None,
     tokens: Tokens | None,
-    keys: keyring.Keyring | None,
+    keys: curve_keyring.Keyring | None,
     warnings: Sequence[str],
     hosts: RosterFile | None,
     path: Path,
@@ -159,7 +158,7 @@ def _serve(
         refresh()  # A restarted worker has inherited the certificate that was loaded at startup.
         scheduler.repeat(RELOAD_S, refresh, stop)
 
-    scheduler.repeat(idle_memory.CHECK_S, idle_memory.IdleMemory().check, stop)
+    scheduler.repeat(idle_memory_release.CHECK_S, idle_memory_release.IdleMemory().check, stop)
 
     facade = Assembly(
         scheduler,
@@ -207,4 +206,4 @@ def _queue_metrics(serving: HttpServer | WaitressServer) -> Iterator[Metric]:
 
 
 if __name__ == "__main__":
-    process.entry("facade", main, serves=True)()
+    process_setup.entry("facade", main, serves=True)()

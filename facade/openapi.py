@@ -16,9 +16,9 @@ from common.security.tokens import Scope
 from facade import problem_details
 from facade.api.health_and_status import REVALIDATE
 from facade.api.responses import Document, MakeDocument
-from facade.api.route import Named, Operation
-from facade.content_coding import JSON
-from facade.features import ROUTES
+from facade.api.route_types import Named, Operation
+from facade.compression_and_charsets import JSON
+from facade.feature_wiring import ROUTES
 from facade.ingest.api.schema import BatchResult, DroppedCount
 from facade.query.schema import Advised
 

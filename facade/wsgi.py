@@ -15,17 +15,17 @@ from wsgiref.types import StartResponse, WSGIEnvironment
 import structlog
 
 from common import config, hostport
-from common.cluster.roster import RosterFile
+from common.cluster.host_roster import RosterFile
 from common.config import data_folder_lookup
 from common.errors import FatalError
-from common.files import version_of
-from common.runtime import process
+from common.file_helpers import version_of
+from common.runtime import process_setup
 from common.telemetry import logs, tracing
 from facade import problem_details
-from facade.api.route import error_response
-from facade.assembly import Assembly
-from facade.features import ROUTES
-from facade.scheduler import Scheduler
+from facade.api.route_types import error_response
+from facade.component_wiring import Assembly
+from facade.feature_wiring import ROUTES
+from facade.greenlet_scheduler import Scheduler
 from facade.server.waitress_stream_support import WaitressHost
 from facade.server.wsgi_bridge import Bridge
 
@@ -173,14 +173,14 @@ class _Facade:
             )
 
         # `state` has everything that the facade is built from, so an equal one means that nothing has changed.
-        keys = process.keyring_of(settings, folder, settings.serve.host or settings.facade.address)
+        keys = process_setup.keyring_of(settings, folder, settings.serve.host or settings.facade.address)
         state = (self._path, settings, keys and keys.secret)
         # Only the settings of a host are followed. Any other configuration is used as it was first read.
         if self._state and (state == self._state or not settings.serve.host):
             return False
 
         # Build the new assembly.
-        tokens = process.tokens_of(settings, folder)
+        tokens = process_setup.tokens_of(settings, folder)
         hosts = RosterFile(folder) if settings.serve.host else None
         stop = scheduler.event()
         warnings: list[str] = []  # The status shows this list, which is filled once the server's address is known.

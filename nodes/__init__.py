@@ -1,5 +1,5 @@
 """Implements the nodes: logging nodes store and search the log, and the messages node evaluates alert rules."""
 
-from common.runtime import startup
+from common.runtime import fast_startup
 
-startup.speed_up_imports()
+fast_startup.speed_up_imports()

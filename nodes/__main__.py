@@ -18,11 +18,11 @@ import structlog
 import uvloop
 
 from common import config, hostport
+from common.cluster.host_roster import RosterFile
 from common.cluster.process_cluster_id import IdFollower
-from common.cluster.roster import RosterFile
 from common.config import config_option
 from common.errors import FatalError
-from common.runtime import cpu_check, process
+from common.runtime import cpu_instruction_check, process_setup
 from common.telemetry import logs
 
 log = structlog.get_logger()
@@ -50,10 +50,10 @@ def run_messages(port: int, host: str, path: Path) -> None:
     from nodes.run import messages_node
 
     settings = config.load(path, os.environ)
-    process.write_as_owner_of(path.parent / settings.storage.directory)
+    process_setup.write_as_owner_of(path.parent / settings.storage.directory)
     logs.set_shows_writes(shown=settings.logs_writes)
     address = _reachable(host, port)
-    keys = process.keyring_of(settings, path.parent, address)
+    keys = process_setup.keyring_of(settings, path.parent, address)
     for warning in hostport.server_warnings(address, keys=keys is not None):
         log.warning(warning)
     hosts = RosterFile.of(settings, path.parent)
@@ -75,12 +75,12 @@ def run_logging(*, port: int, host: str, path: Path, name: str | None, member: s
     """Run a logging node, which stores and reads messages, and its Hazelcast member."""
     from nodes.run import logging_node
 
-    cpu_check.check()
+    cpu_instruction_check.check()
     sys.modules.update(dict.fromkeys(UNUSED_ARROW_MODULES))  # type: ignore[arg-type]  # None makes an import fail
     settings, address = config.load(path, os.environ), _reachable(host, port)
-    process.write_as_owner_of(path.parent / settings.storage.directory)
+    process_setup.write_as_owner_of(path.parent / settings.storage.directory)
     logs.set_shows_writes(shown=settings.logs_writes)
-    keys = process.keyring_of(settings, path.parent, address)
+    keys = process_setup.keyring_of(settings, path.parent, address)
     for warning in hostport.server_warnings(address, keys=keys is not None):
         log.warning(warning)
     options = logging_node.Options(
@@ -102,7 +102,7 @@ def run_logging(*, port: int, host: str, path: Path, name: str | None, member: s
 
 
 def _run(node: Coroutine[Any, Any, None]) -> None:
-    gc.freeze()  # as `process.entry` has done for the modules that were imported earlier
+    gc.freeze()  # as `process_setup.entry` has done for the modules that were imported earlier
     uvloop.run(node)
 
 
@@ -120,4 +120,4 @@ def _reachable(host: str, port: int) -> str:
 
 
 if __name__ == "__main__":
-    process.entry("nodes", main, serves=True)()
+    process_setup.entry("nodes", main, serves=True)()

@@ -12,17 +12,17 @@ import uvloop
 
 from common import config, hostport
 from common.cluster.cluster_id_gate import Gate
+from common.cluster.host_roster import UNSTORED_SIGNAL, Roster, RosterFile, write_roster
 from common.cluster.process_cluster_id import IdFollower
-from common.cluster.roster import UNSTORED_SIGNAL, Roster, RosterFile, write_roster
-from common.cluster.token_digest import TokenDigest
+from common.cluster.token_file_digest import TokenDigest
 from common.config import config_option
 from common.errors import FatalError
 from common.rpc.client import PipelinedTransport
 from common.rpc.server import Server
-from common.runtime import process
-from common.security import keyring
-from registry.directory import Directory, parse_service_ips
-from registry.gossip import Gossip
+from common.runtime import process_setup
+from common.security import curve_keyring
+from registry.host_list_gossip import Gossip
+from registry.service_directory import Directory, parse_service_ips
 
 log = structlog.get_logger()
 
@@ -39,7 +39,7 @@ OBSERVE_S = 0.25  # interval at which the in-sync directory checks its leases
 def main(port: int | None, host: str | None, service_ips: str | None, path: Path) -> None:
     """Run a registry, with the addresses in config.toml or --service-ips."""
     settings = config.load(path, os.environ)
-    process.write_as_owner_of(path.parent / settings.storage.directory)
+    process_setup.write_as_owner_of(path.parent / settings.storage.directory)
     if service_ips is not None:
         settings = config.with_service_ips(settings, parse_service_ips(service_ips))
 
@@ -55,14 +55,16 @@ def main(port: int | None, host: str | None, service_ips: str | None, path: Path
 
 async def _serve(address: str, settings: config.Config, folder: Path) -> None:
     """Assemble a registry, and answer requests until a signal stops it."""
-    keys = process.keyring_of(settings, folder, address)  # None if the processes talk in clear
+    keys = process_setup.keyring_of(settings, folder, address)  # None if the processes talk in clear
     directory = Directory.from_config(settings, is_known=keys.has_key_of if keys else lambda _address: True)
     hosts = RosterFile.of(settings, folder)  # None unless `threefold serve` runs this registry
     identity = IdFollower.of(settings, hosts, address, is_registry=True)
     if settings.security.tokens:
         identity.token_digest = TokenDigest(folder / settings.security.tokens, is_required=bool(hosts)).current
     # A host that has not heard of this one does not know this registry's key, but it knows that of the operator.
-    transport = PipelinedTransport(process.keyring_of(settings, folder, keyring.OPERATOR) if hosts else keys)
+    transport = PipelinedTransport(
+        process_setup.keyring_of(settings, folder, curve_keyring.OPERATOR) if hosts else keys
+    )
     with contextlib.closing(transport):
         gate = Gate(identity, transport)
         gossip = None
@@ -74,10 +76,10 @@ async def _serve(address: str, settings: config.Config, folder: Path) -> None:
             log.warning(warning)
 
         # Serve until a signal arrives, and then end the background tasks.
-        tasks = process.in_background(_observe(directory))
+        tasks = process_setup.in_background(_observe(directory))
         if gossip:
-            tasks += process.in_background(gossip.run())
-        await server.serve(process.stop_on_signal())
+            tasks += process_setup.in_background(gossip.run())
+        await server.serve(process_setup.stop_on_signal())
         for task in tasks:
             task.cancel()
         await asyncio.wait(tasks)
@@ -104,4 +106,4 @@ async def _observe(directory: Directory) -> None:
 
 
 if __name__ == "__main__":
-    process.entry("registry", main, serves=True)()
+    process_setup.entry("registry", main, serves=True)()

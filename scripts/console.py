@@ -1,11 +1,11 @@
 """`threefold` of an installation, or `python -m scripts.console`: another name of scripts.cli."""
 
-from scripts.command_line import serve_shortcut
+from scripts.command_line import serve_with_minimal_imports
 
 
 def run() -> None:
     """Run the command in `sys.argv`, and exit. The console script calls this through `threefold.program`."""
-    serve_shortcut.serve_if_named()
+    serve_with_minimal_imports.serve_if_named()
     from scripts.command_line import program  # noqa: PLC0415 (only if the shortcut does not apply)
 
     program.run()

@@ -23,14 +23,14 @@ from rich.table import Table
 
 from common import config, hostport
 from common.errors import FatalError
-from common.runtime import process
+from common.runtime import process_setup
 from scripts.client import Client, Error
 from scripts.client.client import connection_of
 from scripts.command_line.admin.cluster import DEMO
-from scripts.launcher.cluster import Cluster
-from scripts.launcher.ports import write_config
+from scripts.launcher.background_processes import ROOT, wait_until
+from scripts.launcher.free_ports import write_config
+from scripts.launcher.local_cluster import Cluster
 from scripts.launcher.prepare_java import prepare
-from scripts.launcher.processes import ROOT, wait_until
 from scripts.shared.load_generator import Writers
 from scripts.shared.output import map_summary
 
@@ -78,7 +78,7 @@ class _Hook(BaseHTTPRequestHandler):
 def main(keep: bool, engine: str | None, server: str = "waitress") -> None:
     """Start a temporary cluster, kill two of its nodes under load, and exit with 1 if a message or an alert is lost."""
     console = Console()
-    process.exit_on_signal("demo")
+    process_setup.exit_on_signal("demo")
 
     # On exit, the stack stops the cluster and the alert's receiver, and deletes the folder.
     with ExitStack() as stack:
@@ -235,4 +235,4 @@ def _print_next_steps(cluster: Cluster, folder: Path, console: Console) -> None:
 
 
 if __name__ == "__main__":
-    process.entry("demo", main)(**process.HELP)
+    process_setup.entry("demo", main)(**process_setup.HELP)

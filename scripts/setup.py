@@ -2,10 +2,10 @@
 
 from functools import partial
 
-from common.runtime import process
-from scripts.installer.host import command
+from common.runtime import process_setup
+from scripts.installer.host import setup_command
 
-__getattr__ = partial(getattr, command)  # for programs that import the command from here
+__getattr__ = partial(getattr, setup_command)  # for programs that import the command from here
 
 if __name__ == "__main__":
-    process.entry("setup", command.main)(**process.HELP)
+    process_setup.entry("setup", setup_command.main)(**process_setup.HELP)

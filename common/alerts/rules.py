@@ -63,7 +63,8 @@ class Rule(Struct, frozen=True, kw_only=True, omit_defaults=True):
         for_ms: how long windows must fire before the rule does, and how long none must fire before it resolves.
         remind_ms: the time after which a group that still fires is reported again; 0 for never.
         severity, labels, runbook: passed on to the destinations. Labels are sorted pairs; the runbook is a URL.
-        title: the heading of its notifications for people; see `common.alerts.titles`. Release 0.7.0 ignores it.
+        title: the heading of its notifications for people; see `common.alerts.title_templates`. Release 0.7.0 ignores
+        it.
     """
 
     name: RuleName

@@ -8,11 +8,11 @@ from typing import TypeVar
 import structlog
 
 from common.client.peer_health import FailureDetector, LookupOutcome, NodeStatistics
+from common.cluster.host_roster import Roster
 from common.cluster.registry_client import ANSWER_S
-from common.cluster.roster import Roster
 from common.errors import DisconnectedError, PeerError, RefusedError, TimedOutError, UnavailableError, UnreachableError
 from common.protocol.codec import Request
-from common.protocol.messages import Code, Lookup, LookupResult, Ping, State, Status, WireMessage
+from common.protocol.requests_and_replies import Code, Lookup, LookupResult, Ping, State, Status, WireMessage
 from common.rpc.client import AsyncTransport, expected
 from common.telemetry import logs, tracing
 

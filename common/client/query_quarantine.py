@@ -7,7 +7,7 @@ that query to one node after the other. A single death is more likely a coincide
 from collections.abc import Callable, Hashable
 
 from common.protocol.codec import Request
-from common.protocol.messages import BaseScan
+from common.protocol.requests_and_replies import BaseScan
 
 DEATHS = 2  # a query is given up when so many nodes have died while they worked on it
 QUARANTINE_S = 60.0  # it is then refused for this long, which outlasts the retries of clients

@@ -12,7 +12,7 @@ import structlog
 
 from common.errors import PeerError, RefusedError
 from common.protocol.log_message import Vector, VectorEntry
-from common.protocol.messages import Code
+from common.protocol.requests_and_replies import Code
 
 log = structlog.get_logger()
 

@@ -18,11 +18,11 @@ from typing import Generic, Protocol, TypeVar
 import msgspec
 
 from common import ids
-from common.client.log import LogClient
+from common.client.log_client import LogClient
 from common.flow_control.batches import batched
 from common.protocol.log_message import Message
-from common.protocol.messages import PAGE_MESSAGES, Append, Appended, Arrived, Erased, Forget, ReadSince
 from common.protocol.read_position import BEGINNING
+from common.protocol.requests_and_replies import PAGE_MESSAGES, Append, Appended, Arrived, Erased, Forget, ReadSince
 
 APPEND_BYTES = 500_000  # The limit on the texts in one request.
 SPARE_BYTES = 128_000  # a topic is compacted when it has this much more than twice the size of its live entries

@@ -11,7 +11,7 @@ from common.client.progress_deadlines import Progress
 from common.client.retry_policy import RetryPolicy
 from common.errors import FailedError, NotUpgradedError, PeerError, RefusedError, UnavailableError, UnreachableError
 from common.protocol.codec import Request
-from common.protocol.messages import Append, Code
+from common.protocol.requests_and_replies import Append, Code
 from common.telemetry.metrics import Timing
 
 AHEAD_S = ids.AHEAD_MS // 1_000  # nodes refuse a message that is further ahead of their clocks

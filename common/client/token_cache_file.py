@@ -7,8 +7,8 @@ from pathlib import Path
 import msgspec
 
 from common.client.replicated_objects import EntryType, ObjectKind, ObjectTable, VersionedEntry
-from common.files import write_flushed
-from common.security.dsn_keys import DsnKeyEntry
+from common.file_helpers import write_flushed
+from common.security.sentry_dsn_keys import DsnKeyEntry
 from common.security.tokens import TokenEntry
 from common.topics import TOKENS_TOPIC
 

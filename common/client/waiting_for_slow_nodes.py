@@ -26,7 +26,7 @@ from common.errors import (
     UnreachableError,
 )
 from common.protocol.codec import Request
-from common.protocol.messages import PENDING_S, Append, Code
+from common.protocol.requests_and_replies import PENDING_S, Append, Code
 from common.protocol.search import TOO_COSTLY
 
 # A request is not resent with less time left than this, because a timeout would make its node a suspect.

@@ -4,8 +4,8 @@ A *gate* wraps a transport and a server's handlers. A request with a different i
 may be the outdated one, so a mismatch first triggers a *review*: the process asks the processes that it trusts, its
 *sources*, for their *profiles*, which have their ids, and may adopt a new id from them.
 
-Releases before 0.3.0 send no ids, so this is also where their processes are recognized. `release_check` recognizes the
-other outdated ones.
+Releases before 0.3.0 send no ids, so this is also where their processes are recognized. `peer_version_check` recognizes
+the other outdated ones.
 """
 
 import asyncio
@@ -23,10 +23,10 @@ from common.errors import Cause, ForeignError, OutdatedError, PeerError
 from common.protocol.admin import Inspect, Report
 from common.protocol.cluster_identity import Identified, Identify, Profile
 from common.protocol.codec import Reply, Request
-from common.protocol.messages import OUTDATED_REPLICA, Code, Failure, Lookup, LookupResult, Register
 from common.protocol.replication import Renew
+from common.protocol.requests_and_replies import OUTDATED_REPLICA, Code, Failure, Lookup, LookupResult, Register
 from common.rpc.client import AsyncTransport, Network, Transport, expected
-from common.rpc.pipeline import Watcher
+from common.rpc.pipelined_requests import Watcher
 from common.rpc.server import DirectHandler, Handler
 
 PROFILE_S = 0.3  # timeout for a profile; a registry asks for some before it answers a node, which waits for 0.5 s

@@ -15,9 +15,9 @@ from msgspec import structs
 
 from common.cluster import cluster_ids
 from common.cluster.cluster_ids import ClusterId
-from common.cluster.roster import Roster, RosterFile, ports_of
+from common.cluster.host_roster import Roster, RosterFile, ports_of
 from common.protocol.cluster_identity import PROFILE_ADDRESSES, Profile
-from common.protocol.messages import OLDEST_PEER, UPGRADE_ADVICE, Code, Failure
+from common.protocol.requests_and_replies import OLDEST_PEER, UPGRADE_ADVICE, Code, Failure
 from common.settings import CoreConfig
 
 log = structlog.get_logger()

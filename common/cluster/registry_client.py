@@ -12,13 +12,13 @@ import structlog
 from msgspec import structs
 
 from common.errors import PeerError, UnreachableError
-from common.protocol.messages import (
+from common.protocol.replication import Identity, InSyncSet, RegistryRequest, Renew, Renewed, Standing
+from common.protocol.requests_and_replies import (
     LEASE_S,
     RENEWAL_S,
     Deregister,
     Register,
 )
-from common.protocol.replication import Identity, InSyncSet, RegistryRequest, Renew, Renewed, Standing
 from common.rpc.client import AsyncTransport
 
 log = structlog.get_logger()

@@ -39,8 +39,8 @@ FILTERED = {
     FORMATS: "the fields of a record depend on the host that receives it",
     DETECT_FORMATS: "how a line is read depends on the host that receives it",
 }
-# If one of these differs, the status warns. So it does for every other key of `common.config.shared_values`, but
-# only these are also compared with a host on 0.8.0.
+# If one of these differs, the status warns. So it does for every other key of `common.config.settings_shared_by_hosts`,
+# but only these are also compared with a host on 0.8.0.
 ADVISED = {
     "storage": ("engine", "seal", "assemble_s"),
     "logs": ("texts",),

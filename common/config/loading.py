@@ -21,7 +21,7 @@ from msgspec.structs import fields
 from common.config.schema import HIDDEN, TABLES, Config
 from common.config.validation import SHOWN_CHARACTERS, check, checked_value, expanded
 from common.errors import ConfigError, suggestion
-from common.files import read_text
+from common.file_helpers import read_text
 from common.settings import CONFIG_FILE, PREFIX
 
 log = structlog.get_logger()

@@ -29,7 +29,7 @@ from common.cluster.settings_comparison import (
     as_written,
     digest_of,
 )
-from common.formats.lines.description import FormatDescription
+from common.formats.lines.format_schema import FormatDescription
 from common.hostport import Address, HostNames, Origins, local_url, split
 from common.query.loki.settings import LOKI_LABELS, LokiLabels, LokiPreferCollector
 from common.settings import (

@@ -52,11 +52,11 @@ def check(tables: Mapping[str, object]) -> Config:
 
     # Filters and formats are checked only if some are configured, because that needs heavy imports.
     if any(settings != FilterSettings(mask_secrets=True) for settings in config.filters.values()):
-        from common.config.filter_validation import check_filters  # noqa: PLC0415 (most processes need no query parser)
+        from common.config.drop_and_mask_validation import check_filters  # noqa: PLC0415 (most processes need no query parser)
 
         check_filters(config)
     if config.formats:
-        from common.config.format_validation import check_formats  # noqa: PLC0415 (most processes need no line formats)
+        from common.config.line_format_validation import check_formats  # noqa: PLC0415 (most processes need no line formats)
 
         check_formats(config)
     return config

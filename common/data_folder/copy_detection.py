@@ -23,11 +23,11 @@ import msgspec
 
 from common import config, ids
 from common.cluster.cluster_ids import are_of_different_families
-from common.cluster.roster import Roster, read_roster
+from common.cluster.host_roster import Roster, read_roster
 from common.config import data_folder_lookup
 from common.data_folder.file_identity import FileIdentity, identity_of
 from common.errors import FatalError
-from common.files import write_private
+from common.file_helpers import write_private
 
 FILE = "home.json"  # in the data folder
 MAX_COPY_IDS = 100  # A folder that is put back before each start would collect them without end.

@@ -2,10 +2,10 @@
 
 The facade, the collector and the queries all read lines with this package, so they agree on what a line means.
 
-`bytes_to_lines` turns bytes into lines. `line_joiner` joins the lines of a stack trace into one *entry*. `unwrapping`
-then takes an entry apart, with `line_prefixes` for what syslog or Docker has put before it, and `lines` for the formats
-of programs. `timestamps` finds its time. Where a text is ambiguous, the parsers leave it as text. Those rules are in
-docs/reference/parsing.md.
+`bytes_to_lines` turns bytes into lines. `line_joiner` joins the lines of a stack trace into one *entry*.
+`unwrap_inner_message` then takes an entry apart, with `line_prefixes` for what syslog or Docker has put before it, and
+`lines` for the formats of programs. `timestamps` finds its time. Where a text is ambiguous, the parsers leave it as
+text. Those rules are in docs/reference/parsing.md.
 
 Words used in these files:
 

@@ -9,7 +9,7 @@ import itertools
 import re
 from collections.abc import Iterable, Iterator
 
-from common import files
+from common import file_helpers
 from common.errors import RequestError
 from common.formats import journalctl_output
 from common.formats.lossless_values import AS_WINDOWS_1252
@@ -54,7 +54,7 @@ def text_lines(chunks: Iterable[bytes], *, verbatim: bool = False) -> Iterator[l
     if _ends_lines_with_cr(first):
         source = (chunk.replace(b"\r", b"\n") for chunk in source)
     try:
-        for lines in files.arriving_lines(source, longest=LINE_BYTES):
+        for lines in file_helpers.arriving_lines(source, longest=LINE_BYTES):
             yield _decoded_lines(lines)
     except UnicodeDecodeError as error:
         raise RequestError(f"the input is not valid {error.encoding}: save it as UTF-8") from error

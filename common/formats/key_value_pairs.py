@@ -10,7 +10,7 @@ import re
 from functools import lru_cache
 from typing import Any
 
-from common.formats.colours import without_colours
+from common.formats.ansi_colours import without_colours
 from common.formats.lossless_values import unique
 from common.text.lazy_regex import lazy_regex
 

@@ -6,7 +6,7 @@ time. They *wait* in it until a later line shows where their record ends.
 An *entry* is the lines of one record. A *header* is a line that begins an entry whatever precedes it: it is *dated*
 (starts with a timestamp), starts with a level, is JSON, logfmt or an access line, or is a runtime's warning (a
 *notice*). The lines from one header to the next are divided into *blocks*, which were certainly printed together (see
-`stack_trace_blocks`). `_OpenEntry` decides whether each block continues the entry above it:
+`stack_trace_state_machine`). `_OpenEntry` decides whether each block continues the entry above it:
 
 - A crash is an entry of its own.
 - A stack trace belongs to the line that has logged it.
@@ -28,14 +28,14 @@ from functools import partial
 from itertools import repeat
 from typing import NamedTuple, Protocol
 
-from common.formats import multiline_errors, runtime_warnings
-from common.formats.colours import ESCAPE, without_colours
+from common.formats import multiline_errors, runtime_warning_patterns
+from common.formats.ansi_colours import ESCAPE, without_colours
 from common.formats.key_value_pairs import SQL
-from common.formats.languages.joining import BODY, TEXT
 from common.formats.line_prefixes import is_unmistakable, split_prefix
 from common.formats.lines.catalog import FormatCatalog
-from common.formats.lines.matching import CompiledFormat, LineFit, first_fit, has_start
-from common.formats.stack_trace_blocks import (
+from common.formats.lines.compile_and_parse import CompiledFormat, LineFit, first_fit, has_start
+from common.formats.stack_trace_languages.line_joining_rules import BODY, TEXT
+from common.formats.stack_trace_state_machine import (
     DEFAULT_GRAMMAR,
     DETECTING_GRAMMAR,
     HELD_LINES,
@@ -533,7 +533,9 @@ class EntryJoiner:
         may_wait = self._timestamps and self._first_line_type in _NOTICES
         line_count = self.waiting_lines
         entries = self.flush()
-        self._begin(line, size, _FirstLine.WARNING if runtime_warnings.WARNING.match(text) else _FirstLine.REQUEST)
+        self._begin(
+            line, size, _FirstLine.WARNING if runtime_warning_patterns.WARNING.match(text) else _FirstLine.REQUEST
+        )
         if may_wait and line_count + sum(len(entry.text) for entry in entries) <= NOTICE_CHARACTERS:
             self._notices = entries
             self._notice_lines = line_count
@@ -585,7 +587,7 @@ class EntryJoiner:
         # Without a timestamp at its start, the line of a built-in format would continue a dated line above it.
         if self.may_have_markers and not is_levelled and not text[:1].isspace() and (fit := self._header_fit(line)):
             return self._add_header(line, size, _FirstLine.PLAIN, fit)
-        if runtime_warnings.NOTICE.match(text):
+        if runtime_warning_patterns.NOTICE.match(text):
             return self._add_notice(line, text, size)
         if self._lines and not is_levelled:
             block = self._last_block()
@@ -795,7 +797,7 @@ def doubtful_parts(text: str, level_of: LevelOf, *, is_logged: bool = False) -> 
         return [text]
     first = blocks[0]
     below_first = [line for line in texts[1 : first.stop] if line.strip()]
-    if runtime_warnings.PYTHON_WARNING.match(texts[0]) and below_first and not below_first[0][0].isspace():
+    if runtime_warning_patterns.PYTHON_WARNING.match(texts[0]) and below_first and not below_first[0][0].isspace():
         # A warning may lack its source line, so what looks like the rest of its message may be other output.
         return [lines[0], "\n".join(lines[1:])]
     severity = _severity(first, level_of)
@@ -815,7 +817,7 @@ def doubtful_parts(text: str, level_of: LevelOf, *, is_logged: bool = False) -> 
     if not is_output_of_log:
         return [text]
     # A server's notice of a failed request has no level of its own, so the trace below it is only a guess.
-    is_notice = runtime_warnings.REQUEST_WITH_TRACE.match(first.first_line)
+    is_notice = runtime_warning_patterns.REQUEST_WITH_TRACE.match(first.first_line)
     if severity >= _Severity.WARNING and not is_notice and blocks[1].author in (Author.LOGGER, Author.PRINT):
         # A warning or an error has logged the trace right below it, so those two blocks stay together.
         trace = blocks.pop(1)
@@ -993,7 +995,7 @@ class _OpenEntry:
 
 
 def _severity(block: Block, level_of: LevelOf) -> _Severity:
-    if runtime_warnings.REQUEST_WITH_TRACE.match(block.first_line):
+    if runtime_warning_patterns.REQUEST_WITH_TRACE.match(block.first_line):
         return _Severity.ERROR
     return _SEVERITIES.get(level_of(block.first_line, {}), _Severity.LOW)
 
@@ -1010,7 +1012,7 @@ def _is_dated_or_record(line: str) -> bool:
 
 def _is_request_notice(start: str) -> bool:
     _, text = _split_service(start)
-    return bool(runtime_warnings.FAILED_REQUEST.match(text))
+    return bool(runtime_warning_patterns.FAILED_REQUEST.match(text))
 
 
 def _split_service(start: str) -> tuple[str, str]:

@@ -15,10 +15,10 @@ takes the lines that those rules would have joined. It needs the error's first l
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
-from common.formats import runtime_warnings
-from common.formats.colours import without_colours
+from common.formats import runtime_warning_patterns
+from common.formats.ansi_colours import without_colours
 from common.formats.line_prefixes import PREFIX, is_unmistakable, program_lines
-from common.formats.stack_trace_blocks import DETECTING_GRAMMAR
+from common.formats.stack_trace_state_machine import DETECTING_GRAMMAR
 from common.text.lazy_regex import lazy_regex
 
 EXAMINED_CHARACTERS = 400  # The rules see only this much of a line, which bounds their running time.
@@ -216,7 +216,7 @@ def _rails_text(line: str) -> str:
 
 def _is_free_text(line: str, is_header: IsHeader) -> bool:
     """False for a line that another logger or the runtime has written to the same file."""
-    return not (is_header(line) or runtime_warnings.NOTICE.match(line) or DETECTING_GRAMMAR.crash.match(line))
+    return not (is_header(line) or runtime_warning_patterns.NOTICE.match(line) or DETECTING_GRAMMAR.crash.match(line))
 
 
 def _program_text(line: str) -> str:

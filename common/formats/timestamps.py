@@ -13,9 +13,9 @@ from datetime import UTC, datetime
 from functools import lru_cache
 from typing import Any
 
-from common.formats.colours import ESCAPE, without_colours
+from common.formats.ansi_colours import ESCAPE, without_colours
 from common.formats.time_zones import HALF_OF_DAY, ZONE, zone_in
-from common.formats.unwrapping import BUSINESS_TIME_NAMES, TIME_NAMES
+from common.formats.unwrap_inner_message import BUSINESS_TIME_NAMES, TIME_NAMES
 from common.text import times
 from common.text.lazy_regex import lazy_regex
 

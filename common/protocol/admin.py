@@ -10,7 +10,7 @@ from msgspec import UNSET, Meta, Struct, convert
 from common import VERSION
 from common.protocol.cluster_identity import Profile
 from common.protocol.log_message import Cursor
-from common.protocol.messages import LookupResult, Name, Reason, State, Wire, WireReply, WireRequest
+from common.protocol.requests_and_replies import LookupResult, Name, Reason, State, Wire, WireReply, WireRequest
 from common.topics import Topic, TopicSettings
 
 REPORTED_TOPICS = 1_000  # limit on the topics of a report; those that were declared once may still be stored

@@ -5,7 +5,7 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from common.protocol.messages import ClusterIdText, Name, Reason, WireReply, WireRequest
+from common.protocol.requests_and_replies import ClusterIdText, Name, Reason, WireReply, WireRequest
 
 PROFILE_ADDRESSES = 1_000  # limit on each list of a profile; a roster has no more entries
 PROFILE_VALUES = 10_000  # The most topics, destinations, roles and formats have about half as many keys.

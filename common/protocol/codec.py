@@ -25,9 +25,17 @@ from msgspec import UNSET
 from msgspec.structs import force_setattr, replace
 
 from common.errors import Cause, InvalidMessageError
-from common.protocol import admin, cluster_identity, messages, replication, roster_exchange, snapshot_transfer
+from common.protocol import (
+    admin,
+    cluster_identity,
+    replication,
+    requests_and_replies,
+    roster_exchange,
+    snapshot_transfer,
+)
 from common.protocol.log_message import VECTOR_ENTRIES
-from common.protocol.messages import (
+from common.protocol.packed_batch import Packed
+from common.protocol.requests_and_replies import (
     OLDEST_WIRE,
     OUTDATED,
     REPLY_BYTES,
@@ -39,7 +47,6 @@ from common.protocol.messages import (
     WireReply,
     WireRequest,
 )
-from common.protocol.packed_batch import Packed
 from common.telemetry.request_context import RequestContext
 
 Request = WireRequest
@@ -236,11 +243,37 @@ def _no_extension(code: int, _data: bytes) -> object:
 
 
 register(
-    *(messages.Ping, messages.Status, messages.Failure),
-    *(messages.Lookup, messages.LookupResult, messages.Register, messages.Deregister, messages.LeaseGranted),
-    *(messages.Append, messages.Appended, messages.Read, messages.Page, messages.Describe, messages.Description),
-    *(messages.ReadSince, messages.Arrived, messages.Tail, messages.Tailed, messages.ReadTotal, messages.Total),
-    *(messages.Erase, messages.Forget, messages.Erased, messages.FindErased, messages.FoundErased),
+    *(requests_and_replies.Ping, requests_and_replies.Status, requests_and_replies.Failure),
+    *(
+        requests_and_replies.Lookup,
+        requests_and_replies.LookupResult,
+        requests_and_replies.Register,
+        requests_and_replies.Deregister,
+        requests_and_replies.LeaseGranted,
+    ),
+    *(
+        requests_and_replies.Append,
+        requests_and_replies.Appended,
+        requests_and_replies.Read,
+        requests_and_replies.Page,
+        requests_and_replies.Describe,
+        requests_and_replies.Description,
+    ),
+    *(
+        requests_and_replies.ReadSince,
+        requests_and_replies.Arrived,
+        requests_and_replies.Tail,
+        requests_and_replies.Tailed,
+        requests_and_replies.ReadTotal,
+        requests_and_replies.Total,
+    ),
+    *(
+        requests_and_replies.Erase,
+        requests_and_replies.Forget,
+        requests_and_replies.Erased,
+        requests_and_replies.FindErased,
+        requests_and_replies.FoundErased,
+    ),
     *(replication.Join, replication.Heartbeat, replication.ReplicaState),
     *(replication.Replicate, replication.Replicated),
     *(replication.Renew, replication.Fence, replication.Admit, replication.Bootstrap, replication.Renewed),

@@ -26,7 +26,8 @@ from common.protocol.log_message import (
     Text,
     Vector,
 )
-from common.protocol.messages import (
+from common.protocol.packed_batch import Packed, TopicCounts
+from common.protocol.requests_and_replies import (
     MEMBERS,
     PAGE_MESSAGES,
     Name,
@@ -37,7 +38,6 @@ from common.protocol.messages import (
     WireRequest,
     check_packed_keys,
 )
-from common.protocol.packed_batch import Packed, TopicCounts
 from common.topics import Topic
 
 ERASURE = -1  # the term of a record which says that the message with its id is erased

@@ -4,7 +4,7 @@ from typing import Annotated, NamedTuple
 
 from msgspec import Meta
 
-from common.protocol.messages import Name, WireReply, WireRequest
+from common.protocol.requests_and_replies import Name, WireReply, WireRequest
 
 HOST_ENTRIES = 1_000  # limit on the entries of a roster, removed hosts included
 HostAddress = Annotated[str, Meta(pattern=r"^([A-Za-z0-9._-]{1,58}|\[[0-9A-Fa-f:.]{2,45}\]):[1-9][0-9]{0,4}\Z")]

@@ -5,8 +5,8 @@ from typing import Annotated
 from msgspec import Meta
 
 from common.protocol.log_message import Cursor, Incarnation, Sequence
-from common.protocol.messages import PAGE_MESSAGES, Name, WireReply, WireRequest
 from common.protocol.replication import Record
+from common.protocol.requests_and_replies import PAGE_MESSAGES, Name, WireReply, WireRequest
 from common.topics import Topics
 
 CHUNK_BYTES = 524_288  # The size of one Chunk. Heartbeats wait behind it on a slow link.

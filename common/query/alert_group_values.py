@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 
-from common.query import dimensions, value_masking
+from common.query import group_by_dimensions, masking_for_patterns
 
 
 def normalised(by: Iterable[str], values: Iterable[str | None]) -> tuple[str | None, ...]:
@@ -13,6 +13,8 @@ def normalised(by: Iterable[str], values: Iterable[str | None]) -> tuple[str | N
     """
     return tuple(
         value
-        and (value_masking.spelled(value) if name == dimensions.PATTERN else value)[: dimensions.characters_of(name)]
+        and (masking_for_patterns.spelled(value) if name == group_by_dimensions.PATTERN else value)[
+            : group_by_dimensions.characters_of(name)
+        ]
         for name, value in zip(by, values, strict=False)
     )

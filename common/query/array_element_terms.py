@@ -7,13 +7,13 @@ the terms, because they are faster, and also decode the rare arrays that need it
 """
 
 from common.query import ip_networks
-from common.query.tree import And, Builtin, Condition, Equals, HasElement, InNetwork, Not, Or, Regex, Wildcard
+from common.query.condition_tree import And, Builtin, Condition, Equals, HasElement, InNetwork, Not, Or, Regex, Wildcard
 
 Member = HasElement | InNetwork
 
 
 def widened(equality: Condition) -> Condition:
-    """A result of `number_terms.equality`, or a Wildcard, that also finds elements and addresses."""
+    """A result of `numeric_search_terms.equality`, or a Wildcard, that also finds elements and addresses."""
     operands = equality.operands if isinstance(equality, Or) else (equality,)
     return Or((*operands, *members)) if (members := _membership_terms(operands[0])) else equality
 

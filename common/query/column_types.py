@@ -1,7 +1,8 @@
 """What a stage works on: rows, their names, and the types of their cells.
 
-At first a row is a message, and the schema is *open*: a name is a field, a dimension of `common.query.dimensions`,
-TIME or ID. A stage such as `stats` *closes* it. From then on, only the listed columns exist.
+At first a row is a message, and the schema is *open*: a name is a field, a dimension of
+`common.query.group_by_dimensions`, TIME or ID. A stage such as `stats` *closes* it. From then on, only the listed
+columns exist.
 
 A cell is absent (null), or has the Kind of its column:
 
@@ -9,8 +10,9 @@ A cell is absent (null), or has the Kind of its column:
 - A number is a finite 64-bit float; any other result is absent. Whole numbers below 2**53 are written as integers.
 - A time is a number of milliseconds since 1970 for all stages. The answer has it as `ids.text_of_ms` spells it.
 
-Where a number is needed, a text is read as one if it spells a finite `tree.NUMBER`, with or without blanks around it.
-Any other text is *skipped*: it is treated as absent, and the answer counts it under the name of the column being made.
+Where a number is needed, a text is read as one if it spells a finite `condition_tree.NUMBER`, with or without blanks
+around it. Any other text is *skipped*: it is treated as absent, and the answer counts it under the name of the column
+being made.
 
 The *order of cells* is: numbers and texts that spell one, by value and then by text; other texts, by code point. Absent
 cells are last in both directions.
@@ -23,8 +25,8 @@ from typing import Annotated, NamedTuple
 
 from msgspec import Meta, Struct
 
-from common.query.dimensions import LEVEL
-from common.query.tree import EXACT_FLOATS, Builtin, Subject
+from common.query.condition_tree import EXACT_FLOATS, Builtin, Subject
+from common.query.group_by_dimensions import LEVEL
 
 COLUMNS = 64  # limit on the columns of a table
 NAME_CHARACTERS = 256

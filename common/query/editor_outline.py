@@ -7,7 +7,7 @@ ordinary word unless the text begins with `>` (see `common.query.parser`). So a 
 - *as stored*: what it has always meant to the API.
 
 A QueryOutline describes the first, and translates between both. A *part* is one typed filter or stage (see
-`query_splitting`).
+`split_query_text`).
 """
 
 import contextlib
@@ -23,9 +23,9 @@ from common.errors import QueryError
 from common.formats.lines.catalog import FormatCatalog
 from common.query import parser
 from common.query.column_types import TIME, ColumnType, Schema
-from common.query.dimensions import LEVEL
-from common.query.plan import SEARCH_STAGES, schema_after
-from common.query.query_splitting import (
+from common.query.group_by_dimensions import LEVEL
+from common.query.pipeline_plans import SEARCH_STAGES, schema_after
+from common.query.split_query_text import (
     Part,
     SplitQuery,
     joined,

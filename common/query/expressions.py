@@ -9,10 +9,10 @@ from typing import Annotated
 
 from msgspec import Meta
 
-from common.query import functions, tree
+from common.query import condition_tree, functions
 from common.query.column_types import NUMBERS, TEXTS, ColumnType, Kind, Name, PlanNode, Schema, Unit
+from common.query.condition_tree import EVERYTHING, Builtin, Condition, Subject, Unreadable
 from common.query.functions.base import AggregateFunction, Input, ScalarFunction
-from common.query.tree import EVERYTHING, Builtin, Condition, Subject, Unreadable
 
 _FunctionName = Annotated[str, Meta(max_length=64)]
 
@@ -87,7 +87,7 @@ class Aggregate(PlanNode, frozen=True):
         return functions.aggregates()[self.function](self.parameter)
 
     def reads(self) -> list[Subject]:
-        return [*([self.value.source] if self.value else []), *tree.subjects(self.condition)]
+        return [*([self.value.source] if self.value else []), *condition_tree.subjects(self.condition)]
 
     def result_type(self, schema: Schema) -> ColumnType:
         function = self.implementation()

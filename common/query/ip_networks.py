@@ -9,7 +9,7 @@ import re
 from collections import defaultdict
 from collections.abc import Iterable
 
-from common.query import arrays
+from common.query import json_array_search
 
 Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 
@@ -32,7 +32,7 @@ def parsed(text: str) -> Network | None:
 def expression(*networks: str) -> str:
     """The pattern for an address in any of some valid networks, with or without a port, or an array that has one."""
     address = "|".join(_addresses(ipaddress.ip_network(network, strict=False)) for network in networks)
-    return rf"^\s*/?(?:{address})\s*$|" + arrays.having(f'"(?:{address})"')  # Java writes the slash
+    return rf"^\s*/?(?:{address})\s*$|" + json_array_search.having(f'"(?:{address})"')  # Java writes the slash
 
 
 def _addresses(network: Network) -> str:

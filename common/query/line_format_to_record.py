@@ -1,7 +1,7 @@
 """Converts the values that a line format has parsed from a line (a `LineFit`) into the fields and level of a record.
 
-Ingestion applies these rules to a new record. `reparsing` applies them at query time, to a record that was stored
-without the format.
+Ingestion applies these rules to a new record. `query_time_line_parsing` applies them at query time, to a record that
+was stored without the format.
 """
 
 from collections.abc import Callable, Mapping
@@ -10,12 +10,12 @@ from typing import Any
 
 from common.formats.key_value_pairs import pairs_among_words, pairs_at_end, typed
 from common.formats.line_joiner import from_logged_line
-from common.formats.lines.description import FORMAT_FIELD
-from common.formats.lines.matching import CompiledFormat, LineFit
+from common.formats.lines.compile_and_parse import CompiledFormat, LineFit
+from common.formats.lines.format_schema import FORMAT_FIELD
 from common.formats.lossless_values import leaves_of
-from common.query.level_fields import NAMES, is_read, may_state, spelling, stated_by
-from common.query.levels import level_of
-from common.query.text import EXTRACTED
+from common.query.log_level_from_fields import NAMES, is_read, may_state, spelling, stated_by
+from common.query.log_levels import level_of
+from common.query.text_normalisation import EXTRACTED
 
 CONTAINERS = ("msg", "message", "pairs", "json")  # These names give no field themselves, but what they hold does.
 OWN_PREFIX = "threefold."  # It begins the names of notes: the fields in which we say something about a record.

@@ -11,12 +11,12 @@ from collections.abc import Collection, Container, Mapping
 from typing import NamedTuple
 
 from common.protocol.log_message import FieldValue
-from common.query.loki import origin_labels
-from common.query.loki.origin_labels import Origin
+from common.query.condition_tree import ERROR_DIMENSIONS, LABEL_PREFIX, Builtin, Subject
+from common.query.loki import host_pod_file_labels
+from common.query.loki.host_pod_file_labels import Origin
 from common.query.loki.parsers import sanitised
 from common.query.service_and_host import SERVICE_LABELS, SERVICE_NAME, UNKNOWN_SERVICE
-from common.query.text import NOTES, SERVICE_NAME_NOTE, as_text, composed
-from common.query.tree import ERROR_DIMENSIONS, LABEL_PREFIX, Builtin, Subject
+from common.query.text_normalisation import NOTES, SERVICE_NAME_NOTE, as_text, composed
 
 LABEL_NAME = "[A-Za-z_][A-Za-z0-9_]{0,127}"
 NO_NAME = "no label"  # no field gives a label of this name
@@ -36,8 +36,8 @@ class Label(NamedTuple):
         or_label: the name of a stored label that stands in for an absent value.
         or_text: the last fallback. "line" is the whole text. "json" is the message inside the text if that is a JSON
             object, and else the whole text. "logfmt" does the same for any wrapper. "rebuilt" is the line of
-            `common.query.loki.json_lines`, and "error" is the `__error__` that `| json` gives a collected line.
-        reading: what a record from Loki's push route has instead; see `common.query.loki.line_accessors`.
+            `common.query.loki.rebuild_json_lines`, and "error" is the `__error__` that `| json` gives a collected line.
+        reading: what a record from Loki's push route has instead; see `common.query.loki.pushed_line_expressions`.
         origin: how `name` and `or_label` use what is known about the origin of any other record.
     """
 
@@ -50,7 +50,7 @@ class Label(NamedTuple):
     @classmethod
     def named(cls, name: str, origin: Origin) -> "Label":
         """The label that a name means in a query."""
-        return cls(name, origin=origin if name in origin_labels.DERIVED_LABELS else Origin.IGNORED)
+        return cls(name, origin=origin if name in host_pod_file_labels.DERIVED_LABELS else Origin.IGNORED)
 
     @property
     def subject(self) -> str:
@@ -90,7 +90,7 @@ class Label(NamedTuple):
     def origin_inputs(self, fields: Collection[str]) -> list[Subject]:
         """What the label reads besides its `sources`. If there is anything, only `derived` can tell its value."""
         names = (self.name, self.or_label) if self.origin else ()
-        return [subject for name in names for subject in origin_labels.inputs(name, self.origin, fields)]
+        return [subject for name in names for subject in host_pod_file_labels.inputs(name, self.origin, fields)]
 
     def derived(self, values: Mapping[Subject, str]) -> str | None:
         """Compute the value of a label that depends on a record's origin, such as its file or container.
@@ -100,7 +100,7 @@ class Label(NamedTuple):
         fields = tuple(subject for subject in values if isinstance(subject, str))
         for name in filter(None, (self.name, self.or_label)):
             stored_value = next(filter(None, map(values.get, _own_sources(name, fields))), "")
-            if value := origin_labels.value(name, self.origin, stored_value, values):
+            if value := host_pod_file_labels.value(name, self.origin, stored_value, values):
                 return value
         return self.default
 

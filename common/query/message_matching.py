@@ -11,20 +11,11 @@ import unicodedata
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import cached_property
 
-from common.formats import colours
-from common.formats.unwrapping import unwrapped
+from common.formats import ansi_colours
+from common.formats.unwrap_inner_message import unwrapped
 from common.protocol.log_message import FieldValue, fields_of
-from common.query import error_kinds, record_values, service_and_host, tree
-from common.query.kinds import kind_keys
-from common.query.levels import level_of
-from common.query.loki import json_lines, origin_labels, restoring_pushed_lines
-from common.query.loki.line_accessors import decode_reading
-from common.query.loki.line_pipeline import JSON_ERROR
-from common.query.loki.origin_labels import Origin
-from common.query.loki_labels import Label, is_in_line, label_of, labels_of
-from common.query.number_spellings import as_sent
-from common.query.text import LAYOUT, NOTES, as_text, composed, folded
-from common.query.tree import (
+from common.query import condition_tree, derived_record_values, exception_dimensions, service_and_host
+from common.query.condition_tree import (
     Builtin,
     Condition,
     Contains,
@@ -38,12 +29,21 @@ from common.query.tree import (
     compiled,
     ignores_colours,
 )
-from common.query.value_masking import error_of, form_of, with_error
+from common.query.log_levels import level_of
+from common.query.loki import host_pod_file_labels, rebuild_json_lines, restoring_pushed_lines
+from common.query.loki.host_pod_file_labels import Origin
+from common.query.loki.pushed_line_expressions import decode_reading
+from common.query.loki.run_pipeline_on_line import JSON_ERROR
+from common.query.loki_labels import Label, is_in_line, label_of, labels_of
+from common.query.masking_for_patterns import error_of, form_of, with_error
+from common.query.message_kinds import classify_record
+from common.query.original_number_spellings import as_sent
+from common.query.text_normalisation import LAYOUT, NOTES, as_text, composed, folded
 from common.topics import shown_name
 
 SPANS = 50  # limit on the highlighted matches of one term in one value
 
-_ESCAPE_IN_JSON = json.dumps(colours.ESCAPE).strip('"')
+_ESCAPE_IN_JSON = json.dumps(ansi_colours.ESCAPE).strip('"')
 
 Span = tuple[int, int]  # start and end, in code points
 Normalise = Callable[[str], str]
@@ -57,7 +57,7 @@ class DecodedMessage:
         self._text = text
         self._topic = topic
         self._encoded_fields = fields
-        self._has_colours = colours.ESCAPE in text or _ESCAPE_IN_JSON in fields
+        self._has_colours = ansi_colours.ESCAPE in text or _ESCAPE_IN_JSON in fields
         self.characters = len(text) + len(fields)
         self._normalised_values: dict[tuple[str, Normalise], _Normalised] = {}
         self._locators: dict[Subject, Callable[[int], int]] = {}
@@ -81,7 +81,7 @@ class DecodedMessage:
         stored_value = self.labels.get(name, "")
         if not origin:
             return stored_value
-        inputs = origin_labels.inputs(name, origin, self.fields)
+        inputs = host_pod_file_labels.inputs(name, origin, self.fields)
         if not inputs:
             return stored_value
         values: dict[Subject, str] = {}
@@ -90,7 +90,7 @@ class DecodedMessage:
                 values[subject] = as_text(self.fields[subject])
             else:
                 values[subject] = next(iter(self.values_of(subject).values()), "")
-        return origin_labels.value(name, origin, stored_value, values)
+        return host_pod_file_labels.value(name, origin, stored_value, values)
 
     @cached_property
     def pushed(self) -> restoring_pushed_lines.PushedEntry:
@@ -105,14 +105,14 @@ class DecodedMessage:
         """If the message was collected as a line of JSON, the spellings of that line in which a pattern is searched."""
         if service_and_host.COLLECTOR_HOST not in self.fields:
             return []
-        return json_lines.spellings(self._text, as_sent(self._encoded_fields), pattern)
+        return rebuild_json_lines.spellings(self._text, as_sent(self._encoded_fields), pattern)
 
     @cached_property
     def rebuilt_line(self) -> str:
         """The text; but if that is the message of a collected JSON line, the usual spelling of that line."""
         if service_and_host.COLLECTOR_HOST not in self.fields:
             return self._text
-        return json_lines.rebuilt(self._text, as_sent(self._encoded_fields))
+        return rebuild_json_lines.rebuilt(self._text, as_sent(self._encoded_fields))
 
     @property
     def json_error(self) -> str:
@@ -139,14 +139,14 @@ class DecodedMessage:
     @cached_property
     def kind(self) -> str:
         """Its `@record(kind)`."""
-        return kind_keys.spelled(self.kind_key)
+        return classify_record.spelled(self.kind_key)
 
     @cached_property
     def kind_key(self) -> str:
-        return kind_keys.key_of(self._text, self.fields)
+        return classify_record.key_of(self._text, self.fields)
 
     def satisfies(self, condition: Condition) -> bool:
-        return tree.holds(condition, self.passes)
+        return condition_tree.holds(condition, self.passes)
 
     def passes(self, term: Term) -> bool:  # noqa: PLR0911 (one for each kind)
         """Check whether the message matches one term, which it does if any value of the term's subject matches."""
@@ -182,7 +182,7 @@ class DecodedMessage:
         """
         is_colourless = not self._has_colours
         for term in terms:
-            if term.subject in tree.ERROR_DIMENSIONS:  # A derived value has no place in the message.
+            if term.subject in condition_tree.ERROR_DIMENSIONS:  # A derived value has no place in the message.
                 continue
             values = self._tested_by(term)
             if term.subject in service_and_host.FROM_FIELDS.values():
@@ -223,7 +223,7 @@ class DecodedMessage:
         """The values of a term's subject, in the form that it accepts."""
         values = self.values_of(term.subject)
         if self._has_colours and ignores_colours(term):
-            return {subject: colours.without_colours(value) for subject, value in values.items()}
+            return {subject: ansi_colours.without_colours(value) for subject, value in values.items()}
         return values
 
     def _spans_in_stored_value(self, term: Term, subject: Subject, spans: list[Span]) -> list[Span]:
@@ -231,7 +231,7 @@ class DecodedMessage:
         if not (self._has_colours and ignores_colours(term) and subject in self._texts):
             return spans
         if subject not in self._locators:
-            self._locators[subject] = colours.locator(self._texts[subject])
+            self._locators[subject] = ansi_colours.locator(self._texts[subject])
         locate = self._locators[subject]
         return [(locate(start), locate(end - 1) + 1) for start, end in spans if start < end]
 
@@ -324,10 +324,12 @@ class DecodedMessage:
                 return self._texts
             case Builtin.RECORD_KIND:
                 return {subject: self.kind}
-            case Builtin() if subject in tree.RECORD_SPELLINGS:
-                return dict(record_values.source_of(tree.RECORD_SPELLINGS[subject], self.fields).items())
+            case Builtin() if subject in condition_tree.RECORD_SPELLINGS:
+                return dict(
+                    derived_record_values.source_of(condition_tree.RECORD_SPELLINGS[subject], self.fields).items()
+                )
             case Builtin():
-                value = error_kinds.part_of(tree.ERROR_DIMENSIONS[subject], self._text, self.fields)
+                value = exception_dimensions.part_of(condition_tree.ERROR_DIMENSIONS[subject], self._text, self.fields)
                 return {} if value is None else {subject: value}
             case _:
                 return self._values_named(subject)

@@ -16,12 +16,7 @@ from typing import NamedTuple, cast
 
 from msgspec.structs import replace
 
-from common.query.dimensions import STATUS
-from common.query.levels import ERROR, INFO
-from common.query.loki_labels import label_of
-from common.query.service_and_host import SUBJECTS
-from common.query.text import folded
-from common.query.tree import (
+from common.query.condition_tree import (
     EVERYTHING,
     RECORD_SUBJECTS,
     And,
@@ -37,6 +32,11 @@ from common.query.tree import (
     Term,
     Wildcard,
 )
+from common.query.group_by_dimensions import STATUS
+from common.query.log_levels import ERROR, INFO
+from common.query.loki_labels import label_of
+from common.query.service_and_host import SUBJECTS
+from common.query.text_normalisation import folded
 
 MOST_OMISSIONS = 12  # At most this many omissions of one search are checked.
 PAIR_CHARACTERS = 100  # A longer `name=value` is not looked for in texts.

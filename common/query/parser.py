@@ -13,10 +13,11 @@ import re
 from typing import NamedTuple
 
 from common.formats.lines.catalog import FormatCatalog
-from common.query import plan, stages
+from common.query import pipeline_plans, stages
 from common.query.column_types import INTERNAL, TIME, is_internal
+from common.query.condition_tree import EVERYTHING, Builtin, Condition, Subject
 from common.query.expressions import Formula
-from common.query.plan import SEARCH_STAGES, STAGES, Plan, StagedQuery
+from common.query.pipeline_plans import SEARCH_STAGES, STAGES, Plan, StagedQuery
 from common.query.stages.base import RowStage, Stage
 from common.query.stages.extract import Extract
 from common.query.stages.fields import SelectFields
@@ -25,8 +26,7 @@ from common.query.stages.math import Intermediate
 from common.query.stages.where import Where
 from common.query.syntax.conditions import QUERY_CHARACTERS
 from common.query.syntax.stage_arguments import StageParser
-from common.query.time_steps import StepLength
-from common.query.tree import EVERYTHING, Builtin, Condition, Subject
+from common.query.time_buckets import StepLength
 
 EXAMPLE = "level>=error | stats count() as n by host | sort n desc | limit 10"
 PIPELINE_START = r"\s*>\s"  # begins a search that is a pipeline
@@ -306,7 +306,7 @@ class _TableParser(PipelineParser):
         """Parse the query. `step_ms` and `tz` define the time steps, unless the query sets its own step."""
         self._whole_pipeline()
         self._name_columns()
-        search = plan.combined([StagedQuery(EVERYTHING, tuple(self._search_stages))])
+        search = pipeline_plans.combined([StagedQuery(EVERYTHING, tuple(self._search_stages))])
         step_ms = self.own_step or step_ms
         table = Plan(tuple(self._plan_stages), step_ms or 1, tz if step_ms else "")
         return TableQuery(search, table, tuple(self._filters), self._search_text())

@@ -9,7 +9,7 @@ import bisect
 import struct
 from collections.abc import Iterator, Sequence
 
-from common.query.arrow.lazy import Column, pa, pc
+from common.query.arrow.lazy_imports import Column, pa, pc
 
 PERCENT = r"(100|[0-9]{1,2}(\.[0-9]{1,4})?)"  # the spelling of a percentage
 BUCKET_BITS = 8  # numbers that agree in so many significant bits differ by less than 1 %

@@ -9,9 +9,9 @@ from collections import Counter
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from common.query import quantities, unreadable_values
+from common.query import number_and_unit_parsing, unparsable_values
 from common.query.column_types import is_internal
-from common.query.tree import Unreadable
+from common.query.condition_tree import Unreadable
 
 EXAMPLE_CHARACTERS = 100  # an example of a value is truncated to this length
 
@@ -73,7 +73,7 @@ class Caveats:
         """
         sentences = [self.about_skipped(column, quotes_values=quotes_values) for column in self.skipped]
         if self.unreadable:
-            sentences.append(unreadable_values.explained(*self.unreadable, quotes_value=quotes_values))
+            sentences.append(unparsable_values.explained(*self.unreadable, quotes_value=quotes_values))
         if self.approximate:
             sentences.append(f"Approximate: {', '.join(sorted(self.approximate))}.")
         return [*sentences, self.hint] if self.hint else sentences
@@ -83,10 +83,10 @@ class Caveats:
         example = self.examples[column]
         such_as = f", such as {json.dumps(example, ensure_ascii=False)}" if quotes_values else " that it cannot read"
         sentence = f"The column {column} skips values{such_as}."
-        if quantities.number(example) is not None:
+        if number_and_unit_parsing.number(example) is not None:
             return f"{sentence} It has no unit, or is out of range."
-        if quantities.seconds(example) is not None:
+        if number_and_unit_parsing.seconds(example) is not None:
             return f"{sentence} To read durations, write seconds(NAME), as in p99(seconds(dur))."
-        if quantities.size(example) is not None:
+        if number_and_unit_parsing.size(example) is not None:
             return f"{sentence} To read sizes, write bytes(NAME), as in sum(bytes(size))."
         return sentence

@@ -7,12 +7,12 @@ a line has given a field that looks like a name but is none, as in `job=4711`, a
 import re
 from collections.abc import Mapping
 
-from common.formats.colours import without_colours
+from common.formats.ansi_colours import without_colours
 from common.formats.line_prefixes import names_in
 from common.protocol.log_message import FieldValue
-from common.query.dimensions import LEVEL, TOPIC
-from common.query.text import HOST_NOTE, SERVICE_NOTE, as_text
-from common.query.tree import ERROR_SUBJECTS, RECORD_SUBJECTS, Builtin, Subject
+from common.query.condition_tree import ERROR_SUBJECTS, RECORD_SUBJECTS, Builtin, Subject
+from common.query.group_by_dimensions import LEVEL, TOPIC
+from common.query.text_normalisation import HOST_NOTE, SERVICE_NOTE, as_text
 
 SUBJECTS = {"@service": Builtin.SERVICE, "@host": Builtin.HOST}
 # These names stand wherever the name of a field may, but their values are derived from other fields.

@@ -10,25 +10,25 @@ from collections.abc import Collection, Iterable, Sequence
 from typing import Any
 
 from common import ids
-from common.formats.lines.matching import CompiledFormat
+from common.formats.lines.compile_and_parse import CompiledFormat
 from common.protocol.log_message import FieldValue
-from common.query import dimensions, tree, value_masking
+from common.query import condition_tree, group_by_dimensions, masking_for_patterns
 from common.query import service_and_host as sources
 from common.query.column_types import ID, NOW, TIME, Cell, as_shown, is_internal
-from common.query.cost import TimeBudget
+from common.query.condition_tree import And, Builtin, Condition, IsNumber, Not, Or, Subject, Term
 from common.query.functions.base import CellFunction
-from common.query.level_fields import is_read
-from common.query.levels import level_of
+from common.query.log_level_from_fields import is_read
+from common.query.log_levels import level_of
 from common.query.loki_labels import extracted_name
 from common.query.message_matching import DecodedMessage
-from common.query.plan import StagedQuery
-from common.query.reparsing import given_fields
-from common.query.row_interfaces import Cells, Rows
-from common.query.shapes import shape_of
+from common.query.pipeline_plans import StagedQuery
+from common.query.query_time_line_parsing import given_fields
+from common.query.search_cost_limits import TimeBudget
+from common.query.stage_row_interfaces import Cells, Rows
 from common.query.stages.base import RowStage
 from common.query.stages.where import Where
-from common.query.text import NOTES, as_text, composed
-from common.query.tree import And, Builtin, Condition, IsNumber, Not, Or, Subject, Term
+from common.query.text_normalisation import NOTES, as_text, composed
+from common.query.value_shapes import shape_of
 
 _DERIVED_NAMES = (*sources.DERIVED, TIME, ID, NOW)  # They look like names of fields, but their values are computed.
 
@@ -107,7 +107,7 @@ class MessageRow(Rows):
         return unchanged | made
 
     def satisfies(self, condition: Condition) -> bool:
-        return tree.holds(condition, self._passes)
+        return condition_tree.holds(condition, self._passes)
 
     def matched_by(self, condition: Condition, *, is_positive: bool = True) -> set[Subject]:
         """Return the places (the text, or names of fields) whose values make a condition hold for this row.
@@ -144,7 +144,7 @@ class MessageRow(Rows):
             # text, like any field.
             is_computed = isinstance(value, int | float) and subject not in self.copied
             return float(value or 0) if is_computed else self.field(subject)
-        if isinstance(subject, str) and dimensions.is_field(subject) and subject not in _DERIVED_NAMES:
+        if isinstance(subject, str) and group_by_dimensions.is_field(subject) and subject not in _DERIVED_NAMES:
             return self.field(subject)
         return self._derived(subject)
 
@@ -259,11 +259,15 @@ class MessageRow(Rows):
             return float(ids.time_ms(self._stored.id)) if self._stored.id else None
         if subject == ID:
             return self._stored.id
-        if subject == dimensions.PATTERN:
-            return value_masking.spelled(self._stored.form)
+        if subject == group_by_dimensions.PATTERN:
+            return masking_for_patterns.spelled(self._stored.form)
         if isinstance(subject, str):
-            if field_name := dimensions.shape_field(subject):  # The subject is `@shape(NAME)`.
-                text = self._stored_text(Builtin.TEXT) if field_name == dimensions.TEXT else self.field(field_name)
+            if field_name := group_by_dimensions.shape_field(subject):  # The subject is `@shape(NAME)`.
+                text = (
+                    self._stored_text(Builtin.TEXT)
+                    if field_name == group_by_dimensions.TEXT
+                    else self.field(field_name)
+                )
                 return None if text is None else shape_of(text)
             subject = sources.DERIVED.get(subject, subject)  # A name such as `@service` stands for a Builtin.
         return self._stored_text(subject)
@@ -279,6 +283,6 @@ class MessageRow(Rows):
         """
         if not isinstance(subject, str) or self._is_changed(subject):
             return self.copied.get(str(subject)) if subject in self.written else None
-        if not dimensions.is_field(subject) or subject in _DERIVED_NAMES or subject in NOTES:
+        if not group_by_dimensions.is_field(subject) or subject in _DERIVED_NAMES or subject in NOTES:
             return None
         return next((name for name in self._message.fields if composed(name) == subject), None)

@@ -14,21 +14,21 @@ from typing import Any, Generic, Protocol, TypeVar
 
 from common import hostport
 from common.errors import FailedError, InvalidMessageError, PeerError, RefusedError, UnlistedError, UnreachableError
-from common.protocol import codec, messages
+from common.protocol import codec, requests_and_replies
 from common.protocol.codec import Reply, Request
-from common.protocol.messages import Code, Failure
-from common.rpc.blocking_pool import BlockingPool
-from common.rpc.channel import IN_FLIGHT, Dialer
-from common.rpc.pipeline import Pipeline, Watcher
-from common.rpc.pool import RequestPool, lane_of
-from common.rpc.resolver import SYSTEM_RESOLVER, Resolver
+from common.protocol.requests_and_replies import Code, Failure
+from common.rpc.blocking_socket_pool import BlockingPool
+from common.rpc.client_socket import IN_FLIGHT, Dialer
+from common.rpc.dns_resolver import SYSTEM_RESOLVER, Resolver
+from common.rpc.pipelined_requests import Pipeline, Watcher
+from common.rpc.socket_pool import RequestPool, lane_of
 from common.rpc.sockets import new_context
-from common.security.keyring import Keyring
+from common.security.curve_keyring import Keyring
 from common.telemetry import request_context, tracing
 
 PROBE_S = 0.5  # timeout for a host to accept or refuse a connection
 
-ReplyType = TypeVar("ReplyType", bound=messages.WireMessage)
+ReplyType = TypeVar("ReplyType", bound=requests_and_replies.WireMessage)
 LinkType = TypeVar("LinkType", Pipeline, RequestPool)
 
 

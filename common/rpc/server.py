@@ -19,11 +19,11 @@ from zmq.utils.monitor import recv_monitor_message
 from common.errors import FatalError, InvalidMessageError, ThreefoldError
 from common.protocol import codec
 from common.protocol.codec import Reply, Request
-from common.protocol.messages import Code, Deregister, Failure, Register, failure
 from common.protocol.replication import Admit, Bootstrap, Fence, Heartbeat, Join, Renew, Replicate
+from common.protocol.requests_and_replies import Code, Deregister, Failure, Register, failure
 from common.rpc import sockets
 from common.rpc.sockets import HANDSHAKE_FAILED, PEER_IN_FLIGHT, endpoint, readable
-from common.security.keyring import Keyring
+from common.security.curve_keyring import Keyring
 from common.telemetry import logs, request_context, tracing
 from common.telemetry.request_context import RequestContext
 

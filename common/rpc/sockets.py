@@ -11,8 +11,8 @@ import zmq.backend
 from zmq.auth.thread import ThreadAuthenticator
 
 from common.errors import UnreachableError
-from common.protocol.messages import REPLY_BYTES, REQUEST_BYTES
-from common.security.keyring import Keyring
+from common.protocol.requests_and_replies import REPLY_BYTES, REQUEST_BYTES
+from common.security.curve_keyring import Keyring
 
 log = structlog.get_logger()
 

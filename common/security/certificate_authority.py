@@ -22,7 +22,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from common import hostport
 from common.errors import ConfigError, FatalError
-from common.files import flush_folder, read_text, write_private
+from common.file_helpers import flush_folder, read_text, write_private
 
 CERTIFICATE = "cluster-ca.pem"
 KEY = "cluster-ca.key"

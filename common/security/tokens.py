@@ -27,7 +27,7 @@ from msgspec import Meta, Struct
 from msgspec.structs import force_setattr, replace
 
 from common.errors import ConfigError, without_pattern
-from common.files import ChangeDetector, read_text, version_of, write_private
+from common.file_helpers import ChangeDetector, read_text, version_of, write_private
 from common.topics import MOST_TOPICS, stored_name
 from common.topics import NAME as TOPIC_NAME
 

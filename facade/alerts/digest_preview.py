@@ -5,14 +5,14 @@ from collections.abc import Callable
 from msgspec import UNSET
 
 from common import ids
-from common.alerts import digests
+from common.alerts import daily_digest_rows
 from common.alerts.rules import Rule
 from common.analysis.changes.baseline_periods import DAY_MS
 from common.analysis.changes.find_changes import ChangeQuestion
 from common.telemetry.metrics import Timing
 from common.text import times
 from facade.alerts.schema import AlertFiring, AlertPreview
-from facade.analysis.changes import changes_of
+from facade.analysis.changes_handler import changes_of
 from facade.client.client import Client
 
 
@@ -34,10 +34,10 @@ def preview(client: Client, rule: Rule, timing: Timing, must_end: Callable[[], b
             worst={},
             values={"finding": row.finding, "service": row.service, "title": row.title, "summary": row.summary},
         )
-        for row in digests.chosen_rows(report)
+        for row in daily_digest_rows.chosen_rows(report)
     ]
     return AlertPreview(
-        notifications=1 if digests.is_worth_sending(report) else 0,
+        notifications=1 if daily_digest_rows.is_worth_sending(report) else 0,
         matches=report.messages,
         since=ids.text_of_ms(question.since_ms),
         until=ids.text_of_ms(now_ms),

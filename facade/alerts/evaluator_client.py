@@ -6,7 +6,7 @@ Only one messages node evaluates the rules, and any of them may be that one.
 import contextlib
 from typing import NamedTuple
 
-from common.alerts.protocol import AlertReport, Delivery, InspectAlerts, SendTest, SentTest
+from common.alerts.evaluator_protocol import AlertReport, Delivery, InspectAlerts, SendTest, SentTest
 from common.client.discovery import MESSAGES
 from common.errors import PeerError, UnavailableError
 from common.rpc.client import ask

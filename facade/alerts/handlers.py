@@ -12,10 +12,10 @@ import structlog
 from msgspec.structs import replace
 
 from common import ids
+from common.alerts.current_rules import RuleTable
+from common.alerts.evaluator_protocol import AlertReport
 from common.alerts.group_mutes import GroupTable, muted_until_ms
-from common.alerts.protocol import AlertReport
 from common.alerts.rule_encoding import RULES
-from common.alerts.rule_table import RuleTable
 from common.alerts.rules import MOST_RULES, Group, GroupMute, Retirement, Rule, RuleEntry, RuleKind
 from common.client.replicated_objects import new_version
 from common.errors import ForbiddenError, MissingError, RequestError
@@ -28,8 +28,8 @@ from common.security.tokens import Scope
 from common.telemetry.metrics import Timing
 from common.topics import is_within
 from facade.alerts import digest_preview, evaluator_client, preview, query_advice, response_builders, validation
-from facade.alerts import rule_entries as entries
-from facade.alerts.absence_senders import Senders, WatchFacts
+from facade.alerts import stored_rule_entries as entries
+from facade.alerts.handler_dependencies import AlertServices
 from facade.alerts.schema import (
     Alert,
     AlertDestination,
@@ -41,7 +41,7 @@ from facade.alerts.schema import (
     MuteRequest,
     RetireRequest,
 )
-from facade.alerts.services import AlertServices
+from facade.alerts.senders_of_absence_rule import Senders, WatchFacts
 from facade.api import json_body, query_string, topics
 from facade.client import hosts_upgraded_check, replicated_objects
 from facade.client.client import Client

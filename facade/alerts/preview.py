@@ -19,13 +19,13 @@ from common import ids
 from common.alerts.rules import Group, Rule, RuleKind
 from common.query.column_types import INTERNAL, TIME, Cell
 from common.query.expressions import Aggregate, Arithmetic, Constant, Dimension, Value
-from common.query.plan import STAGES, Plan
+from common.query.pipeline_plans import STAGES, Plan
 from common.query.protocol.tables import decoded_plan
 from common.query.stages.base import RowStage, Stage, TableStage
 from common.query.stages.math import Math
 from common.query.stages.stats import Stats
 from common.telemetry.metrics import Timing
-from facade.alerts import new_kinds_preview, preview_firings
+from facade.alerts import new_message_kinds_preview, preview_firings
 from facade.alerts.preview_firings import Firing, StepMatches
 from facade.alerts.preview_query_budget import BoundedTables, ExhaustedError, ranges
 from facade.alerts.response_builders import group_values
@@ -162,7 +162,7 @@ def _replay_counts(tables: _Tables, rule: Rule, from_ms: int, to_ms: int) -> _Re
 
 def _replay_kinds(tables: _Tables, rule: Rule, from_ms: int, to_ms: int) -> _Replay:
     """Replay a rule that fires on a new kind of message."""
-    fired, matches, warning = new_kinds_preview.replay(tables, rule, from_ms, to_ms)
+    fired, matches, warning = new_message_kinds_preview.replay(tables, rule, from_ms, to_ms)
     return _Replay(from_ms, {group: iter(group_firings) for group, group_firings in fired.items()}, matches, warning)
 
 

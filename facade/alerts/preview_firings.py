@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from common.alerts.minimum_duration import episodes, has_lasted
 from common.alerts.rules import Rule
-from common.query import tree
+from common.query import condition_tree
 from common.query.column_types import Cell
 from common.query.protocol.tables import decoded_plan
 from common.query.stages.base import RowStage
@@ -139,8 +139,10 @@ def extremes_of(rule: Rule) -> dict[str, Extreme]:
             case Stats():
                 bounds.clear()
             case Where():
-                for term, is_positive in tree.terms(stage.condition):
-                    if isinstance(term, tree.Compare | tree.CompareQuantity) and isinstance(term.subject, str):
+                for term, is_positive in condition_tree.terms(stage.condition):
+                    if isinstance(term, condition_tree.Compare | condition_tree.CompareQuantity) and isinstance(
+                        term.subject, str
+                    ):
                         # A negation reverses the direction: `-p99>500` fires below the threshold.
                         bounds.add((term.subject, term.relation.startswith(">") == is_positive))
             case Rename(old=old, new=new):

@@ -9,13 +9,13 @@ from msgspec.structs import replace
 from common import ids
 from common.alerts.rules import Rule
 from common.errors import UnavailableError
-from common.query.plan import STAGES, Plan
+from common.query.pipeline_plans import STAGES, Plan
 from common.query.protocol.tables import Tabulate, encoded_plan
 from common.query.result_warnings import Caveats
 from common.query.stages.limit import Limit
 from common.telemetry.metrics import Timing
 from facade.client.client import Client
-from facade.query.client.tables import tabulate
+from facade.query.client.table_queries import tabulate
 
 GROWTH = 4  # each range is this many times as long as the one before
 

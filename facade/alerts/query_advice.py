@@ -13,15 +13,21 @@ from contextlib import suppress
 from common import ids
 from common.alerts.rules import MOST_RULES, Rule
 from common.errors import CostlyQueryError, ServiceError
-from common.protocol.messages import Page
+from common.protocol.requests_and_replies import Page
 from common.query.protocol.search import upgraded_search
 from common.query.protocol.tables import Answer, Tabulated, decoded_plan
+from facade.alerts.handler_dependencies import AlertServices
 from facade.alerts.schema import Alert
-from facade.alerts.services import AlertServices
-from facade.query import search_params, table
-from facade.query.advisor import missed_match_warnings, missing_names, query_checks, suggestions, unreadable_values
+from facade.query import search_params, table_handler
+from facade.query.advisor import (
+    missed_match_warnings,
+    query_checks,
+    suggestions,
+    unknown_fields_and_topics,
+    unparsable_value_warnings,
+)
+from facade.query.advisor.field_and_value_lookups import StoredLog
 from facade.query.advisor.findings import Correction, Findings, RecentFinding, UnreadableExample
-from facade.query.advisor.log_lookups import StoredLog
 from facade.query.advisor.rewriting import quote_masking
 from facade.query.client.parallel_scans import DividedScan
 
@@ -70,7 +76,7 @@ def for_preview(services: AlertServices, rule: Rule, matches: int, must_end: Cal
     """Return the hints and warnings that a rule's query would get if it were run as a table or a search."""
     scoped_services = services.within(rule.topics)
     if rule.plan:
-        question = table.parse({"q": rule.query}, has_topics=services.has_topics, formats=services.formats)
+        question = table_handler.parse({"q": rule.query}, has_topics=services.has_topics, formats=services.formats)
 
         # The checks expect the answer to a table query, so make one that has only the number of matches.
         counted = Answer([Tabulated(rows=b"[]", messages=matches)])
@@ -78,7 +84,9 @@ def for_preview(services: AlertServices, rule: Rule, matches: int, must_end: Cal
     else:
         query = search_params.Query(search=rule.search, given={"q": rule.query})
         findings = query_checks.for_search(scoped_services, query, query_checks.SearchOutcome(matches > 0), must_end)
-        findings = findings or missing_names.field_of_groups(scoped_services, rule.search, rule.by, must_end)
+        findings = findings or unknown_fields_and_topics.field_of_groups(
+            scoped_services, rule.search, rule.by, must_end
+        )
 
     # If nothing else is wrong, warn about messages that a term such as `service=cart` misses.
     return findings or omitted(services, rule, must_end)
@@ -104,14 +112,14 @@ def recent(services: AlertServices, rule: Rule, must_end: Callable[[], bool]) ->
     query = search_params.Query(after=ids.last_id(from_ms - 1), search=search, given={"from": ids.text_of_ms(from_ms)})
 
     # First look for values that the rule's comparisons cannot read.
-    findings = unreadable_values.for_comparisons(services.client, query, must_end)
+    findings = unparsable_value_warnings.for_comparisons(services.client, query, must_end)
     findings = [finding for finding in findings if isinstance(finding, UnreadableExample)]
     if findings or not plan:
         return findings
 
     # Then, for a table rule, look for a field that the messages lack, or else for a mistake in the stages.
     if _has_match(services, query):  # in an empty range, every field is missing
-        findings = missing_names.field_of_plan(services, query, plan, must_end)
+        findings = unknown_fields_and_topics.field_of_plan(services, query, plan, must_end)
     return [RecentFinding(from_ms, finding) for finding in findings] or query_checks.for_stages(plan)
 
 
@@ -139,7 +147,7 @@ def _mistakes(services: AlertServices, rule: Rule, must_end: Callable[[], bool])
     # There is no correction, so check the text and the names that the query uses.
     search = upgraded_search(rule.search)
     if rule.plan:
-        return missing_names.field_of_plan(
+        return unknown_fields_and_topics.field_of_plan(
             services, search_params.Query(search=search), decoded_plan(rule.plan), must_end
         )
     query = search_params.Query(search=search, given={"q": rule.query})

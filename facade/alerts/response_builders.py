@@ -11,9 +11,9 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from common import ids
-from common.alerts import titles
-from common.alerts.digests import rows_of
-from common.alerts.protocol import AlertReport, Delivery, Notified, RuleCaveats, RuleReport
+from common.alerts import title_templates
+from common.alerts.daily_digest_rows import rows_of
+from common.alerts.evaluator_protocol import AlertReport, Delivery, Notified, RuleCaveats, RuleReport
 from common.alerts.rules import Group, GroupMute, Retirement, Rule, RuleEntry, RuleKind
 from common.client.replicated_objects import KEEP_MS
 from common.text import durations
@@ -158,7 +158,7 @@ def alert_in_detail(
 
 def _with_titles(rule: Rule, groups: list[AlertGroup]) -> list[AlertGroup]:
     """Fill in the rule's title for each firing group. A title that quotes a message or a count is left out."""
-    template = titles.template_of(rule)
+    template = title_templates.template_of(rule)
     if not template:
         return groups
 
@@ -167,7 +167,7 @@ def _with_titles(rule: Rule, groups: list[AlertGroup]) -> list[AlertGroup]:
     if duration := _duration(rule.window_ms or rule.absent_ms):
         known["duration"] = duration if rule.window_ms else f"at least {duration}"
     return [
-        replace(group, title=titles.filled(template, {**known, **group.group, **group.values}) or UNSET)
+        replace(group, title=title_templates.filled(template, {**known, **group.group, **group.values}) or UNSET)
         for group in groups
     ]
 

@@ -8,8 +8,8 @@ from common.alerts.rules import RULE_NAME
 from common.security.tokens import Scope
 from facade.alerts import handlers
 from facade.alerts.schema import Alert, AlertList, AlertPreview, AlertRequest, AlertTest, MuteRequest, RetireRequest
-from facade.api.route import TOPICS, Named, Operation, Route
-from facade.content_coding import JSON
+from facade.api.route_types import TOPICS, Named, Operation, Route
+from facade.compression_and_charsets import JSON
 
 _RULE_HEADERS = {"Prefer": (str, f"`{handlers.MINIMAL}` leaves out the warnings that need a search of the log")}
 _RULE_TOPICS: Named = {"topic": (TOPICS["topic"][0], "Only rules that read no other topics than these")}

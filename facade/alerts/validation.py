@@ -9,27 +9,27 @@ from typing import cast, get_args
 
 import msgspec
 
-from common.alerts import titles
+from common.alerts import title_templates
 from common.alerts.destinations import catalog
 from common.alerts.rules import LATE_MS, RULE_NAME, Group, Rule, RuleKind, Severity, pager_refusal
 from common.errors import CostlyQueryError, RequestError
 from common.formats.lines.catalog import FormatCatalog
 from common.protocol.log_message import MESSAGE_BYTES, NAME_CHARACTERS
 from common.protocol.search import TOO_LONG, TREE_CHARACTERS, Search
-from common.query import dimensions
-from common.query.cost import STEP_WORK
+from common.query import group_by_dimensions
+from common.query.condition_tree import EVERYTHING, RECORD_SUBJECTS, And, Builtin, Contains, Or, Subject, terms
 from common.query.editor_outline import is_stored_table
-from common.query.plan import Plan, StagedQuery
+from common.query.pipeline_plans import Plan, StagedQuery
 from common.query.protocol.search import encoded_search, search_cost, staged_of, uses_record_values
 from common.query.protocol.tables import decoded_plan
+from common.query.search_cost_limits import STEP_WORK
 from common.query.service_and_host import SUBJECTS
 from common.query.stages.stats import Stats
-from common.query.tree import EVERYTHING, RECORD_SUBJECTS, And, Builtin, Contains, Or, Subject, terms
 from common.text import durations
 from common.topics import Topics
 from facade.alerts.schema import AlertRequest, Scalar
 from facade.api import query_string
-from facade.query import search_params, table
+from facade.query import search_params, table_handler
 
 DAY_MS = 86_400_000
 LONGEST_MS = 366 * DAY_MS  # A cooldown, an absence, `new` and a mute last at most this long.
@@ -88,7 +88,7 @@ def _message_rule(
 
     # Parse the query. A query with `stats` has a plan, and names its groups itself.
     if is_computed:
-        table_query = table.parse({"q": text}, has_topics=has_topics, formats=formats)
+        table_query = table_handler.parse({"q": text}, has_topics=has_topics, formats=formats)
         if table_query.table.plan.step_ms != 1:  # The step is 1 unless the query groups by time.
             raise RequestError("a rule computes one table for each window; instead of bin(5m), give it the window 5m")
         by = _table_dimensions(table_query.table.plan, names(body.by))
@@ -132,7 +132,7 @@ def _message_rule(
         tz="" if body.changes is None else query_string.time_zone({"tz": body.tz or "UTC"}),
         ranked=bool(body.ranked),
     )
-    titles.check(built)
+    title_templates.check(built)
     return built
 
 
@@ -149,14 +149,20 @@ def group(given: Mapping[str, Scalar | None], rule: Rule) -> Group:
     values = []
     for name in rule.by:
         value = given[name]
-        length = dimensions.COMPUTED_CHARACTERS if rule.kind is RuleKind.COMPUTED else dimensions.characters_of(name)
+        length = (
+            group_by_dimensions.COMPUTED_CHARACTERS
+            if rule.kind is RuleKind.COMPUTED
+            else group_by_dimensions.characters_of(name)
+        )
         values.append(None if value is None else _text(value)[:length])
     return tuple(values)
 
 
 def needs_record_values(rule: Rule) -> bool:
     """True if a rule uses a derived value such as `@record(release)`. Its search names those of its `by` and `plan`."""
-    return uses_record_values(rule.search) or not titles.placeholders(rule.title).isdisjoint(dimensions.RECORD_VALUES)
+    return uses_record_values(rule.search) or not title_templates.placeholders(rule.title).isdisjoint(
+        group_by_dimensions.RECORD_VALUES
+    )
 
 
 def group_to_mute(given: Mapping[str, Scalar | None], rule: Rule, muted: Collection[Group]) -> Group:
@@ -246,7 +252,7 @@ def _status_rule(name: str, body: AlertRequest, topics: Topics) -> Rule:
         runbook=_runbook(body.runbook or ""),
         title=(body.title or "").strip(),
     )
-    titles.check(built)
+    title_templates.check(built)
     return built
 
 
@@ -307,12 +313,12 @@ def _check_new(body: AlertRequest, *, is_computed: bool) -> None:
             raise RequestError(f"new reports each kind once, when it arrives; write it without {member}, {example}")
     if body.per_kind and body.per_frame:
         raise RequestError("per_kind already tells exceptions apart by their frame; leave per_frame out")
-    if dimensions.RECORD_KIND in names(body.by):
-        raise RequestError(f"leave {dimensions.RECORD_KIND} out of by, and give per_kind instead")
+    if group_by_dimensions.RECORD_KIND in names(body.by):
+        raise RequestError(f"leave {group_by_dimensions.RECORD_KIND} out of by, and give per_kind instead")
     if "@pattern" in names(body.by):
         raise RequestError(f"new already tells the kinds of messages apart; leave @pattern out of by, {example}")
-    if len(names(body.by)) >= dimensions.DIMENSIONS:  # the kind is the last dimension
-        raise RequestError(f"with new, by takes up to {dimensions.DIMENSIONS - 1} names, {example}")
+    if len(names(body.by)) >= group_by_dimensions.DIMENSIONS:  # the kind is the last dimension
+        raise RequestError(f"with new, by takes up to {group_by_dimensions.DIMENSIONS - 1} names, {example}")
 
 
 def _check_digest(body: AlertRequest, *, is_computed: bool) -> None:
@@ -368,9 +374,13 @@ def _table_dimensions(plan: Plan, given: tuple[str, ...]) -> tuple[str, ...]:
 
 def _dimensions(by: tuple[str, ...]) -> tuple[str, ...]:
     """Validate the group-by names of a rule without `stats`, and return them unchanged."""
-    if len(by) > dimensions.DIMENSIONS or not all(0 < len(name) <= NAME_CHARACTERS and '"' not in name for name in by):
-        raise RequestError(f"by must be the name of a field, or up to {dimensions.DIMENSIONS}, such as host,@level")
-    if any(name.startswith("@shape(") and dimensions.is_field(name) for name in by):
+    if len(by) > group_by_dimensions.DIMENSIONS or not all(
+        0 < len(name) <= NAME_CHARACTERS and '"' not in name for name in by
+    ):
+        raise RequestError(
+            f"by must be the name of a field, or up to {group_by_dimensions.DIMENSIONS}, such as host,@level"
+        )
+    if any(name.startswith("@shape(") and group_by_dimensions.is_field(name) for name in by):
         raise RequestError("@shape needs the name of one field, such as @shape(path)")
     return by
 

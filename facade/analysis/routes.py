@@ -3,16 +3,16 @@
 from typing import Literal
 
 from common.security.tokens import Scope
-from facade.analysis.changes import ChangeList, list_changes
+from facade.analysis.changes_handler import ChangeList, list_changes
 from facade.analysis.compare.handler import Comparison, Reference, compare_messages
 from facade.analysis.error_page.handler import get_error
 from facade.analysis.error_page.schema import ErrorPage
-from facade.analysis.patterns import list_patterns
-from facade.analysis.releases import ReleaseList, list_releases
-from facade.analysis.sources.handler import SourceList, list_sources
-from facade.api.route import TOPICS, Operation, PageSize, Route, TimeParameter
+from facade.analysis.log_sources.handler import SourceList, list_sources
+from facade.analysis.patterns_handler import list_patterns
+from facade.analysis.releases_handler import ReleaseList, list_releases
+from facade.api.route_types import TOPICS, Operation, PageSize, Route, TimeParameter
 from facade.api.schema import Id
-from facade.content_coding import JSON
+from facade.compression_and_charsets import JSON
 from facade.query.routes import SELECTION
 from facade.query.schema import PatternList
 

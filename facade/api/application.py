@@ -12,8 +12,8 @@ from common.errors import ThreefoldError
 from common.security.tokens import Scope
 from facade.api import middleware
 from facade.api import topics as request_topics
-from facade.api.route import Routes
-from facade.api.services import Services
+from facade.api.handler_dependencies import Services
+from facade.api.route_types import Routes
 from facade.auth.cross_site_protection import Origins
 
 _routers: dict[tuple[str, ...], CompiledRouter] = {}  # by their paths; a router is slow to compile

@@ -8,14 +8,14 @@ from typing import Annotated
 import falcon
 from msgspec import Meta, Struct
 
-from common.cluster.roster import https_url
+from common.cluster.host_roster import https_url
 from common.errors import MissingError
 from common.security.tokens import Scope
 from facade.api import json_body, query_string
+from facade.api.handler_dependencies import ClusterHttps, Services
 from facade.api.health_and_status import NO_STORE
-from facade.api.route import Operation, Route
-from facade.api.services import ClusterHttps, Services
-from facade.content_coding import JSON, TEXT
+from facade.api.route_types import Operation, Route
+from facade.compression_and_charsets import JSON, TEXT
 
 
 class HostUrls(Struct, frozen=True):

@@ -10,15 +10,15 @@ from typing import Any
 import falcon
 import msgspec
 
-from common.protocol.messages import PAGE_MESSAGES, State
+from common.protocol.requests_and_replies import PAGE_MESSAGES, State
 from common.settings import CoreConfig
 from common.telemetry.request_context import REQUEST_ID_CHARACTERS
-from facade import content_coding, problem_details
+from facade import compression_and_charsets, problem_details
+from facade.api.handler_dependencies import Services
 from facade.api.responses import Document, MakeDocument
 from facade.api.schema import ClientLimits
-from facade.api.services import Services
 from facade.client.client import Client
-from facade.scheduler import SingleFlight
+from facade.greenlet_scheduler import SingleFlight
 from facade.status.metrics import FORMATS
 from facade.status.schema import RequestRateHistory, RunningQuery
 from facade.status.status_collection import StatusCollector
@@ -47,7 +47,9 @@ def get_document(services: Services, request: falcon.Request, response: falcon.R
             return
 
     response.data = document.body
-    if document.gzipped and content_coding.accepts(request.get_header("Accept-Encoding"), content_coding.GZIP):
+    if document.gzipped and compression_and_charsets.accepts(
+        request.get_header("Accept-Encoding"), compression_and_charsets.GZIP
+    ):
         response.data = document.gzipped
         response.set_header("Content-Encoding", "gzip")
 

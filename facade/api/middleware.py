@@ -30,8 +30,8 @@ from common.security.tokens import Scope
 from common.telemetry import logs, request_context, tracing
 from common.telemetry.metrics import Timing
 from facade import problem_details
-from facade.api.route import Route
-from facade.api.services import Services
+from facade.api.handler_dependencies import Services
+from facade.api.route_types import Route
 from facade.auth.access import has_credentials
 from facade.auth.cross_site_protection import (
     Origins,
@@ -42,8 +42,8 @@ from facade.auth.cross_site_protection import (
     sdk_cors_headers,
     sdk_project,
 )
-from facade.auth.event_quotas import QuotaError
-from facade.scheduler import CONNECTION_CLOSED, connection_closed, is_abandoned
+from facade.auth.sentry_rate_limits import QuotaError
+from facade.greenlet_scheduler import CONNECTION_CLOSED, connection_closed, is_abandoned
 
 log = structlog.get_logger()
 

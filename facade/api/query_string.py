@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from common import ids
 from common.errors import RequestError
 from common.protocol.log_message import NAME_CHARACTERS, UUID
-from common.protocol.messages import PAGE_MESSAGES
+from common.protocol.requests_and_replies import PAGE_MESSAGES
 from common.text import times
 
 TOPIC = "topic"  # handlers ignore this parameter, because it has narrowed their client already (`Services.within`)

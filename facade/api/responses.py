@@ -12,9 +12,9 @@ import falcon
 import structlog
 
 from common.errors import CostlyQueryError, OverloadError, ServiceError
-from facade import content_coding
-from facade.content_coding import JSON
-from facade.scheduler import connection_closed
+from facade import compression_and_charsets
+from facade.compression_and_charsets import JSON
+from facade.greenlet_scheduler import connection_closed
 
 log = structlog.get_logger()
 
@@ -155,9 +155,9 @@ def send_whole(request: falcon.Request, response: falcon.Response, chunks: Gener
     """
     if request.method == "HEAD":
         response.stream = iter(())
-    elif content_coding.accepts(request.get_header("Accept-Encoding"), content_coding.GZIP):
-        response.data = b"".join(content_coding.compressed(chunks))
-        response.set_header("Content-Encoding", content_coding.GZIP)
+    elif compression_and_charsets.accepts(request.get_header("Accept-Encoding"), compression_and_charsets.GZIP):
+        response.data = b"".join(compression_and_charsets.compressed(chunks))
+        response.set_header("Content-Encoding", compression_and_charsets.GZIP)
     else:
         response.data = b"".join(chunks)
 
@@ -178,8 +178,8 @@ def stream(
         return
     if streams:
         streams.admit()
-    compress = content_coding.accepts(request.get_header("Accept-Encoding"), content_coding.GZIP)
+    compress = compression_and_charsets.accepts(request.get_header("Accept-Encoding"), compression_and_charsets.GZIP)
     release = streams.release if streams else lambda: None
-    response.stream = Stream(content_coding.compressed(chunks) if compress else chunks, release)
+    response.stream = Stream(compression_and_charsets.compressed(chunks) if compress else chunks, release)
     if compress:  # Set this last, because an error in the first chunk is sent uncompressed.
-        response.set_header("Content-Encoding", content_coding.GZIP)
+        response.set_header("Content-Encoding", compression_and_charsets.GZIP)

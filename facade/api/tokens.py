@@ -14,11 +14,11 @@ from common.errors import MissingError, RequestError
 from common.security.tokens import KEY_BYTES, MAX_TOKENS, NAME, Digest, Scope, Scopes, Token, TokenEntry
 from common.topics import MOST_TOPICS, shown_name
 from facade.api import json_body, query_string
-from facade.api.route import Named, Operation, Route
-from facade.api.services import Services
-from facade.auth.cluster_tokens import MAX_AGE_S, ClusterTokens
+from facade.api.handler_dependencies import Services
+from facade.api.route_types import Named, Operation, Route
+from facade.auth.cluster_token_sync import MAX_AGE_S, ClusterTokens
 from facade.client.client import Client
-from facade.content_coding import JSON
+from facade.compression_and_charsets import JSON
 from facade.status.config_agreement import missed_revocations
 
 log = structlog.get_logger()

@@ -13,12 +13,12 @@ import msgspec
 from common.errors import RequestError
 from common.security.tokens import Scope
 from common.topics import Topics, shown_name, stored_name
+from facade.api.handler_dependencies import Services
 from facade.api.health_and_status import NO_STORE
 from facade.api.query_string import topic_names
-from facade.api.route import Operation, Route
+from facade.api.route_types import Operation, Route
 from facade.api.schema import TopicEntry, TopicList
-from facade.api.services import Services
-from facade.content_coding import JSON
+from facade.compression_and_charsets import JSON
 
 
 def list_topics(services: Services, request: falcon.Request, response: falcon.Response) -> None:

@@ -10,7 +10,7 @@ import msgspec
 from msgspec import Meta, Struct
 
 from common.protocol.log_message import MESSAGE_BYTES
-from facade.api.route import NODE_HEADER, Named
+from facade.api.route_types import NODE_HEADER, Named
 from facade.client.write_outcomes import Acknowledgement, Dropped
 
 TENANT_HEADER = "X-Scope-OrgID"  # the tenant of Loki, which its shippers have a setting for

@@ -14,8 +14,8 @@ from common.errors import ForbiddenError, RateError, UnauthenticatedError
 from common.security.tokens import Scope, Token, Tokens
 from facade.auth import cookie
 from facade.auth.cross_site_protection import Header, is_cross_site
-from facade.auth.position_encryption import Seal
 from facade.auth.principal import Principal
+from facade.auth.read_position_encryption import Seal
 from facade.auth.sso import REQUIRE_HEADER, SECRET_HEADER, SingleSignOn
 
 SIGNED_IN_STREAM_S = 180  # A browser's live stream lasts at most this long: a sign-out shows only in a new request.

@@ -14,12 +14,12 @@ from msgspec import structs
 
 from common import ids
 from common.client.discovery import LOGGING, MESSAGES, ReplyType
-from common.client.log import RetryPolicy, in_random_order
+from common.client.log_client import RetryPolicy, in_random_order
 from common.client.read_your_writes import RESET_AFTER_S, Session
 from common.errors import OverloadError, UnavailableError
 from common.protocol.codec import Request
 from common.protocol.log_message import Message
-from common.protocol.messages import (
+from common.protocol.requests_and_replies import (
     PAGE_MESSAGES,
     READ_IDS,
     TAIL_S,
@@ -40,11 +40,11 @@ from common.rpc.client import Transport
 from common.runtime.memory_budget import ROOMY
 from common.telemetry.metrics import Timing
 from common.topics import Topics, intersection
-from facade.client.batches import BATCH_SHARE, Batches
-from facade.client.connection import ClusterConnection
-from facade.client.posts import Posts
-from facade.memory import MemoryPool, ServerMemory
-from facade.scheduler import Scheduler, Semaphore
+from facade.client.batch_writes import BATCH_SHARE, Batches
+from facade.client.cluster_connection import ClusterConnection
+from facade.client.single_message_writes import Posts
+from facade.greenlet_scheduler import Scheduler, Semaphore
+from facade.memory_limits import MemoryPool, ServerMemory
 
 TAIL_MARGIN_S = 1.0  # The timeout of a Tail request is this much longer than the time for which a node holds it.
 COMPARISONS = 2  # At most this many comparisons run at once, because each holds a sample in memory.

@@ -9,11 +9,11 @@ from collections.abc import Callable, Sequence
 from msgspec import structs
 
 from common import ids
-from common.client.log import AHEAD_S, REFUSAL_S, AheadError
+from common.client.log_client import AHEAD_S, REFUSAL_S, AheadError
 from common.errors import PeerError, RequestError, ServiceError, UnavailableError
 from common.protocol.log_message import Message
-from common.protocol.messages import Append, Appended
 from common.protocol.packed_batch import Packed, ids_of, wire_fields
+from common.protocol.requests_and_replies import Append, Appended
 from facade.client.write_outcomes import Outcome, outcomes_in, write_error
 
 # Clocks that differ by more than this are considered wrong, because they order the messages of different facades.

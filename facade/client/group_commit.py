@@ -16,11 +16,11 @@ from msgspec import Struct, field
 from common.client.discovery import LOGGING
 from common.client.progress_deadlines import Progress
 from common.errors import UnavailableError
-from common.protocol.messages import LIST_BYTES
+from common.protocol.requests_and_replies import LIST_BYTES
 from common.telemetry import request_context
 from common.telemetry.metrics import Timing
 from common.telemetry.request_context import RequestContext
-from facade.scheduler import Scheduler
+from facade.greenlet_scheduler import Scheduler
 
 Item = TypeVar("Item")
 Result = TypeVar("Result")

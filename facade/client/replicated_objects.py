@@ -22,7 +22,7 @@ from common.errors import ServiceError, TooLargeError
 from common.protocol.log_message import MESSAGE_BYTES, Message
 from common.telemetry.metrics import Timing
 from facade.client.client import Client
-from facade.client.connection import run
+from facade.client.cluster_connection import run
 
 log = structlog.get_logger()
 

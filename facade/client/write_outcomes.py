@@ -19,8 +19,8 @@ from common.errors import (
     UnavailableError,
 )
 from common.protocol.log_message import Message
-from common.protocol.messages import Appended
 from common.protocol.packed_batch import ids_of
+from common.protocol.requests_and_replies import Appended
 
 KEY_CONFLICT = "the idempotency key was sent with another message before"
 

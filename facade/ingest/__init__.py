@@ -1,4 +1,6 @@
-"""Turns the body of a write request into messages, and sends them to the logging nodes. Start with `sink`.
+"""Turns the body of a write request into messages, and sends them to the logging nodes.
+
+Start with `store_request_body`.
 
 `protocols` turn the body into records, and `pipeline` defines the order of the steps that follow. `parsing` extracts
 fields, the level and the time from the text of each record. `filters` mask secrets and drop noise. `encoding` gives
@@ -8,8 +10,8 @@ events of Sentry's SDKs. Only `api`, which has the routes and their handlers, de
 
 Most steps exist twice, because running Python code for each record is slow. The code for one record defines the result.
 The code for a *batch* gets the same result with operations on whole lists, and passes every special case to the code
-for one record. For collected files, `parsing.line_slicing` goes further: it parses only a few lines of each structure,
-and cuts the fields of the other lines out at the same offsets.
+for one record. For collected files, `parsing.fast_parsing_by_offsets` goes further: it parses only a few lines of each
+structure, and cuts the fields of the other lines out at the same offsets.
 
 These words are used throughout the package:
 

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, TypeVar
 from common.errors import TooLargeError
 
 if TYPE_CHECKING:  # the command line uses the parsers, and needs no event loop
-    from facade.scheduler import Scheduler
+    from facade.greenlet_scheduler import Scheduler
 
 TURN_S, SHORT_TURN_S = 0.008, 0.001  # turns are short beside single posts, which wait for about four of them
 PAUSE_S = 0.002  # limit on the pause after a turn, so that a batch advances on a facade that is never idle

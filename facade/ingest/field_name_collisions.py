@@ -5,7 +5,7 @@ from typing import Any
 
 from common.formats.lossless_values import Leaf, leaves_of
 from common.query.line_format_to_record import free_name
-from facade.ingest.records import line_of
+from facade.ingest.record_types import line_of
 
 __all__ = ["Leaf", "leaves_of", "name_beside"]
 

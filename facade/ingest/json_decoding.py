@@ -21,12 +21,12 @@ import msgspec
 
 from common.errors import RequestError, TooLargeError
 from common.formats.lossless_values import AS_WINDOWS_1252, number
-from facade.content_coding import codec_of, text_of
+from facade.compression_and_charsets import codec_of, text_of
+from facade.ingest.bulk_json_helpers import rows_with
 from facade.ingest.cooperative_yielding import SLICE_ITEMS, checkpoint, has_long_turns, short_lists, slices
 from facade.ingest.duplicate_json_keys import object_of
 from facade.ingest.encoding.fields import encode_spelled_lines
-from facade.ingest.json_columns import rows_with
-from facade.ingest.records import RECORDS, TOO_MANY_RECORDS, TOO_MANY_VALUES, VALUES
+from facade.ingest.record_types import RECORDS, TOO_MANY_RECORDS, TOO_MANY_VALUES, VALUES
 
 Raw = bytes | memoryview  # JSON that is not decoded yet
 

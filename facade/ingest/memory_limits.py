@@ -11,8 +11,8 @@ from collections import defaultdict
 
 from common.client.progress_deadlines import LONGEST_QUESTION_S
 from common.errors import OverloadError, RateError, TooLargeError
-from facade.memory import ServerMemory
-from facade.scheduler import Scheduler, Semaphore
+from facade.greenlet_scheduler import Scheduler, Semaphore
+from facade.memory_limits import ServerMemory
 
 SMALL_BYTES, MEDIUM_BYTES, LARGE_BYTES = 256 * 2**10, 4 * 2**20, 160 * 2**20
 EXPANSION = 8  # the large slot is at least this multiple of `[limits] batch_bytes`

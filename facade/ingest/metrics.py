@@ -6,7 +6,7 @@ from prometheus_client.core import CounterMetricFamily, Metric
 
 from common.formats.lines.catalog import FormatCatalog
 from common.topics import shown_name
-from facade.ingest.filters.topic_filters import Filters
+from facade.ingest.filters.per_topic_masks_and_drops import Filters
 
 
 def dropped_records(filters: Filters) -> Iterator[Metric]:

@@ -25,20 +25,20 @@ from facade.ingest.encoding.fields import FieldEncoder
 from facade.ingest.encoding.hidden_fields import NoteWriter
 from facade.ingest.encoding.message_maker import EncodedBatch, MessageMaker, StorableTimes
 from facade.ingest.encoding.record_splitting import Divider
-from facade.ingest.filters.builtin.masker import BuiltInMasker
-from facade.ingest.filters.dropping import Offload
+from facade.ingest.filters.dropping_records import Offload
 from facade.ingest.filters.masking import stored_record
 from facade.ingest.filters.nested_masking import masked_nested
-from facade.ingest.filters.topic_filters import Filters
+from facade.ingest.filters.per_topic_masks_and_drops import Filters
+from facade.ingest.filters.secret_detection.record_masker import BuiltInMasker
 from facade.ingest.loki.fast_path import PushShortcut
-from facade.ingest.loki.line_signatures import PushReader
-from facade.ingest.loki.original_line_notes import LayoutWriter
+from facade.ingest.loki.fields_to_restore_lines import LayoutWriter
+from facade.ingest.loki.json_line_signatures import PushReader
+from facade.ingest.loki.pushed_record_types import PushedRecord
 from facade.ingest.loki.rebuild_push_request import with_push
-from facade.ingest.loki.records import PushedRecord
 from facade.ingest.parsing.batch_parsing import BatchReader
 from facade.ingest.protocols.body_formats import FormatOptions
 from facade.ingest.protocols.collector_chunks import ChunkReader
-from facade.ingest.records import ExactRecord, Item, LogRecord, ParsedBatch, gathered
+from facade.ingest.record_types import ExactRecord, Item, LogRecord, ParsedBatch, gathered
 
 Encoded = EncodedBatch | Dropped | RequestError | None  # An error rejects one record, and None is a blank line.
 

@@ -14,18 +14,18 @@ import structlog
 
 from common import VERSION, ids
 from common.client.discovery import LOGGING
-from common.cluster.roster import RosterFile, https_url, ports_of
+from common.cluster.host_roster import RosterFile, https_url, ports_of
 from common.errors import ForbiddenError, MissingError, UnavailableError
-from common.files import explained
-from common.security.invitations import TOKEN_AUTHOR, Invitation, InvitationStore
+from common.file_helpers import explained
+from common.security.join_codes import TOKEN_AUTHOR, Invitation, InvitationStore
 from common.security.tokens import KEY_BYTES, Scope, Token, TokenEntry, digest_of
 from facade.api import json_body
-from facade.api.route import Operation, Route
+from facade.api.route_types import Operation, Route
 from facade.api.tokens import refreshed_tokens
-from facade.auth.cluster_tokens import MAX_AGE_S, ClusterTokens
-from facade.content_coding import JSON
+from facade.auth.cluster_token_sync import MAX_AGE_S, ClusterTokens
+from facade.compression_and_charsets import JSON
+from facade.invitations.handler_dependencies import InvitationServices
 from facade.invitations.schema import JoinGrant, JoinOffer, JoinRequest
-from facade.invitations.services import InvitationServices
 
 log = structlog.get_logger()
 

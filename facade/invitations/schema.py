@@ -4,7 +4,7 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from common.security.invitations import HostTerms, Role
+from common.security.join_codes import HostTerms, Role
 
 _Key = Annotated[str, Meta(min_length=32, max_length=64)]
 _Port = Annotated[int, Meta(ge=1_024, le=65_535)]

@@ -17,12 +17,13 @@ from common.text import durations
 from common.text.durations import NS_PER_MS
 from facade.api.responses import CHUNK_BYTES, joined, stream
 from facade.loki import response_encoding
-from facade.loki.logql import field_detection, label_lists, parser, query_warnings, volumes
-from facade.loki.logql.line_scanner import LineScanner
+from facade.loki.handler_dependencies import LokiServices
+from facade.loki.logql import byte_volumes, field_detection, label_lists, parser, query_warnings
+from facade.loki.logql.fetch_log_lines import LineScanner
+from facade.loki.logql.metric_syntax_tree import Scalar, UnsupportedError
 from facade.loki.logql.metrics.evaluation import evaluate
 from facade.loki.logql.metrics.time_grid import Grid
 from facade.loki.logql.node_access import LogSource
-from facade.loki.logql.syntax import Scalar, UnsupportedError
 from facade.loki.parameters import (
     CATEGORIZE,
     DEFAULT_FIELDS,
@@ -45,7 +46,6 @@ from facade.loki.schema import (
     LokiResult,
     LokiStats,
 )
-from facade.loki.services import LokiServices
 
 # Clients choose features by the version, so we report the Loki release that this API was compared with.
 LOKI_VERSION = "3.7.6"
@@ -133,7 +133,7 @@ def index_stats(services: LokiServices, request: falcon.Request, response: falco
     selector = LogQuery(_log_query(params.text("query")).selector)
     span = params.time_range()
     with reading(for_tenants(services, request, params), request) as source:
-        streams, lines, size = volumes.estimate(source, selector, span.after, span.before)
+        streams, lines, size = byte_volumes.estimate(source, selector, span.after, span.before)
     _send_whole(response, LokiStats(streams=streams, chunks=streams, bytes=size, entries=lines))
 
 
@@ -144,7 +144,7 @@ def volume(
     params = _parameters(services, request)
     selector = _selector(params.query())
     span = params.time_range()
-    periods = volumes.Periods(*span.bounds_ms, params.step_ms(span) if in_steps else 0)
+    periods = byte_volumes.Periods(*span.bounds_ms, params.step_ms(span) if in_steps else 0)
     limit = DEFAULT_VOLUMES  # A limit of 0 also asks for the default.
     if params.text("limit") != "0":
         limit = params.limit("limit", DEFAULT_VOLUMES, MOST_ITEMS)
@@ -154,7 +154,7 @@ def volume(
         raise RequestError(f"aggregateBy must be series or labels, not {unit[:40]!r}")
 
     with reading(for_tenants(services, request, params), request) as source:
-        result = volumes.largest(source, selector, targets, periods, limit, by_name=unit == "labels")
+        result = byte_volumes.largest(source, selector, targets, periods, limit, by_name=unit == "labels")
         # As in Loki, the result is a matrix if any series has several points, and otherwise a vector, on either route.
         if any(len(series.points) > 1 for series in result):
             data = LokiData(result_type="matrix", result=[])

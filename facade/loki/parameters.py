@@ -16,8 +16,8 @@ from common.errors import MediaTypeError, RequestError, TooLargeError
 from common.query.loki_labels import LABEL_NAME
 from common.text import durations, times
 from common.text.durations import NS_PER_MS
-from facade.content_coding import type_and_charset
-from facade.query.table import FORM
+from facade.compression_and_charsets import type_and_charset
+from facade.query.table_handler import FORM
 
 DEFAULT_LINES = 100
 MOST_LINES = 5_000

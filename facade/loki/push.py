@@ -6,9 +6,9 @@ import falcon
 from msgspec import Meta, Struct
 
 from common.errors import RequestError, ServiceError
-from facade.content_coding import JSON, type_and_charset
-from facade.ingest.api.services import IngestServices
-from facade.ingest.api.upload import joins_lines, reads_lines, store_batch
+from facade.compression_and_charsets import JSON, type_and_charset
+from facade.ingest.api.handler_dependencies import IngestServices
+from facade.ingest.api.http_upload_adapter import joins_lines, reads_lines, store_batch
 from facade.ingest.protocols import body_formats
 
 

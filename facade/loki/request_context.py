@@ -13,10 +13,10 @@ from common.errors import RequestError, ServiceError
 from facade.api import topics
 from facade.api.query_string import TOPIC, topic_names
 from facade.api.write_route_helpers import TENANT_HEADER
+from facade.greenlet_scheduler import connection_closed
+from facade.loki.handler_dependencies import LokiServices
 from facade.loki.logql.node_access import LogSource
 from facade.loki.parameters import Parameters
-from facade.loki.services import LokiServices
-from facade.scheduler import connection_closed
 
 
 def for_tenants(services: LokiServices, request: falcon.Request, given: Parameters) -> LokiServices:

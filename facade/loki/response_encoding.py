@@ -10,7 +10,7 @@ from msgspec import Struct
 from msgspec.json import encode
 
 from common import ids
-from facade.loki.logql.line_scanner import StreamEntry
+from facade.loki.logql.fetch_log_lines import StreamEntry
 from facade.loki.logql.metrics.evaluation import Series, sample_text
 
 

@@ -9,9 +9,9 @@ from msgspec import Meta
 
 from common.query.loki_labels import LABEL_NAME
 from common.security.tokens import Scope
-from facade.api.route import TOPICS, Named, Operation, Route
+from facade.api.route_types import TOPICS, Named, Operation, Route
 from facade.api.write_route_helpers import INTO_TOPIC, TENANT, TENANT_HEADER, WRITE_FAILS, WRITE_HEADERS
-from facade.content_coding import JSON, PROTOBUF
+from facade.compression_and_charsets import JSON, PROTOBUF
 from facade.ingest.api.routes import MULTILINE, PARSE
 from facade.loki import handlers, push
 from facade.loki.parameters import DEFAULT_FIELDS, DEFAULT_LINES, DEFAULT_VOLUMES, FLAGS_HEADER, MOST_ITEMS, MOST_LINES

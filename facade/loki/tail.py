@@ -10,18 +10,18 @@ from msgspec.json import encode
 from common import ids
 from common.errors import RequestError, ServiceError
 from common.protocol.read_position import NOW
-from facade.api import websocket
+from facade.api import websocket_handshake
 from facade.api.responses import KEEP_ALIVE_S, joined
+from facade.greenlet_scheduler import CONNECTION_CLOSED
 from facade.loki import response_encoding
+from facade.loki.handler_dependencies import LokiServices
 from facade.loki.logql import parser
-from facade.loki.logql.line_scanner import LineScanner, StreamEntry
+from facade.loki.logql.fetch_log_lines import LineScanner, StreamEntry
 from facade.loki.logql.node_access import LogSource
 from facade.loki.logql.pipeline import LogPipeline
 from facade.loki.parameters import CATEGORIZE, Parameters, wants_categories
 from facade.loki.request_context import for_tenants, reading
-from facade.loki.services import LokiServices
 from facade.query.read_from_position import Feed
-from facade.scheduler import CONNECTION_CLOSED
 
 PING = b""
 
@@ -29,7 +29,7 @@ PING = b""
 def tail(services: LokiServices, request: falcon.Request, response: falcon.Response) -> None:
     params = Parameters(request)
     services = for_tenants(services, request, params)
-    websocket.accept(request, response, _follow(services, request, params), services.streams)
+    websocket_handshake.accept(request, response, _follow(services, request, params), services.streams)
 
 
 def _follow(services: LokiServices, request: falcon.Request, params: Parameters) -> Generator[bytes, None, None]:

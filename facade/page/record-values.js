@@ -1,5 +1,5 @@
 // Derives the environment, release, HTTP status, user and trace id of a record, as the server does.
-// `make docs` generates this file from common/query/record_values.py; do not edit it.
+// `make docs` generates this file from common/query/derived_record_values.py; do not edit it.
 export const ENVIRONMENT = "@record(environment)";
 export const RELEASE = "@record(release)";
 export const STATUS = "@record(status)";

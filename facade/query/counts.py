@@ -3,7 +3,7 @@
 A *step* is one interval of the time axis, such as an hour. The nodes scan the range piece by piece, and each reply has
 a `Summary` of each step that it touches: its count, its groups, and the numbers of the field `of`. A reply may end
 within a step, so the facade merges the summaries of such a step before it lists the step's groups
-(`facade.query.count_step_response`).
+(`facade.query.count_bucket_response`).
 """
 
 import re
@@ -22,24 +22,24 @@ from common.client.progress_deadlines import LONGEST_QUESTION_S
 from common.errors import RequestError, UnavailableError
 from common.formats.lines.catalog import FormatCatalog
 from common.protocol.log_message import NAME_CHARACTERS
-from common.protocol.messages import PAGE_MESSAGES
-from common.query import dimensions
+from common.protocol.requests_and_replies import PAGE_MESSAGES
+from common.query import group_by_dimensions
 from common.query.percentile_sketch import PERCENT
 from common.query.protocol.partial_count_encoding import FinalSteps
 from common.query.protocol.summary_requests import COUNTED_VALUES, Count, Counted
 from common.query.reducers.counts_by_value import KEPT_VALUES, STATISTIC, Summary
 from common.query.reducers.histograms import MOST_BINS
-from common.query.reducers.templates import Paced
-from common.query.time_steps import ALL_MS, SHORTEST_COUNTED_MS, step_at
+from common.query.reducers.message_templates import Paced
+from common.query.time_buckets import ALL_MS, SHORTEST_COUNTED_MS, step_at
 from common.telemetry.metrics import Timing
 from common.text.times import zone_of
 from facade.api import query_string
 from facade.client.client import Client
 from facade.query import search_params
 from facade.query.client.parallel_scans import DividedScan, Merger
-from facade.query.count_step_response import Listing, merge_similar, plain_step_of, step_of
+from facade.query.count_bucket_response import Listing, merge_similar, plain_step_of, step_of
+from facade.query.message_patterns import PatternSearch
 from facade.query.paging import SEARCH_S
-from facade.query.patterns import PatternSearch
 from facade.query.schema import CountedStep, Counts
 
 OWN_PARAMETERS = ("step", "by", "top", "tz", "of", "percentiles", "group", "sort", "bins")
@@ -114,7 +114,7 @@ def parse(
             final = FinalSteps(query.after, query.before, tuple(percentiles), listing.top, listing.unlisted)
 
     # A count by level has its own flag in the request, instead of a name in `by`.
-    by_level = grouping.by == (dimensions.LEVEL,)
+    by_level = grouping.by == (group_by_dimensions.LEVEL,)
     request = Count(
         step_ms=step_ms,
         after=query.after,
@@ -130,7 +130,7 @@ def parse(
         bins=bins,
         final=final,
     )
-    if request.of in dimensions.RECORD_VALUES:
+    if request.of in group_by_dimensions.RECORD_VALUES:
         raise RequestError(f"of needs a stored field; for {request.of}, use a table, as in | stats max({request.of})")
     return Question(query, request, step, listing)
 
@@ -151,8 +151,8 @@ def _grouping(given: Mapping[str, str], *, has_topics: bool) -> _Grouping:
 
     # Stored fields go to the nodes in `by`. Two more names do, as in earlier releases: `@level`, and `@topic` on a
     # server without topics, where that is an ordinary field.
-    plain = (dimensions.LEVEL,) if has_topics else (dimensions.LEVEL, dimensions.TOPIC)
-    if all(dimensions.is_field(name) or name in plain for name in by):
+    plain = (group_by_dimensions.LEVEL,) if has_topics else (group_by_dimensions.LEVEL, group_by_dimensions.TOPIC)
+    if all(group_by_dimensions.is_field(name) or name in plain for name in by):
         return _Grouping("by", by=by)
     if len(by) > 1:
         raise RequestError("by takes the first of several fields; to group by all, use group=host,@shape(path)")
@@ -202,12 +202,12 @@ def _names(given: Mapping[str, str], parameter: str, example: str) -> tuple[str,
     if not given.get(parameter):
         return ()
     names = tuple(given[parameter].split(","))
-    most = dimensions.DIMENSIONS
+    most = group_by_dimensions.DIMENSIONS
     if len(names) > most or not all(0 < len(name) <= NAME_CHARACTERS and '"' not in name for name in names):
         raise RequestError(f"{parameter} must be the name of a field, or up to {most} with commas, such as {example}")
 
     # A malformed `@shape(…` would otherwise be taken for the name of an ordinary field.
-    if any(name.startswith("@shape(") and dimensions.is_field(name) for name in names):
+    if any(name.startswith("@shape(") and group_by_dimensions.is_field(name) for name in names):
         raise RequestError("@shape needs the name of one field, such as @shape(path)")
     return names
 

@@ -9,13 +9,13 @@ import falcon
 from msgspec import Meta, Struct
 
 from common.errors import QueryError
-from common.query import reference
-from common.query.completion import complete
+from common.query import language_reference
+from common.query.autocompletion import complete
 from common.query.editor_outline import outline
 from common.query.syntax.conditions import QUERY_CHARACTERS
 from facade.api import json_body, query_string
 from facade.query.advisor import suggestions
-from facade.query.services import QueryServices
+from facade.query.handler_dependencies import QueryServices
 
 
 class LanguageEntry(Struct, frozen=True):
@@ -48,7 +48,12 @@ def get_completions(services: QueryServices, request: falcon.Request, response: 
 
 def get_language(_services: QueryServices, request: falcon.Request, response: falcon.Response) -> None:
     query_string.refuse_unknown(request.params, (query_string.TOPIC,))
-    groups = (reference.row_stages(), reference.table_stages(), reference.aggregates(), reference.scalars())
+    groups = (
+        language_reference.row_stages(),
+        language_reference.table_stages(),
+        language_reference.aggregates(),
+        language_reference.scalars(),
+    )
     entries = ([LanguageEntry(*entry) for entry in group] for group in groups)
     json_body.answer(response, Language(*entries))
 

@@ -8,21 +8,21 @@ import msgspec
 from msgspec.structs import replace
 
 from common.errors import MissingError, RequestError
-from common.protocol.messages import Page
 from common.protocol.read_position import BEGINNING, NOW, PREFIX
+from common.protocol.requests_and_replies import Page
 from common.query.protocol.search import stages_of
-from facade import content_coding
+from facade import compression_and_charsets
 from facade.api import query_string
 from facade.api.responses import stream
-from facade.query import counts, fields, paging, read_from_position, search_params, server_sent_events
+from facade.greenlet_scheduler import CONNECTION_CLOSED
+from facade.query import counts, field_listing, paging, read_from_position, search_params, server_sent_events
 from facade.query.advisor import query_checks, suggestions
 from facade.query.advisor.findings import members_of
 from facade.query.advisor.query_checks import SearchOutcome
 from facade.query.client.parallel_scans import DividedScan
-from facade.query.message_bodies import Presenter, message_body
+from facade.query.handler_dependencies import QueryServices
+from facade.query.messages_to_json import Presenter, message_body
 from facade.query.schema import EVENTS, MessagePage
-from facade.query.services import QueryServices
-from facade.scheduler import CONNECTION_CLOSED
 
 
 @suggestions.corrects_errors
@@ -30,16 +30,16 @@ def list_messages(services: QueryServices, request: falcon.Request, response: fa
     """Answer with a page, with all matching messages as NDJSON, or with new ones as server-sent events."""
     last_event_id = request.get_header("Last-Event-ID")
     response.append_header("Vary", "Accept, Accept-Encoding")
-    media_type = request.client_prefers((falcon.MEDIA_JSON, content_coding.NDJSON, EVENTS))
+    media_type = request.client_prefers((falcon.MEDIA_JSON, compression_and_charsets.NDJSON, EVENTS))
     # A client of events that reconnects sends the id of its last event, which is a position or the id of a message.
     resumes_at_position = media_type == EVENTS and last_event_id and last_event_id.startswith(PREFIX)
     if "position" in request.params or "since" in request.params or resumes_at_position:
         _read_from_position(services, request, response, media_type, last_event_id if media_type == EVENTS else None)
     elif media_type == EVENTS:
         _follow_by_id(services, request, response, last_event_id)
-    elif media_type == content_coding.NDJSON:
+    elif media_type == compression_and_charsets.NDJSON:
         if "limit" in request.params:
-            raise RequestError(f"limit applies only to JSON pages, not to {content_coding.NDJSON}")
+            raise RequestError(f"limit applies only to JSON pages, not to {compression_and_charsets.NDJSON}")
         _stream_ndjson(
             services,
             request,
@@ -78,8 +78,8 @@ def count_messages(services: QueryServices, request: falcon.Request, response: f
 
 @suggestions.corrects_errors
 def list_fields(services: QueryServices, request: falcon.Request, response: falcon.Response) -> None:
-    query, survey, top = fields.parse(request.params, has_topics=services.has_topics, formats=services.formats)
-    answer = fields.survey(services.client, survey, top, request.context.timing, request.context.must_end)
+    query, survey, top = field_listing.parse(request.params, has_topics=services.has_topics, formats=services.formats)
+    answer = field_listing.survey(services.client, survey, top, request.context.timing, request.context.must_end)
     findings = query_checks.for_search(services, query, SearchOutcome(answer.messages > 0), request.context.must_end)
     response.data = msgspec.json.encode(replace(answer, **members_of(findings)))
 
@@ -104,7 +104,7 @@ def _read_from_position(
     name = "since" if "since" in params else "position"
     if params.keys() >= {"position", "since"}:
         raise RequestError("since is the earlier name of position: give one of them, such as position=now")
-    if media_type in (EVENTS, content_coding.NDJSON):
+    if media_type in (EVENTS, compression_and_charsets.NDJSON):
         query_string.refuse_unknown(params, read_from_position.STREAM_PARAMETERS, f" with {name} for {media_type}")
     else:
         query_string.refuse_unknown(params, read_from_position.PAGE_PARAMETERS, f" with {name}")
@@ -123,12 +123,12 @@ def _read_from_position(
         chunks = server_sent_events.by_position(reader, check_interval_s=services.check_interval_s)
         _send_events(services, request, response, chunks)
         return
-    if media_type == content_coding.NDJSON:
+    if media_type == compression_and_charsets.NDJSON:
         if position == NOW:
             raise RequestError(
                 f"{name}=now returns no lines; request a JSON page, whose `next` is the current position"
             )
-        response.content_type = content_coding.NDJSON
+        response.content_type = compression_and_charsets.NDJSON
         stream(request, response, reader.lines(lambda: response.set_header("X-Truncated", "true")), services.streams)
         return
 
@@ -213,7 +213,7 @@ def _stream_ndjson(
     first = next(scan)
     presenter = _presenter(services, query)
     response.set_header("X-Logging-Node", first.node)
-    response.content_type = content_coding.NDJSON
+    response.content_type = compression_and_charsets.NDJSON
     stream(request, response, paging.ndjson(scan, first, presenter), services.streams)
 
 

@@ -8,10 +8,10 @@ import structlog
 
 from common.errors import ServiceError
 from common.protocol.log_message import Message, content_bytes
-from common.protocol.messages import PAGE_BYTES, Page
+from common.protocol.requests_and_replies import PAGE_BYTES, Page
 from facade.api.responses import aborting, joined
 from facade.query.client.parallel_scans import DividedScan, Merger
-from facade.query.message_bodies import Presenter
+from facade.query.messages_to_json import Presenter
 
 log = structlog.get_logger()
 

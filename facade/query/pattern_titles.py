@@ -8,12 +8,12 @@ pattern itself cannot change, because saved queries refer to it.
 import itertools
 import re
 
-from common.formats.colours import without_colours
-from common.query import value_masking
+from common.formats.ansi_colours import without_colours
+from common.query import masking_for_patterns
 
 MOST_TYPES = 5  # A title restores at most this many names.
 
-_VARIABLE = value_masking.WILDCARDS[value_masking.ANY_WORD]
+_VARIABLE = masking_for_patterns.WILDCARDS[masking_for_patterns.ANY_WORD]
 _FRAME = re.compile(r"\n[ \t].*")
 # A word with a digit is masked as a value, also if it names an exception.
 _TYPE_WITH_DIGIT = re.compile(
@@ -31,14 +31,14 @@ _BOILERPLATE = re.compile(
 
 def title_of(template: str, text: str, error: str) -> str:
     """Return the title for a template, given the `text` and the `error` field of one example message."""
-    example = _FRAME.sub("", without_colours(text))[: value_masking.READ_CHARACTERS]
+    example = _FRAME.sub("", without_colours(text))[: masking_for_patterns.READ_CHARACTERS]
     if error:
-        example += f": {error[: value_masking.READ_CHARACTERS]}"
+        example += f": {error[: masking_for_patterns.READ_CHARACTERS]}"
 
     # Cut the pattern at its placeholders, and put in the exception's name where one hides it. For example, `<*>:
     # locked` becomes `sqlite3.OperationalError: locked`.
     types = _masked_types(template, example)
-    title, *pieces = value_masking.shown(template, example).split(_VARIABLE)
+    title, *pieces = masking_for_patterns.shown(template, example).split(_VARIABLE)
     for number, piece in enumerate(pieces, 1):
         title += types.get(number, _VARIABLE) + piece
 
@@ -54,15 +54,17 @@ def _masked_types(template: str, example: str) -> dict[int, str]:
     types = {}
     for name in itertools.islice(_TYPE_WITH_DIGIT.finditer(example), MOST_TYPES):
         # The example up to the name has as many words as the template up to its variable.
-        form = value_masking.form_of(example[: name.end()])
-        template_start = "".join(value_masking.split(template)[: len(value_masking.split(form)) - 1])
+        form = masking_for_patterns.form_of(example[: name.end()])
+        template_start = "".join(masking_for_patterns.split(template)[: len(masking_for_patterns.split(form)) - 1])
 
         # `template_start` is the template up to the name. If it ends with a placeholder, and the example fits it so
         # far, that placeholder hides the name. Its number is the count of placeholders up to there.
         if (
-            template_start.endswith(value_masking.VALUE)
-            and len(form) < value_masking.FORM_CHARACTERS
-            and value_masking.fits(form, template_start)
+            template_start.endswith(masking_for_patterns.VALUE)
+            and len(form) < masking_for_patterns.FORM_CHARACTERS
+            and masking_for_patterns.fits(form, template_start)
         ):
-            types[template_start.count(value_masking.VALUE) + template_start.count(value_masking.ANY_WORD)] = name[0]
+            types[
+                template_start.count(masking_for_patterns.VALUE) + template_start.count(masking_for_patterns.ANY_WORD)
+            ] = name[0]
     return types

@@ -13,22 +13,22 @@ import msgspec
 from msgspec.structs import replace
 
 from common.errors import InvalidMessageError, RequestError, ServiceError
-from common.protocol.messages import PAGE_MESSAGES, Arrived
 from common.protocol.read_position import NOW, PREFIX, Position
+from common.protocol.requests_and_replies import PAGE_MESSAGES, Arrived
 from common.protocol.search import Search
-from common.query.cost import INLINE_WORK, STEP_WORK
 from common.query.protocol.search import search_cost
+from common.query.search_cost_limits import INLINE_WORK, STEP_WORK
 from common.telemetry.metrics import Timing
 from common.text import durations
 from facade.api.responses import aborting, joined
-from facade.auth.position_encryption import NO_SEAL, Seal
+from facade.auth.read_position_encryption import NO_SEAL, Seal
 from facade.client.client import Client
+from facade.greenlet_scheduler import Event
 from facade.query import search_params
-from facade.query.client.subscriptions import FeedDelivery, Subscription, Subscriptions, TopicSubscriptions
-from facade.query.message_bodies import Presenter
+from facade.query.client.live_subscriptions import FeedDelivery, Subscription, Subscriptions, TopicSubscriptions
+from facade.query.messages_to_json import Presenter
 from facade.query.paging import SEARCH_S, is_full
 from facade.query.schema import MessageBody
-from facade.scheduler import Event
 
 WAIT_S = 60  # The parameter `wait` is at most this, because proxies close a connection that is silent for longer.
 POLL_S = 2.0  # a reader that waits asks again after this time, because its signal is lost when a node dies

@@ -4,15 +4,15 @@ from typing import Annotated, Literal
 
 from msgspec import Meta
 
-from common.protocol.messages import PAGE_MESSAGES
+from common.protocol.requests_and_replies import PAGE_MESSAGES
 from common.protocol.search import CONTAINS_CHARACTERS
-from common.query import stages, time_steps
-from common.query.completion import Completions
+from common.query import stages, time_buckets
+from common.query.autocompletion import Completions
 from common.query.editor_outline import QueryOutline
 from common.query.reducers.histograms import MOST_BINS
 from common.query.syntax.conditions import QUERY_CHARACTERS
 from common.security.tokens import Scope
-from facade.api.route import (
+from facade.api.route_types import (
     NODE_HEADER,
     TOPICS,
     CursorParameter,
@@ -23,8 +23,8 @@ from facade.api.route import (
     Route,
     TimeParameter,
 )
-from facade.content_coding import JSON, NDJSON
-from facade.query import editor_support, handlers, table
+from facade.compression_and_charsets import JSON, NDJSON
+from facade.query import editor_support, handlers, table_handler
 from facade.query.advisor import suggestions
 from facade.query.counts import PERCENTILES, SORT
 from facade.query.read_from_position import WAIT_S
@@ -89,7 +89,7 @@ QUERY_ROUTES = {
             {200: {JSON: Counts}},
             (400, 414, 503),
             query={
-                "step": (_Step, f"At least 1s, such as {time_steps.EXAMPLES}; or `all`; by default 1h"),
+                "step": (_Step, f"At least 1s, such as {time_buckets.EXAMPLES}; or `all`; by default 1h"),
                 "by": (str, "Group by the first of up to 4 fields that a message has, or by one dimension"),
                 "group": (str, "Group by up to 4 dimensions: fields, `@level`, `@topic`, `@pattern`, `@shape(NAME)`"),
                 "sort": (Annotated[str, Meta(pattern=f"^({SORT})$")], "Choose the groups by this statistic of `of`"),
@@ -105,7 +105,7 @@ QUERY_ROUTES = {
     ),
     "/v1/table": Route(
         get=Operation(
-            table.get,
+            table_handler.get,
             Scope.READ,
             "getTable",
             f"Compute a table with the stages {_STAGES}",
@@ -114,19 +114,19 @@ QUERY_ROUTES = {
             query={
                 **SELECTION,
                 "q": (SELECTION["q"][0], "A table query, such as `level>=warn | stats count() as n by host`"),
-                "step": (_Step, f"Also group by time, such as 100ms, {time_steps.EXAMPLES}"),
+                "step": (_Step, f"Also group by time, such as 100ms, {time_buckets.EXAMPLES}"),
                 "tz": (str, "Align steps to the clocks of this time zone, such as Europe/Berlin"),
             },
             response_headers=NODE_HEADER,
         ),
         post=Operation(
-            table.post,
+            table_handler.post,
             Scope.READ,
             "postTable",
             "Compute a table, with the parameters in the body; stores nothing",
             {200: {JSON: TableBody}},
             (400, 413, 503),
-            {JSON: TableRequest, table.FORM: TableRequest},
+            {JSON: TableRequest, table_handler.FORM: TableRequest},
             example={"q": "| stats count() as n by level", "from": "1h"},
             query=TOPICS,
             response_headers=NODE_HEADER,

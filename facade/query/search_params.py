@@ -11,16 +11,16 @@ from common import ids
 from common.errors import CostlyQueryError, OverrunError, RequestError
 from common.formats.lines.catalog import FormatCatalog
 from common.protocol.log_message import NAME_CHARACTERS
-from common.protocol.messages import PAGE_MESSAGES, Read
+from common.protocol.requests_and_replies import PAGE_MESSAGES, Read
 from common.protocol.search import CONTAINS_CHARACTERS, FIELDS, NO_SEARCH, TOO_LONG, TREE_CHARACTERS, Search
-from common.query import number_terms, parser
-from common.query.cost import TimeBudget
-from common.query.plan import SEARCH_STAGES, StagedQuery, combined
+from common.query import numeric_search_terms, parser
+from common.query.condition_tree import EVERYTHING, Builtin, Condition, Contains, Equals, Or
+from common.query.pipeline_plans import SEARCH_STAGES, StagedQuery, combined
 from common.query.protocol.search import encoded_search
+from common.query.search_cost_limits import TimeBudget
 from common.query.syntax.conditions import TERMS
-from common.query.text import composed, folded
-from common.query.time_steps import StepLength, parse_step
-from common.query.tree import EVERYTHING, Builtin, Condition, Contains, Equals, Or
+from common.query.text_normalisation import composed, folded
+from common.query.time_buckets import StepLength, parse_step
 from facade.api.query_string import (
     FIELD_PREFIX,
     PARSE_S,
@@ -152,7 +152,7 @@ def search(
     conditions = [condition for condition in parsed if condition != EVERYTHING]
     # Each field has one alternative for each of its values.
     alternatives_by_field = [
-        tuple(number_terms.equality(composed(name), folded(value)) for value in values)
+        tuple(numeric_search_terms.equality(composed(name), folded(value)) for value in values)
         for name, values in fields.items()
     ]
 

@@ -12,11 +12,11 @@ import msgspec
 
 from common import ids
 from common.errors import CostlyQueryError
-from common.protocol.messages import Page
+from common.protocol.requests_and_replies import Page
 from facade.api.responses import CHECK_INTERVAL_S, KEEP_ALIVE_S, joined
+from facade.query.client.live_subscriptions import FeedDelivery
 from facade.query.client.parallel_scans import DividedScan
-from facade.query.client.subscriptions import FeedDelivery
-from facade.query.message_bodies import Presenter
+from facade.query.messages_to_json import Presenter
 from facade.query.paging import pages
 from facade.query.read_from_position import Feed, encoded
 from facade.query.search_params import Query

@@ -15,7 +15,7 @@ from typing import Any, NoReturn
 import structlog
 
 from common.errors import ConfigError, FatalError
-from common.files import version_of, write_private
+from common.file_helpers import version_of, write_private
 
 log = structlog.get_logger()
 

@@ -23,9 +23,9 @@ import structlog
 from common.settings import Limits
 from common.telemetry import logs
 from facade import problem_details
-from facade.api.route import Routes
+from facade.api.route_types import Routes
 from facade.client_disconnects import HttpPeer
-from facade.scheduler import Scheduler
+from facade.greenlet_scheduler import Scheduler
 from facade.server.parser import Parser, Rejection
 from facade.server.response import ClientLeftError, ResponseTask
 

@@ -21,7 +21,7 @@ import httptools
 from msgspec.structs import replace
 
 from common.settings import Limits
-from facade.api.route import Route
+from facade.api.route_types import Route
 
 _TOKEN = rb"[!#$%&'*+.^_`|~0-9A-Za-z-]+"
 _REQUEST_LINE = re.compile(_TOKEN + rb" [!-~]+ HTTP/1\.[01]")

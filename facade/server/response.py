@@ -14,10 +14,10 @@ import structlog
 from common.telemetry import logs, request_context
 from facade import problem_details
 from facade.api.responses import Stream
-from facade.api.route import Routes, error_response, route_of
-from facade.api.websocket import UPGRADE
+from facade.api.route_types import Routes, error_response, route_of
+from facade.api.websocket_handshake import UPGRADE
 from facade.client_disconnects import PEER, HttpPeer
-from facade.scheduler import CONNECTION_CLOSED, Event
+from facade.greenlet_scheduler import CONNECTION_CLOSED, Event
 from facade.server.parser import Parser, Rejection
 
 log = structlog.get_logger()

@@ -19,8 +19,8 @@ import structlog
 
 from common.security.tokens import Scope
 from common.settings import Limits
-from facade.api.route import Routes, unqueued_paths
-from facade.scheduler import Event, Scheduler
+from facade.api.route_types import Routes, unqueued_paths
+from facade.greenlet_scheduler import Event, Scheduler
 from facade.server.connection import Connection
 from facade.server.parser import BODY_SLOTS, DEFAULT, Rejection
 from facade.server.tls import HandshakeQueue, TlsConnection

@@ -17,7 +17,7 @@ import structlog
 
 from common.settings import Limits
 from common.telemetry import logs
-from facade.scheduler import PACE_S
+from facade.greenlet_scheduler import PACE_S
 from facade.server.connection import Connection, ConnectionOwner
 from facade.server.parser import Parser, Rejection
 

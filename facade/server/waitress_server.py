@@ -22,8 +22,8 @@ from waitress.task import ErrorTask, ThreadedTaskDispatcher, WSGITask
 
 from common.errors import FatalError
 from common.settings import Limits
-from facade.api.route import Routes, route_of, unqueued_paths
-from facade.scheduler import Event, Scheduler
+from facade.api.route_types import Routes, route_of, unqueued_paths
+from facade.greenlet_scheduler import Event, Scheduler
 from facade.server.parser import Rejection, limits_for
 from facade.server.server import BACKLOG, CHECK_S, QUIET_S, TOO_MANY_REQUESTS
 from facade.server.waitress_stream_support import WaitressHost

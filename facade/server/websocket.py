@@ -1,4 +1,4 @@
-"""The server's side of a WebSocket that only sends messages. `facade.api.websocket` performs the handshake."""
+"""The server's side of a WebSocket that only sends messages. `facade.api.websocket_handshake` opens it."""
 
 from collections.abc import Iterable
 from typing import Protocol
@@ -7,7 +7,7 @@ from wsproto.connection import Connection, ConnectionState, ConnectionType
 from wsproto.events import CloseConnection, Event, Ping, TextMessage
 from wsproto.frame_protocol import CloseReason
 
-from facade import scheduler
+from facade import greenlet_scheduler
 
 # The client has this long to confirm a close frame. Closing the socket earlier could reset it and lose the reason.
 CLOSE_S = 1.0
@@ -16,7 +16,7 @@ CLOSE_S = 1.0
 class UpgradedConnection(Protocol):
     """What a WebSocket needs of its `facade.server.connection.Connection`."""
 
-    closed: scheduler.Event
+    closed: greenlet_scheduler.Event
 
     @property
     def unread(self) -> bool: ...

@@ -15,8 +15,8 @@ from wsgiref.types import StartResponse, WSGIEnvironment
 from common.settings import Limits
 from common.telemetry import request_context
 from facade import problem_details
-from facade.api.route import Routes, error_response
-from facade.scheduler import CONNECTION_CLOSED, Scheduler
+from facade.api.route_types import Routes, error_response
+from facade.greenlet_scheduler import CONNECTION_CLOSED, Scheduler
 from facade.server.parser import Rejection, limits_for, query_in_utf_8
 
 CHECK_S = 0.5  # while a thread waits for the loop, it checks at this interval that its client is still there

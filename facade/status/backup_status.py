@@ -7,11 +7,11 @@ part of its log.
 import shlex
 from collections.abc import Iterator, Mapping, Sequence
 
-from common.data_folder import set_aside
+from common.data_folder import set_aside_old_data
 from common.protocol.admin import Report, TopicReport
 from common.text.plurals import counted
-from facade.status.concerns import Concern
 from facade.status.schema import LogStatus
+from facade.status.warning_types import Concern
 
 
 def log_status(topics: Sequence[TopicReport], reports: Mapping[str, Report], now_ms: int) -> LogStatus | None:
@@ -36,12 +36,13 @@ def log_status(topics: Sequence[TopicReport], reports: Mapping[str, Report], now
 def set_aside_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
     """Warn about each node that still has folders which a restore or a repair has set aside."""
     for address, report in reports.items():
-        if paths := [f"{report.folder}/{set_aside.FOLDER}/{name}" for name in report.set_aside]:
+        if paths := [f"{report.folder}/{set_aside_old_data.FOLDER}/{name}" for name in report.set_aside]:
             yield Concern(
                 f"{address} has data that was set aside, which may hold erased text: "
                 f"when you no longer need it, run `rm -r {shlex.join(paths)}` there",
                 f"the data that {address} has set aside",
-                f"When you no longer need it, delete it from the folder {set_aside.FOLDER} in that host's data folder.",
+                f"When you no longer need it, delete it from the folder {set_aside_old_data.FOLDER} "
+                "in that host's data folder.",
             )
 
 

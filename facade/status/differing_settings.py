@@ -22,8 +22,8 @@ from common.cluster.settings_comparison import (
     differences,
 )
 from common.protocol.cluster_identity import Profile
-from facade.status.concerns import Concern
 from facade.status.safety_and_warnings import SAME_SETTING, describe_difference, some_names, words
+from facade.status.warning_types import Concern
 
 MOST_WARNINGS = 20  # about single keys; one more warning names the rest
 # The keys that each digest of the summary covers. `?` stands for a bracket.

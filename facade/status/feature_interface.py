@@ -6,7 +6,7 @@ from typing import Protocol
 from prometheus_client.core import Metric
 
 from common.protocol.admin import Report
-from common.protocol.diagnosis import Diagnosis
+from common.protocol.status_diagnosis import Diagnosis
 
 
 class StatusPart(Protocol):

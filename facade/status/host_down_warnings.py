@@ -14,8 +14,8 @@ from collections.abc import Callable, Collection
 
 import structlog
 
-from common.cluster.roster import Roster
-from common.protocol.diagnosis import DOWN_HOST_FIELD, HOST_DOWN, SIDE_FIELD
+from common.cluster.host_roster import Roster
+from common.protocol.status_diagnosis import DOWN_HOST_FIELD, HOST_DOWN, SIDE_FIELD
 
 log = structlog.get_logger()
 

@@ -13,7 +13,7 @@ from typing import Generic, NamedTuple, TypeVar
 
 from common.errors import DisconnectedError, ForeignError, PeerError, UnreachableError
 from common.protocol.codec import Request
-from common.protocol.messages import WireMessage
+from common.protocol.requests_and_replies import WireMessage
 from common.rpc.client import ask
 from facade.client.client import Client
 

@@ -13,11 +13,11 @@ from operator import attrgetter
 
 from common.cluster.settings_comparison import MAP_ON_LOOPBACK, Difference
 from common.protocol.admin import ArchiveReport, Report, Sealing
-from common.protocol.messages import State
+from common.protocol.requests_and_replies import State
 from common.text.durations import rough_duration
 from facade.client.clock_skew import CLOCKS_MS
-from facade.status.concerns import Concern, ConcernOrigin
 from facade.status.schema import ClusterStatus, MemberStatus, NodeStatus, StatusEvent
+from facade.status.warning_types import Concern, ConcernOrigin
 
 MAY_DIE = 2  # In a safe cluster, this many nodes may die at once without loss.
 SAFE = "any two nodes may die"

@@ -16,17 +16,16 @@ import structlog
 
 from common import VERSION, ids
 from common.client.peer_health import NodeCounts
-from common.cluster.roster import Roster
+from common.cluster.host_roster import Roster
 from common.errors import ForeignError
 from common.protocol.admin import HEALTH, Health, Inspect, LeaseInfo, Leases, ListLeases, Report, TopicReport
 from common.protocol.cluster_identity import Profile
-from common.protocol.diagnosis import Diagnosis
-from common.protocol.messages import Lookup, LookupResult
+from common.protocol.requests_and_replies import Lookup, LookupResult
+from common.protocol.status_diagnosis import Diagnosis
 from common.telemetry.metrics import quantile
 from facade.client.client import Client
-from facade.scheduler import SingleFlight
+from facade.greenlet_scheduler import SingleFlight
 from facade.status import backup_status, topics
-from facade.status.concerns import ConcernOrigin, as_concern, of_server
 from facade.status.config_agreement import (
     agreement_warnings,
     disagreements,
@@ -34,7 +33,6 @@ from facade.status.config_agreement import (
     listed_elsewhere,
     token_warnings,
 )
-from facade.status.diagnosis import diagnose
 from facade.status.feature_interface import StatusPart
 from facade.status.host_down_warnings import PeerWatch
 from facade.status.process_polling import Inquiry, TimedReply
@@ -65,6 +63,8 @@ from facade.status.schema import (
     ServerStatus,
     StatusEvent,
 )
+from facade.status.warning_types import ConcernOrigin, as_concern, of_server
+from facade.status.warnings_to_diagnosis import diagnose
 
 log = structlog.get_logger()
 

@@ -23,12 +23,12 @@ from common.cluster.settings_comparison import (
     settings_in_force,
 )
 from common.protocol.admin import AbsentHost, ConfirmedLimit, Report, TopicReport
-from common.protocol.messages import State
+from common.protocol.requests_and_replies import State
 from common.settings import CoreConfig
 from common.topics import TopicSettings, shown_name
-from facade.status.concerns import Concern, ConcernOrigin
 from facade.status.safety_and_warnings import SAME_SETTING, describe_difference, some_names, words
 from facade.status.schema import TopicStatus
+from facade.status.warning_types import Concern, ConcernOrigin
 
 KEYS = UNDECLARED.__struct_fields__
 SHOWN_LIMITS = 3  # A warning explains at most this many limits. The command that it suggests has all of them.

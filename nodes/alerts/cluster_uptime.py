@@ -7,9 +7,9 @@ import asyncio
 import math
 
 from common.client.discovery import LOGGING, Discovery
-from common.client.log import loop_time
+from common.client.log_client import loop_time
 from common.errors import PeerError, UnavailableError
-from common.protocol.messages import Ping, State, Status
+from common.protocol.requests_and_replies import Ping, State, Status
 from common.rpc.client import expected
 
 UNWATCHED_S = 3.0  # after so long without a round, the logging nodes may all have been away

@@ -12,11 +12,11 @@ from collections.abc import Container, Iterable, Iterator, Sequence
 
 from msgspec.structs import replace
 
-from common.alerts.destinations.content import alert_key
+from common.alerts.destinations.notification_content import alert_key
 from common.alerts.notifications import LabelSet, Notification
 from common.alerts.rules import Group, Rule
 from nodes.alerts.delivery_record import DeliveryKey, Receipt, StoredDelivery, Subject
-from nodes.alerts.erased_groups import RuleGroup
+from nodes.alerts.forgetting_erased_values import RuleGroup
 
 HISTORY = 10  # finished notifications that are kept for each rule
 

@@ -19,21 +19,21 @@ from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 import structlog
 from msgspec.structs import replace
 
-from common.alerts.destinations import new_kinds_text, unit_failure_text
-from common.alerts.destinations.pagers import LIFETIME_MS
+from common.alerts.destinations import new_message_kinds_text, unit_failure_text
+from common.alerts.destinations.pager_labels_and_expiry import LIFETIME_MS
 from common.alerts.notifications import Notification, Occasion
 from common.alerts.rules import RuleKind, pager_refusal
-from common.client.log import loop_time
+from common.client.log_client import loop_time
 from common.errors import DeliveryError, FailureScope
 from common.flow_control.async_change_signal import Notifier
 from common.flow_control.pacing import TokenBucket
-from common.protocol.messages import REASON_CHARACTERS
+from common.protocol.requests_and_replies import REASON_CHARACTERS
 from nodes.alerts.delivery_backlog import QueuedDelivery, RuleBacklog, until_first_end
 from nodes.alerts.delivery_ledger import Ledger
 from nodes.alerts.delivery_record import StoredDelivery, Subject
 from nodes.alerts.delivery_sender import DeliverySender
 from nodes.alerts.destination_backoff import BACKOFF, DestinationPause
-from nodes.alerts.erased_groups import RuleGroup
+from nodes.alerts.forgetting_erased_values import RuleGroup
 from nodes.alerts.pager_messages import Dispatch, event_of, expiry_of, fires_again, present_state, with_erased_values
 from nodes.alerts.repeat_schedule import Resending
 from nodes.alerts.split_review import RECHECK_S, SplitReview, Verdict
@@ -355,7 +355,10 @@ class DeliveryQueue:
         batch = [first]
         flood_threshold, max_messages = self._limits.flood, self._limits.batch
         if first.is_new_kind:
-            flood_threshold, max_messages = new_kinds_text.flood_of(self._sender.find_rule(first.delivery)), len(due)
+            flood_threshold, max_messages = (
+                new_message_kinds_text.flood_of(self._sender.find_rule(first.delivery)),
+                len(due),
+            )
         if len(due) > flood_threshold:
             similar = [waiting for waiting in due if waiting.summary_key == first.summary_key]
             batch = similar[: min(first.max_batch, max_messages)]

@@ -5,9 +5,9 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
+from common.alerts.evaluator_protocol import Delivery, Notified, RuleReport
 from common.alerts.notifications import Notification
-from common.alerts.protocol import Delivery, Notified, RuleReport
-from common.protocol.messages import REASON_CHARACTERS
+from common.protocol.requests_and_replies import REASON_CHARACTERS
 from common.topics import Topics
 from nodes.alerts.delivery_ledger import HISTORY
 from nodes.alerts.delivery_record import StoredDelivery

@@ -16,11 +16,11 @@ from common.alerts.destinations import unit_failure_text
 from common.alerts.group_mutes import muted_until_ms
 from common.alerts.notifications import Occasion
 from common.alerts.rules import Rule, RuleKind
-from common.client.log import LogClient
+from common.client.log_client import LogClient
 from common.config import NotifySettings
 from common.errors import CostlyQueryError, DeliveryError, FailureScope, QueryError, UnavailableError
 from common.protocol.log_message import Message
-from common.protocol.messages import FindErased, FoundErased, Page, Read
+from common.protocol.requests_and_replies import FindErased, FoundErased, Page, Read
 from common.query.parser import parse
 from common.query.protocol.search import encoded_search
 from common.topics import Topics, is_within

@@ -21,8 +21,7 @@ from collections.abc import Callable, Sequence
 import msgspec
 import structlog
 
-from common.alerts.notifications import Occasion
-from common.alerts.protocol import (
+from common.alerts.evaluator_protocol import (
     LISTED_GROUPS,
     REPORTED_COLUMNS,
     WATCHES,
@@ -34,31 +33,32 @@ from common.alerts.protocol import (
     Watch,
     Watched,
 )
+from common.alerts.notifications import Occasion
 from common.alerts.rules import TOPIC, RuleKind
 from common.client.discovery import Discovery
-from common.client.log import LogClient, loop_time
+from common.client.log_client import LogClient, loop_time
 from common.errors import CostlyQueryError, TableLimitError, UnavailableError
 from common.flow_control.batches import batched
 from common.flow_control.pacing import Pacer
-from common.protocol.diagnosis import HOST_DOWN, Diagnosis
-from common.protocol.messages import LIST_BYTES, REASON_CHARACTERS, TAIL_S
+from common.protocol.requests_and_replies import LIST_BYTES, REASON_CHARACTERS, TAIL_S
 from common.protocol.search import NO_SEARCH
+from common.protocol.status_diagnosis import HOST_DOWN, Diagnosis
 from common.query.result_warnings import Caveats
-from common.runtime import process
-from nodes.alerts.active_rule import CHANGE_ATTEMPTS, CHECKPOINT_S, ActiveRule
+from common.runtime import process_setup
 from nodes.alerts.cluster_uptime import LogUptime
 from nodes.alerts.conditions import ConditionState, sources
-from nodes.alerts.conditions.lasting_problems import LastingProblems
+from nodes.alerts.conditions.cluster_status_problems import LastingProblems
 from nodes.alerts.conditions.log_queries import Tables
 from nodes.alerts.conditions.notification_builder import RuleNotifier, forget, forget_texts
 from nodes.alerts.delivery_sender import DEFECT
 from nodes.alerts.destinations import Destinations
-from nodes.alerts.erased_groups import erased_values
-from nodes.alerts.log_poller import RATE_S, Arrivals
+from nodes.alerts.forgetting_erased_values import erased_values
 from nodes.alerts.median_clock import TOLERANCE_MS, epoch_of
 from nodes.alerts.network_side import NetworkSide
+from nodes.alerts.new_records_poller import RATE_S, Arrivals
 from nodes.alerts.outbox import Outbox
 from nodes.alerts.replacing_erased_examples import SourceSearch
+from nodes.alerts.rule_runtime_state import CHANGE_ATTEMPTS, CHECKPOINT_S, ActiveRule
 from nodes.alerts.store import AlertStore
 
 log = structlog.get_logger()
@@ -431,7 +431,7 @@ class RuleEvaluator:
             if active.query and active.query.done():
                 active.query = None
             if not active.query and loop_time() >= active.query_s and active.condition.needs_query:
-                (active.query,) = process.in_background(self._query_rule(active))
+                (active.query,) = process_setup.in_background(self._query_rule(active))
                 started.append(active.query)
         if started:
             await asyncio.wait(started, timeout=QUERY_WAIT_S)

@@ -6,7 +6,7 @@ A clock is given by its *epoch*: the milliseconds since 1970 that it would have 
 import statistics
 from collections.abc import Callable, Iterable
 
-from common.client.log import loop_time
+from common.client.log_client import loop_time
 
 TOLERANCE_MS = 2_000  # clocks agree if they differ by at most this much; the reply of a node may take half of it
 

@@ -2,7 +2,7 @@
 
 import math
 
-from common.client.log import loop_time
+from common.client.log_client import loop_time
 
 # After a split, a rule may continue from the other side's state, and so fire for a silence that only that side saw.
 AFTERMATH_S = 600.0

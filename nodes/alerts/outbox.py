@@ -14,21 +14,21 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 import structlog
 from msgspec.structs import replace
 
+from common.alerts.evaluator_protocol import RuleReport
 from common.alerts.notifications import Notification, Occasion
-from common.alerts.protocol import RuleReport
 from common.alerts.rules import Rule, RuleKind, pager_refusal
-from common.client.log import LogClient, loop_time
+from common.client.log_client import LogClient, loop_time
 from common.errors import UnavailableError
 from common.flow_control.backoff import Backoff
-from common.protocol.messages import REASON_CHARACTERS
-from common.runtime import process
+from common.protocol.requests_and_replies import REASON_CHARACTERS
+from common.runtime import process_setup
 from nodes.alerts.delivery_ledger import GroupKey, Ledger
 from nodes.alerts.delivery_queue import DeliveryQueue
 from nodes.alerts.delivery_record import StoredDelivery, Subject
 from nodes.alerts.delivery_report import history, with_deliveries
 from nodes.alerts.delivery_sender import DeliverySender
 from nodes.alerts.destinations import Destinations, missing_destination
-from nodes.alerts.erased_groups import RuleGroup
+from nodes.alerts.forgetting_erased_values import RuleGroup
 from nodes.alerts.network_side import NetworkSide
 from nodes.alerts.split_review import SplitReview
 from nodes.alerts.store import AlertStore, RuleProgress
@@ -281,7 +281,7 @@ class Outbox:
             self._queues[destination] = DeliveryQueue(
                 destination, self._ledger, self._sender, self._now_ms, self._elected_ms, review=review
             )
-            self._queue_tasks += process.in_background(self._queues[destination].run())
+            self._queue_tasks += process_setup.in_background(self._queues[destination].run())
         return self._queues[destination]
 
     def _enqueue(self, draft: StoredDelivery, notify: tuple[str, ...]) -> None:

@@ -13,10 +13,10 @@ from collections.abc import Iterable, Mapping, Sequence
 from common import ids
 from common.alerts.rules import OVERDUE_LOOKBACK_MS, Rule
 from common.errors import CostlyQueryError, TableLimitError, UnavailableError
-from nodes.alerts.active_rule import ActiveRule
 from nodes.alerts.conditions.log_queries import Tables
 from nodes.alerts.conditions.state import GroupState
-from nodes.alerts.erased_groups import RuleGroup
+from nodes.alerts.forgetting_erased_values import RuleGroup
+from nodes.alerts.rule_runtime_state import ActiveRule
 
 LOOKBACKS_MS = (3_600_000, OVERDUE_LOOKBACK_MS)  # beyond a rule's duration; the short search finds most groups
 

@@ -9,23 +9,23 @@ from pathlib import Path
 import structlog
 
 from common import ids
+from common.alerts.evaluator_protocol import AlertReport, Delivery, DiagnosisShared, SentTest
 from common.alerts.notifications import Notification, Occasion
-from common.alerts.protocol import AlertReport, Delivery, DiagnosisShared, SentTest
 from common.alerts.rules import TOPIC, pager_refusal
 from common.client.discovery import Discovery
-from common.client.log import LogClient, RetryPolicy, loop_time
+from common.client.log_client import LogClient, RetryPolicy, loop_time
 from common.client.read_your_writes import Session
 from common.errors import CostlyQueryError, UnavailableError
-from common.protocol.diagnosis import Diagnosis
-from common.protocol.messages import REASON_CHARACTERS, Code, Failure, Tail, Tailed, failure
+from common.protocol.requests_and_replies import REASON_CHARACTERS, Code, Failure, Tail, Tailed, failure
+from common.protocol.status_diagnosis import Diagnosis
+from nodes.alerts.backup_restore_notice import announce_restore
 from nodes.alerts.delivery_sender import DEFECT
 from nodes.alerts.destinations import DeliveryError, Destinations, NotificationContent, missing_destination
-from nodes.alerts.election import Election
 from nodes.alerts.evaluator import RuleEvaluator
+from nodes.alerts.evaluator_election import Election
 from nodes.alerts.median_clock import MedianClock
 from nodes.alerts.network_side import NetworkSide
 from nodes.alerts.outbox import Outbox
-from nodes.alerts.restore_notice import announce_restore
 from nodes.alerts.store import AlertStore
 
 log = structlog.get_logger()

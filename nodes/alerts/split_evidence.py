@@ -19,10 +19,10 @@ from typing import NamedTuple
 
 from common import ids
 from common.alerts.rules import Group, Rule, RuleKind
-from common.client.log import LogClient
-from common.protocol.diagnosis import DOWN_HOST_FIELD, HOST_DOWN, SIDE_FIELD
+from common.client.log_client import LogClient
 from common.protocol.log_message import Message
-from common.protocol.messages import PAGE_MESSAGES, Page, Read
+from common.protocol.requests_and_replies import PAGE_MESSAGES, Page, Read
+from common.protocol.status_diagnosis import DOWN_HOST_FIELD, HOST_DOWN, SIDE_FIELD
 from common.query.parser import parse
 from common.query.protocol.search import encoded_search
 from nodes.alerts.conditions.log_queries import Tables

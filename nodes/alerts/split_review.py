@@ -18,7 +18,7 @@ from typing import NamedTuple
 import structlog
 
 from common.alerts.rules import RuleKind
-from common.client.log import LogClient, loop_time
+from common.client.log_client import LogClient, loop_time
 from common.errors import CostlyQueryError, DeliveryError, TableLimitError, UnavailableError
 from nodes.alerts.delivery_backlog import QueuedDelivery
 from nodes.alerts.delivery_ledger import Ledger

@@ -14,16 +14,16 @@ import msgspec
 from msgspec import Raw, Struct
 
 from common import ids
+from common.alerts.current_rules import RuleTable
+from common.alerts.evaluator_protocol import JOINED
 from common.alerts.group_mutes import GroupTable
-from common.alerts.protocol import JOINED
 from common.alerts.rule_encoding import RULES
-from common.alerts.rule_table import RuleTable
 from common.alerts.rules import GroupEntry, GroupMute, Retirement, Rule, RuleEntry
-from common.client.log import LogClient
+from common.client.log_client import LogClient
 from common.client.replicated_objects import KEEP_MS, CompactedTopic
 from nodes.alerts import conditions
 from nodes.alerts.delivery_record import StoredDelivery
-from nodes.alerts.erased_groups import GroupSource, RuleGroup
+from nodes.alerts.forgetting_erased_values import GroupSource, RuleGroup
 
 CHUNK_CHARACTERS = 16_000  # One message holds this many characters of a commit. Each has up to four bytes.
 RETIRED_MS = 366 * 86_400_000  # a retirement is kept for the longest absence

@@ -12,15 +12,15 @@ from common import ids
 from common.errors import RefusedError, StoreError
 from common.protocol.codec import Reply
 from common.protocol.log_message import FIELDS_BYTES, Message, Vector, VectorEntry, check_fields
-from common.protocol.messages import Append, Appended, Code, Failure, failure
 from common.protocol.packed_batch import check_fields_of_batch, ids_of, wire_fields
+from common.protocol.requests_and_replies import Append, Appended, Code, Failure, failure
 from common.telemetry import logs
 from common.telemetry.metrics import ms_since
 from common.topics import URGENT_TOPICS
 from nodes.handlers.read_barrier import ReadBarrier
 from nodes.replication.core.effects import AppendOutcome, FinishAppend
 from nodes.replication.core.state import merge, to_wire
-from nodes.replication.runtime import AppendResult, Replicator
+from nodes.replication.io_runtime import AppendResult, Replicator
 from nodes.storage.interface import Journal
 from nodes.topics.retention import RetentionJob
 

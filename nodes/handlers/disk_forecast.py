@@ -8,7 +8,7 @@ from common import ids
 from common.protocol.admin import Health
 from common.topics import TopicSettings
 from nodes.storage.interface import Journal
-from nodes.storage.values import HOUR_MS, DiskUsage
+from nodes.storage.value_types import HOUR_MS, DiskUsage
 from nodes.topics.retention import DAY_MS, DAY_S, GB
 
 # Smaller samples say little about the size of a message.

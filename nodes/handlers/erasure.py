@@ -13,7 +13,8 @@ from common.cluster.settings_comparison import UNDECLARED
 from common.errors import Cause, StoreError
 from common.flow_control.batches import batched
 from common.protocol.codec import Reply
-from common.protocol.messages import (
+from common.protocol.replication import Record
+from common.protocol.requests_and_replies import (
     NOT_ERASABLE,
     Code,
     Erase,
@@ -24,15 +25,14 @@ from common.protocol.messages import (
     FoundErased,
     failure,
 )
-from common.protocol.replication import Record
 from common.topics import is_internal, shown_name
 from nodes.handlers.appends import not_stored, vector_of
 from nodes.handlers.read_barrier import ReadBarrier
 from nodes.replication.core.effects import AppendOutcome, FinishAppend
 from nodes.replication.core.state import merge, to_wire
-from nodes.replication.runtime import Replicator
+from nodes.replication.io_runtime import Replicator
 from nodes.storage.interface import Journal
-from nodes.topics.agreed_settings import Agreement
+from nodes.topics.agreed_retention_limits import Agreement
 
 # Limits on the erasures of one commit, which takes 10 to 30 ms then, so that posts do not wait long behind it.
 PLAIN_AT_ONCE = 500

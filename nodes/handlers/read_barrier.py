@@ -11,10 +11,10 @@ from typing import TypeVar
 from common.errors import RefusedError
 from common.protocol.codec import Request
 from common.protocol.log_message import Vector
-from common.protocol.messages import Code
+from common.protocol.requests_and_replies import Code
 from nodes.replication.core.state import Phase
-from nodes.replication.runtime import Replicator
-from nodes.storage.values import covers
+from nodes.replication.io_runtime import Replicator
+from nodes.storage.value_types import covers
 
 BEHIND_S = 0.05  # how long a read waits until the journal covers its session vector
 

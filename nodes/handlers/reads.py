@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Protocol
 from msgspec import structs
 
 from common.protocol.codec import Reply
-from common.protocol.messages import (
+from common.protocol.requests_and_replies import (
     PAGE_MESSAGES,
     TAIL_S,
     Arrived,
@@ -25,16 +25,16 @@ from common.protocol.messages import (
 )
 from common.telemetry.metrics import ms_since
 from nodes.handlers.read_barrier import ReadBarrier
-from nodes.replication.runtime import Replicator
+from nodes.replication.io_runtime import Replicator
 from nodes.storage.interface import Journal
-from nodes.storage.values import FeedPage, Matches
+from nodes.storage.value_types import FeedPage, Matches
 
 if TYPE_CHECKING:
     from nodes.hazelcast.map import MessageMap
 
 
 class Searcher(Protocol):
-    """Runs the reads that may have a search. `nodes.query.scanner.Scanner` implements it."""
+    """Runs the reads that may have a search. `nodes.query.query_engine.Scanner` implements it."""
 
     async def scan(self, request: Read) -> BaseScanReply:
         """A page of the matching messages, without `node` and `vector`."""

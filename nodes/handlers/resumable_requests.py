@@ -11,8 +11,8 @@ from collections.abc import Awaitable, Callable, Hashable
 from common.errors import Cause, StoreError
 from common.flow_control.async_change_signal import Notifier
 from common.protocol.codec import Reply
-from common.protocol.messages import PENDING_S, Code, failure
-from nodes.replication.runtime import Replicator
+from common.protocol.requests_and_replies import PENDING_S, Code, failure
+from nodes.replication.io_runtime import Replicator
 from nodes.storage.interface import Journal
 
 # Work is cancelled if its client does not ask again within ABANDONED_S. For long-running work the wait grows up to

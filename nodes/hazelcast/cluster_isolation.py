@@ -11,7 +11,7 @@ from typing import Never
 
 import structlog
 
-from common.cluster.roster import RosterFile
+from common.cluster.host_roster import RosterFile
 from nodes.replication.cluster_id import NodeIdentity
 
 log = structlog.get_logger()

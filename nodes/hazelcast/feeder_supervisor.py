@@ -15,8 +15,8 @@ from common.errors import StoreError
 from common.protocol.admin import HazelcastMember, MapReport
 from nodes.hazelcast.background_requests import OpenRequests
 from nodes.hazelcast.client import MapClient
-from nodes.hazelcast.feeder import ArrivalRate, Budget, Feeder, Source
-from nodes.hazelcast.member import HazelcastCluster
+from nodes.hazelcast.journal_to_map_feeder import ArrivalRate, Budget, Feeder, Source
+from nodes.hazelcast.member_process import HazelcastCluster
 
 log = structlog.get_logger()
 

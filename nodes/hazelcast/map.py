@@ -15,11 +15,11 @@ from common.telemetry import tracing
 from common.topics import Topics
 from nodes.hazelcast.background_requests import OpenRequests, quiet_abandoned_calls
 from nodes.hazelcast.client import MapClient
-from nodes.hazelcast.feeder import MAPPED
 from nodes.hazelcast.feeder_supervisor import feeder_of
-from nodes.hazelcast.text_digests import CAPACITY, TextDigests
+from nodes.hazelcast.journal_to_map_feeder import MAPPED
+from nodes.hazelcast.text_verification_hashes import CAPACITY, TextDigests
 from nodes.storage.interface import Journal
-from nodes.storage.values import KnownText, Matches, Range, Stored
+from nodes.storage.value_types import KnownText, Matches, Range, Stored
 
 __all__ = ["MessageMap", "feeder_of", "quiet_abandoned_calls"]
 

@@ -1,4 +1,4 @@
-# Configuration of the Hazelcast member of a logging node. `${…}` is set on the command line by nodes/hazelcast/member.py.
+# Configuration of the Hazelcast member of a logging node. `${…}` is set on the command line by nodes/hazelcast/member_process.py.
 # What is not here has Hazelcast's default.
 hazelcast:
   cluster-name: ${threefold.cluster}

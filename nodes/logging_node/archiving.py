@@ -15,11 +15,11 @@ import structlog
 from common import ids
 from common.config import Archive
 from common.errors import PeerError
-from common.protocol.messages import Ping, State, Status
 from common.protocol.replication import Member
+from common.protocol.requests_and_replies import Ping, State, Status
 from common.rpc.client import Network
 from nodes.logging_node.service import LoggingNode
-from nodes.replication.runtime import Replicator
+from nodes.replication.io_runtime import Replicator
 from nodes.storage.journal import SqliteJournal
 from nodes.topics.retention import GB
 

@@ -3,11 +3,11 @@
 from pathlib import Path
 from typing import NamedTuple
 
-from common.data_folder import last_backup, set_aside
+from common.data_folder import last_backup_record, set_aside_old_data
 from common.errors import DamagedError
-from common.files import explained
+from common.file_helpers import explained
 from common.protocol.admin import REPORTED_FOLDERS
-from common.protocol.messages import REASON_CHARACTERS
+from common.protocol.requests_and_replies import REASON_CHARACTERS
 
 
 class FolderNotes(NamedTuple):
@@ -27,11 +27,11 @@ def read(data: Path) -> FolderNotes:
     aside = []
     unreadable = ""
     try:
-        backup = last_backup.read(data)
+        backup = last_backup_record.read(data)
     except (OSError, DamagedError) as error:
         unreadable = explained(error)
     try:
-        aside = set_aside.folders(data)
+        aside = set_aside_old_data.folders(data)
     except OSError as error:
         unreadable = explained(error)
     return FolderNotes(

@@ -12,8 +12,8 @@ import structlog
 
 from common.errors import StoreError
 from common.flow_control.pacing import Pacer
-from common.runtime import idle_memory
-from nodes.replication.runtime import Replicator
+from common.runtime import idle_memory_release
+from nodes.replication.io_runtime import Replicator
 from nodes.storage.journal import SqliteJournal
 from nodes.topics.retention import DAY_S
 
@@ -59,9 +59,9 @@ async def measure_keys(journal: SqliteJournal) -> None:
 
 async def release_idle_memory() -> None:
     """Return unused memory whenever the node has become idle, until cancelled."""
-    memory = idle_memory.IdleMemory()
+    memory = idle_memory_release.IdleMemory()
     while True:
-        await asyncio.sleep(idle_memory.CHECK_S)
+        await asyncio.sleep(idle_memory_release.CHECK_S)
         await asyncio.to_thread(memory.check)  # trimming a large heap would stall the event loop
 
 

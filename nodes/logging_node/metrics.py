@@ -16,7 +16,7 @@ from common.cluster.topic_metrics import topic_metrics
 from common.errors import FatalError, ThreefoldError
 from common.protocol.admin import Health, Report
 from common.protocol.codec import Reply, Request
-from common.protocol.messages import Failure, State
+from common.protocol.requests_and_replies import Failure, State
 from common.rpc.server import DirectHandler, Handler
 from common.telemetry.metrics import DurationHistogram, RequestMetrics, new_registry
 

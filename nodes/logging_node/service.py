@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, get_args
 from msgspec import json, structs
 
 from common import ids
-from common.alerts.protocol import Match
+from common.alerts.evaluator_protocol import Match
 from common.errors import InvalidMessageError, RefusedError, StoreError
 from common.protocol.admin import (
     HEALTH,
@@ -27,7 +27,8 @@ from common.protocol.admin import (
     report,
 )
 from common.protocol.codec import Reply, Request
-from common.protocol.messages import (
+from common.protocol.replication import Digest, ListEntries, ListErasures, Verify
+from common.protocol.requests_and_replies import (
     HOLD_S,
     LOG,
     REASON_CHARACTERS,
@@ -48,14 +49,13 @@ from common.protocol.messages import (
     Tail,
     failure,
 )
-from common.protocol.replication import Digest, ListEntries, ListErasures, Verify
 from common.protocol.snapshot_transfer import FetchRecords, ReadSnapshot, TakeSnapshot
 from common.query.protocol.summary_requests import ScanRequest
 from common.query.protocol.tables import Tabulate, Tabulated
 from common.rpc.server import IN_FLIGHT
 from common.topics import ALERTS_TOPIC
-from nodes.alerts.match_request_handler import MatchHandler
-from nodes.handlers import disk_forecast, topic_reports
+from nodes.alerts.new_matches_handler import MatchHandler
+from nodes.handlers import disk_forecast, topic_status_reports
 from nodes.handlers.appends import AppendHandler
 from nodes.handlers.erasure import ErasureHandler
 from nodes.handlers.read_barrier import ReadBarrier
@@ -64,16 +64,16 @@ from nodes.handlers.resumable_requests import ResumableRequests
 from nodes.logging_node import backup_status
 from nodes.logging_node.uptime import Uptime
 from nodes.query.handlers import QueryHandler
-from nodes.query.scanner import Scanner
+from nodes.query.query_engine import Scanner
 from nodes.replication.anti_entropy import ANSWER_S, AntiEntropy
 from nodes.replication.core.state import Phase
-from nodes.replication.runtime import Replicator
-from nodes.replication.sealing_permission import SealingGate
+from nodes.replication.io_runtime import Replicator
+from nodes.replication.permission_to_write_segments import SealingGate
 from nodes.replication.segment_repair import FETCH_S, describe_damage
 from nodes.replication.snapshot_transfer import CHUNK_S, TAKE_S, SnapshotSource
 from nodes.storage.journal import SqliteJournal
-from nodes.storage.values import DiskUsage
-from nodes.topics.agreed_settings import Agreement
+from nodes.storage.value_types import DiskUsage
+from nodes.topics.agreed_retention_limits import Agreement
 from nodes.topics.retention import GB, MEASURE_S, RetentionJob
 
 if TYPE_CHECKING:
@@ -345,7 +345,7 @@ class LoggingNode:
             sealing=self._gate.state,
             sealing_reason=sealing_reason[:REASON_CHARACTERS],
             inherited=self._journal.cluster.inherited,
-            topics=await topic_reports.of_journal(self._journal, size, self._agreement, self._retention),
+            topics=await topic_status_reports.of_journal(self._journal, size, self._agreement, self._retention),
             has_alerts=ALERTS_TOPIC in await self._journal.stored_topics(),
             archive=self._archiver.report(size) if self._archiver else None,
             backup_ms=notes.backup_ms,

@@ -5,13 +5,13 @@ from collections.abc import Callable
 from msgspec import structs
 
 from common import ids
-from common.alerts.protocol import InspectAlerts, SendTest, ShareDiagnosis
+from common.alerts.evaluator_protocol import InspectAlerts, SendTest, ShareDiagnosis
 from common.client.discovery import Discovery
-from common.client.log import LogClient, RetryPolicy
+from common.client.log_client import LogClient, RetryPolicy
 from common.errors import Cause, CostlyQueryError, InvalidMessageError, PeerError, RefusedError, UnavailableError
 from common.protocol.admin import Inspect, report
 from common.protocol.codec import Reply, Request
-from common.protocol.messages import (
+from common.protocol.requests_and_replies import (
     Code,
     Describe,
     Description,
@@ -26,7 +26,7 @@ from common.protocol.messages import (
 )
 from common.protocol.search import TOO_COSTLY
 from common.query.protocol.summary_requests import Count, Counted
-from common.query.time_steps import ALL_MS
+from common.query.time_buckets import ALL_MS
 from common.text.plurals import counted
 from nodes.alerts.service import AlertService
 

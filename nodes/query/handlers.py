@@ -7,8 +7,8 @@ from msgspec import structs
 from common.query.protocol.summary_requests import ScanReply, ScanRequest
 from common.query.protocol.tables import Tabulate, Tabulated
 from nodes.handlers.read_barrier import ReadBarrier
-from nodes.query.reducers.table.pages import TablePager
-from nodes.query.scanner import Scanner
+from nodes.query.query_engine import Scanner
+from nodes.query.reducers.table.result_pages import TablePager
 
 
 class QueryHandler:

@@ -18,14 +18,14 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from common.flow_control.batches import batched
 from common.protocol.log_message import Message, content_bytes
-from common.protocol.messages import PAGE_BYTES, PAGE_MESSAGES, ReadSince
 from common.protocol.read_position import BEGINNING, GAPS, NOW, Position, birth
+from common.protocol.requests_and_replies import PAGE_BYTES, PAGE_MESSAGES, ReadSince
 from common.protocol.search import Search
-from common.query.cost import STEP_WORK
 from common.query.protocol.search import search_cost
+from common.query.search_cost_limits import STEP_WORK
 from nodes.query.resources.scan_time_limits import ScanLimits
-from nodes.storage.snapshot import Snapshot
-from nodes.storage.values import MERGED_ORIGINS, ArrivedRecord, FeedPage
+from nodes.storage.read_snapshot import Snapshot
+from nodes.storage.value_types import MERGED_ORIGINS, ArrivedRecord, FeedPage
 
 SCANNED = 2 * PAGE_MESSAGES  # limit on the records that one page looks at
 SCANNED_COST = 50 * SCANNED  # limit on the number of those records, multiplied by the cost of the search
@@ -140,12 +140,14 @@ def _search_records(
     """
     if not search:
         return ((record, True, False) for record in records), SCANNED, PAGE_BYTES
-    from nodes.query.evaluation import searching  # noqa: PLC0415
-    from nodes.storage.batch import MessageBatch  # noqa: PLC0415 (imports pyarrow)
+    from nodes.query.evaluation import apply_search_to_batch  # noqa: PLC0415
+    from nodes.storage.arrow_batch_exports import MessageBatch  # noqa: PLC0415 (imports pyarrow)
 
     # The last item of a record is the stored entry that holds its message.
     def test(part: Sequence[ArrivedRecord]) -> Iterator[tuple[ArrivedRecord, bool, bool]]:
-        batch = searching.staged(MessageBatch([snapshot.message(record[-1]) for record in part]), search, limits)
+        batch = apply_search_to_batch.staged(
+            MessageBatch([snapshot.message(record[-1]) for record in part]), search, limits
+        )
         return zip(part, batch.mask.to_pylist(), batch.unmatched.to_pylist(), strict=True)
 
     # The added 1 ensures progress however costly the search is. Each batch has about a quarter of a page's records.

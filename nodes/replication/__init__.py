@@ -10,5 +10,5 @@ records are stable. A member that stops answering is *fenced*: removed from the 
 comes back as a *joiner*, copies what it lacks, and is then *listed* for clients. If no replica is listed, those that
 have every record *found* the next set.
 
-`core` makes all these decisions without I/O, and `runtime` carries them out. DESIGN.md has the protocol.
+`core` makes all these decisions without I/O, and `io_runtime` carries them out. DESIGN.md has the protocol.
 """

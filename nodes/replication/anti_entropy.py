@@ -15,7 +15,6 @@ from msgspec import structs
 from common import ids
 from common.errors import PeerError, StoreError
 from common.protocol.codec import Reply, Request
-from common.protocol.messages import PAGE_MESSAGES, Page
 from common.protocol.replication import (
     REPEATED,
     Digest,
@@ -28,11 +27,12 @@ from common.protocol.replication import (
     Verified,
     Verify,
 )
+from common.protocol.requests_and_replies import PAGE_MESSAGES, Page
 from common.rpc.client import Network
-from nodes.replication.runtime import Replicator
+from nodes.replication.io_runtime import Replicator
 from nodes.replication.segment_repair import SegmentRepair, describe_damage
 from nodes.storage.interface import Journal
-from nodes.storage.values import HOUR_MS, last_id_of
+from nodes.storage.value_types import HOUR_MS, last_id_of
 
 log = structlog.get_logger()
 

@@ -18,15 +18,15 @@ from msgspec import structs
 from common.cluster import cluster_ids
 from common.cluster.cluster_id_gate import NetworkGate
 from common.cluster.cluster_ids import ClusterId
+from common.cluster.host_roster import Roster
 from common.cluster.process_cluster_id import Mismatch, ProcessIdentity
-from common.cluster.roster import Roster
 from common.cluster.settings_comparison import why_not_join
 from common.errors import FatalError, StoreError
 from common.flow_control.async_change_signal import Notifier
 from common.flow_control.backoff import Backoff
 from common.protocol.cluster_identity import Certainty, Profile
-from common.protocol.messages import Failure
 from common.protocol.replication import InSyncSet
+from common.protocol.requests_and_replies import Failure
 from nodes.storage.interface import Journal
 
 log = structlog.get_logger()

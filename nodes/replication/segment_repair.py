@@ -15,13 +15,13 @@ import structlog
 from common.errors import PeerError, StoreError
 from common.flow_control.backoff import Backoff
 from common.protocol.codec import Reply
-from common.protocol.messages import Code, failure
 from common.protocol.replication import Record
+from common.protocol.requests_and_replies import Code, failure
 from common.protocol.snapshot_transfer import FetchedRecords, FetchRecords
 from common.rpc.client import AsyncTransport, expected
 from nodes.replication.core.state_machine import Core
 from nodes.storage.interface import Journal
-from nodes.storage.values import ABOVE_ALL, IdRange, Range
+from nodes.storage.value_types import ABOVE_ALL, IdRange, Range
 
 log = structlog.get_logger()
 

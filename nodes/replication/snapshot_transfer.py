@@ -20,14 +20,14 @@ import structlog
 from common.errors import InvalidMessageError, PeerError, StoreError
 from common.protocol.admin import Inspect, Report, report
 from common.protocol.codec import Reply, Request
-from common.protocol.messages import Code, Ping, State, Status, failure
+from common.protocol.requests_and_replies import Code, Ping, State, Status, failure
 from common.protocol.snapshot_transfer import CHUNK_BYTES, Chunk, ReadSnapshot, SnapshotTaken, TakeSnapshot
 from common.rpc.client import Network, expected
 from nodes.replication.core.state import Phase, Replica
-from nodes.replication.runtime import Replicator
-from nodes.replication.sealing_permission import SealingGate
+from nodes.replication.io_runtime import Replicator
+from nodes.replication.permission_to_write_segments import SealingGate
 from nodes.storage.interface import Journal, JournalFiles, SnapshotContents
-from nodes.storage.values import covers
+from nodes.storage.value_types import covers
 
 log = structlog.get_logger()
 

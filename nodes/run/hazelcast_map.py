@@ -7,15 +7,15 @@ from functools import partial
 
 from common import config, hostport
 from common.cluster.cluster_id_gate import NetworkGate
-from common.protocol.messages import State
-from common.runtime import process
+from common.protocol.requests_and_replies import State
+from common.runtime import process_setup
 from nodes.hazelcast.background_requests import quiet_abandoned_calls
 from nodes.hazelcast.client import MapClient
 from nodes.hazelcast.cluster_isolation import run_isolated
-from nodes.hazelcast.feeder import Budget, Source
 from nodes.hazelcast.feeder_supervisor import FeederSupervisor, feeder_of
+from nodes.hazelcast.journal_to_map_feeder import Budget, Source
 from nodes.hazelcast.map import MessageMap
-from nodes.hazelcast.member import (
+from nodes.hazelcast.member_process import (
     HazelcastCluster,
     cluster_of,
     find_cluster,
@@ -25,7 +25,7 @@ from nodes.hazelcast.member import (
 from nodes.logging_node.metrics import NodeMetrics
 from nodes.logging_node.service import LoggingNode
 from nodes.replication.cluster_id import NodeIdentity
-from nodes.replication.runtime import Replicator
+from nodes.replication.io_runtime import Replicator
 from nodes.run.logging_node import Options
 from nodes.storage.journal import SqliteJournal
 
@@ -120,7 +120,7 @@ async def run(
             log_path=log_path,
         )
         jobs.append(isolated(partial(keep_running, lambda: start(members=current_cluster().members))))
-    tasks = process.in_background(*jobs)
+    tasks = process_setup.in_background(*jobs)
     try:
         await asyncio.Future()  # never done, so this waits for the cancellation
     finally:

@@ -13,36 +13,36 @@ import structlog
 
 from common import config, hostport
 from common.cluster.cluster_id_gate import NetworkGate
+from common.cluster.host_roster import Roster, RosterFile
+from common.cluster.peer_version_check import ReleaseCheckingNetwork
 from common.cluster.process_cluster_id import profile_of
-from common.cluster.release_check import ReleaseCheckingNetwork
-from common.cluster.roster import Roster, RosterFile
 from common.config.data_folder_lookup import EARLIER_LIMITS
-from common.config.reloading import LiveConfig
-from common.config.shared_values import SecretSources, compared_values
+from common.config.notify_reloading import LiveConfig
+from common.config.settings_shared_by_hosts import SecretSources, compared_values
 from common.data_folder import copy_detection
 from common.errors import Cause, FatalError
 from common.hostport import is_loopback
-from common.protocol.messages import Failure, Ping
+from common.protocol.requests_and_replies import Failure, Ping
 from common.rpc.client import PipelinedTransport
 from common.rpc.server import IN_FLIGHT, Server
-from common.runtime import allocator, memory_budget, process, resource_limits
-from common.security import keyring
+from common.runtime import malloc_tuning, memory_budget, process_setup, resource_limits
+from common.security import curve_keyring
 from nodes.logging_node import archiving, maintenance
 from nodes.logging_node.metrics import NodeMetrics
 from nodes.logging_node.service import LoggingNode
 from nodes.query.resources import threads
-from nodes.query.shortcuts import kinds
+from nodes.query.shortcuts import message_kind_counts
 from nodes.replication import snapshot_transfer
 from nodes.replication.anti_entropy import AntiEntropy
 from nodes.replication.cluster_id import NodeIdentity
 from nodes.replication.core.effects import Settings
 from nodes.replication.core.state_machine import Core
-from nodes.replication.runtime import Replicator
-from nodes.replication.sealing_permission import SealingGate
+from nodes.replication.io_runtime import Replicator
+from nodes.replication.permission_to_write_segments import SealingGate
 from nodes.storage import recovery
 from nodes.storage.journal import SqliteJournal
-from nodes.storage.values import Retention, SegmentLimits
-from nodes.topics.agreed_settings import Agreement
+from nodes.storage.value_types import Retention, SegmentLimits
+from nodes.topics.agreed_retention_limits import Agreement
 from nodes.topics.retention import RetentionJob
 
 if TYPE_CHECKING:
@@ -67,7 +67,7 @@ class Options(NamedTuple):
     directory: Path  # of its journal and logs
     member: str | None  # of its Hazelcast member, if that is not in the configuration
     metrics: str | None  # where Prometheus scrapes its metrics
-    keys: keyring.Keyring | None  # None if the processes talk in clear
+    keys: curve_keyring.Keyring | None  # None if the processes talk in clear
     hosts: RosterFile | None = None  # set if `threefold serve` has started the node
     config_file: Path | None = None  # the node reports its current `[notify]`, which the status compares
 
@@ -83,13 +83,13 @@ async def run(settings: config.Config, options: Options, run_map: RunMap) -> Non
         FatalError: the journal was lost, or the configuration has no Hazelcast member for this node.
     """
     shares = memory_budget.shares(settings)
-    allocator.fit_into(shares)
+    malloc_tuning.fit_into(shares)
     threads.fit_into(shares.queries)
 
     # With one processor, let threads switch sooner, so that background work cannot stall the event loop.
     if resource_limits.processors() == 1:
         sys.setswitchinterval(SWITCH_S)
-    stopping = asyncio.create_task(process.stop_on_signal().wait())
+    stopping = asyncio.create_task(process_setup.stop_on_signal().wait())
     nodes = options.hosts.roster.nodes if options.hosts else settings.service_ips.logging_service
     peers = [address for address in nodes if address != options.address]
     await _refuse_early_conversion(options.journal, peers, options.keys)
@@ -252,7 +252,7 @@ async def _serve(  # noqa: PLR0915 (it assembles the whole node, from top to bot
         cluster_id_task = asyncio.create_task(identity.run(network, lambda: core.in_sync))
         has_room_again = asyncio.create_task(journal.health.wait_for_room())  # the journal must then be reopened
         watched = [map_task, cluster_id_task, far_behind, has_room_again, *broken]
-        background = [*watched, *process.in_background(*jobs)]
+        background = [*watched, *process_setup.in_background(*jobs)]
         try:
             await asyncio.wait({stopping, listening, *watched}, return_when=asyncio.FIRST_COMPLETED)
             # Whatever the cause, leave the in-sync set in order, so that the peers need not wait for this node.
@@ -291,7 +291,7 @@ def _open_journal(
         options.address,
         on_commit=metrics.commit_s.observe,
         retention=Retention(storage.retention_days, storage.retention_gb),
-        sizes=SegmentLimits.for_segments_of(storage.segment_records)._replace(kinds=kinds.INDEXER),
+        sizes=SegmentLimits.for_segments_of(storage.segment_records)._replace(kinds=message_kind_counts.INDEXER),
         memory=memory_budget.shares(settings),
         remote=bucket,
         keeps_reserve=True,
@@ -312,14 +312,14 @@ def _following_hosts(
         peers[:] = [node for node in roster.nodes if node != identity.profile.address]
 
     use_roster(hosts.roster)  # before the replicator's first step
-    (task,) = process.in_background(hosts.follow(use_roster))
+    (task,) = process_setup.in_background(hosts.follow(use_roster))
     try:
         yield
     finally:
         task.cancel()
 
 
-async def _refuse_early_conversion(path: Path, peers: Sequence[str], keys: keyring.Keyring | None) -> None:
+async def _refuse_early_conversion(path: Path, peers: Sequence[str], keys: curve_keyring.Keyring | None) -> None:
     """Raise FatalError if the journal needs converting to the current format while a peer runs an outdated release.
 
     The converted node could not join such a peer, so the journal is left as it is.

@@ -7,14 +7,14 @@ from common import config
 from common.alerts.notifications import RESTORE_MARKER
 from common.client.discovery import Discovery
 from common.cluster.cluster_id_gate import NetworkGate
+from common.cluster.host_roster import Roster, RosterFile
+from common.cluster.peer_version_check import ReleaseCheckingNetwork
 from common.cluster.process_cluster_id import IdFollower
 from common.cluster.registry_client import Registration
-from common.cluster.release_check import ReleaseCheckingNetwork
-from common.cluster.roster import Roster, RosterFile
 from common.rpc.client import PipelinedTransport
 from common.rpc.server import Server
-from common.runtime import process
-from common.security import keyring
+from common.runtime import process_setup
+from common.security import curve_keyring
 from nodes.alerts.destinations import Destinations
 from nodes.alerts.service import AlertService
 from nodes.messages_node.service import MessagesNode
@@ -24,13 +24,13 @@ async def run(
     settings: config.Config,
     identity: IdFollower,
     destinations: Destinations,
-    keys: keyring.Keyring | None,
+    keys: curve_keyring.Keyring | None,
     hosts: RosterFile | None,
     *,
     directory: Path,
 ) -> None:
     """Answer requests and take part in the alerts until a signal arrives, or until the server fails."""
-    signalled = process.stop_on_signal()
+    signalled = process_setup.stop_on_signal()
     stop_server = asyncio.Event()
 
     # Connect to the cluster, and start serving requests.
@@ -55,9 +55,9 @@ async def run(
     # Register this node, and start the background jobs.
     registration.renew()
     announcing = alerts.announce_restore(directory / RESTORE_MARKER)
-    tasks = process.in_background(alerts.run(), announcing)
+    tasks = process_setup.in_background(alerts.run(), announcing)
     if hosts:  # under `threefold serve`, the hosts may change
-        tasks += process.in_background(hosts.follow(use_roster))
+        tasks += process_setup.in_background(hosts.follow(use_roster))
     await asyncio.wait({asyncio.create_task(signalled.wait()), serving}, return_when=asyncio.FIRST_COMPLETED)
 
     # Shut down in order: end the jobs, leave the registries, and only then stop the server.

@@ -1,7 +1,8 @@
 """The journal of a logging node: its records on disk.
 
-Queries read through `snapshot`, `batch` and `index`. The core knows only `interface` and `values`. The node's
-assembly and operators use `journal`, `archive` and `recovery`. All other modules are private; see DESIGN.md.
+Queries read through `read_snapshot`, `arrow_batch_exports` and `search_index_exports`. The core knows only `interface`
+and `value_types`. The node's assembly and operators use `journal`, `archive` and `recovery`. All other modules are
+private; see DESIGN.md.
 """
 
 import os

@@ -1,8 +1,8 @@
 """What replication, the handlers and the map need from storage.
 
-They import only this module and `values`, so they load neither the file formats nor the indexes, which use the query
-language. `journal.SqliteJournal` implements `Journal` and documents each member. The package `recovery` implements
-`JournalFiles`.
+They import only this module and `value_types`, so they load neither the file formats nor the indexes, which use the
+query language. `journal.SqliteJournal` implements `Journal` and documents each member. The package `recovery`
+implements `JournalFiles`.
 """
 
 from collections.abc import Callable, Collection, Mapping, Sequence, Set
@@ -12,10 +12,10 @@ from typing import Protocol
 
 from common.cluster.cluster_ids import ClusterId
 from common.protocol.log_message import Message
-from common.protocol.messages import Read
 from common.protocol.replication import HourDigest, InSyncSet, Lineage, Record
+from common.protocol.requests_and_replies import Read
 from common.topics import Topics
-from nodes.storage.values import (
+from nodes.storage.value_types import (
     ALL_IDS,
     EVERY_TOPIC,
     Claim,

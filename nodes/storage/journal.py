@@ -1,7 +1,7 @@
 """The journal of a logging node, which stores and reads its records. One process uses it at a time.
 
 `SqliteJournal` has what replication, handlers and queries need. Three groups of its members serve the rest of a node:
-`ClusterNotes`, `JournalHealth` and `JournalMaintenance`. Queries read through `nodes.storage.snapshot`.
+`ClusterNotes`, `JournalHealth` and `JournalMaintenance`. Queries read through `nodes.storage.read_snapshot`.
 
 A *record* is a message, an erasure, or a *cut-off* by which retention removes old messages. Each has an *origin*, which
 is the run of the node that accepted it, and a sequence number. Messages are committed to SQLite, and later *sealed*
@@ -26,9 +26,8 @@ from common.protocol.replication import HourDigest, InSyncSet, Lineage, Record
 from common.runtime.memory_budget import ROOMY, MemoryShares
 from common.topics import DEFAULT, Topics, is_internal, stored_name
 from nodes.storage.db import metadata_tables
-from nodes.storage.db.files import SCANNERS, Files
-from nodes.storage.engine import SHORT_S, StorageEngine, Turn
-from nodes.storage.log import tombstones, totals
+from nodes.storage.db.locking_and_opening import SCANNERS, Files
+from nodes.storage.log import message_totals, tombstones
 from nodes.storage.log.reader import Log
 from nodes.storage.maintenance import size_limit_cutoff
 from nodes.storage.maintenance.compaction import deferred_removals
@@ -36,11 +35,12 @@ from nodes.storage.maintenance.damage import file_checks
 from nodes.storage.maintenance.journal_startup import INHERITED
 from nodes.storage.maintenance.seal.sealer import RETRIES_S
 from nodes.storage.read import lookups, pages_with_cached_texts, replication_ranges
+from nodes.storage.read_snapshot import Snapshot, log_of
 from nodes.storage.segments import catalog, sealed_idempotency_keys
 from nodes.storage.segments.bucket_range_reads import Remote
 from nodes.storage.segments.catalog import Tier
-from nodes.storage.snapshot import Snapshot, log_of
-from nodes.storage.values import (
+from nodes.storage.transaction_runner import SHORT_S, StorageEngine, Turn
+from nodes.storage.value_types import (
     ABOVE_ALL,
     ALL_IDS,
     DEFAULT_LIMITS,
@@ -419,17 +419,19 @@ class SqliteJournal:
 
     async def hours(self, from_hour: int, until: str) -> dict[int, HourDigest]:
         """Return the digest of each hour from `from_hour` to the id `until`."""
-        sums = await self.engine.in_background(lambda log: totals.hours_until(log, from_hour, until))
+        sums = await self.engine.in_background(lambda log: message_totals.hours_until(log, from_hour, until))
         return {hour: HourDigest(hour, messages, digest) for hour, messages, digest in sums}
 
     async def count_until(self, from_hour: int, until: str) -> int:
         """Count the messages from the hour `from_hour` (since 1970) up to the id `until`, without internal topics."""
-        sums = await self.engine.in_background(lambda log: totals.hours_until(log.within(None), from_hour, until))
+        sums = await self.engine.in_background(
+            lambda log: message_totals.hours_until(log.within(None), from_hour, until)
+        )
         return sum(messages for _, messages, _ in sums)
 
     async def hour_after(self, from_hour: int, count: int) -> int | None:
         """Skip `count` hours that have messages from `from_hour` on, and return the next such hour, or None."""
-        return await self.engine.in_background(lambda log: totals.hour_after(log, from_hour, count))
+        return await self.engine.in_background(lambda log: message_totals.hour_after(log, from_hour, count))
 
     async def lacking(self, entries: Sequence[Message]) -> list[Message]:
         """Return those of the given messages that this journal has never had: not stored, merged or erased here."""
@@ -492,15 +494,15 @@ class SqliteJournal:
 
     async def usages(self, topics: Collection[str]) -> dict[str, Usage]:
         """Return rough sizes of some topics, from the precomputed sums."""
-        return await self.engine.look_up(partial(totals.usages, topics=topics, limits=self.engine.sizes))
+        return await self.engine.look_up(partial(message_totals.usages, topics=topics, limits=self.engine.sizes))
 
     async def topic_growth(self, from_hour: int) -> dict[str, tuple[int, int]]:
         """Return (messages since `from_hour`, bytes on the disk) for each topic but `default`."""
-        return await self.engine.in_background(partial(totals.topic_growth, from_hour=from_hour))
+        return await self.engine.in_background(partial(message_totals.topic_growth, from_hour=from_hour))
 
     async def topic_sizes(self) -> dict[str, TopicSize]:
         """Return the size of `default`, and of each other topic that has messages, internal ones included."""
-        return await self.engine.look_up(totals.topic_sizes)
+        return await self.engine.look_up(message_totals.topic_sizes)
 
 
 class ClusterNotes:

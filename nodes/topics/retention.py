@@ -24,12 +24,12 @@ from common.protocol.admin import Excess, FindExcess
 from common.protocol.replication import Member, Record
 from common.rpc.client import Network, expected
 from common.telemetry import logs
-from nodes.replication.runtime import Replicator
-from nodes.replication.sealing_permission import SealingGate
+from nodes.replication.io_runtime import Replicator
+from nodes.replication.permission_to_write_segments import SealingGate
 from nodes.storage.interface import Journal
-from nodes.storage.values import Usage
-from nodes.topics.agreed_clock import AgreedClock
-from nodes.topics.agreed_settings import Agreement
+from nodes.storage.value_types import Usage
+from nodes.topics.agreed_retention_limits import Agreement
+from nodes.topics.safe_retention_clock import AgreedClock
 
 log = structlog.get_logger()
 

@@ -1,4 +1,4 @@
-"""`make docs` generates this file from common/formats/bookkeeping.py; do not edit it."""
+"""`make docs` generates this file from common/formats/collection_metadata_fields.py; do not edit it."""
 
 import re
 

@@ -1,6 +1,6 @@
 """Derives the HTTP status of a record, as the server does.
 
-`make docs` generates this file from common/query/record_values.py; do not edit it.
+`make docs` generates this file from common/query/derived_record_values.py; do not edit it.
 """
 
 # ruff: noqa: E501

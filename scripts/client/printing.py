@@ -157,7 +157,7 @@ def has_colour() -> bool:
 
 
 def escaped(text: str, stream: TextIO) -> str:
-    """Escape control characters for a terminal, as `process.printable` does, which the client cannot import."""
+    """Escape control characters for a terminal, as `process_setup.printable` does, which the client cannot import."""
     if not stream.isatty():
         return text
     return _CONTROL.sub(_escape, text)

@@ -12,6 +12,6 @@ So a position does not belong to a path, but to a stream. The modules that read 
 - The *neighbours* of a log are the other files in its folder and in the direct subfolders.
 - A *gap* is the end of a stream that no file contains any more. It is reported as a loss.
 
-When a stream loses its file, `stream_continuation` searches for a copy that has everything read so far, and the stream
-continues there. `new_files` then decides whether each remaining file repeats a stream or begins a new one.
+When a stream loses its file, `find_continuing_file` searches for a copy that has everything read so far, and the stream
+continues there. `new_file_decisions` then decides whether each remaining file repeats a stream or begins a new one.
 """

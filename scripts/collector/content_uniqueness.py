@@ -11,7 +11,7 @@ import re
 from contextlib import suppress
 from weakref import WeakKeyDictionary
 
-from .file_content import SAMPLE_BYTES, OpenFile
+from .plain_or_compressed_reader import SAMPLE_BYTES, OpenFile
 
 SEARCHED_BYTES = 65_536  # This much of a file's start is searched for times.
 RECENT_S = 2 * 86_400  # a line's date is recent within this time of the last write, which allows for any zone

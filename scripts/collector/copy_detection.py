@@ -21,7 +21,9 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from .content_uniqueness import has_distinctive_content, is_unique, repeats_itself
-from .file_content import PIECE_BYTES, PREFIX_BYTES, SAMPLE_BYTES, OpenFile
+from .file_streams import Stream
+from .known_file_streams import Catalog
+from .plain_or_compressed_reader import PIECE_BYTES, PREFIX_BYTES, SAMPLE_BYTES, OpenFile
 from .rotated_names import (
     has_date,
     has_rotated_name,
@@ -32,8 +34,6 @@ from .rotated_names import (
     uncompressed,
     unrotated,
 )
-from .stream_catalog import Catalog
-from .streams import Stream
 
 SECOND_NS = 10**9
 ROTATION_S = 5.0  # a rotation truncates or deletes the original within this time after copying it

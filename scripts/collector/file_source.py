@@ -9,16 +9,16 @@ from collections.abc import Callable, Container, Mapping
 from typing import Any
 from weakref import WeakKeyDictionary
 
-from .file_content import OpenFile
-from .kubernetes_workloads import with_workload
+from .fields_from_path import fields_of
+from .file_streams import Stream
 from .parsing_advice import Advice
-from .path_fields import fields_of
+from .plain_or_compressed_reader import OpenFile
 from .problem_reports import Reports
 from .reread_handover import Handover
 from .rotation import Tracker
 from .source_interface import Batch, Chunk, Source, encoded
-from .stream_assignments import DELETED_S
-from .streams import Stream
+from .stream_to_file_mapping import DELETED_S
+from .workload_from_pod_name import with_workload
 
 PAUSE_S = 1.0  # idle time after which an entry is complete
 # The idle time that completes an entry whose last line is unfinished: the writer's buffer may hold more of it.

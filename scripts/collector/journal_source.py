@@ -19,14 +19,14 @@ from functools import partial
 from itertools import accumulate, takewhile
 from typing import Any, NamedTuple
 
-from .container_exits import ContainerFacts
+from .combined_sources import Group
+from .container_exit_details import ContainerFacts
 from .journal_reader import BootReader, Position, Start
 from .journalctl import Cursor, Journalctl
 from .problem_reports import Reports
-from .source_group import Group
 from .source_interface import SERVICE, Batch, QueuedSource, entries_chunk
 from .state import State
-from .unit_names import with_unit_name
+from .systemd_unit_names import with_unit_name
 
 QUEUE_BYTES = 2_097_152
 # If the queue stays full for this long, journalctl is ended. Only a new one reveals entries that were deleted

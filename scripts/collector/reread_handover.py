@@ -17,13 +17,13 @@ from contextlib import suppress
 from pathlib import Path
 
 from .content_uniqueness import is_unique
-from .file_content import OpenFile
+from .file_streams import Stream
+from .known_file_streams import loaded_stream
+from .plain_or_compressed_reader import OpenFile
 from .problem_reports import Reports
 from .rotated_names import unrotated
 from .rotation import Tracker
 from .state import State, StateError, write_file
-from .stream_catalog import loaded_stream
-from .streams import Stream
 
 _HANDOVER = "state.again-{}.json"
 

@@ -1,8 +1,8 @@
 """Follows logs while their files are renamed, linked, copied, truncated, compressed and deleted.
 
 A stream is what a program wrote into one file between two rotations. It is read from one open file, and stays there
-under any name. When that file is truncated or deleted, and at each start, `stream_continuation` searches for the stream
-by its content. `new_files` decides about the files that remain.
+under any name. When that file is truncated or deleted, and at each start, `find_continuing_file` searches for the
+stream by its content. `new_file_decisions` decides about the files that remain.
 
 None of this waits for a server. Only the report of a loss does, because the request in flight may have the bytes.
 """
@@ -11,18 +11,18 @@ import glob
 import time
 from collections.abc import Callable, Mapping, Sequence
 
-from .deleted_files import DeletedFiles
-from .file_content import SETTLED_S, OpenFile
+from .deleted_file_disk_limit import DeletedFiles
 from .file_listing import Listing, Origin
-from .initial_backlog import FirstUse
-from .new_files import NewFiles
-from .open_files import OpenFiles
+from .file_streams import Gap
+from .find_continuing_file import MissingStreams
+from .keeping_files_open import OpenFiles
+from .known_file_streams import Catalog
+from .new_file_decisions import NewFiles
+from .plain_or_compressed_reader import SETTLED_S, OpenFile
+from .preexisting_lines import FirstUse
 from .problem_reports import Reports
 from .state import State
-from .stream_assignments import Assignments
-from .stream_catalog import Catalog
-from .stream_continuation import MissingStreams
-from .streams import Gap
+from .stream_to_file_mapping import Assignments
 
 THOROUGH_S = 5.0  # interval at which even idle copies are checked for changes
 SAVE_SCAN_S = 600.0  # interval at which the time of the last update is saved

@@ -24,11 +24,11 @@ from ..client.idempotency_keys import new_key
 from ..client.zones import machine_zone
 from .delivery import Delivery
 from .heartbeat import Heartbeat
-from .open_sources import Inputs, open_inputs
+from .opening_sources import Inputs, open_inputs
 from .options import Settings
 from .parsing_advice import POINTER
 from .problem_reports import RETRYING, Reports
-from .server_urls import KnownHosts
+from .server_url_updates import KnownHosts
 from .source_settings import Plan, plan_of
 from .state import State, StateError, UnsavedState
 from .syslog import Syslog

@@ -1,7 +1,7 @@
 """Implements `--discover`: searches regularly for live logs that no source covers, and stores a report of them.
 
 The search is that of `threefold setup`. Each report replaces the previous one of its host, so it bypasses `Delivery`
-and is not saved, like a heartbeat. `facade.analysis.sources.uncollected` reads the reports.
+and is not saved, like a heartbeat. `facade.analysis.log_sources.uncollected_files` reads the reports.
 """
 
 import glob
@@ -16,9 +16,9 @@ from datetime import UTC, datetime
 
 from ..client.errors import Error, RefusedError
 from ..client.idempotency_keys import new_key
-from ..machine.access import SOURCES, Machine
+from ..machine.files_programs_systemd import SOURCES, Machine
 from .delivery import Post
-from .discovery.journal_copies import Evidence, find_copies
+from .discovery.files_also_in_journal import Evidence, find_copies
 from .discovery.log_files import LogFile, find_logs
 from .file_listing import is_excluded
 from .problem_reports import Reports

@@ -20,9 +20,9 @@ import click
 from click.shell_completion import get_completion_class
 
 from common import VERSION
-from common.runtime import process
-from scripts.command_line.commands import catalog
-from scripts.shared.command_group import CommandGroup
+from common.runtime import process_setup
+from scripts.command_line.commands import lazy_command_table
+from scripts.shared.click_help_group import CommandGroup
 
 if TYPE_CHECKING:
     from scripts.client.printing import Format
@@ -60,7 +60,7 @@ FIND_HOST = ("config", "tokens")  # their subcommands find that host themselves;
 _MOVED = {
     "shared.legacy_client": ("ApiError", "field_options"),
     "client": ("Client",),
-    "command_line.commands.connecting": ("LOCAL", "SYMPTOMS", "UNATTENDED"),
+    "command_line.commands.http_client_setup": ("LOCAL", "SYMPTOMS", "UNATTENDED"),
     "shared.local_server_lookup": ("configured_facade", "configured_url"),
     "command_line.commands.read": ("FOLLOW_S",),
     "command_line.commands.query_command_base": ("query",),
@@ -91,10 +91,10 @@ def __getattr__(name: str) -> Any:
         if name in names:
             return pkgutil.resolve_name(f"scripts.{module}:{name}")
     if name == "CLIENT_COMMANDS":
-        return tuple(map(catalog.load, catalog.CLIENT_COMMANDS))
-    for command, entry in catalog.CLIENT_COMMANDS.items():
+        return tuple(map(lazy_command_table.load, lazy_command_table.CLIENT_COMMANDS))
+    for command, entry in lazy_command_table.CLIENT_COMMANDS.items():
         if entry.path.endswith(f":{name}"):
-            return catalog.load(command)
+            return lazy_command_table.load(command)
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 
 
@@ -134,7 +134,7 @@ class LazyCommand(click.Command):
         # Find the data folder. For commands that look for a host, `--data` after the command's name wins.
         data = program_options.get("data")
         if self.name in (*FIND_HOST, *ON_SERVED_HOST):
-            later_data, args = process.take_option("--data", args)
+            later_data, args = process_setup.take_option("--data", args)
             if later_data:
                 data = Path(later_data)
         if self.name == "tokens" and parent:
@@ -144,11 +144,11 @@ class LazyCommand(click.Command):
             program_options["data"] = data  # `selection.data_option` reads it from there.
 
         # Select the host on which the command acts, unless only its help is wanted.
-        wants_help = any(name in args for name in process.HELP["help_option_names"])
+        wants_help = any(name in args for name in process_setup.HELP["help_option_names"])
         if self.name in ON_SERVED_HOST and not wants_help:
             subcommands = [word for word in args if word in getattr(command, "commands", ())]
             full_name = " ".join([self.name, *subcommands[:1]])  # such as "cluster wipe"
-            config_option, _ = process.take_option("--config", args)
+            config_option, _ = process_setup.take_option("--config", args)
             path = expanded(config_option) if config_option else local_server.config_path()
             if full_name == "backup" and "--verify" in args:
                 selection.select_if_served(data)
@@ -160,7 +160,7 @@ class LazyCommand(click.Command):
         return command.make_context(info_name, args, parent, **extra)
 
 
-COMMANDS = catalog.CommandTable(
+COMMANDS = lazy_command_table.CommandTable(
     [
         LazyCommand("backup", "scripts.command_line.admin.backup", "Back up the log into a folder."),
         LazyCommand(
@@ -174,15 +174,21 @@ COMMANDS = catalog.CommandTable(
         LazyCommand("formats", "scripts.command_line.admin.formats", "List the line formats."),
         LazyCommand("import", "scripts.import", "Store an export."),
         LazyCommand(
-            "invite", "scripts.installer.invitations.command", "Print a code with which a host or a collector joins."
+            "invite",
+            "scripts.installer.invitations.invite_command",
+            "Print a code with which a host or a collector joins.",
         ),
         LazyCommand("keys", "scripts.command_line.admin.keys", "Create and manage the keys of processes."),
         LazyCommand("repair", "scripts.command_line.admin.repair", "Repair damaged files at a stopped node."),
         LazyCommand("restore", "scripts.command_line.admin.restore", "Restore a backup at a stopped node."),
-        LazyCommand("rotate", "scripts.installer.rotation.command", "Lock out a stolen host, with new secrets."),
+        LazyCommand(
+            "rotate", "scripts.installer.secret_rotation.rotate_command", "Lock out a stolen host, with new secrets."
+        ),
         LazyCommand("serve", "scripts.serve", "Run this host of a cluster in the foreground."),
         LazyCommand(
-            "setup", "scripts.installer.host.command", "Set up this machine: services, sources, alerts and backup."
+            "setup",
+            "scripts.installer.host.setup_command",
+            "Set up this machine: services, sources, alerts and backup.",
         ),
         LazyCommand("tokens", "scripts.command_line.admin.tokens", "Add, list and remove the tokens of clients."),
     ]
@@ -202,9 +208,9 @@ class Program(CommandGroup):
 
     def invoke(self, ctx: click.Context) -> Any:
         """Run a command."""
-        from scripts.command_line.commands import connecting
+        from scripts.command_line.commands import http_client_setup
 
-        with connecting.explained_errors(ctx):
+        with http_client_setup.explained_errors(ctx):
             return super().invoke(ctx)
 
 
@@ -252,7 +258,7 @@ def main(
     after the command. So may `--config FILE`, which selects another config.toml.
     """
     from scripts.client.printing import FORMATS
-    from scripts.command_line.commands import connecting
+    from scripts.command_line.commands import http_client_setup
     from scripts.command_line.commands.shared_options import Terminal
 
     name = context.invoked_subcommand
@@ -260,12 +266,12 @@ def main(
         raise click.UsageError(f"--engine applies to {', '.join(WITH_ENGINE)}, not to {name}")
     if form not in FORMATS and name != "query":
         raise click.UsageError(f"-o {form} applies to query, not to {name}")
-    if data and name not in ("serve", *ON_SERVED_HOST, *FIND_HOST, *catalog.CLIENT_COMMANDS):
+    if data and name not in ("serve", *ON_SERVED_HOST, *FIND_HOST, *lazy_command_table.CLIENT_COMMANDS):
         raise click.UsageError(f"--data does not apply to {name}")
     if os.environ.get("NO_COLOR"):
         context.color = False
 
-    new_client = partial(connecting.new_client, context, urls=urls, ca_file=ca_file, token=token, data=data)
+    new_client = partial(http_client_setup.new_client, context, urls=urls, ca_file=ca_file, token=token, data=data)
     context.obj = Terminal(new_client, form)
 
 
@@ -288,9 +294,9 @@ def completion(shell: str) -> None:
 
 def run() -> None:
     """Run the command in `sys.argv`, and exit."""
-    if sys.argv[1:] and sys.argv[1] in catalog.CLIENT_COMMANDS:
-        # Import the command now, because `process.entry` freezes all objects that exist by then. The garbage collector
-        # skips these, which makes the exit faster.
-        catalog.load(sys.argv[1])
-        importlib.import_module("scripts.command_line.commands.connecting")
-    process.entry(NAME, main)(prog_name=NAME, **process.HELP)
+    if sys.argv[1:] and sys.argv[1] in lazy_command_table.CLIENT_COMMANDS:
+        # Import the command now, because `process_setup.entry` freezes all objects that exist by then. The garbage
+        # collector skips these, which makes the exit faster.
+        lazy_command_table.load(sys.argv[1])
+        importlib.import_module("scripts.command_line.commands.http_client_setup")
+    process_setup.entry(NAME, main)(prog_name=NAME, **process_setup.HELP)

@@ -12,9 +12,9 @@ import pyarrow as pa
 from common.client.discovery import LOGGING
 from common.errors import FatalError
 from common.protocol.admin import Inspect, Report
-from common.protocol.messages import PAGE_MESSAGES, Arrived, ReadSince
 from common.protocol.read_position import BEGINNING, GAPS, NOW, Position
 from common.protocol.replication import ERASURE, ListedErasures, ListErasures, Record
+from common.protocol.requests_and_replies import PAGE_MESSAGES, Arrived, ReadSince
 from common.protocol.snapshot_transfer import FetchedRecords, FetchRecords
 from common.topics import is_internal
 from facade.client.client import Client

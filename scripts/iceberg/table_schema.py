@@ -13,10 +13,10 @@ from pyiceberg.types import MapType, NestedField, StringType, TimestamptzType
 
 from common import ids
 from common.protocol.log_message import Message
-from common.query.number_spellings import as_sent
-from common.query.tree import Builtin
+from common.query.condition_tree import Builtin
+from common.query.original_number_spellings import as_sent
 from nodes.query.evaluation import service_and_host
-from nodes.storage.batch import MessageBatch, offsets
+from nodes.storage.arrow_batch_exports import MessageBatch, offsets
 
 DAY_MS = 86_400_000
 SCHEMA = Schema(

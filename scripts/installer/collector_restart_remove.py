@@ -9,9 +9,9 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from pathlib import Path
 
-from ..machine import installation
-from ..machine.access import SETTINGS, UNITS, Machine, SetupError
-from ..machine.plan import SetupPlan
+from ..machine import service_installation
+from ..machine.files_programs_systemd import SETTINGS, UNITS, Machine, SetupError
+from ..machine.setup_plan import SetupPlan
 from . import collector_service
 
 REMOVED_UNITS = f"{SETTINGS}/removed-units"  # People may have edited them.
@@ -38,7 +38,7 @@ def check_release(plan: SetupPlan, unit: str) -> None:
     """
     machine = plan.machine
     program = (machine.command_of(unit) or "").strip().partition(" ")[0]
-    running = installation.running_installation().program
+    running = service_installation.running_installation().program
     if program == running or not program.endswith("/threefold") or not machine.has(running):
         return
     if machine.run(program, "--version") != machine.run(running, "--version"):
@@ -103,8 +103,8 @@ def removal_summary(machine: Machine, of_host: Mapping[str, str]) -> str:
     usual = {
         SETTINGS: "the settings and secrets, and the units in removed-units",
         state: "the collector's positions, so that a later setup stores no line twice",
-        installation.FOLDER: "the program",
-        installation.LINK: "the command",
+        service_installation.FOLDER: "the program",
+        service_installation.LINK: "the command",
     }
     kept = dict(of_host)
     for path in filter(machine.has, usual):

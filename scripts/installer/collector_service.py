@@ -21,9 +21,9 @@ from ..client.errors import Error
 from ..collector import options
 from ..collector.file_listing import is_excluded, matches_path
 from ..collector.problem_reports import NO_HEARTBEAT, RETRYING, STORED_AGAIN
-from ..machine.access import SETTINGS, SOURCES, UNITS, Machine, SetupError
-from ..machine.installation import TEMPORARY, plan_program
-from ..machine.plan import HIDDEN, SetupPlan, ask_secret, say
+from ..machine.files_programs_systemd import SETTINGS, SOURCES, UNITS, Machine, SetupError
+from ..machine.service_installation import TEMPORARY, plan_program
+from ..machine.setup_plan import HIDDEN, SetupPlan, ask_secret, say
 from .invitation_codes import refuse_code_in
 from .source_selection import SourceTable, find_sources, name_of, source_for, with_site_names
 from .unit_templates import template

@@ -9,7 +9,7 @@ import zlib
 from contextlib import suppress
 from dataclasses import dataclass, field
 
-from ..machine.access import SetupError
+from ..machine.files_programs_systemd import SetupError
 
 PREFIX = "threefold1-"  # with the version of the format
 FINGERPRINT_BYTES = 32

@@ -16,7 +16,7 @@ from functools import cached_property
 from http import HTTPStatus
 from typing import Any
 
-from ..machine.access import SetupError
+from ..machine.files_programs_systemd import SetupError
 from .invitation_codes import InvitationCode
 
 CONNECT_S = 8.0

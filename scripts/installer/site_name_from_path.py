@@ -1,4 +1,4 @@
-"""`make docs` generates this file from common/formats/sites.py; do not edit it."""
+"""`make docs` generates this file from common/formats/site_name_from_path.py; do not edit it."""
 
 import re
 from typing import NamedTuple

@@ -10,14 +10,14 @@ from collections.abc import Callable, Collection, Sequence
 from typing import Any
 
 from ..collector.discovery.duplicate_files import find_originals
-from ..collector.discovery.journal_copies import Evidence, find_copies, receives_from_network
+from ..collector.discovery.files_also_in_journal import Evidence, find_copies, receives_from_network
 from ..collector.discovery.log_files import LOGS, LogFile, docker_drivers, find_logs
-from ..collector.discovery.open_logs import find_open_logs
+from ..collector.discovery.logs_open_in_processes import find_open_logs
 from ..collector.file_listing import matches_path
 from ..collector.options import DOCKER_FOLDER, DOCKER_LOGS, POD_LOGS
-from ..machine.access import Machine
-from ..machine.installation import TEMPORARY
-from ..machine.plan import SetupPlan
+from ..machine.files_programs_systemd import Machine
+from ..machine.service_installation import TEMPORARY
+from ..machine.setup_plan import SetupPlan
 from .site_name_from_path import site_of
 
 IN_TEMPORARY = "a service cannot see a temporary folder (write such a log to /var/log instead)"

@@ -16,7 +16,7 @@ import structlog
 from common import config
 from common.config import data_folder_lookup
 from common.errors import ConfigError, FatalError
-from common.files import read_text
+from common.file_helpers import read_text
 from common.security.tokens import PRINTED_PREFIX, Scope, Token, TokenFile, digest_of, load, new_secret, write
 
 log = structlog.get_logger()

@@ -10,12 +10,12 @@ import stat
 from collections.abc import Iterable
 from pathlib import Path
 
-from common.cluster.roster import ports_of
+from common.cluster.host_roster import ports_of
 from common.config import data_folder_lookup
 from common.errors import FatalError
-from common.files import read_text, write_private
+from common.file_helpers import read_text, write_private
 from common.rpc.sockets import public_half
-from common.security.keyring import OPERATOR, PUBLIC, SECRET, z85
+from common.security.curve_keyring import OPERATOR, PUBLIC, SECRET, z85
 from scripts.launcher import lock_and_config_files
 
 FILE, TOKENS = "cluster.secret", "tokens.toml"  # in the folder of `--secrets`

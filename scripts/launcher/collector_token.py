@@ -4,7 +4,7 @@ import contextlib
 from pathlib import Path
 
 from common.errors import FatalError
-from common.files import read_text, write_private
+from common.file_helpers import read_text, write_private
 from common.security.tokens import Scope, Token, digest_of, load, new_secret, write
 
 NAME = "serve-collector"  # not `collector`, which users may have given to a token of their own

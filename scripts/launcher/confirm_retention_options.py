@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 import msgspec
 
 from common import hostport
-from common.cluster.roster import host_of_node
+from common.cluster.host_roster import host_of_node
 from common.cluster.settings_comparison import LIMIT_KEYS, as_written
 from common.config import TopicSettings
 from common.errors import FatalError

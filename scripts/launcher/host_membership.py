@@ -17,15 +17,15 @@ import structlog
 from common import hostport
 from common.cluster.cluster_id_gate import in_threads
 from common.cluster.cluster_ids import NO_ID, ClusterId
-from common.cluster.roster import FILE, Roster, ports_of
+from common.cluster.host_roster import FILE, Roster, ports_of
 from common.cluster.settings_comparison import MIN_IN_SYNC, why_not_join
 from common.errors import FatalError, PeerError, RefusedError
 from common.protocol.admin import Inspect, Report
 from common.protocol.cluster_identity import Identified, Identify, Profile
-from common.protocol.messages import Code, State
+from common.protocol.requests_and_replies import Code, State
 from common.protocol.roster_exchange import HostEntry, HostsShared, ShareHosts
 from common.rpc.client import Transport, ask
-from scripts.launcher import founder_check
+from scripts.launcher import new_or_unreachable_cluster
 from scripts.launcher.peer_cluster_check import RunningPeer, check_may_join, check_same_cluster, has_strayed_from
 
 log = structlog.get_logger()
@@ -256,7 +256,7 @@ class HostsClient:
         """
         # Any other host only waits for a cluster to join, and meanwhile tells the founder that it is waiting.
         if this_host != founder:
-            with founder_check.waiting_for(founder, this_host):
+            with new_or_unreachable_cluster.waiting_for(founder, this_host):
                 if answers := self._find_peers(peers, JOIN_S):
                     return answers
             raise FatalError(
@@ -267,7 +267,7 @@ class HostsClient:
         log.info("asking whether --peers have a cluster, before founding one", peers=peers, timeout_s=FOUNDER_S)
         began_s = self._clock()
         while (waited_s := self._clock() - began_s) < FOUNDER_S:
-            are_waiting = _ask_each(peers, partial(founder_check.is_waiting_for, founder)).values()
+            are_waiting = _ask_each(peers, partial(new_or_unreachable_cluster.is_waiting_for, founder)).values()
             if all(are_waiting):
                 return {}
             if answers := self._rosters(peers, is_strict=True):

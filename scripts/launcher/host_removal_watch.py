@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 
-from common.cluster.roster import Roster, RosterFile
+from common.cluster.host_roster import Roster, RosterFile
 from common.errors import FatalError
 from common.protocol.roster_exchange import HostEntry
 from scripts.launcher.host_membership import HostsClient

@@ -16,13 +16,13 @@ import msgspec
 import tomli
 
 from common import config
-from common.cluster.roster import Roster, ports_of
+from common.cluster.host_roster import Roster, ports_of
 from common.cluster.settings_comparison import LIMIT_KEYS
 from common.config.data_folder_lookup import CONFIG, EARLIER_LIMITS, LOCK, STARTED_WITH, started_with_line
-from common.config.reloading import IGNORED_EDIT
+from common.config.notify_reloading import IGNORED_EDIT
 from common.errors import FatalError
-from common.files import read_text, write_private
-from scripts.launcher.processes import wait_until
+from common.file_helpers import read_text, write_private
+from scripts.launcher.background_processes import wait_until
 
 LOCK_S = 1.0  # wait for the lock, which other commands take for a moment to test it
 

@@ -11,7 +11,7 @@ from typing import NamedTuple
 import structlog
 
 from common import hostport
-from common.rpc.resolver import SYSTEM_RESOLVER, Resolver
+from common.rpc.dns_resolver import SYSTEM_RESOLVER, Resolver
 
 log = structlog.get_logger()
 

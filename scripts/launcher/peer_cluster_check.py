@@ -13,8 +13,8 @@ from typing import NamedTuple
 
 from common.cluster import cluster_ids
 from common.cluster.cluster_ids import ClusterId
+from common.cluster.host_roster import FILE, Roster
 from common.cluster.process_cluster_id import with_hosts
-from common.cluster.roster import FILE, Roster
 from common.cluster.settings_comparison import ARCHIVE_URL, NO_ARCHIVE
 from common.errors import FatalError
 from common.protocol.cluster_identity import Certainty, Profile

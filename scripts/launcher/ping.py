@@ -10,9 +10,9 @@ import click
 from common import config, hostport
 from common.config import ADDRESS, config_option, data_folder_lookup
 from common.errors import FatalError, PeerError
-from common.protocol.messages import Ping, State, Status
+from common.protocol.requests_and_replies import Ping, State, Status
 from common.rpc.client import SingleTransport, ask
-from common.runtime import process
+from common.runtime import process_setup
 from scripts.shared.certificate_pinning import unverified_context
 
 ANSWER_S = 2.0  # timeout of the question; with 0.5 s for the start of Python, below the 5 s that the examples allow
@@ -43,7 +43,7 @@ def main(address: str | None, alive: bool, path: Path) -> None:
     # All other processes are asked over ZeroMQ.
     if not hostport.ADDRESS.fullmatch(address):
         raise FatalError(f"{address[:80]} is not an address: use host:port")
-    with closing(SingleTransport(process.keyring_of(settings, path.parent, address))) as transport:
+    with closing(SingleTransport(process_setup.keyring_of(settings, path.parent, address))) as transport:
         try:
             status = ask(transport, address, Ping(), Status, timeout_s=ANSWER_S)
         except PeerError as error:
@@ -79,4 +79,4 @@ def ask_facade(address: str, resource: str, *, tls: bool = False) -> None:
 
 
 if __name__ == "__main__":
-    process.entry("ping", main)()
+    process_setup.entry("ping", main)()

@@ -16,7 +16,7 @@ from common.config import data_folder_lookup
 from common.errors import FatalError
 from common.runtime import memory_budget
 from common.settings import Serve
-from nodes.hazelcast import java
+from nodes.hazelcast import java_and_jar_lookup
 
 log = structlog.get_logger()
 
@@ -50,7 +50,7 @@ def choose_engine(
     if named:
         _prepare_member(this_host, prepare_java)
         return HAZELCAST
-    if not (java.is_installed() or _has_wanted_hazelcast(folder)):
+    if not (java_and_jar_lookup.is_installed() or _has_wanted_hazelcast(folder)):
         return EMBEDDED
 
     # Fall back to the embedded engine if no member can start. The note makes the next start try Hazelcast again.

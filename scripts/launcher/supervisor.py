@@ -13,8 +13,8 @@ import structlog
 
 from common.errors import FatalError
 from common.flow_control.backoff import Backoff
-from scripts.launcher.forks import Fork, Forks
-from scripts.launcher.processes import END_S
+from scripts.launcher.background_processes import END_S
+from scripts.launcher.forking_processes import Fork, Forks
 
 log = structlog.get_logger()
 

@@ -4,7 +4,7 @@ import base64
 
 import click
 
-from common.runtime import process
+from common.runtime import process_setup
 from scripts.shared.local_server_lookup import configured_facade
 
 
@@ -21,4 +21,4 @@ def main(certificates: bool) -> None:
 
 
 if __name__ == "__main__":
-    process.entry("url", main)()
+    process_setup.entry("url", main)()

@@ -254,9 +254,9 @@ def set_up(options: argparse.Namespace) -> int:
         raise UsageError(
             "the light client sets up only a collector, with --join or --collector https://logs.example:5000"
         )
-    from ..installer import collector_service, joining  # noqa: PLC0415 (the other commands must start quickly)
-    from ..machine import access  # noqa: PLC0415 (the other commands must start quickly)
-    from ..machine.plan import SetupPlan  # noqa: PLC0415
+    from ..installer import collector_service, setup_join  # noqa: PLC0415 (the other commands must start quickly)
+    from ..machine import files_programs_systemd  # noqa: PLC0415 (the other commands must start quickly)
+    from ..machine.setup_plan import SetupPlan  # noqa: PLC0415
 
     modes = {
         "environment": options.environment,
@@ -266,15 +266,15 @@ def set_up(options: argparse.Namespace) -> int:
     }
     try:
         if options.add:
-            collector_service.add_patterns(access.Machine(), options.patterns, **modes)
+            collector_service.add_patterns(files_programs_systemd.Machine(), options.patterns, **modes)
         elif options.join:
-            plan = SetupPlan(access.Machine(), is_dry_run=options.dry_run)
-            joining.join_as_collector(plan, joining.ask_code(options.patterns), options.patterns, **modes)
+            plan = SetupPlan(files_programs_systemd.Machine(), is_dry_run=options.dry_run)
+            setup_join.join_as_collector(plan, setup_join.ask_code(options.patterns), options.patterns, **modes)
         else:
             collector_service.set_up_alone(
-                access.Machine(), options.collector, options.ca_file, options.patterns, **modes
+                files_programs_systemd.Machine(), options.collector, options.ca_file, options.patterns, **modes
             )
-    except access.SetupError as error:
+    except files_programs_systemd.SetupError as error:
         _report(f"threefold: {error}")
         return 1
     return 0
@@ -287,11 +287,11 @@ def _restart_or_remove(options: argparse.Namespace) -> int:
     if options.patterns or given - {task, "--dry-run", "--yes"}:
         raise UsageError(installer.TASK_USAGE.format(task))
     from ..installer import collector_restart_remove  # noqa: PLC0415 (the other commands must start quickly)
-    from ..machine import access  # noqa: PLC0415 (the other commands must start quickly)
-    from ..machine.plan import SetupPlan  # noqa: PLC0415
+    from ..machine import files_programs_systemd  # noqa: PLC0415 (the other commands must start quickly)
+    from ..machine.setup_plan import SetupPlan  # noqa: PLC0415
 
     try:
-        plan = SetupPlan(access.Machine(), is_dry_run=options.dry_run)
+        plan = SetupPlan(files_programs_systemd.Machine(), is_dry_run=options.dry_run)
         if plan.machine.command_of("threefold.service") is not None:
             plan.refuse(f"this machine is a host, so run {task} with the program of threefold.service")
         summary = (
@@ -300,7 +300,7 @@ def _restart_or_remove(options: argparse.Namespace) -> int:
             else collector_restart_remove.plan_removal(plan)
         )
         plan.carry_out(is_confirmed=options.yes, summary=summary)
-    except access.SetupError as error:
+    except files_programs_systemd.SetupError as error:
         _report(f"threefold: {error}")
         return 1
     return 0

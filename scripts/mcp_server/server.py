@@ -10,7 +10,7 @@ from mcp.types import CallToolResult, InputRequiredResult, ToolAnnotations
 from common import VERSION
 from common.errors import QueryError
 from scripts.client import Client, Error
-from scripts.mcp_server.results import TEXT_CHARACTERS, shortened
+from scripts.mcp_server.size_limited_results import TEXT_CHARACTERS, shortened
 from scripts.mcp_server.tools import Tools
 
 INSTRUCTIONS = """\

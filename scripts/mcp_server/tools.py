@@ -1,7 +1,7 @@
 """The tools that a coding agent can call. Each one queries the HTTP API, and returns JSON of limited size.
 
 The docstrings of the tools and the descriptions of their parameters are sent to the agent as its instructions. See
-`results` for the form of an answer.
+`size_limited_results` for the form of an answer.
 """
 
 import inspect
@@ -16,12 +16,12 @@ from pydantic import Field
 
 from common import ids
 from common.errors import QueryError
-from common.formats.bookkeeping import is_bookkeeping
-from common.query import reference, time_steps
+from common.formats.collection_metadata_fields import is_bookkeeping
+from common.query import language_reference, time_buckets
 from common.query import service_and_host as sources
-from common.query.dimensions import ENVIRONMENT
 from common.query.error_line_definition import ERRORS
-from common.query.levels import level_fields
+from common.query.group_by_dimensions import ENVIRONMENT
+from common.query.log_levels import level_fields
 from common.query.parser import parse_table
 from common.query.syntax.quoting import quoted
 from common.text import times
@@ -29,8 +29,8 @@ from scripts.client import Client
 from scripts.client.client import connection_of
 from scripts.client.search import Json, Search, advice_of
 from scripts.client.summaries import WHOLE_RANGE
-from scripts.mcp_server import error_page
-from scripts.mcp_server.results import ToolResult
+from scripts.mcp_server import condensed_error_page
+from scripts.mcp_server.size_limited_results import ToolResult
 
 # Many agents abandon a call after 60 s.
 SEARCH_S = 20.0  # The time limit of one search. `context` makes two, one in each direction.
@@ -71,7 +71,7 @@ class Tools:
     def description(self, tool: Callable[..., str]) -> str:
         """What an agent reads about a tool."""
         text = inspect.getdoc(tool) or ""
-        return f"{text}\n{reference.overview()}" if tool == self.table else text
+        return f"{text}\n{language_reference.overview()}" if tool == self.table else text
 
     def search(
         self,
@@ -188,7 +188,9 @@ class Tools:
         since: Since = "",
         until: Until = "",
         topic: Topic = "",
-        step: Annotated[str, Field(description=f"Also group by `@time`, in steps such as {time_steps.EXAMPLES}.")] = "",
+        step: Annotated[
+            str, Field(description=f"Also group by `@time`, in steps such as {time_buckets.EXAMPLES}.")
+        ] = "",
         tz: Annotated[
             str, Field(description="The time zone of the steps, such as `Europe/Berlin`; UTC if empty.")
         ] = "",
@@ -374,7 +376,7 @@ class Tools:
 
         # An empty service means lines without one, and must stay in the link. Only None means all services.
         link |= {"except": page["except"]} | ({} if page["service"] is None else {"service": page["service"]})
-        return error_page.result_of(page, self._link(link)).render()
+        return condensed_error_page.result_of(page, self._link(link)).render()
 
     def sources(
         self, *, query: Query = "", since: Since = "", until: Until = "", topic: Topic = "", limit: Limit = 30

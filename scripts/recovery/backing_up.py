@@ -12,15 +12,15 @@ from pathlib import Path
 
 import click
 
-from common.data_folder import last_backup
+from common.data_folder import last_backup_record
 from common.errors import DamagedError, FatalError, StoreError
-from common.files import explained
+from common.file_helpers import explained
 from common.runtime import memory_budget
 from common.text.plurals import counted
 from nodes.storage import recovery
 from nodes.storage.recovery import backups
-from scripts.launcher.cluster import Cluster
-from scripts.recovery.advice import (
+from scripts.launcher.local_cluster import Cluster
+from scripts.recovery.operator_advice import (
     ARCHIVE_ADVICE,
     Commands,
     is_damage,
@@ -94,9 +94,11 @@ def _remember(data: Path, folder: Path, time_ms: int, *, full: bool) -> None:
     try:
         previous = None
         with suppress(DamagedError):
-            previous = last_backup.read(data)
+            previous = last_backup_record.read(data)
         full_folder = previous.full_folder if previous else ""
-        last_backup.write(data, last_backup.LastBackup(str(folder), time_ms, str(folder) if full else full_folder))
+        last_backup_record.write(
+            data, last_backup_record.LastBackup(str(folder), time_ms, str(folder) if full else full_folder)
+        )
     except OSError as error:
         warn(f"the status will not show this backup: cannot write to {data}: {explained(error)}")
 

@@ -17,25 +17,25 @@ from pathlib import Path
 import click
 
 from common import hostport, ids
-from common.cluster import roster
+from common.cluster import host_roster
 from common.cluster.cluster_id_gate import BlockingGate
 from common.cluster.process_cluster_id import IdFollower
 from common.config import data_folder_lookup, expanded
-from common.data_folder import copy_detection, last_backup
+from common.data_folder import copy_detection, last_backup_record
 from common.errors import DamagedError, FatalError, PeerError, RefusedError, StoreError
-from common.files import explained, matching
-from common.protocol.messages import Code, Ping, State, Status
+from common.file_helpers import explained, matching
+from common.protocol.requests_and_replies import Code, Ping, State, Status
 from common.protocol.snapshot_transfer import FetchedRecords, FetchRecords
 from common.rpc.client import ask
-from common.runtime import file_ownership, memory_budget, process
+from common.runtime import file_ownership, memory_budget, process_setup
 from common.text.plurals import counted
 from common.topics import is_internal, shown_name
 from nodes.storage import recovery
 from nodes.storage.archive import Bucket
 from nodes.storage.recovery.repair import RepairReport, RepairSources, planned
-from scripts.launcher import ports
-from scripts.launcher.cluster import Cluster, journal_name
-from scripts.recovery.advice import silence_log, warn
+from scripts.launcher import free_ports
+from scripts.launcher.local_cluster import Cluster, journal_name
+from scripts.recovery.operator_advice import silence_log, warn
 
 PEER_S = 10.0  # timeout for one answer of a peer
 ROOM_ADVICE = "Free space for two copies of the SQLite file and of the damaged files, and repeat this command"
@@ -103,7 +103,7 @@ def run(
         return True
 
     with closing(Cluster(path)) as cluster:
-        process.write_as_owner_of(cluster.folder)
+        process_setup.write_as_owner_of(cluster.folder)
         try:
             results = [asyncio.run(repair(cluster, number)) for number in _stopped_nodes(cluster, node)]
         except (StoreError, PeerError, OSError, sqlite3.Error) as error:
@@ -143,7 +143,7 @@ def _stopped_nodes(cluster: Cluster, node: int | None) -> list[int]:
 
     # For a host of `threefold serve`, the check above has shown that it is stopped. The nodes of `cluster up` run
     # separately, and each is stopped if its port is free.
-    stopped = [number for number in present if cluster.settings.serve.host or ports.is_free(addresses[number - 1])]
+    stopped = [number for number in present if cluster.settings.serve.host or free_ports.is_free(addresses[number - 1])]
     if not stopped:
         raise FatalError("the logging nodes are running: stop the damaged one, as with `threefold cluster kill 1`")
     return stopped
@@ -178,7 +178,7 @@ def _check_peers_are_known(cluster: Cluster, command: str, *, needs_them: bool) 
     was_served = (cluster.folder / data_folder_lookup.LOCK).exists()
     if needs_them and was_served and not cluster.settings.serve.host:
         raise FatalError(
-            f"nothing was changed, because {cluster.folder / roster.FILE} is lost, and other hosts may have the "
+            f"nothing was changed, because {cluster.folder / host_roster.FILE} is lost, and other hosts may have the "
             f"messages. For a single host, run `{command} --without-peers`. In a cluster, delete that file, and start "
             "the host with --peers"
         )
@@ -194,7 +194,7 @@ def _peers(cluster: Cluster, address: str) -> list[str]:
     is_one_machine = all(hostport.split(node)[0] == hostport.split(address)[0] for node in others)
     if cluster.settings.serve.host or not is_one_machine:
         return others
-    return [node for node in others if (cluster.folder / journal_name(node)).exists() or not ports.is_free(node)]
+    return [node for node in others if (cluster.folder / journal_name(node)).exists() or not free_ports.is_free(node)]
 
 
 def _backups(data: Path, named: Sequence[str]) -> tuple[list[Path], list[str]]:
@@ -225,7 +225,7 @@ def _recorded_backups(data: Path) -> tuple[list[Path], list[str]]:
     The folder `data` records where these backups went. Any other failure to read them only causes a warning.
     """
     try:
-        last = last_backup.read(data)
+        last = last_backup_record.read(data)
     except PermissionError as error:
         return [], [explained(error)]
     except DamagedError as error:
@@ -260,7 +260,7 @@ def _find_peer(cluster: Cluster, peers: Sequence[str], command: str) -> Callable
     Raises FatalError if no peer is ready. `command` is this repair's command line, for the advice.
     """
     # The gate refuses to call a process with another cluster id, whose answers would be about another log.
-    hosts = roster.RosterFile.of(cluster.settings, cluster.path.parent)
+    hosts = host_roster.RosterFile.of(cluster.settings, cluster.path.parent)
     gate = BlockingGate(IdFollower.of(cluster.settings, hosts), cluster.transport)
 
     def has_record(peer: str, origin: int, sequence: int) -> bool:

@@ -13,20 +13,20 @@ import click
 from common import config, ids
 from common.alerts.notifications import RESTORE_MARKER
 from common.client import token_cache_file
-from common.cluster import roster
+from common.cluster import host_roster
 from common.cluster.cluster_ids import are_of_different_families
-from common.cluster.roster import RosterFile
+from common.cluster.host_roster import RosterFile
 from common.config import data_folder_lookup, expanded
 from common.errors import FatalError, StoreError
-from common.files import explained, write_flushed
+from common.file_helpers import explained, write_flushed
 from common.text.plurals import counted
 from common.topics import shown_name
 from nodes.storage import recovery
 from nodes.storage.recovery import backups
 from scripts.launcher import cluster_secret
-from scripts.launcher.cluster import Cluster
-from scripts.recovery import last_restore
-from scripts.recovery.advice import (
+from scripts.launcher.local_cluster import Cluster
+from scripts.recovery import last_restore_record
+from scripts.recovery.operator_advice import (
     ARCHIVE_ADVICE,
     Commands,
     database_in,
@@ -107,7 +107,7 @@ class RestoreCommand:
             self._suggest_start()
 
         # A refill is possible if the collector's positions were saved beside the backup.
-        has_positions = os.path.lexists(os.path.realpath(self._source) + last_restore.POSITIONS_SUFFIX)
+        has_positions = os.path.lexists(os.path.realpath(self._source) + last_restore_record.POSITIONS_SUFFIX)
         if has_positions and "--merge" not in self._flags:
             note("to collect the lines since the backup again, start the host with `sudo threefold setup --refill`")
         if outcome.gaps:
@@ -157,7 +157,7 @@ class RestoreCommand:
         if not self._is_bucket:
             origin = os.fsencode(Path(self._source).resolve()).decode(errors="replace")
         until_ms = max(self._backup_ms, outcome.archive_until_ms or 0)
-        last_restore.write(self._cluster.folder, last_restore.LastRestore(origin, until_ms, ids.now_ms()))
+        last_restore_record.write(self._cluster.folder, last_restore_record.LastRestore(origin, until_ms, ids.now_ms()))
 
     def _restore_unchecked(self, damage: Exception) -> None:
         """Copy a backup with a damaged database, and raise the FatalError that names its repair."""
@@ -348,7 +348,7 @@ class RestoreCommand:
 
     def _has_joined(self) -> bool:
         try:
-            return roster.read_roster(self._cluster.folder).has_joined
+            return host_roster.read_roster(self._cluster.folder).has_joined
         except FatalError:  # There is no roster yet, or `serve` will report its damage.
             return False
 

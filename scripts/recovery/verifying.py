@@ -8,11 +8,11 @@ import click
 
 from common import config, ids
 from common.errors import FatalError, StoreError
-from common.files import explained
+from common.file_helpers import explained
 from common.text.plurals import counted
 from nodes.storage import recovery
 from nodes.storage.recovery import backups
-from scripts.recovery.advice import ARCHIVE_ADVICE, Commands, database_in, lost_messages, quoted, show_gaps
+from scripts.recovery.operator_advice import ARCHIVE_ADVICE, Commands, database_in, lost_messages, quoted, show_gaps
 
 
 def verify(folder: Path, path: Path) -> None:

@@ -18,7 +18,7 @@ import click
 import structlog
 
 from common import config
-from common.cluster.roster import (
+from common.cluster.host_roster import (
     FILE,
     FIRST_PORT,
     OFFSETS,
@@ -29,22 +29,22 @@ from common.config import config_option, data_folder_lookup, expanded
 from common.config.loading import FOUNDER
 from common.data_folder import copy_detection
 from common.errors import FatalError
-from common.runtime import cpu_check, memory_budget, process
+from common.runtime import cpu_instruction_check, memory_budget, process_setup
 from facade import tls_settings
 from nodes.alerts.destinations import Destinations
 from scripts.launcher import cluster_secret as secret
-from scripts.launcher import lock_and_config_files, network_file_system
+from scripts.launcher import lock_and_config_files, network_file_system_warning
 from scripts.launcher.admin_token import AdminToken
-from scripts.launcher.cluster import ENGINES, Cluster, journal_name
 from scripts.launcher.collector_token import provide_collector_token
 from scripts.launcher.data_folder_choice import choose_folder
-from scripts.launcher.forks import Forks
-from scripts.launcher.notify_config_reload import NotifyRelay
+from scripts.launcher.forking_processes import Forks
+from scripts.launcher.local_cluster import ENGINES, Cluster, journal_name
 from scripts.launcher.prepare_java import prepare
+from scripts.launcher.reload_alert_destinations import NotifyRelay
 from scripts.launcher.storage_engine_choice import choose_engine
 from scripts.launcher.supervisor import Supervisor
-from scripts.serve import addresses, listeners, main_loop, membership, processes_config
-from scripts.serve.addresses import HIGHEST_FIRST_PORT, LOOPBACK
+from scripts.serve import address_validation, listen_address_checks, main_loop, membership, processes_config
+from scripts.serve.address_validation import HIGHEST_FIRST_PORT, LOOPBACK
 
 log = structlog.get_logger()
 
@@ -145,7 +145,7 @@ def main(**given_options: Any) -> None:
     threefold serve --host D --peers A               add a host to a running cluster
     threefold serve --host E --moved-from D          after the address has changed
     """  # noqa: D301 (click keeps the lines after a backspace character)
-    cpu_check.check()
+    cpu_instruction_check.check()
 
     # Fork the host's processes now, while this one has no thread, socket or lock. They wait until they are needed.
     forks = click.get_current_context().with_resource(closing(Forks(PROCESSES)))
@@ -189,16 +189,18 @@ def _user_settings(options: ServeOptions) -> config.Config:
 def _validate(options: ServeOptions) -> StartingHost:
     """Check the addresses and the configuration, choose the data folder, and read the cluster's secret."""
     port = options.port
-    address, peers = addresses.own_and_peer_addresses(options.host, options.peers, port)
-    founder = addresses.founder_address(options.founder, peers, port) if options.founder else ""
-    old_address = addresses.parse_address("--moved-from", options.moved_from, port) if options.moved_from else ""
+    address, peers = address_validation.own_and_peer_addresses(options.host, options.peers, port)
+    founder = address_validation.founder_address(options.founder, peers, port) if options.founder else ""
+    old_address = (
+        address_validation.parse_address("--moved-from", options.moved_from, port) if options.moved_from else ""
+    )
     user_settings = _user_settings(options)
 
     data = expanded(options.data) if options.data else None
     folder = choose_folder(options.path, data, journal_name(ports_of(address).node))
-    process.write_as_owner_of(folder)
-    addresses.check_reachable(address, peers, folder, moved_from=old_address)
-    network_file_system.warn_if_on_network(folder)
+    process_setup.write_as_owner_of(folder)
+    address_validation.check_reachable(address, peers, folder, moved_from=old_address)
+    network_file_system_warning.warn_if_on_network(folder)
 
     secrets = expanded(options.secrets).resolve() if options.secrets else None
     cluster_secret = secret.read_secret(secrets) if secrets else None
@@ -250,7 +252,7 @@ def _checked_settings(
         takes_over=options.take_over,
         joins=not last_roster and bool({*host.peers} - {host.address}),
     )
-    listeners.check_listeners(settings)
+    listen_address_checks.check_listeners(settings)
     if last_roster:
         lock_and_config_files.keep_earlier_limits(folder, last_roster)
     return settings
@@ -258,7 +260,7 @@ def _checked_settings(
 
 def _warn_of_problems(settings: config.Config, folder: Path) -> None:
     """Log the problems that the operator should know of, but that must not keep the log from being served."""
-    listeners.warn_if_open(settings)
+    listen_address_checks.warn_if_open(settings)
     if shortage := memory_budget.why_too_small(settings):
         log.warning("the memory of this host does not suffice, so its processes may be killed", reason=shortage)
     for problem in Destinations(settings, folder).problems():

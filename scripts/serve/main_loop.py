@@ -11,7 +11,7 @@ from pathlib import Path
 
 import structlog
 
-from common.cluster.roster import (
+from common.cluster.host_roster import (
     FILE,
     UNSTORED_SIGNAL,
     Roster,
@@ -19,11 +19,11 @@ from common.cluster.roster import (
 )
 from common.errors import FatalError
 from common.runtime import memory_budget
-from common.runtime.idle_memory import IdleMemory
+from common.runtime.idle_memory_release import IdleMemory
 from scripts.launcher import cluster_secret
-from scripts.launcher.cluster import Cluster
 from scripts.launcher.host_removal_watch import RemovalWatch
-from scripts.launcher.notify_config_reload import NotifyRelay
+from scripts.launcher.local_cluster import Cluster
+from scripts.launcher.reload_alert_destinations import NotifyRelay
 from scripts.launcher.supervisor import SignalPause, Supervisor
 
 log = structlog.get_logger()

@@ -10,7 +10,7 @@ import structlog
 
 from common import config
 from common.cluster.cluster_ids import NO_ID, ClusterId
-from common.cluster.roster import (
+from common.cluster.host_roster import (
     FILE,
     Roster,
     host_of_node,
@@ -19,14 +19,14 @@ from common.cluster.roster import (
     write_roster,
 )
 from common.errors import FatalError, StoreError
-from common.files import matching
+from common.file_helpers import matching
 from common.rpc.client import SingleTransport
-from common.runtime import process
-from common.security import keyring
+from common.runtime import process_setup
+from common.security import curve_keyring
 from nodes.storage import recovery
 from scripts.launcher import cluster_secret
-from scripts.launcher.cluster import journal_name
 from scripts.launcher.host_membership import HostsClient
+from scripts.launcher.local_cluster import journal_name
 from scripts.launcher.peer_cluster_check import MOVE_MESSAGES, check_own_archive
 
 log = structlog.get_logger()
@@ -91,7 +91,7 @@ def enter_cluster(
     if key:  # The requests below need the keys of every host that they may go to.
         stored_hosts = [entry.address for entry in stored.entries] if stored else []
         cluster_secret.write_keys(folder / cluster_secret.KEYS, key, this_host, [*peers, *stored_hosts, *journal_hosts])
-    with closing(SingleTransport(process.keyring_of(settings, folder, keyring.OPERATOR))) as transport:
+    with closing(SingleTransport(process_setup.keyring_of(settings, folder, curve_keyring.OPERATOR))) as transport:
         client = HostsClient(transport, settings.hazelcast.cluster_name)
         if stored and stored.own != this_host:  # --moved-from
             stored = client.move(stored, this_host)

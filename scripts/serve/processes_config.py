@@ -7,11 +7,11 @@ import msgspec
 import structlog
 
 from common import config, hostport
-from common.cluster.roster import (
+from common.cluster.host_roster import (
     ports_of,
 )
 from scripts.launcher import cluster_secret, lock_and_config_files
-from scripts.serve.addresses import LOOPBACK
+from scripts.serve.address_validation import LOOPBACK
 
 log = structlog.get_logger()
 

@@ -20,13 +20,13 @@ from pathlib import Path
 import click
 
 from common import config
-from common.cluster import roster
+from common.cluster import host_roster
 from common.config import data_folder_lookup, expanded
 from common.config.data_folder_lookup import CONFIG
 from common.data_folder import copy_detection
 from common.errors import ConfigError, FatalError
-from scripts.shared import installed_host
-from scripts.shared.local_host_service import UNIT
+from scripts.shared import installed_host_lookup
+from scripts.shared.local_systemd_service import UNIT
 
 # The commands by what they act on. STARTS apply only to the cluster of `cluster up`, not to a host of `serve`.
 STARTS = ("cluster up", "cluster start", "cluster kill")
@@ -52,7 +52,7 @@ def installed_data(path: Path) -> Path | None:
 
     It is the default only at a terminal, and only if no variable, configuration file or other cluster points elsewhere.
     """
-    host = installed_host.find() if sys.stdout.isatty() else None
+    host = installed_host_lookup.find() if sys.stdout.isatty() else None
     if not host or not host.is_readable:
         return None
     if any(name.upper().startswith("THREEFOLD_") and "__" in name for name in os.environ):  # They override settings.
@@ -72,7 +72,7 @@ def installed_data(path: Path) -> Path | None:
 def config_to_inspect(path: Path, data: Path | None) -> Path:
     """Choose the file for `config check` and `show`. At a terminal, it defaults to the installed host's file."""
     # The packaged defaults mean that the user has no configuration file, and so may mean the installed host's.
-    host = installed_host.find()
+    host = installed_host_lookup.find()
     if not host or config.readable(path, os.environ) != config.PACKAGED:
         return path
     if data and expanded(data).resolve() != host.data.resolve():
@@ -197,7 +197,7 @@ def token_file(path: Path, data: Path | None, default: Path) -> Path:
     if len(in_use) > 1 and not configured and not default.exists():
         raise FatalError(f"the hosts on this machine have different token files: add {_data_options(file_by_host)}")
 
-    installed = installed_host.find()
+    installed = installed_host_lookup.find()
     if installed and installed.is_readable and (file := _token_file(installed.data / CONFIG, {})):
         file_by_host[installed.data] = file  # only for the warning below
 
@@ -293,7 +293,7 @@ def _prepare_copy(folder: Path, path: Path, command: str) -> None:
 def _has_lost_config(folder: Path) -> bool:
     """True if `threefold serve` has run in a folder, whose serve.toml is missing, empty or damaged now."""
     if not os.path.lexists(folder / CONFIG):
-        return os.path.lexists(folder / roster.FILE)
+        return os.path.lexists(folder / host_roster.FILE)
     if not os.access(folder / CONFIG, os.R_OK):  # That is no damage, and `served_config` reports it.
         return False
     try:
@@ -315,15 +315,15 @@ def _rebuild_settings(folder: Path, path: Path) -> None:
 
     # Find the address of the logging node: in the roster, or else from the journal's file name.
     try:
-        host = roster.read_roster(folder).own
+        host = host_roster.read_roster(folder).own
     except FatalError as error:
         if isinstance(error.__cause__, PermissionError):
             raise
-        click.echo(f"note: without {folder / roster.FILE}, this command knows of no other hosts", err=True)
+        click.echo(f"note: without {folder / host_roster.FILE}, this command knows of no other hosts", err=True)
         nodes = _nodes_named_by_journals(folder)
     else:
         _set("serve", "host", host)
-        nodes = [roster.ports_of(host).node]
+        nodes = [host_roster.ports_of(host).node]
     if nodes:
         _set("service_ips", "logging-service", ",".join(nodes))
         _set("metrics", "logging-service", "")
@@ -457,7 +457,7 @@ def _nothing_runs(path: Path, folder: Path) -> str:
     """Return a text which says that nothing runs in a folder, and how to start or address a cluster."""
     if _has_launched(folder):
         return f"the cluster of {folder} is not running: `threefold cluster up` starts it. {ELSEWHERE}"
-    if host := installed_host.find():
+    if host := installed_host_lookup.find():
         return (
             f"nothing runs in {folder}. For the host of `threefold setup`, run this as root with "
             f"{_data_options([host.data])}. Its admin token is in {host.token_file}"
@@ -472,18 +472,18 @@ def _stopped_advice(folder: Path) -> str:
     if not copy_detection.is_at_home(folder) and (originals := copy_detection.originals_of(folder)):
         return f"the host of {folder.resolve()} is stopped; it is a copy of {originals[0].path}"
     with contextlib.suppress(FatalError):
-        if roster.read_roster(folder).with_any_host().is_removed:
+        if host_roster.read_roster(folder).with_any_host().is_removed:
             return f"the host of {folder.resolve()} was removed from its cluster: use one of the other hosts"
     return f"the host of {folder.resolve()} is stopped: start it with {_start_command(folder)}"
 
 
 def _start_command(folder: Path) -> str:
     """Return the command that starts the host of a folder, in backticks, for use in advice."""
-    host = installed_host.find()
+    host = installed_host_lookup.find()
     if host and host.data.resolve() == folder.resolve():
         return f"`systemctl start {UNIT}`"
     settings = config.load(folder / CONFIG, {})
-    words = ["threefold", "serve", "--host", settings.serve.host.removesuffix(f":{roster.FIRST_PORT}")]
+    words = ["threefold", "serve", "--host", settings.serve.host.removesuffix(f":{host_roster.FIRST_PORT}")]
     words += ["--data", str(folder.resolve())]
     if _has_secrets(folder):
         words += ["--secrets", str(Path(settings.security.tokens).parent)]

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any, AnyStr
 
-from common import files
+from common import file_helpers
 from common.errors import FatalError
 from common.flow_control import batches
 from scripts.client import Client, Error, flags, sending
@@ -146,7 +146,7 @@ def stored(
     client: sending.Destination, lines: Sequence[bytes], fields: Mapping[str, str], *, may_repeat: bool
 ) -> Iterator[dict[str, Any]]:
     """Store each line as a message, like `sending.store_lines`, with the server's diagnosis of wrong encodings."""
-    return sending.store_lines(client, lines, fields, may_repeat=may_repeat, why_no_text=files.why_no_text)
+    return sending.store_lines(client, lines, fields, may_repeat=may_repeat, why_no_text=file_helpers.why_no_text)
 
 
 @contextlib.contextmanager

@@ -5,7 +5,7 @@ import os
 import re
 from pathlib import Path
 
-from common import config, files
+from common import config, file_helpers
 from common.config import data_folder_lookup, expanded
 from common.errors import ConfigError
 from scripts.shared import data_folder_selection
@@ -45,6 +45,8 @@ def _is_foreign(path: Path) -> bool:
         if data_folder_lookup.folders_of(path, os.environ):  # a host has run with it
             return False
     try:
-        return not re.search(r"""(?m)^[\s\["']*(service_ips|hazelcast|facade)[\s"']*[\].=]""", files.read_text(path))
+        return not re.search(
+            r"""(?m)^[\s\["']*(service_ips|hazelcast|facade)[\s"']*[\].=]""", file_helpers.read_text(path)
+        )
     except (OSError, ValueError):
         return True

@@ -8,15 +8,15 @@ import json
 import re
 from typing import Any
 
-from common.formats.bookkeeping import is_bookkeeping
-from common.formats.colours import without_colours
+from common.formats.ansi_colours import without_colours
+from common.formats.collection_metadata_fields import is_bookkeeping
 from common.formats.exceptions import escaped_newlines
-from common.formats.root_cause import root_cause
+from common.formats.root_cause_exception import root_cause
 from common.formats.timestamps import without_timestamp
-from common.formats.unwrapping import TIME_NAMES, unwrapped
-from common.query.levels import level_fields, level_of
+from common.formats.unwrap_inner_message import TIME_NAMES, unwrapped
+from common.query.condition_tree import Builtin
+from common.query.log_levels import level_fields, level_of
 from common.query.service_and_host import source_of
-from common.query.tree import Builtin
 from scripts.client.printing import ShownMessage, as_stored
 from scripts.client.rows import fitted_row, main_line, spans_in
 

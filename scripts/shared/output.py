@@ -20,9 +20,9 @@ from rich.progress_bar import ProgressBar
 from rich.table import Table
 from rich.text import Text
 
-from common.files import chunks_of
+from common.file_helpers import chunks_of
 from common.formats.lossless_values import Numeral
-from common.runtime.process import discard_output, printable
+from common.runtime.process_setup import discard_output, printable
 from common.text.durations import rough_duration
 from scripts.client.printing import Format, MessageFormatter
 from scripts.client.sending import failure_text

@@ -10,7 +10,7 @@ import unicodedata
 from collections.abc import Iterable, Sequence
 from typing import TextIO
 
-from common.runtime.process import printable
+from common.runtime.process_setup import printable
 
 _SIGN = re.compile("[-=+@\uff1d\uff0b\uff0d\uff20\ufe66\ufe62\ufe63\ufe6b]")  # also in its wide and small forms
 _BREAKS = frozenset(",;\t\n\v\f\r\x1c\x1d\x1e\x85\u2028\u2029")  # each ends a cell or a row in some spreadsheet

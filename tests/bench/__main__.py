@@ -17,7 +17,7 @@ import click
 import psutil
 
 from common import VERSION
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
 from tests.bench.measure import cluster, collected, history, ingestion, tables
 from tests.bench.measure.host import Run
 from tests.support.versions import checkout_of

@@ -16,7 +16,7 @@ import click
 import structlog
 
 from common.protocol.log_message import Message
-from common.query import value_masking
+from common.query import masking_for_patterns
 from tests.support.alert_world import AlertWorld, new_id, now_ms
 from tests.support.virtual_time import in_virtual_time
 
@@ -34,14 +34,14 @@ WEEK_MS = 7 * 86_400_000
 @in_virtual_time
 async def replay(past, lines, *, is_at_once):
     """The number of requests, and the template of each reported kind. Lines are pairs of a text and its template."""
-    templates, seen = {}, {value_masking.form_of(text) for text, _ in past}
+    templates, seen = {}, {masking_for_patterns.form_of(text) for text, _ in past}
     async with AlertWorld() as world:
         world.logs["c"].append([Message(new_id(now_ms() - WEEK_MS), text) for text, _ in past])
         world.define("new", "", new="30d")
         await asyncio.sleep(PAUSE_S)
         for text, template in lines:
             templates[world.post(text)] = template
-            if not is_at_once and (form := value_masking.form_of(text)) not in seen:
+            if not is_at_once and (form := masking_for_patterns.form_of(text)) not in seen:
                 seen.add(form)
                 await asyncio.sleep(PAUSE_S)
         await asyncio.sleep(2 * PAUSE_S)

@@ -20,9 +20,9 @@ import pyarrow as pa
 
 from common import ids
 from common.protocol.log_message import Message
-from common.query.reducers import templates
-from nodes.query.evaluation import pattern_forms
-from nodes.storage.values import SegmentLimits
+from common.query.reducers import message_templates
+from nodes.query.evaluation import masked_message_patterns
+from nodes.storage.value_types import SegmentLimits
 from tests.support.facade import MemorySystem
 
 
@@ -36,8 +36,8 @@ def groups(labels):
 
 def patterns_of(texts):
     """The template of each text."""
-    found = pattern_forms.of_texts(pa.array(texts)).to_pylist()
-    template_of = {form: template for template, members in templates.merged(set(found)) for form in members}
+    found = masked_message_patterns.of_texts(pa.array(texts)).to_pylist()
+    template_of = {form: template for template, members in message_templates.merged(set(found)) for form in members}
     return [template_of[form] for form in found]
 
 

@@ -23,7 +23,7 @@ from pathlib import Path
 import click
 
 from common import hostport
-from scripts.launcher.ports import free_addresses
+from scripts.launcher.free_ports import free_addresses
 from tests.support.cgroups import ControlGroup
 from tests.support.receiver import Receiver
 from tests.support.served import Foreground

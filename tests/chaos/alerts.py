@@ -25,8 +25,8 @@ import click
 import psutil
 
 from common import hostport, ids
-from scripts.launcher.ports import free_addresses
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
+from scripts.launcher.free_ports import free_addresses
 from tests.chaos.faults.hosts import Hosts
 from tests.support.http_client import CLIENT_ERRORS, client
 from tests.support.receiver import Receiver

@@ -6,7 +6,7 @@ import time
 import psutil
 
 from common.errors import FatalError, PeerError
-from common.protocol import messages
+from common.protocol import requests_and_replies
 from common.protocol.admin import Inspect, Report
 from common.rpc.client import ask
 from tests.support.http_client import CLIENT_ERRORS
@@ -66,10 +66,10 @@ def _texts_of(transport, node):
 def page_of(transport, node, after, topics=None):
     """One page of one node; retries for HEAL_S, because on a busy machine the node may have to rejoin first."""
     ends = time.monotonic() + HEAL_S
-    request = messages.Read(after=after, limit=messages.PAGE_MESSAGES, topics=topics)
+    request = requests_and_replies.Read(after=after, limit=requests_and_replies.PAGE_MESSAGES, topics=topics)
     while True:
         try:
-            return ask(transport, node, request, messages.Page, timeout_s=PAGE_S)
+            return ask(transport, node, request, requests_and_replies.Page, timeout_s=PAGE_S)
         except PeerError:
             if time.monotonic() > ends:
                 raise

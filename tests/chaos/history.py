@@ -8,7 +8,7 @@ from pathlib import Path
 import click
 
 from common.errors import FatalError
-from common.runtime import process
+from common.runtime import process_setup
 from tests.chaos.checker import FullRead, Write, WriteOutcome, check
 
 
@@ -76,4 +76,4 @@ def main(path):
 
 
 if __name__ == "__main__":
-    process.entry("history", main)()
+    process_setup.entry("history", main)()

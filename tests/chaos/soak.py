@@ -14,7 +14,7 @@ from rich.console import Console
 from rich.table import Table
 
 from common.errors import FatalError
-from common.runtime import process
+from common.runtime import process_setup
 from scripts.launcher.prepare_java import prepare
 from scripts.shared.load_generator import outage_s
 from tests.chaos import checker, convergence
@@ -208,7 +208,7 @@ def main(minutes, seed, every_s, rate, engine, report, data):
     """Inject faults into a loaded cluster for a long time; exit with 1 if a promise was broken."""
     if data and data.exists():  # messages of an old journal would count as phantoms
         raise click.BadParameter(f"{data} exists already", param_hint="--data")
-    process.exit_on_signal("soak")
+    process_setup.exit_on_signal("soak")
     if engine != "embedded":
         prepare(click.echo)
 
@@ -273,4 +273,4 @@ def _print_summary(found):
 
 
 if __name__ == "__main__":
-    process.entry("soak", main)()
+    process_setup.entry("soak", main)()

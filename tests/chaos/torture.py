@@ -14,7 +14,7 @@ import click
 from rich.console import Console
 from rich.table import Table
 
-from common.runtime import process
+from common.runtime import process_setup
 from scripts.launcher.prepare_java import prepare
 from scripts.shared.load_generator import outage_s
 from tests.chaos import checker, convergence, history
@@ -213,7 +213,7 @@ def main(
     """Inject faults into real clusters under load; exit with 1 if a promise was broken or a run failed."""
     if unknown := [name for name in wanted.replace("+", ",").split(",") if name not in FAULTS]:
         raise click.BadParameter(f"unknown fault {unknown[0]!r}; known: {', '.join(FAULTS)}", param_hint="--faults")
-    process.exit_on_signal("torture")
+    process_setup.exit_on_signal("torture")
     if engine != "embedded":
         prepare(click.echo)
     load = replace(
@@ -338,4 +338,4 @@ def _phases(stage):
 
 
 if __name__ == "__main__":
-    process.entry("torture", main)()
+    process_setup.entry("torture", main)()

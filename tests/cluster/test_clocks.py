@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from common.errors import FatalError
+from scripts.launcher.free_ports import free_addresses
 from scripts.launcher.ping import ask_facade
-from scripts.launcher.ports import free_addresses
 from scripts.shared.legacy_client import Api
 from tests.support.clusters import another_facade
 from tests.support.http_client import client

@@ -11,9 +11,9 @@ import psutil
 
 from common.errors import PeerError
 from common.hostport import split
-from common.protocol.messages import Lookup, LookupResult, Page, Read, State
+from common.protocol.requests_and_replies import Lookup, LookupResult, Page, Read, State
 from common.rpc.client import SingleTransport, ask
-from scripts.launcher.ports import free_addresses, is_free
+from scripts.launcher.free_ports import free_addresses, is_free
 from tests.support.clusters import fill, quiet, wait_for_all_nodes
 from tests.support.http_client import client
 from tests.support.processes import started, wait_for

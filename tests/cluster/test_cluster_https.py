@@ -8,10 +8,10 @@ import psutil
 import pytest
 
 from common import hostport
-from common.cluster.roster import OFFSETS, https_url, ports_of
+from common.cluster.host_roster import OFFSETS, https_url, ports_of
 from scripts.client import Client
-from scripts.launcher.ports import free_addresses
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
+from scripts.launcher.free_ports import free_addresses
 from tests.cluster.test_serve import Loopback
 from tests.support.manual import blocks
 from tests.support.served import Foreground, status_of, wait_until_in_sync

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import psutil
 
-from scripts.launcher.cluster import Cluster
-from scripts.launcher.ports import write_config
+from scripts.launcher.free_ports import write_config
+from scripts.launcher.local_cluster import Cluster
 from tests.support.http_client import client
 from tests.support.processes import run_program
 

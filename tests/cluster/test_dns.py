@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from scripts.launcher.cluster import Cluster
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
+from scripts.launcher.local_cluster import Cluster
 from tests.support.clusters import up_until_killed
 from tests.support.http_client import client
 from tests.support.processes import run_command

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
 from tests.chaos.checker import WriteOutcome
 from tests.chaos.faults.hosts import Hosts
 from tests.chaos.recorder import LoadProfile, Recorder

@@ -2,7 +2,7 @@
 
 import contextlib
 
-from common.protocol.messages import PAGE_MESSAGES
+from common.protocol.requests_and_replies import PAGE_MESSAGES
 from tests.support import hostile
 from tests.support.clusters import fill, running_cluster
 from tests.support.hostile import Node

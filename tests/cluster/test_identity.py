@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
 from tests.chaos.faults.hosts import Hosts
 from tests.chaos.faults.stage import stopped
 from tests.cluster.test_host_runbooks import Site, blocks, commands

@@ -9,8 +9,8 @@ import pytest
 
 from common.errors import FatalError
 from common.hostport import local_url, split
-from scripts.launcher.cluster import Cluster
-from scripts.launcher.ports import write_config
+from scripts.launcher.free_ports import write_config
+from scripts.launcher.local_cluster import Cluster
 from tests.support.clusters import quiet, up_until_killed, wait_for_all_nodes, wait_for_states
 from tests.support.commands import run, run_as_operator
 from tests.support.processes import run_on_cluster

@@ -5,7 +5,7 @@ import sqlite3
 import pytest
 
 from common.errors import FatalError
-from common.protocol.messages import PAGE_MESSAGES
+from common.protocol.requests_and_replies import PAGE_MESSAGES
 from nodes.storage.recovery.database_inspection import manifest_of
 from tests.chaos.convergence import page_of
 from tests.support.clusters import fill, quiet, running_cluster, wait_for_all_nodes

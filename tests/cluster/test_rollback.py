@@ -15,15 +15,15 @@ from urllib.parse import urlsplit
 import pytest
 import urllib3
 
-from common.data_folder import set_aside
+from common.data_folder import set_aside_old_data
 from common.security.tokens import digest_of
 from nodes.storage.db import metadata_tables, schema
 from scripts.client import Client
 from scripts.installer.host.alert_rule_updates import settings_of
-from scripts.installer.host.rules import PREVIOUS_RULES
-from scripts.installer.host.rules import RULES as SETUP_RULES
-from scripts.launcher.ports import free_addresses
-from scripts.launcher.processes import ROOT
+from scripts.installer.host.default_alert_rules import PREVIOUS_RULES
+from scripts.installer.host.default_alert_rules import RULES as SETUP_RULES
+from scripts.launcher.background_processes import ROOT
+from scripts.launcher.free_ports import free_addresses
 from tests.support.commands import threefold
 from tests.support.history import WAIT_S, wait_until
 from tests.support.nodes.runs import divided_sets
@@ -398,7 +398,7 @@ def test_a_status_rule_outlives_a_rollback_and_stops_no_other_rule(host, tmp_pat
     host.start(ROOT, "new")
     host.call("PUT", "/v1/alerts/health", {"status": "10s", "notify": "ops"})
     host.call("PUT", "/v1/alerts/paged", RULES["any"] | {"notify": "ops"})
-    set_aside.make(host.data, "repair")
+    set_aside_old_data.make(host.data, "repair")
     wait_until(lambda: host.notifications("health"))
     assert "delete it from the folder set-aside" in host.notifications("health")[0]["values"]["remedy"]
     assert 0 == host.running.stop()

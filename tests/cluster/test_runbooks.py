@@ -14,12 +14,12 @@ from pathlib import Path
 import pytest
 
 from common.errors import UnreachableError
-from common.protocol.messages import Ping
+from common.protocol.requests_and_replies import Ping
 from nodes.storage.recovery.database_inspection import manifest_of
 from scripts.client import Client, Error
-from scripts.launcher.cluster import Cluster
-from scripts.launcher.ports import write_config
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
+from scripts.launcher.free_ports import write_config
+from scripts.launcher.local_cluster import Cluster
 from tests.chaos.convergence import differing
 from tests.support.clusters import fill, running_cluster, wait_for_all_nodes
 from tests.support.commands import url

@@ -14,9 +14,9 @@ from pathlib import Path
 import pytest
 
 from common import hostport
-from common.cluster.roster import ports_of
-from scripts.launcher.ports import free_addresses
-from scripts.launcher.processes import ROOT, gone
+from common.cluster.host_roster import ports_of
+from scripts.launcher.background_processes import ROOT, gone
+from scripts.launcher.free_ports import free_addresses
 from tests.support.commands import threefold
 from tests.support.http_client import client
 from tests.support.processes import run_program

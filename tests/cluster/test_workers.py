@@ -9,8 +9,8 @@ import psutil
 import pytest
 
 from common.hostport import split
-from scripts.launcher.ports import free_addresses
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
+from scripts.launcher.free_ports import free_addresses
 from tests.support.clusters import alive
 from tests.support.http_client import CLIENT_ERRORS, HttpClient, client
 from tests.support.waiting import eventually

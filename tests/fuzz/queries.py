@@ -6,13 +6,13 @@ from common import ids
 from common.errors import QueryError
 from common.protocol.log_message import Message, canonical
 from common.query import parser
+from common.query.condition_tree import terms
 from common.query.message_matching import DecodedMessage
-from common.query.plan import StagedQuery, combined
+from common.query.pipeline_plans import StagedQuery, combined
 from common.query.protocol.search import encoded_search, staged_of
 from common.query.single_message_stages import is_found
-from common.query.tree import terms
-from nodes.query.evaluation import searching
-from nodes.storage.batch import MessageBatch
+from nodes.query.evaluation import apply_search_to_batch
+from nodes.storage.arrow_batch_exports import MessageBatch
 from tests.fuzz.outcome import Outcome
 
 SYNTAX = (*' ()"\\-*=~<>!|[]{}^$.+?:\n\0', " ", " OR ", " AND ", "NOT ", "!=", ">=", "{999}", "(?i", "(" * 30)
@@ -52,7 +52,9 @@ def _check(query, batch):
     )
     given, staged = condition if isinstance(condition, StagedQuery) else StagedQuery(condition, ()), staged_of(search)
     assert combined([given]) == combined([staged])
-    assert [is_found(message, staged) for message in messages] == searching.matching(batch, search).to_pylist()
+    assert [is_found(message, staged) for message in messages] == apply_search_to_batch.matching(
+        batch, search
+    ).to_pylist()
     for message in messages:
         list(message.matches(term for term, _ in terms(staged.conditions)))
     return "parsed"

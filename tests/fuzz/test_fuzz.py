@@ -12,7 +12,7 @@ from waitress.adjustments import Adjustments
 from waitress.parser import HTTPRequestParser, ParsingError
 
 from common.protocol import codec
-from common.protocol.messages import Ping, State, Status
+from common.protocol.requests_and_replies import Ping, State, Status
 from tests.fuzz import run
 from tests.fuzz.frames import coverage_guided, frame_phase, frames
 from tests.fuzz.http import http_phase, second_opinion

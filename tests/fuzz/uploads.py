@@ -25,7 +25,7 @@ import structlog
 from common.config import Limits
 from facade.ingest.encoding.message_maker import MessageMaker
 from nodes.storage.db.checksums import compute_checksums
-from nodes.storage.values import SegmentLimits
+from nodes.storage.value_types import SegmentLimits
 from scripts.command_line.commands.send_parse import ParsingSender
 from scripts.shared.legacy_client import ApiError
 from tests.support.facade import MemorySystem

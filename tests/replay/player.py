@@ -18,8 +18,8 @@ from click.testing import CliRunner
 from common import config
 from common.errors import FatalError
 from scripts import cli
-from scripts.launcher.ports import write_config
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
+from scripts.launcher.free_ports import write_config
 from tests.replay.answers import masked, parsed
 from tests.replay.scenario import CURRENT, FOLDER, RELEASES, RESTART, read_cases
 from tests.support.clusters import up_until_killed

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import click
 
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
 from tests.replay.corrections import required_versions
 from tests.replay.player import play, release_checkout
 from tests.replay.scenario import RELEASES, SCENARIOS, VERSIONS, read_answers, read_cases, write_answers

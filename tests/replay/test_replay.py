@@ -5,7 +5,7 @@ import re
 
 import pytest
 
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
 from tests.replay.answers import differences
 from tests.replay.corrections import CORRECTIONS, required_versions
 from tests.replay.player import play, release_checkout

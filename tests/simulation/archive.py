@@ -10,7 +10,7 @@ import pyarrow.parquet as pq
 from common.errors import StoreError
 from common.protocol.replication import Verified, Verify
 from nodes.storage.archive import manifest, manifest_state
-from nodes.storage.recovery import from_bucket
+from nodes.storage.recovery import restore_from_bucket
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import HISTORY, SEALED
 from nodes.topics.retention import GB
@@ -126,7 +126,7 @@ def restored(simulation, objects):
     bucket = SimulatedBucket(store, "", process)
     journal = MemoryJournal(tables, lambda: simulation.world.random.getrandbits(62) | 1, remote=bucket)
     try:
-        finish(simulation, process, from_bucket.fill(journal, bucket))
+        finish(simulation, process, restore_from_bucket.fill(journal, bucket))
         finish(simulation, process, check_journal(journal))
     finally:
         process.end()

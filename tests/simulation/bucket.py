@@ -7,18 +7,18 @@ from typing import NamedTuple
 from unittest import mock
 
 from common.errors import StoreError
-from nodes.storage.archive import archiver, checkpoints, manifest, uploader
+from nodes.storage.archive import archiver, manifest, manifest_checkpoints, uploader
 from nodes.storage.maintenance.compaction import compactor
-from nodes.storage.segments import bucket_range_reads, file_reader, shared_file_state
+from nodes.storage.segments import bucket_range_reads, file_reader, file_state_across_threads
 
 LATENCY_S = (0.03, 0.1)  # of one request
 # With these constants, tiny segments go through every job and every kind of request within some seconds.
 CONSTANTS = {
     archiver: {"POLL_S": 0.75, "SMALL_BYTES": 12_000},
-    checkpoints: {"LEAST_MANIFESTS": 5},
+    manifest_checkpoints: {"LEAST_MANIFESTS": 5},
     uploader: {"LIST_S": 4.0, "PAGE_S": 0.5, "PAGE_NAMES": 20},
     compactor: {"TIDY_S": 2.0},
-    shared_file_state: {"SMALL_BYTES": 5_000},
+    file_state_across_threads: {"SMALL_BYTES": 5_000},
     file_reader: {"TAIL_BYTES": 3_000},
     bucket_range_reads: {"GAP_BYTES": 200},
 }
@@ -52,7 +52,10 @@ class ObjectStore:
         self.objects, self.ever, self.counts = {}, {}, Counter()
         self.states, self.outages, self.lossy_until_s = [], [], 0.0
         self._patches = ExitStack()
-        for module, values in [*CONSTANTS.items(), *[(shared_file_state, SMALL_CACHES)] * world.random.randrange(2)]:
+        for module, values in [
+            *CONSTANTS.items(),
+            *[(file_state_across_threads, SMALL_CACHES)] * world.random.randrange(2),
+        ]:
             self._patches.enter_context(mock.patch.multiple(module, **values))
         self._patches.enter_context(mock.patch.object(secrets, "token_hex", lambda n: world.random.randbytes(n).hex()))
 

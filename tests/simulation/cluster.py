@@ -15,7 +15,7 @@ from msgspec import structs
 
 from common import ids
 from common.client.discovery import Discovery
-from common.client.log import LogClient, RetryPolicy
+from common.client.log_client import LogClient, RetryPolicy
 from common.client.read_your_writes import Session
 from common.cluster import cluster_ids
 from common.cluster.cluster_id_gate import Gate, NetworkGate
@@ -30,7 +30,8 @@ from common.protocol import codec
 from common.protocol.admin import Compact
 from common.protocol.cluster_identity import Profile
 from common.protocol.log_message import Message, canonical, content_bytes
-from common.protocol.messages import (
+from common.protocol.packed_batch import Packed
+from common.protocol.requests_and_replies import (
     WIRE,
     Append,
     Appended,
@@ -41,7 +42,6 @@ from common.protocol.messages import (
     Read,
     ReadSince,
 )
-from common.protocol.packed_batch import Packed
 from common.rpc.server import answer_request
 from common.topics import includes, key_prefix
 from nodes.logging_node import archiving, maintenance
@@ -50,14 +50,14 @@ from nodes.replication.anti_entropy import AntiEntropy
 from nodes.replication.cluster_id import NodeIdentity
 from nodes.replication.core.state import Phase
 from nodes.replication.core.state_machine import DEFAULT, Core
-from nodes.replication.runtime import Replicator
-from nodes.replication.sealing_permission import SealingGate
-from nodes.storage.engine import StorageEngine
+from nodes.replication.io_runtime import Replicator
+from nodes.replication.permission_to_write_segments import SealingGate
 from nodes.storage.maintenance.size_limit_cutoff import YOUNG_MS
-from nodes.storage.values import Retention, SegmentLimits
+from nodes.storage.transaction_runner import StorageEngine
+from nodes.storage.value_types import Retention, SegmentLimits
 from nodes.topics import retention
-from nodes.topics.agreed_settings import Agreement
-from registry.directory import Directory
+from nodes.topics.agreed_retention_limits import Agreement
+from registry.service_directory import Directory
 from tests.chaos.checker import FullRead, Write, WriteOutcome
 from tests.simulation.bucket import ObjectStore, SimulatedBucket
 from tests.simulation.world import SLOW_ONE_IN, Network, Process, Wire, World, both_ways, request_in

@@ -7,15 +7,15 @@ import asyncio
 from functools import partial
 from itertools import combinations
 
-from common.cluster.roster import FOLLOW_S, Roster, ports_of
+from common.cluster.host_roster import FOLLOW_S, Roster, ports_of
 from common.errors import UnreachableError
 from common.protocol.admin import Report
 from common.protocol.cluster_identity import Certainty, Identified, Identify
-from common.protocol.messages import State
+from common.protocol.requests_and_replies import State
 from common.protocol.roster_exchange import HostEntry, HostsShared, ShareHosts
 from nodes.replication.core.state import Phase
 from nodes.replication.core.state_machine import DEFAULT
-from registry.gossip import Gossip
+from registry.host_list_gossip import Gossip
 from scripts.launcher.host_membership import HostsClient, why_needed_by
 from tests.simulation import faults
 from tests.simulation.cluster import Disk, Node, Registry

@@ -8,7 +8,7 @@ from contextlib import suppress
 from functools import partial
 
 from common.errors import UnavailableError
-from common.protocol.messages import Page, Read
+from common.protocol.requests_and_replies import Page, Read
 from nodes.replication.core.state_machine import DEFAULT
 from tests.chaos.checker import WriteOutcome
 from tests.simulation.cluster import POLICY

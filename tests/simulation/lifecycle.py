@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 from common.errors import NotErasableError, StoreError, UnavailableError
 from common.protocol.log_message import Message
-from common.protocol.messages import Append, Appended, Erase, Erased
+from common.protocol.requests_and_replies import Append, Appended, Erase, Erased
 from common.topics import key_prefix
 from tests.simulation.cluster import AUDIT, NEVER, SHORT_LIVED, Disk
 

@@ -12,7 +12,7 @@ from typing import NamedTuple
 from common.config import TopicSettings
 from common.protocol.admin import ConfirmedLimit, ConfirmLimits, Report
 from common.protocol.log_message import Message
-from common.protocol.messages import Append, Appended, Erase, Erased
+from common.protocol.requests_and_replies import Append, Appended, Erase, Erased
 from nodes.storage.archive.archiver import ArchiveLimits
 from tests.simulation.cluster import DEBUG, Disk, Simulation, ending_all
 from tests.simulation.faults import SLOW_NODE_S, Result

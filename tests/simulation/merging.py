@@ -2,7 +2,7 @@
 
 from common.errors import StoreError
 from nodes.storage.db.metadata_tables import RECENT_AFTER, raise_meta_number
-from nodes.storage.values import ABOVE_ALL
+from nodes.storage.value_types import ABOVE_ALL
 from tests.simulation.archive import finish
 from tests.simulation.world import Process
 from tests.support.nodes.memory import MemoryJournal

@@ -12,14 +12,14 @@ from msgspec.structs import replace
 from common import ids
 from common.errors import NotErasableError, UnavailableError, UnreachableError
 from common.protocol.log_message import Message
-from common.protocol.messages import Append, Appended, Erase, Erased, Page, Read
 from common.protocol.packed_batch import topic_counts_of
+from common.protocol.requests_and_replies import Append, Appended, Erase, Erased, Page, Read
 from common.protocol.search import Search
 from common.query.protocol.summary_requests import Classified, Classify, Count, Counted
-from common.query.time_steps import ALL_MS
+from common.query.time_buckets import ALL_MS
 from common.topics import includes, key_prefix
 from facade.query.client.parallel_scans import rest_of
-from nodes.storage.values import HOUR_MS
+from nodes.storage.value_types import HOUR_MS
 from tests.chaos.checker import WriteOutcome
 from tests.simulation.cluster import AUDIT, DEBUG, EPOCH_MS, NEVER, SHORT_LIVED
 from tests.support.nodes.journals import packed_of

@@ -6,7 +6,7 @@ from unittest import mock
 from common.errors import StoreError
 from nodes.storage.archive import manifest, manifest_state, recent_messages_file
 from nodes.storage.log import tombstones
-from nodes.storage.values import ABOVE_ALL
+from nodes.storage.value_types import ABOVE_ALL
 from nodes.storage.write import duplicate_records
 from tests.simulation import archive, topics
 

@@ -1,9 +1,9 @@
 """Machines of other clusters that meet a simulated one by an operator's mistake. No record may pass between them."""
 
-from common.cluster.roster import Roster
+from common.cluster.host_roster import Roster
 from common.errors import FatalError
 from common.protocol.log_message import Message
-from common.protocol.messages import Append
+from common.protocol.requests_and_replies import Append
 from common.protocol.roster_exchange import HostEntry
 from common.rpc.server import answer_request
 from tests.simulation.cluster import Disk

@@ -4,7 +4,7 @@ import pytest
 
 from common.protocol.admin import Compact, Compacted
 from common.protocol.log_message import Message
-from common.protocol.messages import Append, Appended, Erase, Erased, Page, Read
+from common.protocol.requests_and_replies import Append, Appended, Erase, Erased, Page, Read
 from nodes.storage.archive.archiver import ArchiveLimits
 from nodes.storage.maintenance.seal.sealer import RETRIES_S
 from tests.simulation import archive

@@ -8,7 +8,7 @@ from common.protocol.replication import Renew, Replicated, Standing
 from nodes.replication.core.effects import AppendOutcome, FindKeys
 from nodes.replication.core.state import Phase
 from nodes.replication.core.state_machine import DEFAULT
-from registry.in_sync import InSyncDirectory
+from registry.in_sync_replicas import InSyncDirectory
 from tests.support.nodes.driven_core import (
     INCARNATION,
     A,

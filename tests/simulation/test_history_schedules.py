@@ -6,7 +6,7 @@ from common import ids
 from common.config import TopicSettings
 from common.protocol.admin import Compact, Compacted
 from common.protocol.log_message import Message
-from common.protocol.messages import Append, Appended, Arrived, Erase, Erased, Page, Read, ReadSince
+from common.protocol.requests_and_replies import Append, Appended, Arrived, Erase, Erased, Page, Read, ReadSince
 from common.topics import key_prefix
 from nodes.topics.retention import DAY_MS, GB
 from tests.simulation import archive

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from common.cluster.roster import Roster
+from common.cluster.host_roster import Roster
 from common.protocol.roster_exchange import HostEntry
 from tests.simulation import host_runs, strangers
 from tests.simulation.cluster import Disk

@@ -6,7 +6,7 @@ Each schedule forces its order of events, so it does not depend on the seed.
 import pytest
 
 from common.protocol.log_message import Message
-from common.protocol.messages import Append, Appended
+from common.protocol.requests_and_replies import Append, Appended
 from tests.simulation.cluster import DEBUG, NODES, SHORT_LIVED
 from tests.simulation.faults import Result, Run
 from tests.simulation.world import both_ways

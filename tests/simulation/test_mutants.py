@@ -10,28 +10,28 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
-from common.cluster.roster import Roster
+from common.cluster.host_roster import Roster
 from common.protocol.packed_batch import Packed
 from common.protocol.replication import InSyncSet
 from nodes.query import live_feed
 from nodes.replication.core.effects import AppendOutcome, FinishAppend
 from nodes.replication.core.idempotency_keys import Claims
-from nodes.replication.core.membership import Membership
+from nodes.replication.core.in_sync_membership import Membership
 from nodes.replication.core.state import Phase, Replica
 from nodes.replication.core.state_machine import Core
 from nodes.replication.core.write_path import Records
-from nodes.replication.runtime import Replicator
-from nodes.storage.archive import switching_to_archived
+from nodes.replication.io_runtime import Replicator
+from nodes.storage.archive import adopting_archived_segments
 from nodes.storage.archive.uploader import Uploader
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.log.pending_removals import PendingRemovals
-from nodes.storage.read import unseen_records as record_reads
-from nodes.storage.values import ABOVE_ALL, Range
+from nodes.storage.read import new_records_in_order as record_reads
+from nodes.storage.value_types import ABOVE_ALL, Range
 from nodes.storage.write import duplicate_screening, erasures, idempotency_keys, retention
-from nodes.topics.agreed_settings import Agreement
+from nodes.topics.agreed_retention_limits import Agreement
 from nodes.topics.retention import RetentionJob
-from registry import in_sync as registry_sets
-from registry.in_sync import InSyncDirectory
+from registry import in_sync_replicas as registry_sets
+from registry.in_sync_replicas import InSyncDirectory
 from tests.simulation import test_archive_schedules as archive_schedules
 from tests.simulation import test_core_schedules as core_schedules
 from tests.simulation import test_hosts as hosts
@@ -415,7 +415,7 @@ def _nothing_unresolved(*_arguments, **_named):
 
 @mutant(
     "an object is adopted without the join",
-    switching_to_archived,
+    adopting_archived_segments,
     "_match",
     archive_schedules.test_a_retry_that_meets_its_archived_copy_is_one_message,
 )

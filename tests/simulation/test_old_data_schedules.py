@@ -7,11 +7,11 @@ import pytest
 
 from common.errors import StoreError
 from common.protocol.log_message import Message
-from common.protocol.messages import Append, Appended, Code, Erase, Erased, Page, Read
 from common.protocol.packed_batch import Packed
+from common.protocol.requests_and_replies import Append, Appended, Code, Erase, Erased, Page, Read
 from nodes.handlers import resumable_requests
 from nodes.replication.core.state_machine import DEFAULT
-from nodes.storage.values import covers
+from nodes.storage.value_types import covers
 from tests.simulation.cluster import Node, Simulation
 from tests.simulation.test_schedules import A, B, C, started
 from tests.simulation.test_storage_schedules import asking, on_disks, post

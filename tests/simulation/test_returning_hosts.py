@@ -3,10 +3,10 @@
 import pytest
 
 from common.protocol.log_message import Message
-from common.protocol.messages import Append, Appended, Code
-from nodes.replication.runtime import RESUMPTION_S
-from registry import in_sync
-from registry.in_sync import LEAD_RECORDS
+from common.protocol.requests_and_replies import Append, Appended, Code
+from nodes.replication.io_runtime import RESUMPTION_S
+from registry import in_sync_replicas
+from registry.in_sync_replicas import LEAD_RECORDS
 from tests.simulation import splits
 from tests.simulation.cluster import RARE_RETENTION_S, Simulation
 from tests.simulation.test_schedules import started
@@ -79,7 +79,7 @@ def test_a_keyed_batch_is_refused_if_nobody_confirms_that_the_owner_is_in_sync()
 @pytest.mark.parametrize("old_registries", [(), (0,), (1, 2)])
 def test_random_splits_break_no_promise_if_a_small_lead_wins(monkeypatch, old_registries):
     """Other runs never reach LEAD_RECORDS. An old registry counts no records, as in 0.7.0."""
-    leads = in_sync.InSyncDirectory._leads
+    leads = in_sync_replicas.InSyncDirectory._leads
     verdicts = []
 
     def leads_unless_old(directory, side, other):
@@ -88,8 +88,8 @@ def test_random_splits_break_no_promise_if_a_small_lead_wins(monkeypatch, old_re
         verdicts.append(not is_old and leads(directory, side, other))
         return verdicts[-1]
 
-    monkeypatch.setattr(in_sync, "LEAD_RECORDS", 2)
-    monkeypatch.setattr(in_sync.InSyncDirectory, "_leads", leads_unless_old)
+    monkeypatch.setattr(in_sync_replicas, "LEAD_RECORDS", 2)
+    monkeypatch.setattr(in_sync_replicas.InSyncDirectory, "_leads", leads_unless_old)
 
     for seed in range(len(old_registries), 15, 3):
         result = splits.run(seed)

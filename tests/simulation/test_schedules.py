@@ -7,10 +7,10 @@ import msgpack
 import pytest
 
 from common.protocol.log_message import Message
-from common.protocol.messages import LEASE_S, WIRE, Append, Appended, Code, Erase, Erased
 from common.protocol.replication import ERASURE, Record
+from common.protocol.requests_and_replies import LEASE_S, WIRE, Append, Appended, Code, Erase, Erased
 from nodes.replication.core.state_machine import DEFAULT
-from nodes.storage.values import Range
+from nodes.storage.value_types import Range
 from tests.chaos.checker import WriteOutcome
 from tests.simulation.cluster import NODES, RARE_RETENTION_S, RETENTION_S, Disk, Node, Simulation
 from tests.simulation.world import Process, both_ways

@@ -3,9 +3,9 @@
 import pytest
 
 from common.protocol.admin import Compact, Compacted, Inspect, Sealing
-from common.protocol.messages import WIRE, Code, Erase, Erased, Read
 from common.protocol.replication import Verify
-from nodes.replication.sealing_permission import DECIDE_S
+from common.protocol.requests_and_replies import WIRE, Code, Erase, Erased, Read
+from nodes.replication.permission_to_write_segments import DECIDE_S
 from nodes.replication.segment_repair import BACKOFF
 from nodes.storage.maintenance.journal_startup import INHERITED
 from tests.simulation.cluster import RARE_RETENTION_S, Disk, Node, Simulation

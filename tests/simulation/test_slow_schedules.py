@@ -5,9 +5,9 @@ import asyncio
 import pytest
 
 from common.errors import Cause
-from common.protocol.messages import Code, Page
+from common.protocol.requests_and_replies import Code, Page
 from common.query.protocol.tables import Tabulate, Tabulated
-from nodes.query.scanner import Scanner
+from nodes.query.query_engine import Scanner
 from tests.simulation.cluster import POLICY, Node
 from tests.simulation.test_old_data_schedules import READ, slow_down
 from tests.simulation.test_schedules import A, B, C, started

@@ -4,7 +4,7 @@ import pytest
 
 from common.alerts import rules as alert_rules
 from common.protocol.log_message import Message
-from common.protocol.messages import Append, Appended
+from common.protocol.requests_and_replies import Append, Appended
 from nodes.replication.core.state_machine import DEFAULT
 from tests.simulation.cluster import NODES, RARE_RETENTION_S, Disk, Node, Simulation
 from tests.simulation.world import both_ways

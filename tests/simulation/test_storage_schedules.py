@@ -7,7 +7,18 @@ import pytest
 from common.errors import StoreError
 from common.protocol.admin import Inspect, Report
 from common.protocol.log_message import Message, VectorEntry
-from common.protocol.messages import WIRE, Append, Appended, Arrived, Code, Erase, Erased, Read, ReadSince, Tail
+from common.protocol.requests_and_replies import (
+    WIRE,
+    Append,
+    Appended,
+    Arrived,
+    Code,
+    Erase,
+    Erased,
+    Read,
+    ReadSince,
+    Tail,
+)
 from common.query.protocol.summary_requests import Count
 from nodes.replication.core.state_machine import DEFAULT
 from tests.simulation.cluster import Disk, Node, Simulation

@@ -12,15 +12,15 @@ from functools import lru_cache
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from common.alerts.protocol import Match, Matched, Watch
+from common.alerts.evaluator_protocol import Match, Matched, Watch
 from common.errors import UnavailableError
-from common.protocol.messages import WIRE, Arrived, Page, Read, ReadSince
-from common.query.dimensions import VALUE_CHARACTERS
+from common.protocol.requests_and_replies import WIRE, Arrived, Page, Read, ReadSince
+from common.query.group_by_dimensions import VALUE_CHARACTERS
 from common.query.parser import parse
 from common.query.protocol.search import encoded_search
 from common.topics import is_internal
 from nodes.storage.segments.catalog import topic_of
-from nodes.storage.values import ABOVE_ALL
+from nodes.storage.value_types import ABOVE_ALL
 from tests.chaos.checker import FullRead, check
 from tests.simulation.cluster import AUDIT, DEBUG, NEVER, SHORT_LIVED
 

@@ -12,7 +12,7 @@ from itertools import count
 
 from common.errors import DisconnectedError, InvalidMessageError, TimedOutError, UnreachableError
 from common.protocol import codec
-from common.protocol.messages import Code, failure
+from common.protocol.requests_and_replies import Code, failure
 from common.rpc.client import decoded
 
 USUAL_S = (0.0001, 0.002)  # delay of a message

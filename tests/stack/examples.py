@@ -3,7 +3,7 @@
 import re
 import shlex
 
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
 from tests.support.manual import blocks
 
 # The name of a rule in the tests: its page, and its name there.

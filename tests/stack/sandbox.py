@@ -4,7 +4,7 @@ import os
 import sys
 from pathlib import Path
 
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
 
 NEEDS = ("root", "bwrap")
 NAME = "web-1"

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 import urllib3
 
 from common.hostport import split
-from scripts.launcher.ports import free_addresses
+from scripts.launcher.free_ports import free_addresses
 from tests.support.selection.requirements import SHIPPERS
 
 SERVICES = ("api", "backup", "billing", "cart", "nginx", "shop", "till")

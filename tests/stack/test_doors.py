@@ -11,7 +11,7 @@ import urllib3
 from anyio.from_thread import start_blocking_portal
 from playwright.sync_api import expect
 
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
 from tests.stack.machine import HOST, NEEDS
 from tests.stack.scenes import ERRORS, REFUSED_ORDERS, REQUESTS, SERVICES
 from tests.stack.ways import WAYS

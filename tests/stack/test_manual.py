@@ -10,7 +10,7 @@ from dataclasses import astuple
 
 import pytest
 
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
 from tests.stack import machine, sandbox
 from tests.stack.manual.not_run import EXEMPTIONS, is_run
 from tests.stack.manual.pages import ManualExample, all_examples, without_repeats

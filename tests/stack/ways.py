@@ -12,7 +12,7 @@ from contextlib import contextmanager, nullcontext
 
 import urllib3
 
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
 from tests.stack import examples
 from tests.stack.machine import HOST
 from tests.support.collecting import collecting, command

@@ -1,6 +1,6 @@
 """A messages node for tests of `/v1/alerts`, which reports what a test has set."""
 
-from common.alerts.protocol import AlertReport, Delivery, InspectAlerts, RuleReport, SendTest, SentTest
+from common.alerts.evaluator_protocol import AlertReport, Delivery, InspectAlerts, RuleReport, SendTest, SentTest
 from tests.support.facade import MESSAGES
 
 DESTINATIONS = {"ops": "webhook", "mail": "email"}

@@ -6,10 +6,12 @@ import math
 
 from msgspec.structs import replace
 
-from common.alerts.protocol import Match, Matched, Watched
-from common.client.log import loop_time
+from common.alerts.evaluator_protocol import Match, Matched, Watched
+from common.client.log_client import loop_time
 from common.protocol.log_message import Message, VectorEntry
-from common.protocol.messages import (
+from common.protocol.read_position import Position
+from common.protocol.replication import Record
+from common.protocol.requests_and_replies import (
     Append,
     Appended,
     Arrived,
@@ -28,13 +30,11 @@ from common.protocol.messages import (
     Tail,
     Tailed,
 )
-from common.protocol.read_position import Position
-from common.protocol.replication import Record
 from common.query.protocol.tables import Tabulate, Tabulated
 from common.topics import is_internal
-from nodes.query.reducers.table.pages import TablePager
-from nodes.query.scanner import Scanner
-from nodes.storage.values import ABOVE_ALL, Range
+from nodes.query.query_engine import Scanner
+from nodes.query.reducers.table.result_pages import TablePager
+from nodes.storage.value_types import ABOVE_ALL, Range
 from tests.support.memory_node import without_damage_checks
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
 

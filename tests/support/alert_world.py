@@ -9,18 +9,18 @@ from collections import Counter, defaultdict
 import msgspec
 
 from common import ids
+from common.alerts.current_rules import RuleTable
 from common.alerts.destinations.catalog import services
 from common.alerts.group_mutes import GroupTable
 from common.alerts.rule_encoding import RULES
-from common.alerts.rule_table import RuleTable
 from common.alerts.rules import TOPIC, GroupMute, Retirement, Rule, RuleEntry
-from common.analysis.marks.kind_hashes import hash_of, release_hash_of, wildcards_of
-from common.analysis.marks.mark_storage import MARKS, MarkEntry, MarkScope, StoredMark, store_of
+from common.analysis.error_marks.mark_storage import MARKS, MarkEntry, MarkScope, StoredMark, store_of
+from common.analysis.error_marks.message_kind_hashes import hash_of, release_hash_of, wildcards_of
 from common.client.discovery import Discovery
 from common.client.replicated_objects import next_version
 from common.errors import DeliveryError, TimedOutError
 from common.protocol.log_message import Message
-from common.protocol.messages import (
+from common.protocol.requests_and_replies import (
     Append,
     LookupResult,
     Ping,
@@ -29,7 +29,7 @@ from common.protocol.messages import (
 )
 from common.query.parser import parse
 from common.query.protocol.search import encoded_search
-from facade.alerts import rule_entries, validation
+from facade.alerts import stored_rule_entries, validation
 from facade.alerts.schema import AlertRequest
 from nodes.alerts.service import AlertService
 from nodes.messages_node.service import MessagesNode
@@ -304,7 +304,9 @@ class AlertWorld:
         entry, times = self.rules()[name], (round(1_000 * seconds), self.clock_ms("c"))
         old = self.groups(GroupMute, name).get(group)
         self._store(
-            rule_entries.group_mute(entry, group, old, *times) if group else rule_entries.with_mute(entry, *times)
+            stored_rule_entries.group_mute(entry, group, old, *times)
+            if group
+            else stored_rule_entries.with_mute(entry, *times)
         )
 
     def mark(self, kind, service, state, environment=None, releases=()):
@@ -325,7 +327,7 @@ class AlertWorld:
 
     def retire(self, name, group):
         old = self.groups(Retirement, name).get(group)
-        self._store(rule_entries.retirement(self.rules()[name], group, old, self.clock_ms("c")))
+        self._store(stored_rule_entries.retirement(self.rules()[name], group, old, self.clock_ms("c")))
 
     def groups(self, entry_type, name):
         """The mutes or retirements of a rule by group."""
@@ -336,8 +338,8 @@ class AlertWorld:
         old, time_ms = self.rules().get(name), self.clock_ms("c")
         version = max(new_id(time_ms), next_version(old) if old else "")
         if rule:
-            entry = rule_entries.with_rule(old, rule, version, changed_at or self.logs["c"].end(), time_ms)
-            self._store(rule_entries.with_author(entry, "", time_ms))
+            entry = stored_rule_entries.with_rule(old, rule, version, changed_at or self.logs["c"].end(), time_ms)
+            self._store(stored_rule_entries.with_author(entry, "", time_ms))
         else:
             self._store(RuleEntry(name=name, version=version, rule=None))
 

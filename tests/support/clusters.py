@@ -10,13 +10,13 @@ from common.flow_control.batches import batched
 from common.hostport import split
 from common.protocol.admin import Compact, Compacted
 from common.protocol.log_message import Message
-from common.protocol.messages import PAGE_MESSAGES, Append, Appended
+from common.protocol.requests_and_replies import PAGE_MESSAGES, Append, Appended
 from common.rpc.client import SingleTransport, ask
 from scripts.command_line.admin import keys
-from scripts.launcher.cluster import Cluster
+from scripts.launcher.background_processes import gone
+from scripts.launcher.free_ports import free_addresses, write_config
+from scripts.launcher.local_cluster import Cluster
 from scripts.launcher.ping import ask_facade
-from scripts.launcher.ports import free_addresses, write_config
-from scripts.launcher.processes import gone
 from tests.chaos.convergence import is_in_sync
 from tests.support.forking import ForkedCluster
 from tests.support.processes import started

@@ -3,7 +3,7 @@
 import sys
 from contextlib import contextmanager
 
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
 from tests.support.served import Foreground
 from tests.support.waiting import eventually
 

@@ -16,9 +16,9 @@ import sys
 
 import psutil
 
-from common.runtime.process import die_with_parent
-from scripts.command_line import program, serve_shortcut
-from scripts.command_line.commands import catalog
+from common.runtime.process_setup import die_with_parent
+from scripts.command_line import program, serve_with_minimal_imports
+from scripts.command_line.commands import lazy_command_table
 from tests.support.forking import MODULES
 
 COMMANDS = ("serve", "backup", "restore", "repair", "cluster", "tokens", "export")
@@ -30,11 +30,11 @@ def main():
     inherited = set(os.environ)
     storage = pkgutil.walk_packages(importlib.import_module("nodes.storage").__path__, "nodes.storage.")
     modules = [module for modules in MODULES.values() for module in modules]
-    modules.append("scripts.command_line.commands.connecting")
+    modules.append("scripts.command_line.commands.http_client_setup")
     for module in (*modules, *(f"scripts.{name}" for name in COMMANDS), *(module.name for module in storage)):
         importlib.import_module(module)
-    for name in catalog.CLIENT_COMMANDS:
-        catalog.load(name)
+    for name in lazy_command_table.CLIENT_COMMANDS:
+        lazy_command_table.load(name)
     assert 1 == psutil.Process().num_threads(), "a process with threads must not fork"
     gc.freeze()
     defaults = {name: os.environ[name] for name in os.environ.keys() - inherited}  # Imports have set these.
@@ -75,7 +75,7 @@ def run(arguments, environ, folder, log, user, mounts, bind_to_parent):
     os.environ.clear()
     os.environ.update(environ)
     sys.argv = ["threefold", *arguments]
-    serve_shortcut.serve_if_named()
+    serve_with_minimal_imports.serve_if_named()
     program.run()
 
 

@@ -16,7 +16,7 @@ from click.testing import CliRunner
 
 from common.errors import FatalError
 from scripts.command_line import program
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
 
 
 def command(cluster, *arguments):

@@ -9,24 +9,24 @@ from falcon import testing
 
 from common import config, ids
 from common.client.discovery import Discovery
-from common.client.log import RetryPolicy
+from common.client.log_client import RetryPolicy
 from common.protocol.log_message import Message
-from common.protocol.messages import Lookup
+from common.protocol.requests_and_replies import Lookup
 from facade.api.health_and_status import client_limits, facade_documents
 from facade.api.responses import StreamSemaphore
 from facade.api.running_queries import RunningQueries
-from facade.app import create_app
-from facade.auth.dsn_keys import DsnKeys
+from facade.auth.sentry_dsn_keys import DsnKeys
 from facade.client.client import Client
-from facade.features import status_parts
+from facade.feature_wiring import status_parts
+from facade.greenlet_scheduler import Scheduler
 from facade.ingest.encoding.message_maker import MessageMaker
-from facade.ingest.sink import Sink
-from facade.query.client.subscriptions import Subscriptions
-from facade.scheduler import Scheduler
+from facade.ingest.store_request_body import Sink
+from facade.legacy_create_app import create_app
+from facade.query.client.live_subscriptions import Subscriptions
 from facade.status.metrics import FacadeMetrics
 from facade.status.status_collection import StatusCollector
 from nodes.messages_node.service import MessagesNode
-from registry.directory import Directory
+from registry.service_directory import Directory
 from tests.support.memory_node import MemoryNode, SharedTables, register_nodes
 from tests.support.memory_transport import AsyncMemoryTransport, MemoryTransport, run_isolated
 
@@ -143,7 +143,7 @@ class MemorySystem:
         loki_prefer_collector=False,
         **options,
     ):
-        """An HTTP client of a new facade in front of the nodes; for the arguments see `facade.app.create_app`.
+        """An HTTP client of a new facade in front of the nodes; for the arguments see `create_app`.
 
         `topics` are the names of the declared topics, or their settings by name.
         """

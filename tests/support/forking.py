@@ -11,13 +11,13 @@ import sys
 import threading
 
 from common.errors import FatalError
-from scripts.launcher import processes
-from scripts.launcher.cluster import UP_S, Cluster
+from scripts.launcher import background_processes
+from scripts.launcher.local_cluster import UP_S, Cluster
 from tests.support.waiting import eventually
 
 # Each kind of process has its own template, so that it has no modules of the others.
 MODULES = {
-    "registry": ("registry.gossip", "registry.directory", "common.rpc.server", "uvloop"),
+    "registry": ("registry.host_list_gossip", "registry.service_directory", "common.rpc.server", "uvloop"),
     "messages": ("nodes.run.messages_node", "nodes.alerts.destinations", "uvloop"),
     "logging": (
         "nodes.run.logging_node",
@@ -25,7 +25,7 @@ MODULES = {
         "nodes.storage.maintenance.seal.sqlite_to_segment_steps",
         "nodes.query.scan.loop",
     ),
-    "facade": ("facade.workers", "facade.assembly"),
+    "facade": ("facade.worker_processes", "facade.component_wiring"),
 }
 # A fork may differ from its template in the variables that start like this. No import reads them.
 FREE_VARIABLES = ("THREEFOLD_", "AWS_", "PYTEST_", "PYTHON", "FACADE_URL", "XDG_STATE_HOME", "no_proxy", "NO_PROXY")
@@ -51,8 +51,8 @@ class Templates:
         with self._lock:
             for kind in MODULES.keys() - self._running.keys():
                 self._running[kind] = subprocess.Popen(
-                    processes.command_line(["tests.support.template", *MODULES[kind]]),
-                    cwd=processes.ROOT,
+                    background_processes.command_line(["tests.support.template", *MODULES[kind]]),
+                    cwd=background_processes.ROOT,
                     env=self._environ | NO_ARROW_THREAD,
                     stdin=subprocess.PIPE,
                     stdout=subprocess.PIPE,
@@ -67,7 +67,7 @@ class Templates:
             with self._running.popitem()[1] as template:
                 template.stdin.close()
                 with contextlib.suppress(subprocess.TimeoutExpired):
-                    template.wait(processes.END_S)
+                    template.wait(background_processes.END_S)
                 template.kill()
 
 
@@ -101,7 +101,7 @@ class ForkedCluster(Cluster):
 
     def _fork(self, missing, are_ready):
         for spec in missing:
-            if reason := processes.why_taken(spec.address):
+            if reason := background_processes.why_taken(spec.address):
                 raise FatalError(f"{spec.name} cannot start: {reason}")
         for folder in (self.folder, self.folder / "logs"):
             folder.mkdir(mode=0o700, parents=True, exist_ok=True)

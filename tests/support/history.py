@@ -12,8 +12,8 @@ from concurrent.futures import ThreadPoolExecutor
 import psutil
 import urllib3
 
-from scripts.launcher import processes
-from scripts.launcher.ports import write_config
+from scripts.launcher import background_processes
+from scripts.launcher.free_ports import write_config
 from tests.support.clusters import quiet, wait_for_all_nodes
 from tests.support.commands import threefold
 from tests.support.forking import ForkedCluster
@@ -58,7 +58,7 @@ class HistoryCluster(ForkedCluster):
     def restart(self, *names):
         """Stop some parts with SIGTERM, by default all logging nodes, and start them again. That empties caches."""
         for name in names or [f"logging-{number}" for number in self.numbers]:
-            processes.end([self._process_named(name)], psutil.Process.terminate)
+            background_processes.end([self._process_named(name)], psutil.Process.terminate)
         self.launch()
 
     def restore(self, source):

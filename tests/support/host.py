@@ -1,6 +1,6 @@
 """The cheapest real server: a registry, a messages node, a facade and one logging node on the embedded engine."""
 
-from scripts.launcher.ports import write_config
+from scripts.launcher.free_ports import write_config
 from tests.support.clusters import up_until_killed
 from tests.support.forking import ForkedCluster
 

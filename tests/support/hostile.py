@@ -11,7 +11,7 @@ import zmq
 
 from common.hostport import split
 from common.protocol import codec
-from common.protocol.messages import PAGE_MESSAGES, Ping, Read, Status
+from common.protocol.requests_and_replies import PAGE_MESSAGES, Ping, Read, Status
 from common.rpc.client import ask
 
 IDLE = 1_000  # idle connections

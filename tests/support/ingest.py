@@ -3,7 +3,7 @@
 from common.config import Limits
 from common.topics import FilterSettings
 from facade.ingest.encoding.message_maker import EncodedBatch, MessageMaker
-from facade.ingest.filters.topic_filters import Filters
+from facade.ingest.filters.per_topic_masks_and_drops import Filters
 from facade.ingest.pipeline import IngestPipeline
 from facade.ingest.protocols import body_formats
 

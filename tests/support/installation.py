@@ -4,7 +4,7 @@ import shutil
 
 from scripts.client.hatch_build import copy_programs
 from scripts.client.program import PROGRAMS
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
 
 
 def install_client(site, *, is_light):

@@ -15,8 +15,8 @@ from pathlib import Path
 
 import yaml
 
-from scripts.launcher.ports import free_addresses
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
+from scripts.launcher.free_ports import free_addresses
 from tests.support.certificates import issue
 from tests.support.containers import EXAMPLES, Container, Mount
 from tests.support.served import Foreground

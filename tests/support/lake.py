@@ -17,19 +17,19 @@ from pyiceberg.partitioning import PartitionFieldValue, PartitionKey
 from pyiceberg.table import WriteTask
 
 from common import ids
-from common.client.log import RetryPolicy
+from common.client.log_client import RetryPolicy
 from common.protocol.admin import Inspect
 from common.protocol.cluster_identity import Profile
 from common.protocol.log_message import Message
-from common.protocol.messages import Erase
 from common.protocol.replication import ListedErasures, ListErasures
+from common.protocol.requests_and_replies import Erase
 from common.protocol.snapshot_transfer import FetchedRecords, FetchRecords
 from facade.client.client import Client
-from facade.scheduler import Scheduler
-from nodes.storage.values import Range
-from registry.directory import Directory
+from facade.greenlet_scheduler import Scheduler
+from nodes.storage.value_types import Range
+from registry.service_directory import Directory
 from scripts.command_line.admin import export
-from scripts.iceberg.command import export_table
+from scripts.iceberg.export_command import export_table
 from scripts.iceberg.table_schema import BY_DAY, SCHEMA
 from scripts.iceberg.table_writer import TableWriter
 from tests.support.commands import threefold

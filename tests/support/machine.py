@@ -22,7 +22,7 @@ from typing import NamedTuple
 import psutil
 import urllib3
 
-from scripts.launcher import processes
+from scripts.launcher import background_processes
 from tests.support.forking import NO_ARROW_THREAD
 from tests.support.waiting import eventually
 
@@ -71,7 +71,7 @@ class Command:
     def kill(self):
         """Send SIGKILL to the command and all its descendants, and wait until they are gone."""
         family = self._signal_all(signal.SIGKILL)
-        eventually(lambda: all(map(processes.gone, family)))
+        eventually(lambda: all(map(background_processes.gone, family)))
         return self.wait()
 
     @contextlib.contextmanager
@@ -79,7 +79,7 @@ class Command:
         """The command and its descendants stand still during the block."""
         family = self._signal_all(signal.SIGSTOP)
         try:
-            eventually(lambda: all(processes.gone(p) or p.status() == psutil.STATUS_STOPPED for p in family))
+            eventually(lambda: all(background_processes.gone(p) or p.status() == psutil.STATUS_STOPPED for p in family))
             yield
         finally:
             self._signal_all(signal.SIGCONT)
@@ -275,7 +275,7 @@ def machines():
                 shutil.rmtree(folder)
                 shutil.rmtree(other_device)
 
-    with _own_network(), subprocess.Popen(command, cwd=processes.ROOT, env=environ, **pipes) as template:
+    with _own_network(), subprocess.Popen(command, cwd=background_processes.ROOT, env=environ, **pipes) as template:
         yield machine
 
 
@@ -291,7 +291,7 @@ def give(path, user):
 
 def _with_open_checkout():
     """The prefix of a command line whose processes can read the checkout as any user, even if it lies below /root."""
-    root = processes.ROOT
+    root = background_processes.ROOT
     closed = [folder for folder in root.parents if not folder.stat().st_mode & stat.S_IXOTH]
     prefix = ["bwrap", "--cap-add", "ALL", "--dev-bind", "/", "/", "--tmpfs", closed[-1] if closed else root]
     prefix += ["--dir", root]

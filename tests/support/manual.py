@@ -3,7 +3,7 @@
 import re
 import textwrap
 
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
 
 
 def section(text, heading):

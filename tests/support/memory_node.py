@@ -10,10 +10,11 @@ from msgspec.structs import replace
 
 from common import ids
 from common.errors import InvalidMessageError, TableLimitError
-from common.protocol import messages
+from common.protocol import requests_and_replies
 from common.protocol.admin import HEALTH, Health, Inspect, report
 from common.protocol.log_message import VectorEntry
-from common.protocol.messages import (
+from common.protocol.replication import InSyncSet, Member, Record, Renew, Renewed
+from common.protocol.requests_and_replies import (
     PAGE_MESSAGES,
     TAIL_S,
     Append,
@@ -26,14 +27,13 @@ from common.protocol.messages import (
     State,
     Tail,
 )
-from common.protocol.replication import InSyncSet, Member, Record, Renew, Renewed
 from common.query.protocol.tables import Tabulate, Tabulated
 from nodes.handlers import appends
-from nodes.query.scanner import Scanner
+from nodes.query.query_engine import Scanner
 from nodes.storage.db import checksums
 from nodes.storage.db.metadata_tables import add_incarnation
 from nodes.storage.maintenance.damage import sqlite_integrity_check
-from nodes.storage.values import Claim, Range, digest
+from nodes.storage.value_types import Claim, Range, digest
 from tests.support.nodes.journals import claim_of_key
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
 
@@ -102,7 +102,7 @@ class MemoryNode:
             return Failure(code=Code.BEHIND, reason=f"{self.address} has less than this session has seen")
         match request:
             case Ping():
-                return messages.Status(service="logging-service", state=State.READY)
+                return requests_and_replies.Status(service="logging-service", state=State.READY)
             case Inspect():
                 return report("logging-service", State.READY, engine="memory", messages=len(self.tables.texts))
             case Lookup(name=name) if name == HEALTH:
@@ -110,13 +110,16 @@ class MemoryNode:
             case Append():
                 ahead = appends.refusal_if_ahead(request.messages, self._now_ms(), self.address)
                 return ahead or await self.append(request)
-            case _ if isinstance(request, messages.Erase | ReadSince | ReadTotal | Tail | Tabulate | messages.BaseScan):
+            case _ if isinstance(
+                request,
+                requests_and_replies.Erase | ReadSince | ReadTotal | Tail | Tabulate | requests_and_replies.BaseScan,
+            ):
                 return await getattr(self, type(request).__name__.lower(), self.scan)(request)
         raise InvalidMessageError(f"a node in memory does not answer {type(request).__name__}")
 
     async def readtotal(self, request):
         count, last_id = await self.journal.total(request.topics)
-        return messages.Total(messages=count, last_id=last_id)
+        return requests_and_replies.Total(messages=count, last_id=last_id)
 
     async def erase(self, request):
         """Erase messages; every topic is erasable."""
@@ -126,7 +129,7 @@ class MemoryNode:
             records = tuple(record._replace(sequence=number) for number, record in enumerate(erasures, after + 1))
             await self.commit(Range(self.incarnation, after, self._sequence, records))
         unknown = tuple(set(request.ids) - {record.id for record in erasures})
-        return messages.Erased(known=bool(erasures), node=self.address, unknown=unknown)
+        return requests_and_replies.Erased(known=bool(erasures), node=self.address, unknown=unknown)
 
     async def tabulate(self, request):
         """Compute the whole table for each of its pages."""
@@ -161,7 +164,7 @@ class MemoryNode:
         vector = (VectorEntry(self.incarnation, await self.store(entries)),)
         if not any(entry.key for entry in request.messages):
             stored_as = []
-        return messages.Appended(
+        return requests_and_replies.Appended(
             node=self.address, stored_as=tuple(stored_as), conflicts=tuple(conflicts), vector=vector
         )
 
@@ -184,7 +187,7 @@ class MemoryNode:
             return replace(await self.scan(request), vector=seen)
         if request.ids:
             entries = await self.journal.get(request.ids, request.topics)
-            return messages.Page(entries=tuple(entries), next=None, node=self.address, vector=seen)
+            return requests_and_replies.Page(entries=tuple(entries), next=None, node=self.address, vector=seen)
         entries, following = await self.journal.read(
             request.after,
             request.limit,
@@ -192,14 +195,14 @@ class MemoryNode:
             newest_first=request.newest_first,
             topics=request.topics,
         )
-        return messages.Page(entries=tuple(entries), next=following, node=self.address, vector=seen)
+        return requests_and_replies.Page(entries=tuple(entries), next=following, node=self.address, vector=seen)
 
     async def readsince(self, request):
         """The messages that a position lacks."""
         with self.tables.changed:
             vector = dict(self.tables.vector)
             page = await Scanner(self.journal).since(request, vector, sorted(self.tables.nodes))
-        return messages.Arrived(**page._asdict(), node=self.address, vector=tuple(vector.items()))
+        return requests_and_replies.Arrived(**page._asdict(), node=self.address, vector=tuple(vector.items()))
 
     async def tail(self, request):
         """The messages that this node received after an arrival number; waits for the first one."""
@@ -215,9 +218,9 @@ class MemoryNode:
             shared = {
                 key: getattr(page, key) for key in ("entries", "more", "node", "vector", "positions", "truncated")
             }
-            return messages.Tailed(journal=name, next=last, position=page.next, **shared)
+            return requests_and_replies.Tailed(journal=name, next=last, position=page.next, **shared)
         entries, reached = await self.journal.arrivals(after, min(last, after + PAGE_MESSAGES), request.topics)
-        return messages.Tailed(
+        return requests_and_replies.Tailed(
             journal=name, entries=tuple(entries), next=reached, more=reached < last, node=self.address
         )
 

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from common import config, ids
 from common.alerts.destinations.catalog import settings_type
-from common.alerts.destinations.content import Envelope
+from common.alerts.destinations.notification_content import Envelope
 from common.alerts.notifications import Notification, Occasion
 from common.alerts.rules import Rule
 from common.protocol.log_message import Message

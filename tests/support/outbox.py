@@ -7,13 +7,13 @@ from asyncio import sleep
 from msgspec.structs import replace
 
 from common import ids
+from common.alerts.evaluator_protocol import RuleReport
 from common.alerts.notifications import Notification, Occasion
-from common.alerts.protocol import RuleReport
 from common.alerts.rule_encoding import RULES
 from common.client.discovery import Discovery
-from common.client.log import LogClient
+from common.client.log_client import LogClient
 from common.protocol.log_message import Message
-from common.protocol.messages import LookupResult
+from common.protocol.requests_and_replies import LookupResult
 from nodes.alerts.outbox import Outbox
 from nodes.alerts.service import POLICY
 from nodes.alerts.store import AlertStore

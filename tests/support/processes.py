@@ -7,9 +7,9 @@ import sys
 from contextlib import contextmanager
 
 from common.errors import FatalError, PeerError
-from common.protocol.messages import Ping, Status
+from common.protocol.requests_and_replies import Ping, Status
 from common.rpc.client import ask
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
 from tests.support.waiting import eventually
 
 LONGEST_RUN_S = 120

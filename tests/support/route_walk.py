@@ -9,11 +9,11 @@ import re
 from urllib.parse import parse_qs, quote, urlencode
 
 from common import ids
-from common.analysis.marks.kind_hashes import hash_of
-from common.analysis.marks.mark_storage import MarkScope, StoredMark
+from common.analysis.error_marks.mark_storage import MarkScope, StoredMark
+from common.analysis.error_marks.message_kind_hashes import hash_of
 from common.protocol.log_message import UUID, Message
 from facade.api.web_ui_files import PAGES
-from facade.features import ROUTES
+from facade.feature_wiring import ROUTES
 
 BEGIN_MS = ids.now_ms() - 36 * 3_600_000  # so that the summary of `GET /facade` stays `1 day ago`
 

@@ -8,8 +8,8 @@ from typing import NamedTuple
 import urllib3
 
 from common.hostport import split
-from scripts.launcher.ports import free_addresses
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
+from scripts.launcher.free_ports import free_addresses
 from tests.support.waiting import eventually
 
 PROGRAM = "seaweedfs/bin/weed"  # below build/, where .ci/seaweedfs puts it

@@ -6,7 +6,7 @@ from contextlib import suppress
 
 import psutil
 
-from scripts.launcher.processes import gone
+from scripts.launcher.background_processes import gone
 from tests.support.http_client import CLIENT_ERRORS, client
 from tests.support.waiting import eventually
 

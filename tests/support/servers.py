@@ -19,17 +19,17 @@ import zmq.asyncio
 
 from common.errors import FatalError, PeerError, StoreError
 from common.hostport import split
-from common.protocol.messages import Code, Description, Failure, Lookup, Ping, State, Status
+from common.protocol.requests_and_replies import Code, Description, Failure, Lookup, Ping, State, Status
 from common.rpc.client import PooledTransport, SingleTransport, WaitingTransport
 from common.rpc.server import Server
-from facade import workers
-from facade.features import ROUTES
-from facade.scheduler import Scheduler
+from facade import worker_processes
+from facade.feature_wiring import ROUTES
+from facade.greenlet_scheduler import Scheduler
 from facade.server.parser import DEFAULT
 from facade.server.server import HttpServer
+from scripts.launcher.background_processes import ROOT
+from scripts.launcher.free_ports import free_addresses
 from scripts.launcher.ping import ask_facade
-from scripts.launcher.ports import free_addresses
-from scripts.launcher.processes import ROOT
 from tests.support.waiting import becomes, eventually
 
 READY = Status(service="test", state=State.READY)
@@ -192,7 +192,7 @@ def serving_http(
     made = HttpServer(
         scheduler,
         application,
-        workers.listen(*split(address)),
+        worker_processes.listen(*split(address)),
         routes=ROUTES,
         requests=requests,
         limits=limits,

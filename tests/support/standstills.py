@@ -12,11 +12,11 @@ from contextlib import closing
 
 from common.hostport import split
 from common.protocol import codec
-from common.protocol.messages import Ping
-from common.rpc.channel import IN_FLIGHT
+from common.protocol.requests_and_replies import Ping
 from common.rpc.client import PipelinedTransport
+from common.rpc.client_socket import IN_FLIGHT
 from common.rpc.sockets import HEARTBEAT_MS, PEER_IN_FLIGHT
-from scripts.launcher.ports import free_addresses
+from scripts.launcher.free_ports import free_addresses
 from tests.support import servers
 from tests.support.hostile import GREETING, READY
 

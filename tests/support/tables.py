@@ -21,11 +21,11 @@ from unittest.mock import ANY
 import pytest
 
 from common import ids
-from common.formats.unwrapping import unwrapped
+from common.formats.unwrap_inner_message import unwrapped
 from common.protocol.log_message import check_fields
-from common.protocol.messages import Appended
-from common.query.levels import level_of
-from common.query.text import NOTES
+from common.protocol.requests_and_replies import Appended
+from common.query.log_levels import level_of
+from common.query.text_normalisation import NOTES
 from tests.support.facade import MemorySystem
 from tests.support.ingest import http_with
 from tests.support.memory_node import MemoryNode

@@ -14,8 +14,8 @@ def main():
     inherited = set(os.environ)
     for module in sys.argv[1:]:  # first, because a program's package prepares the imports of the libraries
         importlib.import_module(module)
-    from common.runtime.process import die_with_parent  # noqa: PLC0415
-    from scripts.launcher import forks, processes  # noqa: PLC0415
+    from common.runtime.process_setup import die_with_parent  # noqa: PLC0415
+    from scripts.launcher import background_processes, forking_processes  # noqa: PLC0415
 
     assert 1 == psutil.Process().num_threads(), "a process with threads must not fork"
     gc.freeze()
@@ -27,7 +27,7 @@ def main():
         os.dup2(output, 1)
         os.dup2(output, 2)
         os.close(output)
-        fork = forks.Fork(die_with_parent())
+        fork = forking_processes.Fork(die_with_parent())
         os.dup2(errors, 1)  # An open log would keep a test from unmounting its disk.
         os.dup2(errors, 2)
         fork.run(arguments, defaults | environ)
@@ -38,7 +38,7 @@ def main():
             except psutil.NoSuchProcess:
                 return True
 
-        processes.wait_until(can_be_found, 60.0)
+        background_processes.wait_until(can_be_found, 60.0)
         os.write(replies, b"started\n")
     for child in multiprocessing.active_children():  # This also reaps the others, so that their CPU time counts.
         child.kill()

@@ -5,7 +5,7 @@ import random
 from common.query.column_types import TIME
 from facade.analysis.compare.cluster_queries import SAMPLE_MESSAGES
 from facade.analysis.compare.ranking import Ranking
-from facade.analysis.compare.sample import MessageSample
+from facade.analysis.compare.sampled_messages import MessageSample
 from facade.analysis.compare.significance import Against, Model, SamplingRates
 from facade.analysis.compare.statistics import MatchCounts
 

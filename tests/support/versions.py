@@ -7,8 +7,8 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from common.query.tree import And, HasElement, InNetwork, Not, Or, Regex
-from scripts.launcher.processes import ROOT, start
+from common.query.condition_tree import And, HasElement, InNetwork, Not, Or, Regex
+from scripts.launcher.background_processes import ROOT, start
 
 PREVIOUS = "5939ea74"  # 0.7.0: this release runs beside it, and rolls back to it
 RELEASE_0_8 = "1cf41a83"  # It knows marks, but not their environments, exceptions and releases.

@@ -21,8 +21,8 @@ import click
 import psutil
 
 from scripts.client.program import SERVER_PACKAGES
-from scripts.launcher.processes import ROOT
-from scripts.machine import installation
+from scripts.launcher.background_processes import ROOT
+from scripts.machine import service_installation
 from tests.support.installation import install_client
 from tests.systemd.network import NUMBERS, Port
 
@@ -78,7 +78,7 @@ class Debian:
 
     def install(self, *, is_light=False):
         """Copy the code of this checkout to /opt/threefold, and link its dependencies. That is much faster than pip."""
-        self.run(f"python3 -m venv --clear --without-pip {installation.FOLDER}")
+        self.run(f"python3 -m venv --clear --without-pip {service_installation.FOLDER}")
         [packages] = self.root.glob("opt/threefold/lib/*/site-packages")
         install_client(packages, is_light=is_light)
         if is_light:
@@ -89,8 +89,11 @@ class Debian:
                 compileall.compile_dir(ROOT / name, quiet=1)  # The services may not write bytecode.
                 shutil.copytree(ROOT / name, packages / name)
         compileall.compile_dir(packages / "threefold", quiet=1)
-        (self.root / installation.PROGRAM.lstrip("/")).write_text(installation.LAUNCHER)
-        self.run(f"chmod +x {installation.PROGRAM}; ln --symbolic --force {installation.PROGRAM} {installation.LINK}")
+        (self.root / service_installation.PROGRAM.lstrip("/")).write_text(service_installation.LAUNCHER)
+        self.run(
+            f"chmod +x {service_installation.PROGRAM}; "
+            f"ln --symbolic --force {service_installation.PROGRAM} {service_installation.LINK}"
+        )
 
     def run(self, script, code=0):
         """The output of a shell script that runs as root. It must exit with `code`, unless that is None."""

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
 from tests.systemd.debian import Debian, wait_for
 from tests.systemd.growing import grow_and_fail
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import click
 
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
 
 BASE, TAG = "localhost/threefold-base", "localhost/threefold-test"
 DOCKERFILE = "docs/examples/Dockerfile"

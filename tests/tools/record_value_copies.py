@@ -1,14 +1,14 @@
-"""Writes the copies of `common.query.record_values` for the web UI and the light client, which cannot import it."""
+"""Writes the copies of `derived_record_values` for the web UI and the light client, which cannot import it."""
 
 import json
 
-from common.formats import colours
-from common.query import record_values
-from common.query.kinds import http_requests
-from common.query.record_values import ENVIRONMENT, PLACEHOLDER, RELEASE, STATUS, TRACE, USER
-from scripts.launcher.processes import ROOT
+from common.formats import ansi_colours
+from common.query import derived_record_values
+from common.query.derived_record_values import ENVIRONMENT, PLACEHOLDER, RELEASE, STATUS, TRACE, USER
+from common.query.message_kinds import http_requests
+from scripts.launcher.background_processes import ROOT
 
-_NOTICE = "`make docs` generates this file from common/query/record_values.py; do not edit it."
+_NOTICE = "`make docs` generates this file from common/query/derived_record_values.py; do not edit it."
 
 _FUNCTIONS = r"""
 /** The names of the fields of each value, in order of precedence. For STATUS, these are only the usual ones. */
@@ -106,8 +106,8 @@ def copies():
 def _python_module():
     """The light client needs only the status, by which it colours a row."""
     constants = {
-        "HTTP_STATUS": record_values.HTTP_STATUS,
-        "STATUS_BY_ITSELF": record_values.STATUS_BY_ITSELF,
+        "HTTP_STATUS": derived_record_values.HTTP_STATUS,
+        "STATUS_BY_ITSELF": derived_record_values.STATUS_BY_ITSELF,
         "STATUS_NAMES": http_requests.STATUS.names,
         "METHOD_NAMES": http_requests.METHOD.names,
         "METHOD": http_requests.METHOD_NAME,
@@ -128,18 +128,18 @@ def _script():
     expressions = {PLACEHOLDER: "PLACEHOLDER"}  # Many sources share an expression, so each gets a constant.
     table = []
     for name, spelling in spellings.items():
-        if sources := record_values.LISTED_SOURCES.get(spelling):
+        if sources := derived_record_values.LISTED_SOURCES.get(spelling):
             table += [f"  [{name}]: [", *(f"    {_source(source, expressions)}," for source in sources), "  ],"]
     constants = {
         **{name: _regex(expression) for expression, name in expressions.items()},
-        "COLOURS": _regex(colours.CODE.pattern, "g"),
-        "HTTP_STATUS": _regex(record_values.HTTP_STATUS),
-        "STATUS_BY_ITSELF": _regex(record_values.STATUS_BY_ITSELF),
+        "COLOURS": _regex(ansi_colours.CODE.pattern, "g"),
+        "HTTP_STATUS": _regex(derived_record_values.HTTP_STATUS),
+        "STATUS_BY_ITSELF": _regex(derived_record_values.STATUS_BY_ITSELF),
         "STATUS_NAMES": _names(http_requests.STATUS),
         "METHOD_NAMES": _names(http_requests.METHOD),
         "METHOD": _regex(http_requests.METHOD_NAME),
         "OTHER_OWNER": _regex(http_requests.OTHER_OWNER.pattern),
-        "USUAL_STATUS_FIELDS": json.dumps(record_values.FIELDS[STATUS]),
+        "USUAL_STATUS_FIELDS": json.dumps(derived_record_values.FIELDS[STATUS]),
     }
     lines = [
         "// Derives the environment, release, HTTP status, user and trace id of a record, as the server does.",

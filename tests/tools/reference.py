@@ -6,10 +6,10 @@ import textwrap
 import msgspec
 
 from common import config
-from common.formats import bookkeeping
+from common.formats import collection_metadata_fields
 from common.formats.lines.catalog import builtins, is_new_marker
-from common.query import record_values, reference
-from scripts.launcher.processes import ROOT
+from common.query import derived_record_values, language_reference
+from scripts.launcher.background_processes import ROOT
 from tests.tools import record_value_copies
 
 CONFIGURATION = ROOT / "docs/reference/config-keys.md"
@@ -138,10 +138,10 @@ def configuration():
 def language():
     """The document: each stage and function of queries, with an example."""
     sections = {
-        "Stages for each row": reference.row_stages(),
-        "Stages for a whole table": reference.table_stages(),
-        "Functions of `stats`": reference.aggregates(),
-        "Functions of values": reference.scalars(),
+        "Stages for each row": language_reference.row_stages(),
+        "Stages for a whole table": language_reference.table_stages(),
+        "Functions of `stats`": language_reference.aggregates(),
+        "Functions of values": language_reference.scalars(),
     }
     return _LANGUAGE_HEAD + "".join(f"\n## {title}\n\n{_entries(entries)}" for title, entries in sections.items())
 
@@ -170,30 +170,30 @@ def derived_values():
     """The document: the rules of `@record(environment)` and its kin, and the fields of each."""
     lists = {
         spelling.removeprefix("@record(").removesuffix(")"): _wrapped(", ".join(f"`{name}`" for name in names), "")
-        for spelling, names in record_values.FIELDS.items()
+        for spelling, names in derived_record_values.FIELDS.items()
     }
     return _DERIVED_VALUES.format(**lists)
 
 
 def bookkeeping_copies():
-    """The text of each copy of `common.formats.bookkeeping` and `common.formats.site_name_from_path`, by its path."""
-    notice = "`make docs` generates this file from common/formats/bookkeeping.py; do not edit it."
-    code = (ROOT / "common/formats/bookkeeping.py").read_text().split('"""', 2)[2]
-    patterns = "".join(f"  /^(?:{pattern})$/,\n" for pattern in bookkeeping.NAMES)
+    """The text of each copy of `collection_metadata_fields` and `site_name_from_path`, by its path."""
+    notice = "`make docs` generates this file from common/formats/collection_metadata_fields.py; do not edit it."
+    code = (ROOT / "common/formats/collection_metadata_fields.py").read_text().split('"""', 2)[2]
+    patterns = "".join(f"  /^(?:{pattern})$/,\n" for pattern in collection_metadata_fields.NAMES)
     script = f"""// {notice}
 const NAMES = [
 {patterns}];
-const STREAMS = {json.dumps(bookkeeping.STREAMS)};
+const STREAMS = {json.dumps(collection_metadata_fields.STREAMS)};
 
 /** True for a field that says how a line was collected, and not what happened. */
 export function isBookkeeping({{ name, value }}) {{
   return name === "stream" ? STREAMS.includes(value) : NAMES.some((names) => names.test(name));
 }}
 """
+    sites_notice = notice.replace("collection_metadata_fields", "site_name_from_path")
     sites_code = (ROOT / "common/formats/site_name_from_path.py").read_text().split('"""', 2)[2]
     return {
-        ROOT
-        / "scripts/installer/site_name_from_path.py": f'"""{notice.replace("bookkeeping", "sites")}"""{sites_code}',
+        ROOT / "scripts/installer/site_name_from_path.py": f'"""{sites_notice}"""{sites_code}',
         ROOT / "scripts/client/bookkeeping.py": f'"""{notice}"""{code}',
         ROOT / "facade/page/log/bookkeeping-fields.js": script,
     }

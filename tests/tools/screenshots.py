@@ -14,7 +14,7 @@ import time
 from pathlib import Path
 from urllib.parse import urlencode
 
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
 from tests.stack import sandbox, scenes
 from tests.stack.machine import Machine
 from tests.stack.ways import Docker

@@ -18,7 +18,7 @@ from facade import openapi
 from scripts import client
 from scripts.client import api as earlier_api
 from scripts.command_line import program as cli
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
 from scripts.shared import legacy_client as api
 
 FILE = ROOT / "tests" / "tools" / "surface.txt"

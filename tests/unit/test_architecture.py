@@ -18,7 +18,7 @@ import re2
 from common.moved_modules import MOVED
 from nodes.storage.journal import SqliteJournal
 from scripts.client import hatch_build
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
 
 PACKAGES = ("common", "facade", "nodes", "registry", "scripts")
 # The light client has these folders under another name, so they use relative imports, and nothing else of the project.
@@ -26,7 +26,7 @@ LIGHT = tuple(f"scripts/{name}/" for name in hatch_build.FOLDERS)
 HOME_OF = {  # the one subpackage that imports each of these libraries
     "zmq": ("common/rpc/",),
     "falcon": (  # the handlers of each feature, too
-        *("facade/api/", "facade/app.py", "facade/plain_messages.py", "facade/invitations/"),
+        *("facade/api/", "facade/legacy_create_app.py", "facade/plain_text_endpoint.py", "facade/invitations/"),
         *("facade/ingest/api/", "facade/query/", "facade/analysis/", "facade/alerts/", "facade/loki/"),
     ),
     "hazelcast": ("nodes/hazelcast/",),
@@ -42,32 +42,36 @@ MAY_IMPORT_LOKI = {  # who may import each of Loki's packages
     ),
     "common.query.loki": (
         *("facade/ingest/loki/", "facade/loki/", "nodes/query/"),
-        *("common/query/loki_labels.py", "common/query/message_matching.py", "common/query/tree.py"),
-        *("facade/app.py", "common/config/schema.py"),
-        "facade/ingest/sending/batch.py",  # a repeat must not change the time from which a line is restored
+        *("common/query/loki_labels.py", "common/query/message_matching.py", "common/query/condition_tree.py"),
+        *("facade/legacy_create_app.py", "common/config/schema.py"),
+        "facade/ingest/sending/outgoing_batch.py",  # a repeat must not change the time from which a line is restored
     ),
 }
 
 CORE = (  # `registry/__main__.py` is no part of it: it validates the whole configuration, as each process does
-    *("registry/directory.py", "registry/gossip.py", "registry/in_sync.py"),
+    *("registry/service_directory.py", "registry/host_list_gossip.py", "registry/in_sync_replicas.py"),
     *("nodes/handlers/", "nodes/hazelcast/", "nodes/replication/"),
-    *("common/client/", "common/cluster/", "common/protocol/", "common/rpc/", "common/runtime/process.py"),
+    *("common/client/", "common/cluster/", "common/protocol/", "common/rpc/", "common/runtime/process_setup.py"),
     *("facade/api/", "facade/auth/", "facade/client/", "facade/server/", "facade/status/"),
-    "facade/plain_messages.py",
+    "facade/plain_text_endpoint.py",
 )
 FEATURES = {"alerts", "analysis", "formats", "ingest", "invitations", "loki", "query"}
 
 STORAGE = "nodes/storage/"
 EARLIER_NAMES = {  # for other programs; they import upwards
     "scripts/client/api.py",
-    *("facade/app.py", "facade/api/messages.py", "facade/client/subscriptions.py"),
-    *(f"{STORAGE}{name}.py" for name in ("sqlite", "maintenance/backup")),
+    *("facade/legacy_create_app.py", "facade/api/legacy_message_maker_import.py"),
+    *(f"{STORAGE}{name}.py" for name in ("legacy_searchable_journal", "maintenance/legacy_backup_names")),
 }
-READ_INTERFACE = {"nodes.storage.snapshot", "nodes.storage.batch", "nodes.storage.index"}
+READ_INTERFACE = {
+    "nodes.storage.read_snapshot",
+    "nodes.storage.arrow_batch_exports",
+    "nodes.storage.search_index_exports",
+}
 STORAGE_INTERFACE = READ_INTERFACE | {
     "nodes.storage.interface",
     "nodes.storage.journal",
-    "nodes.storage.values",
+    "nodes.storage.value_types",
     "nodes.storage.archive",
     "nodes.storage.recovery",
     "nodes.storage.recovery.backups",
@@ -91,9 +95,9 @@ QUERY_LAYERS = (
     "reducers",
     "scan",
     "live_feed",
-    "watches",
+    "alert_searches",
     "shortcuts",
-    "scanner",
+    "query_engine",
     "handlers",
 )
 SCRIPTS_LAYERS = (  # from the bottom up
@@ -101,8 +105,9 @@ SCRIPTS_LAYERS = (  # from the bottom up
     *("installer", "light_cli", "command_line"),
 )
 STORAGE_LAYERS = (  # from the bottom up
-    *("moved", "values", "interface", "db", "segments", "log", "write", "read", "index", "batch", "snapshot"),
-    *("maintenance", "engine", "journal", "archive", "recovery"),
+    *("legacy_name_lookup", "value_types", "interface", "db", "segments", "log", "write", "read"),
+    *("search_index_exports", "arrow_batch_exports", "read_snapshot"),
+    *("maintenance", "transaction_runner", "journal", "archive", "recovery"),
 )
 
 # The formatter starts each statement on a line of its own. Parsing only these lines is much cheaper than whole files.
@@ -250,7 +255,7 @@ def test_ingestion_does_not_know_http():
     command = [sys.executable, "-c", f"import sys, {modules}; print(*sys.modules)"]
     loaded = set(subprocess.check_output(command, cwd=ROOT, text=True).split())
 
-    assert "facade.ingest.sink" in loaded
+    assert "facade.ingest.store_request_body" in loaded
     assert set() == loaded & {"falcon", "waitress", "httptools", "facade.api", "facade.server"}
 
 
@@ -304,8 +309,8 @@ def test_earlier_names_stay_importable_and_unused():
         for name in getattr(import_module(module), "__all__", ()):
             assert hasattr(import_module(module), name)
 
-    assert import_module("common.destinations.service") is import_module("common.alerts.destinations.service")
-    assert import_module("common.changes.digests") is import_module("common.alerts.digests")
+    assert import_module("common.destinations.service") is import_module("common.alerts.destinations.service_interface")
+    assert import_module("common.changes.digests") is import_module("common.alerts.daily_digest_rows")
     assert import_module("common.protocol.notifications") is import_module("common.alerts.notifications")
     assert import_module("nodes.storage.archive").restore_journal
     assert import_module("nodes.storage.maintenance.backup").back_up
@@ -448,7 +453,7 @@ def test_each_package_has_a_folder_of_tests():
 
 def test_what_decides_has_neither_io_nor_clock_nor_chance():
     """The replication core and the in-sync registry are state machines, which the simulator runs as they are."""
-    pure = ("nodes/replication/core/", "registry/in_sync.py")
+    pure = ("nodes/replication/core/", "registry/in_sync_replicas.py")
     outside = {"asyncio", "os", "random", "secrets", "socket", "structlog", "threading", "time", "uuid"}
 
     assert [] == [(file, name) for file, name in imports() if file.startswith(pure) and name in outside]

@@ -10,8 +10,8 @@ import click
 
 from common import VERSION
 from common.config import Facade, Limits
-from common.formats import unwrapping
-from common.protocol.messages import PAGE_MESSAGES
+from common.formats import unwrap_inner_message
+from common.protocol.requests_and_replies import PAGE_MESSAGES
 from common.query import service_and_host
 from common.telemetry.request_context import REQUEST_ID_CHARACTERS
 from facade import problem_details
@@ -23,7 +23,7 @@ from nodes.__main__ import main as nodes_main
 from registry.__main__ import main as registry_main
 from scripts.command_line import program
 from scripts.command_line.admin import cluster
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
 from tests.support.manual import section
 from tests.tools import reference
 
@@ -168,7 +168,9 @@ def test_the_field_names_are_those_of_the_code():
     lists = [re.findall(r"`([^`]+)`", text) for text in paragraphs if re.fullmatch(r"(`[^`]+`,\s)+`[^`]+`", text)]
     service, host = (service_and_host.FIELDS[service_and_host.SUBJECTS[name]] for name in ("@service", "@host"))
 
-    assert [list(names) for names in (unwrapping.TEXT_NAMES, unwrapping.TIME_NAMES, service, host)] == lists
+    assert [
+        list(names) for names in (unwrap_inner_message.TEXT_NAMES, unwrap_inner_message.TIME_NAMES, service, host)
+    ] == lists
 
 
 def test_every_resource_is_documented():

@@ -17,9 +17,9 @@ from common import VERSION
 from common.config import Facade
 from common.runtime import memory_budget
 from facade.__main__ import SHUTDOWN_GRACE_S
-from facade.memory import ServerMemory
+from facade.memory_limits import ServerMemory
 from scripts.command_line.admin import keys
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
 from scripts.serve import command as serve
 from tests.support.facade import MemorySystem
 from tests.support.servers import respond, serving_http

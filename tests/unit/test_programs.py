@@ -2,7 +2,7 @@
 
 import pytest
 
-from scripts.launcher.ports import write_config
+from scripts.launcher.free_ports import write_config
 from tests.support.processes import run_program
 from tests.support.servers import handle, serving
 

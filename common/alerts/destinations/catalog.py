@@ -10,7 +10,7 @@ import msgspec
 from msgspec.structs import fields
 
 from common.alerts.destinations import kinds
-from common.alerts.destinations.service import DeliveryLimits, Service
+from common.alerts.destinations.service_interface import DeliveryLimits, Service
 from common.alerts.destinations.settings import NotifySettings
 
 

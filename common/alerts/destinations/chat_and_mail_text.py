@@ -10,10 +10,10 @@ from datetime import UTC, datetime
 
 from msgspec.structs import replace
 
-from common.alerts import digests, titles
-from common.alerts.destinations import new_kinds_text, rendering, unit_failure_text
-from common.alerts.destinations.content import Contents, NotificationContent, combined
-from common.alerts.destinations.error_summary import error_line, without_trace
+from common.alerts import daily_digest_rows, title_templates
+from common.alerts.destinations import new_message_kinds_text, rendering, unit_failure_text
+from common.alerts.destinations.extract_error_headline import error_line, without_trace
+from common.alerts.destinations.notification_content import Contents, NotificationContent, combined
 from common.alerts.destinations.rendering import (
     ERROR_BYTES,
     FACT_BYTES,
@@ -36,14 +36,14 @@ from common.alerts.notifications import (
     Occasion,
 )
 from common.alerts.rules import RuleKind
-from common.formats.bookkeeping import is_bookkeeping
+from common.formats.collection_metadata_fields import is_bookkeeping
 from common.formats.exceptions import escaped_newlines
-from common.formats.root_cause import root_cause
+from common.formats.root_cause_exception import root_cause
 from common.protocol.log_message import Message, fields_of
-from common.query import record_values, service_and_host
-from common.query.kinds import kind_keys, postgresql_error_details
-from common.query.kinds.headlines import headline_of, without_preamble
-from common.query.record_values import ENVIRONMENT, RELEASE
+from common.query import derived_record_values, service_and_host
+from common.query.derived_record_values import ENVIRONMENT, RELEASE
+from common.query.message_kinds import classify_record, postgresql_error_details
+from common.query.message_kinds.headline_from_line import headline_of, without_preamble
 from common.text.plurals import counted
 from common.topics import shown_name
 
@@ -148,11 +148,11 @@ class NoticeLayout(Layout):
             if name not in in_title and (value or name not in _DEPLOYMENT)
         ]
 
-    def _row_finding(self, row: digests.DigestRow, content: NotificationContent, /) -> str:
+    def _row_finding(self, row: daily_digest_rows.DigestRow, content: NotificationContent, /) -> str:
         """In a ranked digest, a rare line belongs to the finding above it."""
         return "↳ shortly before" if content.rule.ranked and row.finding == "rare" else row.finding
 
-    def _row_title(self, row: digests.DigestRow) -> str:
+    def _row_title(self, row: daily_digest_rows.DigestRow) -> str:
         return headline_of(row.title)  # Only the rows of a ranked digest have headlines already.
 
     def _kind_entry(self, content: NotificationContent) -> str:
@@ -163,8 +163,8 @@ class NoticeLayout(Layout):
         again".
         """
         text = _error(content)
-        if (frame := new_kinds_text.text_of(content.notification, FRAME)) and not _request(content):
-            text = f"{new_kinds_text.text_of(content.notification, CAUSE)} at {frame}"
+        if (frame := new_message_kinds_text.text_of(content.notification, FRAME)) and not _request(content):
+            text = f"{new_message_kinds_text.text_of(content.notification, CAUSE)} at {frame}"
         if group := _group_values(content):
             text = f"{group}: {text}"
         if deployment := _deployment_beyond_group(content):
@@ -258,21 +258,21 @@ def _title(content: NotificationContent) -> str:
     """
     notification = content.notification
     rule = content.rule
-    template = titles.template_of(rule)
+    template = title_templates.template_of(rule)
     is_join = rule.status_ms and content.is_event
     if not template or (notification.shown_kind is not rule.kind and not is_join):  # The rule may have changed since.
         return ""
 
-    cells: dict[str, titles.Cell] = {**content.group}
+    cells: dict[str, title_templates.Cell] = {**content.group}
     if rule.kind is RuleKind.COMPUTED:
         cells |= notification.values
     cells |= _title_values_from_lines(content, template)
 
     values = {name: plain(cell, VALUE_BYTES) if isinstance(cell, str) else cell for name, cell in cells.items()}
-    return titles.filled(template, values | _built_in_title_values(content))
+    return title_templates.filled(template, values | _built_in_title_values(content))
 
 
-def _title_values_from_lines(content: NotificationContent, template: str) -> dict[str, titles.Cell]:
+def _title_values_from_lines(content: NotificationContent, template: str) -> dict[str, title_templates.Cell]:
     """Return the values of the placeholders that only the example lines have, such as `{@record(release)}`.
 
     If the lines differ in a value, all their values are listed. None means that no line has it.
@@ -280,14 +280,14 @@ def _title_values_from_lines(content: NotificationContent, template: str) -> dic
     if not content.lines:
         return {}
     line_fields = [fields_of(line.fields) for line in content.lines[:LINES]]
-    values: dict[str, titles.Cell] = {}
-    for name in titles.placeholders(template).intersection(titles.names_from_lines(content.rule)):
-        distinct = dict.fromkeys(record_values.value_of(name, fields) for fields in line_fields)
+    values: dict[str, title_templates.Cell] = {}
+    for name in title_templates.placeholders(template).intersection(title_templates.names_from_lines(content.rule)):
+        distinct = dict.fromkeys(derived_record_values.value_of(name, fields) for fields in line_fields)
         values[name] = ", ".join(value for value in distinct if value) or None
     return values
 
 
-def _built_in_title_values(content: NotificationContent) -> dict[str, titles.Cell]:
+def _built_in_title_values(content: NotificationContent) -> dict[str, title_templates.Cell]:
     """Return the values of a title's built-in placeholders, such as {count} and {duration}, without the empty ones."""
     notification = content.notification
     rule = content.rule
@@ -296,18 +296,18 @@ def _built_in_title_values(content: NotificationContent) -> dict[str, titles.Cel
     duration_ms = rule.window_ms or max(rule.absent_ms, notification.lasted_ms)
     if is_firing and rule.kind is not RuleKind.COMPUTED:
         duration_ms = max(duration_ms, notification.to_ms - notification.from_ms)  # a longer silence, or more windows
-    built_in: dict[str, titles.Cell] = {
+    built_in: dict[str, title_templates.Cell] = {
         "count": notification.count if is_firing else 0,
         "error": _error(content),
         "changes": _changes(content),
         "duration": _duration(duration_ms),
     }
-    allowed_names = titles.built_in_names(rule)
+    allowed_names = title_templates.built_in_names(rule)
     values = {name: built_in[name] for name in allowed_names if built_in.get(name)}
 
     # Only {in_environment} may be empty, because a title also reads well without " in production".
-    if titles.IN_ENVIRONMENT in allowed_names:
-        values[titles.IN_ENVIRONMENT] = _in_environment(content)
+    if title_templates.IN_ENVIRONMENT in allowed_names:
+        values[title_templates.IN_ENVIRONMENT] = _in_environment(content)
     return values
 
 
@@ -323,8 +323,8 @@ def _entry_title(content: NotificationContent) -> str:
 def _dimensions_in_title(content: NotificationContent) -> set[str]:
     """Return the dimensions of a group whose values can be read in its `_entry_title`, even after that is cut."""
     title = plain(_entry_title(content), FACT_BYTES)
-    names = titles.placeholders(titles.template_of(content.rule))
-    if titles.IN_ENVIRONMENT in names:
+    names = title_templates.placeholders(title_templates.template_of(content.rule))
+    if title_templates.IN_ENVIRONMENT in names:
         names = {*names, ENVIRONMENT}
     return {name for name, value in content.group.items() if name in names and value and value in title}
 
@@ -357,12 +357,12 @@ def _error(content: NotificationContent) -> str:
         error = request
     elif unit := unit_failure_text.failed_unit(content.notification):
         error = _unit_error(unit, content)
-    elif new_kinds_text.text_of(notification, ERROR_KIND):  # The kind is an exception, so show its root cause.
-        error = new_kinds_text.text_of(notification, CAUSE)
+    elif new_message_kinds_text.text_of(notification, ERROR_KIND):  # The kind is an exception, so show its root cause.
+        error = new_message_kinds_text.text_of(notification, CAUSE)
     elif content.lines:
         error = error_line(content.lines[0], headline_of)
     else:
-        error = headline_of(new_kinds_text.entry(notification))
+        error = headline_of(new_message_kinds_text.entry(notification))
     if service := content.group.get("@service"):  # The heading names the service, so do not repeat it.
         error = error.removeprefix(f"{service}: ")
     return plain(error, HEADING_ERROR_BYTES)
@@ -378,7 +378,9 @@ def _unit_error(unit: str, content: NotificationContent) -> str:
 
 def _request(content: NotificationContent) -> str:
     """Return a new kind that is a failing request, such as `GET /cart 500`; "" for any other notification."""
-    request = kind_keys.request_of(kind_keys.exact(new_kinds_text.text_of(content.notification, RECORD_KIND)))
+    request = classify_record.request_of(
+        classify_record.exact(new_message_kinds_text.text_of(content.notification, RECORD_KIND))
+    )
     return request.kind if request else ""
 
 
@@ -389,7 +391,7 @@ def _crash(content: NotificationContent) -> unit_failure_text.UnitCrash | None:
 def _changes(content: NotificationContent) -> str:
     """Summarise a digest in one line: its first change, and the number of the others."""
     count = content.notification.count
-    rows = digests.rows_of(content.notification) if content.notification.is_digest else []
+    rows = daily_digest_rows.rows_of(content.notification) if content.notification.is_digest else []
     if not rows:
         return counted(count, "change")
     first = rows[0]
@@ -409,7 +411,7 @@ def _recovery(content: NotificationContent) -> str:
 
 
 def _resolved_at(content: NotificationContent) -> str:
-    return new_kinds_text.text_of(content.notification, RESOLVED_AT) if content.notification.new_kinds else ""
+    return new_message_kinds_text.text_of(content.notification, RESOLVED_AT) if content.notification.new_kinds else ""
 
 
 def _facts(content: NotificationContent) -> list[tuple[str, str]]:
@@ -422,7 +424,7 @@ def _facts(content: NotificationContent) -> list[tuple[str, str]]:
     title = _title(content)
 
     # Numbers that the title already shows are not repeated.
-    in_title = titles.placeholders(titles.template_of(content.rule)) if title else set()
+    in_title = title_templates.placeholders(title_templates.template_of(content.rule)) if title else set()
 
     # The further facts depend on the case: an ended alert, a failed unit, a new kind, computed values, or a count.
     if content.has_ended:
@@ -522,7 +524,7 @@ def _frame(content: NotificationContent) -> str:
         if cause.in_library:
             return "" if _request(content) else f"{cause.frame} (library)"
         return cause.frame
-    return "" if _request(content) else new_kinds_text.text_of(content.notification, FRAME)
+    return "" if _request(content) else new_message_kinds_text.text_of(content.notification, FRAME)
 
 
 def _sources(content: NotificationContent, dimension: str) -> str:
@@ -539,7 +541,7 @@ def _sources(content: NotificationContent, dimension: str) -> str:
 
 def _derived(content: NotificationContent, spelling: str) -> str:
     """The environments or the releases of the lines."""
-    values = (record_values.value_of(spelling, fields_of(line.fields)) for line in content.lines[:LINES])
+    values = (derived_record_values.value_of(spelling, fields_of(line.fields)) for line in content.lines[:LINES])
     return ", ".join(dict.fromkeys(filter(None, values)))
 
 
@@ -566,7 +568,7 @@ def _useful_fields(message: Message, line: str, content: NotificationContent) ->
     visible = line[: LINE_BYTES // 2]
     places = (_sources(content, "@service"), _sources(content, "@host"))
     line_fields = fields_of(message.fields)
-    named_above = {name for spelling in _DEPLOYMENT for name in record_values.source_of(spelling, line_fields)}
+    named_above = {name for spelling in _DEPLOYMENT for name in derived_record_values.source_of(spelling, line_fields)}
     fields = []
     for name, text in rendering.main_fields(message, content):
         is_in_line = len(text) >= DISTINCT_CHARACTERS and text.removesuffix("…") in visible

@@ -7,17 +7,17 @@ defined in the UI's `errors/error-link.js`.
 
 from urllib.parse import quote, urlencode
 
-from common.alerts.destinations import new_kinds_text
-from common.alerts.destinations.content import Contents, NotificationContent
+from common.alerts.destinations import new_message_kinds_text
+from common.alerts.destinations.notification_content import Contents, NotificationContent
 from common.alerts.notifications import FLOOD_KINDS, RECORD_KIND
 from common.alerts.rules import RuleKind
 from common.protocol.log_message import Message, fields_of
-from common.query import record_values, service_and_host
+from common.query import derived_record_values, service_and_host
+from common.query.condition_tree import Builtin
 from common.query.error_line_definition import ERRORS
-from common.query.kinds import kind_keys
+from common.query.message_kinds import classify_record
 from common.query.parser import parse
 from common.query.protocol.search import Matcher, encoded_search
-from common.query.tree import Builtin
 from common.topics import shown_name
 
 OPEN_THE_ERROR = "Open the error"
@@ -68,7 +68,7 @@ def _parameters(content: NotificationContent) -> dict[str, str]:
         return {}
     if notification.new_kinds > 1:  # It only counts several kinds, and names none.
         return {}
-    kind = new_kinds_text.text_of(notification, RECORD_KIND) if notification.new_kinds else ""
+    kind = new_message_kinds_text.text_of(notification, RECORD_KIND) if notification.new_kinds else ""
     first_error = next(filter(_ERROR_LINES.matches, content.lines), None)
     if first_error:
         parameters = _parameters_from_example(first_error, kind)
@@ -77,7 +77,7 @@ def _parameters(content: NotificationContent) -> dict[str, str]:
     else:
         return {}
 
-    if environment := content.group.get(record_values.ENVIRONMENT):
+    if environment := content.group.get(derived_record_values.ENVIRONMENT):
         parameters["environment"] = environment
     return parameters
 
@@ -85,13 +85,13 @@ def _parameters(content: NotificationContent) -> dict[str, str]:
 def _parameters_from_example(example: Message, notified_kind: str) -> dict[str, str]:
     """Return the URL parameters that open an error's page at `example`. `notified_kind` may be empty."""
     fields = fields_of(example.fields)
-    key = kind_keys.key_of(example.msg, fields)
+    key = classify_record.key_of(example.msg, fields)
 
     # Prefer the notification's kind, which may be a template for several variants. But a template of requests, such as
     # `GET /<*> 500`, would also cover paths that have pages of their own, so a request takes the example's exact kind.
     kind = notified_kind
-    if not kind or kind_keys.category_of(key) == "request":
-        kind = kind_keys.spelled(key)
+    if not kind or classify_record.category_of(key) == "request":
+        kind = classify_record.spelled(key)
 
     service_fields = service_and_host.source_of(Builtin.SERVICE, example.msg, fields)
     service = next(iter(service_fields.values()), "")

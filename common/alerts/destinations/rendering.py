@@ -15,15 +15,15 @@ from datetime import datetime
 import msgspec
 
 from common import ids
-from common.alerts import digests
-from common.alerts.destinations import new_kinds_text
-from common.alerts.destinations.content import Contents, NotificationContent, combined
-from common.alerts.destinations.error_summary import error_line, without_trace
+from common.alerts import daily_digest_rows
+from common.alerts.destinations import new_message_kinds_text
+from common.alerts.destinations.extract_error_headline import error_line, without_trace
+from common.alerts.destinations.notification_content import Contents, NotificationContent, combined
 from common.alerts.notifications import CAUSE, LINES, PATTERN, PROBLEM, Notification, Occasion
 from common.alerts.rules import RuleKind
 from common.protocol.log_message import Message
 from common.query import service_and_host
-from common.query.number_spellings import as_sent
+from common.query.original_number_spellings import as_sent
 from common.text import times
 from common.text.plurals import counted
 from common.topics import shown_name
@@ -103,11 +103,11 @@ class Layout:
         notification = content.notification
         zone_name = content.rule.tz or "UTC"  # The rule may have got another condition since.
         zone = times.zone_of(zone_name)
-        notes = "\n".join(plain(note, FACT_BYTES, self.escapes) for note in digests.notes_of(notification))
+        notes = "\n".join(plain(note, FACT_BYTES, self.escapes) for note in daily_digest_rows.notes_of(notification))
         metadata = f"Zone: {zone_name}\n{self._metadata(content)}"
         room_bytes = self.limit - len(f"{notes}{metadata}".encode()) - NAME_BYTES  # These stay free for "and 5 more".
 
-        rows = digests.rows_of(notification)
+        rows = daily_digest_rows.rows_of(notification)
         lines = []
         for number, row in enumerate(rows, 1):
             # A line reads "1. Mon 08:00 FINDING: [service] title (summary)". The summary gets at most half of its
@@ -125,10 +125,10 @@ class Layout:
             lines.append(f"and {unlisted:,} more" if rows else "Open the changes to see them.")
         return "\n\n".join(filter(None, ("\n".join(lines), notes, metadata)))
 
-    def _row_finding(self, row: digests.DigestRow, _content: NotificationContent, /) -> str:
+    def _row_finding(self, row: daily_digest_rows.DigestRow, _content: NotificationContent, /) -> str:
         return row.finding
 
-    def _row_title(self, row: digests.DigestRow) -> str:
+    def _row_title(self, row: daily_digest_rows.DigestRow) -> str:
         return row.title
 
     def _new_kinds(self, contents: Contents) -> str:
@@ -138,7 +138,7 @@ class Layout:
         room_bytes = self.limit - len(f"\n\n{metadata}".encode())
 
         # A kind is only counted, and not named, if there were too many or its texts were erased.
-        named = [content for content in contents if new_kinds_text.entry(content.notification)]
+        named = [content for content in contents if new_message_kinds_text.entry(content.notification)]
         if len(contents) == 1 or not named:
             # The details come last, but get their room first. Example lines fill the rest.
             details = self._kind_details(whole)
@@ -156,15 +156,15 @@ class Layout:
 
     def _kind_details(self, content: NotificationContent) -> list[str]:
         """Return the "Cause:" and "Pattern:" lines of a new kind, or none if its first example shows the cause."""
-        cause = new_kinds_text.text_of(content.notification, CAUSE)
-        pattern = new_kinds_text.text_of(content.notification, PATTERN)
+        cause = new_message_kinds_text.text_of(content.notification, CAUSE)
+        pattern = new_message_kinds_text.text_of(content.notification, PATTERN)
         if cause and content.lines and cause in without_trace(content.lines[0]):
             return []
         details = (("Cause", cause), ("Pattern", pattern))
         return [f"{caption}: {plain(text, FACT_BYTES, self.escapes)}" for caption, text in details if text]
 
     def _kind_entry(self, content: NotificationContent) -> str:
-        text = plain(new_kinds_text.entry(content.notification), FACT_BYTES, self.escapes)
+        text = plain(new_message_kinds_text.entry(content.notification), FACT_BYTES, self.escapes)
         return f"{text} [{' '.join(self._group(content))}]" if content.group else text
 
     def _summary_lines(self, contents: Contents) -> Iterator[str]:
@@ -391,7 +391,7 @@ def _values_or_count(content: NotificationContent) -> str:
     if notification.occasion in (Occasion.TEST, Occasion.UNWATCHED):
         return ""
     if notification.new_kinds:
-        return new_kinds_text.event(notification)
+        return new_message_kinds_text.event(notification)
     if notification.is_digest:
         return counted(notification.count, "change")
     if content.rule.status_ms:

@@ -8,12 +8,12 @@ import re
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from common.alerts.destinations import new_kinds_text
+from common.alerts.destinations import new_message_kinds_text
 from common.alerts.notifications import RECORD_KIND, Notification
 from common.protocol.log_message import Message, fields_of
 from common.query import service_and_host
 from common.query.syntax.quoting import quoted
-from common.query.text import CONTAINER_UNIT, FAILED_UNIT
+from common.query.text_normalisation import CONTAINER_UNIT, FAILED_UNIT
 
 BEFORE_S = 100  # By default, systemd waits 90 s for a unit's other processes before it logs the failure.
 AFTER_S = 12  # systemd logs a restart only after RestartSec, which is seldom above 10 s.
@@ -42,7 +42,7 @@ class UnitCrash(NamedTuple):
 
 def failed_unit(notification: Notification) -> str:
     """Return the name of the unit or container whose failure a notification reports, or "" if it reports none."""
-    failure = _KIND.fullmatch(new_kinds_text.text_of(notification, RECORD_KIND))
+    failure = _KIND.fullmatch(new_message_kinds_text.text_of(notification, RECORD_KIND))
     return failure[1] if failure else ""
 
 

@@ -14,9 +14,9 @@ from msgspec.structs import asdict, replace
 
 from common import ids
 from common.analysis.changes import (
-    missed_jobs,
-    release_rows,
-    report_rows,
+    grouping_findings,
+    missed_scheduled_jobs,
+    releases_in_report,
     report_schema,
     service_series,
     silent_hosts,
@@ -26,18 +26,18 @@ from common.analysis.changes import (
 )
 from common.analysis.changes import rare_lines as rare
 from common.analysis.changes.baseline_periods import DAY_MS, MINUTE_MS, SECOND_MS, Timeline, timeline_of
-from common.analysis.changes.ignored_kinds import IgnoredKinds
-from common.analysis.changes.log_reader import MAX_GROUPS, CountsByGroup, LogReader, RequestGenerator
+from common.analysis.changes.hiding_ignored_errors import IgnoredKinds
+from common.analysis.changes.log_queries import MAX_GROUPS, CountsByGroup, LogReader, RequestGenerator
+from common.analysis.changes.query_for_series import query_of
 from common.analysis.changes.ranking.ranked_rows import rank
-from common.analysis.changes.releases import find_releases
+from common.analysis.changes.release_detection import find_releases
 from common.analysis.changes.report_schema import ChangeReport, ChangeRow, RareLine
-from common.analysis.changes.series_search_text import query_of
 from common.analysis.changes.service_series import ServiceSeries
 from common.analysis.changes.time_series import Deviation, LineSeries, Severity
-from common.analysis.marks.mark_storage import StoredMark
+from common.analysis.error_marks.mark_storage import StoredMark
 from common.protocol.search import NO_SEARCH, Search
-from common.query.kinds import kind_keys
-from common.query.reducers.templates import Paced
+from common.query.message_kinds import classify_record
+from common.query.reducers.message_templates import Paced
 from common.text.plurals import counted
 
 # A log is young if services that began recently have so many lines, and this many times those of the others.
@@ -114,8 +114,8 @@ def find_changes(
     release_notes: list[str] = []
     if question.is_ranked:
         releases, release_notes, _ = yield from find_releases(reader, question.since_ms, until_ms)
-        blamed = yield from release_rows.errors_of_releases(chosen, releases, reader, timeline.range)
-        listed, unlisted = release_rows.with_releases(listed, releases, blamed, until_ms)
+        blamed = yield from releases_in_report.errors_of_releases(chosen, releases, reader, timeline.range)
+        listed, unlisted = releases_in_report.with_releases(listed, releases, blamed, until_ms)
         left_out += unlisted
     limits = list(_limit_notes(reader))
     # A stray old line does not make a long history. With a search, however, days without a match are history.
@@ -214,11 +214,11 @@ def _falls(service: ServiceSeries, timeline: Timeline, reader: LogReader) -> Ite
         # Fewer warnings are not worth reporting either. They are still tested for a missed run, because a job's line
         # such as "0 failed" only looks like a warning.
         fall = volume_drops.fall_of(series, timeline) if series.severity is Severity.HARMLESS else None
-        if finding := fall or missed_jobs.missed_run_of(series, timeline):
+        if finding := fall or missed_scheduled_jobs.missed_run_of(series, timeline):
             yield finding
         else:
             # The series may merge several jobs, such as "backup <*> done", so test its variants one by one.
-            yield from (missed_jobs.missed_run_of(variant, timeline) for variant in series.variants)
+            yield from (missed_scheduled_jobs.missed_run_of(variant, timeline) for variant in series.variants)
 
 
 def _rows_by_time(
@@ -229,13 +229,13 @@ def _rows_by_time(
     Besides the findings, the rows include the rare lines that came shortly before them.
     """
     step_ms = timeline.range.step_ms
-    symptoms = report_rows.interleave_services(report_rows.group_into_rows(findings, step_ms, paced))
+    symptoms = grouping_findings.interleave_services(grouping_findings.group_into_rows(findings, step_ms, paced))
     reported = {finding.series for finding in findings}
     unreported = (series for service in services for series in service.kinds if series not in reported)
     rare_lines = rare.rare_lines(
-        paced(unreported), symptoms[: report_rows.MAX_ROWS - report_rows.RESERVED_RARE_ROWS], timeline
+        paced(unreported), symptoms[: grouping_findings.MAX_ROWS - grouping_findings.RESERVED_RARE_ROWS], timeline
     )
-    return report_rows.select_rows(symptoms, report_rows.group_into_rows(rare_lines, step_ms, paced))
+    return grouping_findings.select_rows(symptoms, grouping_findings.group_into_rows(rare_lines, step_ms, paced))
 
 
 def _ranked_row(
@@ -251,7 +251,7 @@ def _ranked_row(
 
     # A series without a key is a total of its service, so it has no kind that could be ignored.
     if series.key is not None:
-        listed = replace(listed, kind=kind_keys.spelled(series.key), mark_ids=_ignoring_mark_ids(ignored, series))
+        listed = replace(listed, kind=classify_record.spelled(series.key), mark_ids=_ignoring_mark_ids(ignored, series))
 
     rare_lines = []
     for line in row.preceded_by:
@@ -287,7 +287,7 @@ def _report_row(
     # A job that did not run has no line to show, so its last run serves as the example.
     for finding in (row, *row.others[: report_schema.LISTED_OTHERS]):
         if finding.is_missed_run:
-            finding.example_ms = yield from missed_jobs.last_run_ms(finding, reader)
+            finding.example_ms = yield from missed_scheduled_jobs.last_run_ms(finding, reader)
     example = yield from reader.message_at(row.example_ms, query_of(row.series))
     also = []
     for other in row.others[: report_schema.LISTED_OTHERS]:

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from common.analysis.changes.baseline_periods import MINUTE_MS, SECOND_MS, Timeline
 from common.analysis.changes.time_series import Deviation, LineSeries
 from common.analysis.changes.volume_drops import heartbeat_interval_ms
-from common.query.kinds import kind_keys
+from common.query.message_kinds import classify_record
 from common.text.lazy_regex import lazy_regex
 
 LEAD_MS = 5 * MINUTE_MS  # how long before a finding such a line may be
@@ -104,7 +104,7 @@ def _steps_of_infrequent(kinds: Iterable[LineSeries], timeline: Timeline) -> Ite
     """
     earliest_ms = timeline.range.start_ms - BEFORE_RANGE_MS
     for series in kinds:
-        request = kind_keys.request_of(series.key or "")
+        request = classify_record.request_of(series.key or "")
         if request and request.status.startswith(("4", "5")):  # A failed request has changed nothing.
             continue
 
@@ -136,6 +136,6 @@ def _occurrences_before(series: LineSeries, time_ms: int, lines_at_once: int) ->
 
 def is_action(series: LineSeries) -> bool:
     """True if a kind sounds as if somebody has changed something."""
-    if request := kind_keys.request_of(series.key or ""):
+    if request := classify_record.request_of(series.key or ""):
         return request.method in ("POST", "PUT", "PATCH", "DELETE") and request.status.startswith(("2", "3"))
     return bool(_ACTION.search(series.key or ""))

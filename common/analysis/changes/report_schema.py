@@ -10,16 +10,16 @@ from msgspec import UNSET, Meta, Struct, UnsetType, field
 
 from common import ids
 from common.analysis.changes.baseline_periods import DAY_MS, HOUR_MS, MINUTE_MS, SECOND_MS
-from common.analysis.changes.series_search_text import query_of
+from common.analysis.changes.query_for_series import query_of
 from common.analysis.changes.time_series import ChangeType, Deviation, Severity
-from common.formats import root_cause
-from common.formats.colours import without_colours
-from common.formats.unwrapping import unwrapped
+from common.formats import root_cause_exception
+from common.formats.ansi_colours import without_colours
+from common.formats.unwrap_inner_message import unwrapped
 from common.protocol.log_message import Message, fields_of
-from common.query import value_masking
-from common.query.kinds import kind_keys, postgresql_error_details
-from common.query.kinds.headlines import headline_of
-from common.query.kinds.wildcard_matching import ANY
+from common.query import masking_for_patterns
+from common.query.message_kinds import classify_record, postgresql_error_details
+from common.query.message_kinds.headline_from_line import headline_of
+from common.query.message_kinds.wildcard_matching import ANY
 from common.text.lazy_regex import lazy_regex
 
 EXAMPLE_CHARACTERS = 2_000
@@ -136,15 +136,17 @@ def _title(finding: Deviation, example: Message | None, *, is_ranked: bool) -> s
     if series.key is None:
         lines = "all errors" if series.severity is Severity.ERROR else "all lines"
         return lines if series.host is None else f"{lines} on {series.host}"
-    if request := kind_keys.request_of(series.key):
+    if request := classify_record.request_of(series.key):
         return f"requests with status {request.status}" if request.method == ANY else request.kind
     if not example:
-        pattern = kind_keys.shown(series.key)
+        pattern = classify_record.shown(series.key)
         return _without_prefix(headline_of(pattern) if is_ranked else pattern)
 
     fields = fields_of(example.fields)
-    if kind_keys.category_of(series.key) == "exception" and (cause := root_cause.root_cause(example.msg, fields)):
-        return kind_keys.with_code(cause.line, series.key)
+    if classify_record.category_of(series.key) == "exception" and (
+        cause := root_cause_exception.root_cause(example.msg, fields)
+    ):
+        return classify_record.with_code(cause.line, series.key)
 
     return _text_title(finding, series.key, example, is_ranked=is_ranked)
 
@@ -160,16 +162,16 @@ def _text_title(finding: Deviation, key: str, example: Message, *, is_ranked: bo
         if finding.series.members:  # It merges several kinds, and may cover other errors than its example.
             key = postgresql_error_details.error_in_key(key) or key
         else:
-            key = kind_keys.key_of(text, {})
+            key = classify_record.key_of(text, {})
 
     text = without_colours(text[:EXAMPLE_CHARACTERS])
-    error_field = value_masking.error_of(fields_of(example.fields))[:TITLE_CHARACTERS]
+    error_field = masking_for_patterns.error_of(fields_of(example.fields))[:TITLE_CHARACTERS]
     if error_field not in text:
         text += f": {error_field}"
 
     # The values of a single line matter, such as the version of a deployment, so they are not masked.
     is_single = finding.type == "rare" or (finding.type == "new" and finding.lines == 1)
-    pattern = " ".join(text.split()) if is_single else kind_keys.shown(key, text)
+    pattern = " ".join(text.split()) if is_single else classify_record.shown(key, text)
     return _without_prefix(headline_of(pattern, text) if is_ranked else pattern)
 
 

@@ -11,15 +11,15 @@ from statistics import median_low
 from typing import NamedTuple
 
 from common.analysis.changes.baseline_periods import SteppedPeriod
-from common.analysis.changes.log_reader import CountsByGroup
+from common.analysis.changes.log_queries import CountsByGroup
 from common.analysis.changes.time_series import LineSeries, Severity, StepsByPeriod, sum_steps
-from common.query.dimensions import RECORD_KIND
-from common.query.kinds import kind_keys, merging_url_paths
-from common.query.kinds.http_requests import Request
-from common.query.kinds.wildcard_matching import ANY, ANY_PATH
-from common.query.levels import LEVELS, WARN
-from common.query.reducers import templates
-from common.query.reducers.templates import Paced
+from common.query.group_by_dimensions import RECORD_KIND
+from common.query.log_levels import LEVELS, WARN
+from common.query.message_kinds import classify_record, merging_url_paths
+from common.query.message_kinds.http_requests import Request
+from common.query.message_kinds.wildcard_matching import ANY, ANY_PATH
+from common.query.reducers import message_templates
+from common.query.reducers.message_templates import Paced
 
 DIMENSIONS = f"@service, {RECORD_KIND}, level"
 # Patterns do not merge short texts, such as "login ann". With so many different words, they are merged here anyway.
@@ -58,14 +58,14 @@ def by_service(counts: CountsByGroup, period: SteppedPeriod, paced: Paced) -> It
     """
     services = defaultdict[str | None, dict[str, _ByLevel]](dict)
     for (service, key, level), steps in paced(counts.items()):
-        services[service].setdefault(kind_keys.listed(key or ""), []).append((_severity_of(level), steps))
+        services[service].setdefault(classify_record.listed(key or ""), []).append((_severity_of(level), steps))
 
     for service, by_key in services.items():
         # HTTP requests and other lines are merged into templates in different ways.
         requests = {}
         others = {}
         for key, by_level in paced(by_key.items()):
-            if request := kind_keys.request_of(key):
+            if request := classify_record.request_of(key):
                 requests[request] = LineSeries(service, sum_steps(steps for _, steps in by_level), key)
             else:
                 others[key] = by_level
@@ -92,7 +92,7 @@ def _failure_totals(
     totals = [all_errors]
     for status in sorted({request.status for request in requests if request.status.startswith("5")}):
         steps = sum_steps(series.steps for request, series in requests.items() if request.status == status)
-        key = kind_keys.exact(Request(ANY, ANY_PATH, status).kind)
+        key = classify_record.exact(Request(ANY, ANY_PATH, status).kind)
         totals.append(LineSeries(service, steps, key, Severity.ERROR))
     return totals
 
@@ -127,7 +127,7 @@ def _request_series(
             severity = Severity.TROUBLE
         kinds = [requests[member] for member in members]
         steps = sum_steps(kind.steps for kind in kinds)
-        yield LineSeries(service, steps, kind_keys.exact(template.kind), severity, members=kinds)
+        yield LineSeries(service, steps, classify_record.exact(template.kind), severity, members=kinds)
 
 
 def _is_rejected(request: Request) -> bool:
@@ -172,8 +172,8 @@ def _text_series(service: str | None, by_key: Mapping[str, _ByLevel], paced: Pac
                 continue
             # If the varying word has few values, they may name jobs or databases, which can fail separately. Many
             # values are probably user names, and then only alarming words are judged on their own.
-            has_few = len(members) < templates.OPEN_VALUES
-            variants = [kind for key, kind in kinds.items() if has_few or templates.adds_trouble(key, template)]
+            has_few = len(members) < message_templates.OPEN_VALUES
+            variants = [kind for key, kind in kinds.items() if has_few or message_templates.adds_trouble(key, template)]
             steps = sum_steps(kind.steps for kind in kinds.values())
             severity = _effective_severity(level, template)
             yield LineSeries(
@@ -189,21 +189,21 @@ def _templates(all_keys: Iterable[str], paced: Paced) -> Iterator[tuple[str, lis
     """
     forms = []
     for key in all_keys:
-        if kind_keys.category_of(key) == "pattern":
+        if classify_record.category_of(key) == "pattern":
             forms.append(key)
         else:
             yield key, [key]
     unmerged = []
-    for template, members in templates.merged(forms, paced, fewest=MANY_NAMES, fixed_share=SHORT_FIXED_SHARE):
+    for template, members in message_templates.merged(forms, paced, fewest=MANY_NAMES, fixed_share=SHORT_FIXED_SHARE):
         if len(members) > 1:
             yield template, members
         else:
             unmerged += members
-    yield from templates.merged(unmerged, paced)
+    yield from message_templates.merged(unmerged, paced)
 
 
 def _effective_severity(level: Severity, key: str) -> Severity:
     """Raise the severity of a log level if the kind is an exception, or has a word such as "refused"."""
-    if kind_keys.category_of(key) == "exception":
+    if classify_record.category_of(key) == "exception":
         return Severity.ERROR
-    return max(level, Severity.TROUBLE) if templates.names_trouble(key) else level
+    return max(level, Severity.TROUBLE) if message_templates.names_trouble(key) else level

@@ -7,7 +7,7 @@ the range is not reported.
 from collections import Counter
 
 from common.analysis.changes.baseline_periods import Timeline
-from common.analysis.changes.log_reader import CountsByGroup, LogReader, RequestGenerator
+from common.analysis.changes.log_queries import CountsByGroup, LogReader, RequestGenerator
 from common.analysis.changes.time_series import Deviation, LineSeries
 from common.analysis.changes.volume_drops import fall_of
 

@@ -17,14 +17,14 @@ from statistics import median_low
 from typing import Any, NamedTuple
 
 from common.analysis.changes.baseline_periods import SECOND_MS, SteppedPeriod, Timeline
-from common.analysis.changes.duration_sources import DurationSource, find_duration_sources
-from common.analysis.changes.log_reader import MAX_GROUPS, CountsByGroup, LogReader, RequestGenerator
-from common.analysis.changes.series_search_text import query_of
+from common.analysis.changes.duration_field_discovery import DurationSource, find_duration_sources
+from common.analysis.changes.log_queries import MAX_GROUPS, CountsByGroup, LogReader, RequestGenerator
+from common.analysis.changes.query_for_series import query_of
 from common.analysis.changes.statistics import MIN_PARTS
 from common.analysis.changes.time_series import Deviation, LineSeries, Severity, Slowdown, sum_steps
 from common.analysis.changes.volume_rises import as_new_finding, rise_of
-from common.query.dimensions import RECORD_KIND
-from common.query.kinds import kind_keys
+from common.query.group_by_dimensions import RECORD_KIND
+from common.query.message_kinds import classify_record
 from common.query.syntax.conditions import QUERY_CHARACTERS, TERMS
 
 MAX_CANDIDATES = 10  # for each field
@@ -187,7 +187,7 @@ def _stats_of_source(
     rows = yield from reader.rows(period, _presence_query({source: totals}), table)
     stats: _StatsByKind = {}
     for row_number, (service, key, _part, median, high, worst, _lines) in enumerate(rows, 1):
-        stats.setdefault((service, kind_keys.listed(key or "")), []).append(_DurationStats(median, high, worst))
+        stats.setdefault((service, classify_record.listed(key or "")), []).append(_DurationStats(median, high, worst))
         if row_number == MAX_GROUPS:
             reader.lacks_durations = True
     return stats
@@ -227,7 +227,7 @@ def _stats_of_all_sources(
     # Reduce the steps of each part to its statistics.
     stats: list[_StatsByKind] = [{} for _ in sources]
     for (source_index, service, key, _), steps in reader.paced(parts.items()):
-        stats[source_index].setdefault((service, kind_keys.listed(key)), []).append(_stats_of_steps(steps))
+        stats[source_index].setdefault((service, classify_record.listed(key)), []).append(_stats_of_steps(steps))
     return dict(zip(sources, stats, strict=True))
 
 
@@ -285,7 +285,7 @@ def _confirm_candidates(
             yield from reader.count(counts, period, _DIMENSIONS, _slow_query(batch))
             for kind, _, _, slow in batch:
                 counted = [
-                    steps for (service, key), steps in counts.items() if (service, kind_keys.listed(key)) == kind
+                    steps for (service, key), steps in counts.items() if (service, classify_record.listed(key)) == kind
                 ]
                 slow.steps |= sum_steps(counted)
         # More history can only weaken a finding, so a candidate that fails now needs no further queries.

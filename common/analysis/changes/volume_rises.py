@@ -14,8 +14,8 @@ from common.analysis.changes.baseline_periods import SECOND_MS, SteppedPeriod, T
 from common.analysis.changes.service_series import ServiceSeries
 from common.analysis.changes.statistics import log_likelihood_ratio, max_sum_span, split_history, window_sums
 from common.analysis.changes.time_series import Deviation, LineSeries, Severity
-from common.query.kinds import kind_keys
-from common.query.reducers.templates import Paced
+from common.query.message_kinds import classify_record
+from common.query.reducers.message_templates import Paced
 
 # A rise exceeds the usual peak by this factor, and twice that peak by this `log_likelihood_ratio`.
 MIN_FACTOR = {Severity.HARMLESS: 4, Severity.TROUBLE: 3, Severity.ERROR: 3}
@@ -279,5 +279,5 @@ def is_part(kind: LineSeries, failures: LineSeries) -> bool:
     """
     if failures.key is None:
         return kind.severity is Severity.ERROR
-    request = kind_keys.request_of(kind.key or "")
+    request = classify_record.request_of(kind.key or "")
     return request is not None and failures.key.endswith(request.status)

@@ -11,7 +11,7 @@ from typing import Any
 
 from common.formats.exceptions import from_text
 from common.formats.exceptions.from_text import Raised
-from common.formats.exceptions.identifying_frame import Frame
+from common.formats.exceptions.identifying_stack_frame import Frame
 from common.text.lazy_regex import lazy_regex
 
 CACHED_NAMES = 2_048

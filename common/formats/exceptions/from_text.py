@@ -3,10 +3,10 @@
 `in_trace` reads a whole stack trace. `mentioned_in` finds an exception that is only named, without frames.
 """
 
-from common.formats.languages.builtin.php import PLACE_CHARACTERS
-from common.formats.languages.catalog import LANGUAGES
-from common.formats.languages.description import Raised
-from common.formats.languages.reading import EXCEPTION_NAME, MENTIONED, PANIC
+from common.formats.stack_trace_languages.builtin.php import PLACE_CHARACTERS
+from common.formats.stack_trace_languages.catalog import LANGUAGES
+from common.formats.stack_trace_languages.language_interface import Raised
+from common.formats.stack_trace_languages.parsing_helpers import EXCEPTION_NAME, MENTIONED, PANIC
 
 __all__ = ["EXCEPTION_NAME", "LINE_CHARACTERS", "PANIC", "PLACE_CHARACTERS", "Raised", "in_trace", "mentioned_in"]
 

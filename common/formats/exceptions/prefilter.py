@@ -9,9 +9,9 @@ missing key.
 import re
 
 from common.formats.exceptions import from_text, stable_message_parts
-from common.formats.languages.catalog import LANGUAGES
-from common.formats.languages.description import any_of
-from common.formats.unwrapping import TEXT_NAMES
+from common.formats.stack_trace_languages.catalog import LANGUAGES
+from common.formats.stack_trace_languages.language_interface import any_of
+from common.formats.unwrap_inner_message import TEXT_NAMES
 
 # A longer line counts as evidence, because a reader may cut out its middle, which can form new words.
 MAX_CHARACTERS = from_text.LINE_CHARACTERS + from_text.PLACE_CHARACTERS

@@ -1,7 +1,7 @@
 """Reads the exception and the fingerprint of a record that was an event of a Sentry SDK.
 
 An event has many fields that mention other errors, such as its breadcrumbs and its tags. None of them may decide its
-kind, so only those in FIELDS are read. `facade.ingest.sentry.grouping` has derived them when the event arrived.
+kind, so only those in FIELDS are read. `facade.ingest.sentry.grouping_fields` has derived them when the event arrived.
 """
 
 from collections.abc import Mapping
@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from common.formats import sentry_fields as names
 from common.formats.exceptions import from_text
 from common.formats.exceptions.from_text import LINE_CHARACTERS, Raised
-from common.formats.languages.reading import PANIC
+from common.formats.stack_trace_languages.parsing_helpers import PANIC
 
 FIELDS = (names.FINGERPRINT, names.FRAME, names.PLATFORM, names.STACKTRACE)
 DEFAULT = "{{ default }}"  # In a fingerprint, this stands for the kind that the event would have without one.

@@ -5,9 +5,9 @@ would look like a new bug. From "no such column: price" it takes the name `price
 gist "not found".
 """
 
-from common.formats.languages.catalog import LANGUAGES
-from common.formats.languages.description import any_of
-from common.formats.languages.reading import NAME, QUOTED_NAME
+from common.formats.stack_trace_languages.catalog import LANGUAGES
+from common.formats.stack_trace_languages.language_interface import any_of
+from common.formats.stack_trace_languages.parsing_helpers import NAME, QUOTED_NAME
 from common.text.lazy_regex import lazy_regex
 
 NAMES_CHARACTERS = 150

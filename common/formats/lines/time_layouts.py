@@ -6,7 +6,7 @@ a regular expression that only finds the parts of a time, and `Timestamps` conve
 
 import re
 
-from common.formats.colours import without_colours
+from common.formats.ansi_colours import without_colours
 from common.formats.timestamps import USUAL_ZONED_TIME, Timestamps
 from common.text import times
 

@@ -1,1 +1,1 @@
-"""Functions on Arrow columns. All modules but `lazy` import pyarrow, which only logging nodes load."""
+"""Functions on Arrow columns. All modules but `lazy_imports` import pyarrow, which only logging nodes load."""

@@ -10,10 +10,10 @@ from collections.abc import Iterator, Sequence
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from common.query.arrow import quantities, strings
+from common.query.arrow import number_and_unit_parsing, strings
 from common.query.column_types import Kind, SortKey
-from common.query.quantities import BLANKS
-from common.query.tree import EXACT_FLOATS
+from common.query.condition_tree import EXACT_FLOATS
+from common.query.number_and_unit_parsing import BLANKS
 
 FEW_NUMBERS = 500  # Python converts so many in less time than several calls of Arrow take.
 # A stage takes at most this much at once, because parsing numbers holds the interpreter lock.
@@ -178,13 +178,13 @@ def _numeric_sort_column(table: pa.Table, name: str) -> pa.ChunkedArray | None:
 def spelled_numbers(texts: pa.Array) -> pa.Array:
     """Parse each text as a number. The result is null for a text that is not a finite number."""
     if isinstance(texts, pa.DictionaryArray):
-        return finite(quantities.numbers(texts))
+        return finite(number_and_unit_parsing.numbers(texts))
     # Rule out most texts cheaply. Trimming the characters of a number leaves "", or a colour code that starts with ESC.
     # Both sort before a space, and ordinary text does not.
     may_be_number = pc.less(pc.ascii_ltrim(texts, BLANKS + "+-.0123456789eE"), " ").fill_null(fill_value=False)
     if not may_be_number.true_count:
         return pa.nulls(len(texts), pa.float64())
-    return finite(quantities.numbers(only(texts, may_be_number)))
+    return finite(number_and_unit_parsing.numbers(only(texts, may_be_number)))
 
 
 def compact(column: pa.Array) -> pa.Array:

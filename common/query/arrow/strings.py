@@ -1,6 +1,7 @@
 """Operations on whole Arrow arrays of strings: case folding, removing colours, and direct access to their buffers.
 
-The conversions give the same results as their counterparts for single values, such as those in `common.query.text`.
+The conversions give the same results as their counterparts for single values, such as those in
+`common.query.text_normalisation`.
 """
 
 import bisect
@@ -11,9 +12,9 @@ from collections.abc import Iterator
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from common.formats import colours
-from common.query.shapes import RULES, SHAPE_CHARACTERS
-from common.query.text import TURKISH_I
+from common.formats import ansi_colours
+from common.query.text_normalisation import TURKISH_I
+from common.query.value_shapes import RULES, SHAPE_CHARACTERS
 
 _CASED = range(0x80, 0x10000)  # beyond this, case folding equals lower case
 
@@ -39,12 +40,12 @@ def folded(values: pa.Array) -> pa.Array:
 
 def has_colours(values: pa.Array) -> bool:
     """False if `without_colours` would change no value."""
-    return len(values) > 0 and colours.ESCAPE.encode() in content(values).to_pybytes()
+    return len(values) > 0 and ansi_colours.ESCAPE.encode() in content(values).to_pybytes()
 
 
 def without_colours(values: pa.Array) -> pa.Array:
-    """Vectorised `colours.without_colours`; the same array if it has none."""
-    return pc.replace_substring_regex(values, colours.CODE.pattern, "") if has_colours(values) else values
+    """Vectorised `ansi_colours.without_colours`; the same array if it has none."""
+    return pc.replace_substring_regex(values, ansi_colours.CODE.pattern, "") if has_colours(values) else values
 
 
 def shapes(values: pa.Array) -> pa.Array:

@@ -5,19 +5,19 @@ A class in this folder is found by itself. `base` describes what it has to defin
 
 import functools
 
-from common.query import plugin_discovery
+from common.query import stage_and_function_discovery
 from common.query.functions.base import AggregateFunction, Function, ScalarFunction
 
 
 @functools.cache
 def scalars() -> dict[str, ScalarFunction]:
     """The functions of formulas, by the names that plans have for them."""
-    classes = plugin_discovery.classes_in(__name__, Function)
+    classes = stage_and_function_discovery.classes_in(__name__, Function)
     return {cls.name: cls() for cls in classes if issubclass(cls, ScalarFunction) and cls.name}
 
 
 @functools.cache
 def aggregates() -> dict[str, type[AggregateFunction]]:
     """The functions of `stats`, by the names that plans have for them."""
-    classes = plugin_discovery.classes_in(__name__, Function)
+    classes = stage_and_function_discovery.classes_in(__name__, Function)
     return {cls.name: cls for cls in classes if issubclass(cls, AggregateFunction) and cls.name}

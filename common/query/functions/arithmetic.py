@@ -2,7 +2,7 @@
 
 import math
 
-from common.query.arrow.lazy import Column, columns, pc
+from common.query.arrow.lazy_imports import Column, columns, pc
 from common.query.functions.base import Input, ScalarFunction
 
 

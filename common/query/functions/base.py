@@ -16,9 +16,9 @@ import enum
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, ClassVar, NamedTuple, Self
 
-from common.query.arrow.lazy import Column, columns, pa, pc
+from common.query.arrow.lazy_imports import Column, columns, pa, pc
 from common.query.column_types import NUMBERS, Cell, ColumnType, Kind, Timeframe
-from common.query.tree import EXACT_FLOATS, ValueKind
+from common.query.condition_tree import EXACT_FLOATS, ValueKind
 
 CUSTOM = "custom"  # the kernel of the parts of a state that an aggregate merges itself
 

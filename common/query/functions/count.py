@@ -2,7 +2,7 @@
 
 from typing import ClassVar
 
-from common.query.arrow.lazy import Column
+from common.query.arrow.lazy_imports import Column
 from common.query.column_types import NUMBERS, ColumnType
 from common.query.functions.base import Accumulator, Finishing, SlidingAccumulator, State, StateAggregate
 

@@ -1,6 +1,6 @@
 """The aggregate `mean`, also called `avg`, which divides the exact sum of a group by its number of values."""
 
-from common.query.arrow.lazy import Column
+from common.query.arrow.lazy_imports import Column
 from common.query.functions.base import Finishing, State
 from common.query.functions.sum import ExactSum, Sum
 

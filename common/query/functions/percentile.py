@@ -14,7 +14,7 @@ from operator import sub
 from typing import Self
 
 from common.query import percentile_sketch
-from common.query.arrow.lazy import Column, pa, pc
+from common.query.arrow.lazy_imports import Column, pa, pc
 from common.query.column_types import ColumnType
 from common.query.functions.base import Accumulator, ListAggregate, SlidingAccumulator
 from common.query.percentile_sketch import PERCENT

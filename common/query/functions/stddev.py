@@ -8,7 +8,7 @@ one of the numbers, the `origin`, because a large mean would itself be rounded.
 import math
 from typing import Self
 
-from common.query.arrow.lazy import Column, pa, pc
+from common.query.arrow.lazy_imports import Column, pa, pc
 from common.query.functions.base import CUSTOM, Accumulator, Finishing, Groups, State, StateAggregate
 
 DIGITS = 14  # significant ones of the result; further ones would depend on the order in which states are merged

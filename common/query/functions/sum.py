@@ -10,9 +10,9 @@ import sys
 from collections.abc import Mapping
 from typing import Any, ClassVar, Self
 
-from common.query.arrow.lazy import Column, columns, pa, pc
+from common.query.arrow.lazy_imports import Column, columns, pa, pc
+from common.query.condition_tree import EXACT_FLOATS
 from common.query.functions.base import Accumulator, Finishing, State, StateAggregate
-from common.query.tree import EXACT_FLOATS
 
 DIGITS = 15  # significant ones that every float keeps
 DECIMALS = 18  # that are added exactly

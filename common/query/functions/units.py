@@ -1,11 +1,11 @@
 """The functions that parse a text as a quantity, such as `seconds("250ms")` and `bytes("1.5 GiB")`.
 
-The parsers themselves are in `common.query.quantities`.
+The parsers themselves are in `common.query.number_and_unit_parsing`.
 """
 
-from common.query import quantities
-from common.query.arrow import lazy
-from common.query.arrow.lazy import Column
+from common.query import number_and_unit_parsing
+from common.query.arrow import lazy_imports
+from common.query.arrow.lazy_imports import Column
 from common.query.column_types import ColumnType, Kind, Unit
 from common.query.functions.base import Input, ScalarFunction
 
@@ -18,10 +18,10 @@ class Number(ScalarFunction):
     reads_as = "number"
 
     def of_cells(self, text: str) -> float | None:
-        return quantities.number(text)
+        return number_and_unit_parsing.number(text)
 
     def of_columns(self, texts: Column) -> Column:
-        return lazy.quantities.numbers(texts)
+        return lazy_imports.quantities.numbers(texts)
 
 
 class Seconds(ScalarFunction):
@@ -36,10 +36,10 @@ class Seconds(ScalarFunction):
     result = ColumnType(Kind.NUMBER, Unit.SECONDS)
 
     def of_cells(self, text: str) -> float | None:
-        return quantities.seconds(text)
+        return number_and_unit_parsing.seconds(text)
 
     def of_columns(self, texts: Column) -> Column:
-        return lazy.quantities.seconds(texts)
+        return lazy_imports.quantities.seconds(texts)
 
 
 class Bytes(ScalarFunction):
@@ -54,10 +54,10 @@ class Bytes(ScalarFunction):
     result = ColumnType(Kind.NUMBER, Unit.BYTES)
 
     def of_cells(self, text: str) -> float | None:
-        return quantities.size(text)
+        return number_and_unit_parsing.size(text)
 
     def of_columns(self, texts: Column) -> Column:
-        return lazy.quantities.sizes(texts)
+        return lazy_imports.quantities.sizes(texts)
 
 
 class Utf8Bytes(ScalarFunction):
@@ -70,4 +70,4 @@ class Utf8Bytes(ScalarFunction):
         return len(text.encode())
 
     def of_columns(self, texts: Column) -> Column:
-        return lazy.quantities.lengths(texts)
+        return lazy_imports.quantities.lengths(texts)

@@ -4,7 +4,7 @@ A pushed line is stored like any other, as a text and fields. LogQL needs the li
 gets two hidden fields, the *notes*. The *layout* is the line with a *hole* in place of each stored value, and lists the
 labels. The *remainder* has the values that are stored nowhere else. A *clock* is a hole for the record's own time.
 
-`restoring_pushed_lines` restores a line from these, and `line_pipeline` applies the stages of LogQL to it. A *reading*
-is a question about a pushed line, such as "the label `status` after `| json`" (`line_accessors`). DESIGN.md tells how
-nodes answer it by column.
+`restoring_pushed_lines` restores a line from these, and `run_pipeline_on_line` applies the stages of LogQL to it. A
+*reading* is a question about a pushed line, such as "the label `status` after `| json`" (`pushed_line_expressions`).
+DESIGN.md tells how nodes answer it by column.
 """

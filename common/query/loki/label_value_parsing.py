@@ -1,7 +1,7 @@
 """Parses the value of a label as a number, a duration or a size, for LogQL filters such as `| took > 1s`.
 
-Loki reads values by Go's rules, which are stricter than `common.query.quantities`: `5 ms` and `2d` are not durations.
-The error messages are Go's too, because they are shown in the label `__error_details__`.
+Loki reads values by Go's rules, which are stricter than `common.query.number_and_unit_parsing`: `5 ms` and `2d` are not
+durations. The error messages are Go's too, because they are shown in the label `__error_details__`.
 """
 
 import json
@@ -9,7 +9,7 @@ import math
 import re
 from fractions import Fraction
 
-from common.query import quantities
+from common.query import number_and_unit_parsing
 from common.query.loki.logql_syntax_tree import COMPARISONS, NumberFilter
 
 _DECIMAL = r"(?:[0-9]++\.?+[0-9]*+|\.[0-9]++)"
@@ -31,7 +31,7 @@ _LONGEST_AMOUNT = 400  # characters; longer numbers are slow to convert
 
 def compare(number_filter: NumberFilter, text: str) -> bool:
     """Check whether a label's value passes a numeric filter. Raises ValueError if the value cannot be parsed."""
-    bound = quantities.READERS[number_filter.kind](number_filter.value) or 0.0
+    bound = number_and_unit_parsing.READERS[number_filter.kind](number_filter.value) or 0.0
     value: float
     if number_filter.kind == "duration":
         value, bound = nanoseconds(text), round(bound * 1e9)

@@ -11,7 +11,7 @@ import re
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
-from common.formats.unwrapping import as_unicode
+from common.formats.unwrap_inner_message import as_unicode
 
 DEEPEST = 100  # limit on the objects around a member
 

@@ -10,16 +10,16 @@ The conditions here may match too much, but never too little. EVERYTHING means t
 import functools
 import re
 
-from common.query import required_words
-from common.query.loki import filters, line_timestamps
-from common.query.loki.json_lines import MESSAGE_NAMES
-from common.query.loki.line_accessors import Asked, PushReading, decode_reading
-from common.query.loki.line_pipeline import ERROR_LABELS
+from common.query import required_substrings
+from common.query.condition_tree import EVERYTHING, And, Builtin, Condition, Contains, OneOf, Or, Regex, Term, terms
+from common.query.loki import filters_to_conditions, rebuild_line_timestamps
 from common.query.loki.logql_syntax_tree import LabelFormat, LabelMatcher, LineFilter, PipelineStage, changes_line
+from common.query.loki.pushed_line_expressions import Asked, PushReading, decode_reading
+from common.query.loki.rebuild_json_lines import MESSAGE_NAMES
+from common.query.loki.run_pipeline_on_line import ERROR_LABELS
 from common.query.loki_labels import DEFAULTS, DETECTED_LEVEL, NO_NAME, Label
-from common.query.required_words import Words
-from common.query.text import EXTRACTED
-from common.query.tree import EVERYTHING, And, Builtin, Condition, Contains, OneOf, Or, Regex, Term, terms
+from common.query.required_substrings import Words
+from common.query.text_normalisation import EXTRACTED
 
 MOST_WORDS = 48
 WORDS_OF_TEXT = 3  # the longest ones
@@ -78,7 +78,7 @@ def for_json_line(term: Term, fields: tuple[str, ...]) -> Condition:
         in_values = sorted((word for word in pieces if word not in keys and "u00" not in word), key=len, reverse=True)
         return And(tuple(Contains(Builtin.ANY_VALUE, word) for word in in_values[:WORDS_OF_TEXT]))
 
-    return _limited(of_words(required_words.required_by(term)))
+    return _limited(of_words(required_substrings.required_by(term)))
 
 
 def _limited(condition: Condition) -> Condition:
@@ -103,10 +103,10 @@ def _prefilter_for_line_filter(line_filter: LineFilter) -> Condition:
     """Return a prefilter for the records whose line contains one of a filter's texts or expressions."""
     if not line_filter.is_regex:
         return _any_of([_prefilter_for_text(value) for value in line_filter.values])
-    expressions = filters.line_expressions(line_filter)
+    expressions = filters_to_conditions.line_expressions(line_filter)
     return _any_of(
         [
-            _prefilter_for_words(required_words.required_by(Regex(Builtin.TEXT, expression)))
+            _prefilter_for_words(required_substrings.required_by(Regex(Builtin.TEXT, expression)))
             for expression in expressions
         ]
     )
@@ -138,7 +138,7 @@ def _prefilter_for_text(text: str) -> Condition:
         # A timestamp may contain a space, but is tested word by word, so a piece that may be one is split. So is a
         # phrase with a very short first word, which may be the end of an escape.
         first, *others = word.lower().split(" ")
-        may_be_timestamp = all(map(line_timestamps.may_be_in_time, (first, *others)))
+        may_be_timestamp = all(map(rebuild_line_timestamps.may_be_in_time, (first, *others)))
         if len(first) < SHORTEST_WORD or may_be_timestamp:
             pieces += [first, *others]
         else:
@@ -172,7 +172,7 @@ def _all_words(pieces: list[str]) -> Condition:
 def _anywhere(word: str) -> Condition:
     """Return the condition that a word is in some stored value, or may be part of the line's timestamp."""
     stored = Contains(Builtin.ANY_VALUE, word)
-    if not line_timestamps.may_be_in_time(word):
+    if not rebuild_line_timestamps.may_be_in_time(word):
         return stored
     in_clock = Label(NO_NAME, reading=PushReading(Asked.IN_CLOCK, word).encoded())
     return Or((stored, Contains(in_clock.subject, "")))

@@ -1,7 +1,7 @@
 """Restores what a shipper has pushed through Loki's API from the stored record: labels, metadata and the line.
 
 Ingestion turns a JSON line into a text and fields, and mixes those with the labels. Storing the line a second time
-would double the disk. So a record gets two notes as its last fields (see `facade.ingest.loki.original_line_notes`):
+would double the disk. So a record gets two notes as its last fields (see `facade.ingest.loki.fields_to_restore_lines`):
 
     pushed    {app="web"}  {"ts":"2026-11-24T08:00:00Z","msg":"paid","order":{"id":7,"total":1.50}}
     text      paid
@@ -29,11 +29,11 @@ import msgspec
 from common import ids
 from common.protocol.log_message import FieldValue
 from common.query.loki import parsers
-from common.query.loki.line_timestamps import Clock
 from common.query.loki.parsers import JsonMember, JsonType
+from common.query.loki.rebuild_line_timestamps import Clock
 from common.query.loki_labels import DEFAULTS, DETECTED_LEVEL
 from common.query.service_and_host import LOKI_SERVICE_LABELS, SERVICE_NAME
-from common.query.text import EXTRACTED, LAYOUT, REMAINDER, as_text
+from common.query.text_normalisation import EXTRACTED, LAYOUT, REMAINDER, as_text
 
 # Loki's spellings of the levels that a shipper may send as `detected_level`. It leaves any other value as it is.
 LOKI_LEVELS = {level: level for level in ("trace", "debug", "info", "warn", "error", "critical", "fatal")}

@@ -9,7 +9,7 @@ import re
 
 from msgspec.structs import force_setattr
 
-from common.query.dimensions import RECORD_VALUES
+from common.query.group_by_dimensions import RECORD_VALUES
 
 # Rules for new kinds group by these dimensions.
 _KINDS_OF_RULES = re.compile(r'"\\u0000form"|"@error\(\\u0000kind')

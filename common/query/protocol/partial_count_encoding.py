@@ -12,14 +12,14 @@ from typing import Annotated, NamedTuple
 from msgspec import Meta
 
 from common.protocol.log_message import Cursor
-from common.query.dimensions import KEY_CHARACTERS
-from common.query.levels import LEVELS
+from common.query.condition_tree import EXACT_FLOATS
+from common.query.group_by_dimensions import KEY_CHARACTERS
+from common.query.log_levels import LEVELS
+from common.query.masking_for_patterns import FORM_CHARACTERS
 from common.query.percentile_sketch import PERCENT
 from common.query.reducers.counts_by_value import Summary
 from common.query.reducers.histograms import CELLS_PER_BIN, HIGHEST_EXPONENT, LOWEST_EXPONENT, MOST_BINS
-from common.query.time_steps import TREND_STEPS
-from common.query.tree import EXACT_FLOATS
-from common.query.value_masking import FORM_CHARACTERS
+from common.query.time_buckets import TREND_STEPS
 
 SENT_VALUES = 2_000  # limit on the values of one summary
 SENT_BYTES = 400_000  # limit on the keys of one summary, which may be much longer than plain values
@@ -160,7 +160,7 @@ class FormCount(NamedTuple):
     """The messages that have one form.
 
     Attributes:
-        form: see `common.query.value_masking`.
+        form: see `common.query.masking_for_patterns`.
         messages: their number.
         level: the highest one, as an index of LEVELS; -1 if none has a level.
         first_ms: the time of the oldest.

@@ -13,17 +13,8 @@ from msgspec import Meta, Struct
 from common.errors import InvalidMessageError
 from common.protocol.log_message import Content
 from common.protocol.search import FieldName, Search
-from common.query import array_element_terms, number_terms
-from common.query.cost import cost_of
-from common.query.dimensions import RECORD_KIND, RECORD_VALUES
-from common.query.message_matching import DecodedMessage
-from common.query.plan import SEARCH_STAGES, StagedQuery
-from common.query.single_message_stages import is_found
-from common.query.stages.base import RowStage
-from common.query.stages.extract import Extract
-from common.query.stages.where import Where
-from common.query.text import composed, folded
-from common.query.tree import (
+from common.query import array_element_terms, numeric_search_terms
+from common.query.condition_tree import (
     EVERYTHING,
     RECORD_SPELLINGS,
     And,
@@ -42,6 +33,15 @@ from common.query.tree import (
     subjects,
     terms,
 )
+from common.query.group_by_dimensions import RECORD_KIND, RECORD_VALUES
+from common.query.message_matching import DecodedMessage
+from common.query.pipeline_plans import SEARCH_STAGES, StagedQuery
+from common.query.search_cost_limits import cost_of
+from common.query.single_message_stages import is_found
+from common.query.stages.base import RowStage
+from common.query.stages.extract import Extract
+from common.query.stages.where import Where
+from common.query.text_normalisation import composed, folded
 
 
 class _Extraction(Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
@@ -176,9 +176,9 @@ def _with_numbers(condition: Condition) -> Condition:
         case Not(operand):
             return Not(_with_numbers(operand))
         case Contains(Builtin.ANY_TEXT, text):
-            return number_terms.word(text)
+            return numeric_search_terms.word(text)
         case Equals(subject, text):
-            return array_element_terms.widened(number_terms.equality(subject, text))
+            return array_element_terms.widened(numeric_search_terms.equality(subject, text))
         case Wildcard():
             return array_element_terms.widened(condition)
     return condition
@@ -203,7 +203,7 @@ def stages_of(search: Search) -> tuple[RowStage, ...]:
 
 @functools.lru_cache(maxsize=256)
 def search_cost(search: Search) -> int:
-    """The worst-case work for one byte of a message; see `common.query.cost`."""
+    """The worst-case work for one byte of a message; see `common.query.search_cost_limits`."""
     return cost_of(staged_of(search).conditions) + sum(stage.cost() for stage in stages_of(search))
 
 

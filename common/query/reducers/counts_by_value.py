@@ -13,12 +13,12 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from common.query.dimensions import VALUE_CHARACTERS
+from common.query.group_by_dimensions import VALUE_CHARACTERS
 from common.query.percentile_sketch import PERCENT
 from common.query.reducers.histograms import Histogram
 
 if TYPE_CHECKING:
-    from common.query.reducers.distributions import Distribution
+    from common.query.reducers.numeric_statistics import Distribution
 
 KEPT_VALUES = 10_000  # distinct values that are counted exactly
 FIELD_NAMES = 200  # limit on the fields in a survey
@@ -74,7 +74,7 @@ class Tally:
 
 def _new_distribution() -> "Distribution":
     # Every command imports this module, and the aggregates would delay its start.
-    from common.query.reducers.distributions import Distribution  # noqa: PLC0415
+    from common.query.reducers.numeric_statistics import Distribution  # noqa: PLC0415
 
     return Distribution()
 

@@ -5,14 +5,17 @@ A class in this folder is found by itself. `base` describes what it has to defin
 
 import functools
 
-from common.query import functions, plugin_discovery
+from common.query import functions, stage_and_function_discovery
 from common.query.stages.base import Stage
 
 
 @functools.cache
 def all_classes() -> list[type[Stage]]:
     """Every stage that a plan may have. A function may bring a stage of its own."""
-    return [*plugin_discovery.classes_in(__name__, Stage), *plugin_discovery.classes_in(functions.__name__, Stage)]
+    return [
+        *stage_and_function_discovery.classes_in(__name__, Stage),
+        *stage_and_function_discovery.classes_in(functions.__name__, Stage),
+    ]
 
 
 @functools.cache

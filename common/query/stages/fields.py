@@ -6,10 +6,10 @@ from typing import Annotated
 from msgspec import Meta
 
 from common.query.column_types import COLUMNS, Name, Schema, is_internal
-from common.query.row_interfaces import Rows
+from common.query.condition_tree import Builtin, Subject
+from common.query.stage_row_interfaces import Rows
 from common.query.stages.base import RowStage
 from common.query.syntax.stage_arguments import RESERVED, StageParser
-from common.query.tree import Builtin, Subject
 
 
 class SelectFields(RowStage, frozen=True, tag="fields"):

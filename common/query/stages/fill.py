@@ -1,9 +1,9 @@
 """The stage `fill`, which adds the missing rows for time steps without messages after `stats ... by @time`."""
 
 from common.errors import TableLimitError
-from common.query.arrow.lazy import ArrowTable, Column, pa, pc
+from common.query.arrow.lazy_imports import ArrowTable, Column, pa, pc
 from common.query.column_types import Schema, SortKey, Timeframe
-from common.query.row_interfaces import WholeTable
+from common.query.stage_row_interfaces import WholeTable
 from common.query.stages.base import TableStage
 from common.query.stages.stats import Stats
 from common.query.syntax.stage_arguments import StageParser

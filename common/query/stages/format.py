@@ -12,16 +12,16 @@ from msgspec import Meta
 
 from common.errors import InvalidMessageError, RequestError
 from common.formats.lines.catalog import FormatCatalog, builtins
-from common.formats.lines.description import FormatDescription
-from common.formats.lines.matching import CompiledFormat
+from common.formats.lines.compile_and_parse import CompiledFormat
+from common.formats.lines.format_schema import FormatDescription
 from common.query.column_types import TIME, ColumnType, Kind, Name, Schema, Unit, is_internal
-from common.query.dimensions import LEVEL, is_field
+from common.query.condition_tree import Builtin, Subject
+from common.query.group_by_dimensions import LEVEL, is_field
 from common.query.line_format_to_record import CONTAINERS
-from common.query.row_interfaces import Rows
 from common.query.service_and_host import FROM_FIELDS
+from common.query.stage_row_interfaces import Rows
 from common.query.stages.base import RowStage
 from common.query.syntax.stage_arguments import StageParser
-from common.query.tree import Builtin, Subject
 
 LISTED_NAMES = 32  # A table without `fields` shows at most so many of a format's fields.
 _PLACE = "format reads stored messages, so it must come before fields, sort, limit and stats"

@@ -5,12 +5,12 @@ from typing import Annotated
 
 from msgspec import Meta
 
-from common.query.arrow.lazy import pa, pc
+from common.query.arrow.lazy_imports import pa, pc
 from common.query.column_types import COLUMNS, Name, column_name
-from common.query.row_interfaces import WholeTable
+from common.query.condition_tree import Builtin, Subject
+from common.query.stage_row_interfaces import WholeTable
 from common.query.stages.base import TableStage
 from common.query.syntax.stage_arguments import StageParser
-from common.query.tree import Builtin, Subject
 
 
 class Limit(TableStage, frozen=True):

@@ -4,11 +4,11 @@ from collections.abc import Sequence
 
 from common.query import expressions
 from common.query.column_types import TEXTS, ColumnType, Kind, Name, Schema
+from common.query.condition_tree import Condition, Subject, Unreadable
 from common.query.expressions import Formula
-from common.query.row_interfaces import Rows
+from common.query.stage_row_interfaces import Rows
 from common.query.stages.base import RowStage, Stage
 from common.query.syntax.stage_arguments import StageParser
-from common.query.tree import Condition, Subject, Unreadable
 
 
 class Math(RowStage, frozen=True):

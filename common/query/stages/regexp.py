@@ -3,10 +3,10 @@
 It differs from `extract` only in its syntax, so it adds an `Extract` stage to the plan.
 """
 
-from common.formats.extraction_patterns import regexp_expression
+from common.formats.extract_pattern_to_regex import regexp_expression
+from common.query.condition_tree import Subject
 from common.query.stages.extract import Extract, parse_pattern
 from common.query.syntax.stage_arguments import StageParser
-from common.query.tree import Subject
 
 
 class Regexp(Extract, frozen=True):

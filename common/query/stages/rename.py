@@ -2,12 +2,12 @@
 
 from collections.abc import Sequence
 
-from common.query import dimensions, service_and_host
+from common.query import group_by_dimensions, service_and_host
 from common.query.column_types import TIME, Name, Schema
-from common.query.row_interfaces import Rows
+from common.query.condition_tree import Subject
+from common.query.stage_row_interfaces import Rows
 from common.query.stages.base import RowStage
 from common.query.syntax.stage_arguments import StageParser
-from common.query.tree import Subject
 
 
 class Rename(RowStage, frozen=True):
@@ -61,4 +61,4 @@ class Rename(RowStage, frozen=True):
 
 
 def _is_field(name: str) -> bool:
-    return dimensions.is_field(name) and name not in (TIME, *service_and_host.FROM_FIELDS)
+    return group_by_dimensions.is_field(name) and name not in (TIME, *service_and_host.FROM_FIELDS)

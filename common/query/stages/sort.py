@@ -5,14 +5,14 @@ from typing import Annotated
 
 from msgspec import Meta
 
-from common.query import quantities
-from common.query.arrow.lazy import Column, columns, pa
+from common.query import number_and_unit_parsing
+from common.query.arrow.lazy_imports import Column, columns, pa
 from common.query.column_types import COLUMNS, Kind, SortKey
-from common.query.dimensions import LEVEL
-from common.query.row_interfaces import WholeTable
+from common.query.condition_tree import Subject
+from common.query.group_by_dimensions import LEVEL
+from common.query.stage_row_interfaces import WholeTable
 from common.query.stages.base import TableStage
 from common.query.syntax.stage_arguments import StageParser
-from common.query.tree import Subject
 
 
 class Sort(TableStage, frozen=True):
@@ -72,9 +72,9 @@ def _hint_for(key: SortKey, cells: Column) -> str:
         if not len(others):
             continue
         name = key.subject
-        if quantities.seconds(others[0].as_py()) is not None:
+        if number_and_unit_parsing.seconds(others[0].as_py()) is not None:
             return f"{name} has durations, which sort as texts. To sort by their length, write sort seconds({name})."
-        if quantities.size(others[0].as_py()) is not None:
+        if number_and_unit_parsing.size(others[0].as_py()) is not None:
             return f"{name} has sizes, which sort as texts. To sort by their bytes, write sort bytes({name})."
         if len(others) < len(texts):
             return (

@@ -12,13 +12,13 @@ from msgspec import Meta
 
 from common.query import expressions, functions
 from common.query.column_types import COLUMNS, TIME, Schema, SortKey
+from common.query.condition_tree import EVERYTHING, Condition, Subject
 from common.query.expressions import Aggregate, Dimension, Value
 from common.query.functions.base import AggregateFunction
-from common.query.row_interfaces import WholeTable
+from common.query.stage_row_interfaces import WholeTable
 from common.query.stages.base import Stage, TableStage
 from common.query.syntax.stage_arguments import StageParser
-from common.query.time_steps import EXAMPLES, parse_step
-from common.query.tree import EVERYTHING, Condition, Subject
+from common.query.time_buckets import EXAMPLES, parse_step
 
 DIMENSIONS = 16  # limit on the dimensions that a user may write, besides TIME
 _BIN_EXAMPLE = "| stats count() by bin(1m), host"

@@ -3,13 +3,13 @@
 import re
 from collections.abc import Sequence
 
-from common.query import tree
+from common.query import condition_tree
 from common.query.column_types import Kind, Schema
-from common.query.row_interfaces import Rows
+from common.query.condition_tree import Condition, Subject
+from common.query.stage_row_interfaces import Rows
 from common.query.stages.base import RowStage, Stage
 from common.query.syntax.stage_arguments import StageParser
-from common.query.text import folded
-from common.query.tree import Condition, Subject
+from common.query.text_normalisation import folded
 
 
 class Where(RowStage, frozen=True):
@@ -33,7 +33,7 @@ class Where(RowStage, frozen=True):
         parser.add(cls(parser.condition()))
 
     def reads(self) -> Sequence[Subject]:
-        return tree.subjects(self.condition)
+        return condition_tree.subjects(self.condition)
 
     def conditions(self) -> Sequence[Condition]:
         return (self.condition,)
@@ -41,8 +41,8 @@ class Where(RowStage, frozen=True):
     def hint(self, schema: Schema, _earlier: Sequence[Stage]) -> str:
         """Return a warning if `a=b` on a table compares with the text "b" although a column has that name, or ""."""
         texts = {folded(name) for name, column in schema.columns.items() if column.kind is Kind.TEXT}
-        for term, _ in tree.terms(self.condition):
-            if schema.is_open or not isinstance(term, tree.Equals):
+        for term, _ in condition_tree.terms(self.condition):
+            if schema.is_open or not isinstance(term, condition_tree.Equals):
                 continue
 
             # The value may also be a function of a column, as in `a=lower(b)`.

@@ -6,8 +6,8 @@
     values  = value | "(" value ("," value)* ")"
 
 There is no separate lexer, because what ends a word depends on its context, so that pasted URLs and calls stay words.
-The result is a tree of `common.query.tree`, whose leaves are *terms*. The *subject* of a term is the field or built-in
-value that it tests. docs/reference/queries.md describes the language for users.
+The result is a tree of `common.query.condition_tree`, whose leaves are *terms*. The *subject* of a term is the field or
+built-in value that it tests. docs/reference/queries.md describes the language for users.
 """
 
 import json
@@ -16,12 +16,15 @@ import re
 from typing import Any, NoReturn
 
 from common.errors import QueryError
-from common.query import array_element_terms, levels, number_terms, quantities, service_and_host, value_masking
-from common.query.dimensions import ERROR_NAME, ERROR_PARTS, RECORD_KIND, RECORD_VALUE_NAME, RECORD_VALUES, TOPIC
-from common.query.dimensions import LEVEL as LEVEL_NAME
-from common.query.kinds import wildcard_matching as kind_terms
-from common.query.text import composed, folded
-from common.query.tree import (
+from common.query import (
+    array_element_terms,
+    log_levels,
+    masking_for_patterns,
+    number_and_unit_parsing,
+    numeric_search_terms,
+    service_and_host,
+)
+from common.query.condition_tree import (
     ERROR_SUBJECTS,
     EVERYTHING,
     NUMBER,
@@ -42,6 +45,17 @@ from common.query.tree import (
     Wildcard,
     WildWord,
 )
+from common.query.group_by_dimensions import (
+    ERROR_NAME,
+    ERROR_PARTS,
+    RECORD_KIND,
+    RECORD_VALUE_NAME,
+    RECORD_VALUES,
+    TOPIC,
+)
+from common.query.group_by_dimensions import LEVEL as LEVEL_NAME
+from common.query.message_kinds import wildcard_matching as kind_terms
+from common.query.text_normalisation import composed, folded
 
 QUERY_CHARACTERS = 4_000
 PATTERN_CHARACTERS = 1_000
@@ -165,7 +179,7 @@ class ConditionParser:
         operator = self._operator(may_be_spaced=bool(bare_name))
         if not operator:  # Then the quotes hold a phrase to search for, and not the name of a field.
             # Like a bare word, it is found in any text. If it spells a number, it also finds an equal number.
-            return number_terms.word(folded(str(subject)))
+            return numeric_search_terms.word(folded(str(subject)))
 
         if self.take(f"(?=[=~<>])|{_WORD_END}"):
             self.fail(f"expected a value after {operator}", 'host=web-1, or "a==b" in quotes to search the text')
@@ -261,7 +275,7 @@ class ConditionParser:
             return EVERYTHING
         parts = tuple(folded(part) for part in word.split("*") if part)
         if len(parts) <= 1:
-            return number_terms.word(parts[0] if parts else word)
+            return numeric_search_terms.word(parts[0] if parts else word)
         try:
             return WildWord(Builtin.ANY_TEXT, parts)
         except ValueError:
@@ -306,14 +320,14 @@ class ConditionParser:
 
         # `widened` makes the test also match an element of an array, or an IP address in a network.
         value = self._level(text, start) if subject is Builtin.LEVEL else folded(text)
-        return array_element_terms.widened(number_terms.equality(subject, value))
+        return array_element_terms.widened(numeric_search_terms.equality(subject, value))
 
     def _pattern(self) -> Condition:
         """Parse the quoted template after `@pattern=`, and return the term that matches its messages."""
         start = self.position
         text = self.quoted()
-        if text is None or len(template := value_masking.parsed(text)) > value_masking.FORM_CHARACTERS:
-            reason = f"expected a pattern of at most {value_masking.FORM_CHARACTERS} characters in double quotes"
+        if text is None or len(template := masking_for_patterns.parsed(text)) > masking_for_patterns.FORM_CHARACTERS:
+            reason = f"expected a pattern of at most {masking_for_patterns.FORM_CHARACTERS} characters in double quotes"
             self.fail(reason, '@pattern="took <*> ms"', start)
         return Pattern(Builtin.TEXT, template)
 
@@ -347,24 +361,26 @@ class ConditionParser:
         start = self.position
         value = self.quoted() or self._word()
         if subject is Builtin.LEVEL:  # The condition lists all levels that satisfy the comparison.
-            bound = levels.LEVELS.index(self._level(value, start))
+            bound = log_levels.LEVELS.index(self._level(value, start))
             holds = RELATIONS[relation]
-            return Or(tuple(Equals(subject, level) for rank, level in enumerate(levels.LEVELS) if holds(rank, bound)))
-        number = value.strip(quantities.BLANKS)
+            return Or(
+                tuple(Equals(subject, level) for rank, level in enumerate(log_levels.LEVELS) if holds(rank, bound))
+            )
+        number = value.strip(number_and_unit_parsing.BLANKS)
         if re.fullmatch(NUMBER, number):
             return Compare(subject, relation, number)
         for kind in ("duration", "size"):
-            amount = quantities.READERS[kind](value)
+            amount = number_and_unit_parsing.READERS[kind](value)
             if amount is not None and math.isfinite(amount):
                 return CompareQuantity(subject, relation, kind, amount)
         example = 'took_ms<2.5, dur>1m30s, size>10MB, or "a<b" in quotes to search the text'
         return self.fail(f"expected a number, a duration or a size after {relation}", example, start)
 
     def _level(self, name: str, start: int) -> str:
-        if name.lower() not in levels.NAMES:
+        if name.lower() not in log_levels.NAMES:
             example = 'level>=warn, or "level"=30 for the field as it is stored'
-            self.fail(f"the levels are {', '.join(levels.LEVELS)}", example, start)
-        return levels.NAMES[name.lower()]
+            self.fail(f"the levels are {', '.join(log_levels.LEVELS)}", example, start)
+        return log_levels.NAMES[name.lower()]
 
     def quoted(self, *, is_raw: bool = False) -> str | None:
         """Consume a quoted text, if one starts here. `is_raw` keeps its escapes, which RE2 interprets itself."""

@@ -19,23 +19,24 @@ from msgspec.structs import replace
 
 from common.errors import QueryError
 from common.formats.lines.catalog import FormatCatalog
-from common.query import dimensions, expressions, functions, quantities
+from common.query import expressions, functions, group_by_dimensions, number_and_unit_parsing
 from common.query.column_types import NAME_CHARACTERS, NOW, TIME, Kind, Schema, Unit
+from common.query.condition_tree import NUMBER, And, Builtin, Compare, Condition, Not, Or, Subject
 from common.query.expressions import Arithmetic, Constant, Dimension, Formula, Literal, Milliseconds, Value
 from common.query.functions.base import Input, ScalarFunction
 from common.query.stages.base import Stage
 from common.query.syntax.conditions import DEPTH, LETTER, TERMS, ConditionParser
-from common.query.text import composed
-from common.query.time_steps import StepLength
-from common.query.tree import NUMBER, And, Builtin, Compare, Condition, Not, Or, Subject
+from common.query.text_normalisation import composed
+from common.query.time_buckets import StepLength
 from common.text import durations, times
 
 T = TypeVar("T")
 
-RESERVED: dict[str, Subject] = {"msg": Builtin.TEXT, "level": dimensions.LEVEL}  # in quotes, these are fields
+RESERVED: dict[str, Subject] = {"msg": Builtin.TEXT, "level": group_by_dimensions.LEVEL}  # in quotes, these are fields
 
-_NAME = rf'@shape\([^"()]+\)|{dimensions.ERROR_NAME}|{dimensions.RECORD_VALUE_NAME}|{LETTER}(?:[./-]*{LETTER})*'
-_NAME_IN_FORMULA = rf"{dimensions.RECORD_VALUE_NAME}|{LETTER}(?:\.*{LETTER})*"
+_DERIVED_NAME = f"{group_by_dimensions.ERROR_NAME}|{group_by_dimensions.RECORD_VALUE_NAME}"
+_NAME = rf'@shape\([^"()]+\)|{_DERIVED_NAME}|{LETTER}(?:[./-]*{LETTER})*'
+_NAME_IN_FORMULA = rf"{group_by_dimensions.RECORD_VALUE_NAME}|{LETTER}(?:\.*{LETTER})*"
 _NAME_END = r"(?![\w@.])"
 # This list never grows: in a condition on messages, the call of any other function is a word to search for.
 _FORMULA_IN_CONDITION = r"(?=(?:seconds|bytes|abs|floor|ceil|round)\([^()|]+\)\s*[!=<>]|[\w.]+[*+%][\w.]+[<>]=?[0-9])"
@@ -533,8 +534,8 @@ class StageParser(ConditionParser, ABC):
     def _in_unit_of(self, column: str, text: str, start: int) -> str:
         """Convert a quantity such as `250ms` or `10MB` to a number in the unit of a column, and return it as text."""
         unit = self.schema.columns[column].unit
-        number = quantities.size(text) if unit is Unit.BYTES else None
-        if unit in _PER_SECOND and (seconds := quantities.seconds(text)) is not None:
+        number = number_and_unit_parsing.size(text) if unit is Unit.BYTES else None
+        if unit in _PER_SECOND and (seconds := number_and_unit_parsing.seconds(text)) is not None:
             number = round(seconds * _PER_SECOND[unit], 9)
         if number is None or not math.isfinite(number):
             reason = f"expected a plain number for {column}; a unit needs a column of seconds(), bytes() or times"

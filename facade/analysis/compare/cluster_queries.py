@@ -21,35 +21,35 @@ from common import ids
 from common.client.discovery import LOGGING
 from common.client.progress_deadlines import LONGEST_QUESTION_S
 from common.errors import UnavailableError
-from common.formats.bookkeeping import is_bookkeeping
+from common.formats.collection_metadata_fields import is_bookkeeping
 from common.protocol.search import NO_SEARCH, Search
 from common.query import service_and_host
 from common.query.column_types import TIME
-from common.query.dimensions import LEVEL, PATTERN, RECORD_KEY, TOPIC, shape_field
+from common.query.condition_tree import EVERYTHING, Builtin, terms
 from common.query.expressions import Aggregate
-from common.query.kinds import kind_keys
-from common.query.plan import Plan, StagedQuery
-from common.query.protocol.samples import SAMPLED_CHARACTERS
+from common.query.group_by_dimensions import LEVEL, PATTERN, RECORD_KEY, TOPIC, shape_field
+from common.query.message_kinds import classify_record
+from common.query.pipeline_plans import Plan, StagedQuery
+from common.query.protocol.sample_encoding import SAMPLED_CHARACTERS
 from common.query.protocol.search import encoded_search, staged_of
 from common.query.protocol.summary_requests import Sample, Sampled, Survey, Surveyed
 from common.query.protocol.tables import Tabulate, encoded_plan
-from common.query.reducers import templates
+from common.query.reducers import message_templates
 from common.query.reducers.counts_by_value import FIELD_NAMES, most_common
 from common.query.stages.extract import Extract
 from common.query.stages.stats import Stats
 from common.query.stages.where import Where
-from common.query.text import NOTES, folded
-from common.query.tree import EVERYTHING, Builtin, terms
+from common.query.text_normalisation import NOTES, folded
 from common.telemetry.metrics import Timing
-from facade.analysis.compare.query_terms import Terms, is_clock, states_level
-from facade.analysis.compare.sample import Columns, MessageSample
+from facade.analysis.compare.findings_to_query_terms import Terms, is_clock, states_level
+from facade.analysis.compare.sampled_messages import Columns, MessageSample
 from facade.analysis.compare.significance import MIN_MATCHES, Against, Group, SamplingRates
 from facade.analysis.compare.statistics import MatchCounts
 from facade.client.client import Client
-from facade.query.client.field_survey_merging import FieldMerger
+from facade.greenlet_scheduler import TimeSlices
+from facade.query.client.field_list_merging import FieldMerger
 from facade.query.client.parallel_scans import DividedScan, Merger
-from facade.query.client.tables import tabulate
-from facade.scheduler import TimeSlices
+from facade.query.client.table_queries import tabulate
 
 SURVEY_S = 5.0  # After this time, a field list leaves out the older messages.
 SAMPLE_S = 15.0  # After this time, a sample leaves out the older messages.
@@ -359,9 +359,9 @@ class ClusterSource:
             column = cell.pop(RECORD_KEY)
             # No query could select a truncated key, so its messages keep their pattern.
             kind_by_key: dict[str | None, str] = {
-                key: kind_keys.listed(key)
+                key: classify_record.listed(key)
                 for key in self.paced(set(column))
-                if key and len(key) < SAMPLED_CHARACTERS and kind_keys.category_of(key) != "pattern"
+                if key and len(key) < SAMPLED_CHARACTERS and classify_record.category_of(key) != "pattern"
             }
             kinds = list(map(kind_by_key.get, column))
             cell[PATTERN] = [None if kind else form for kind, form in zip(kinds, cell[PATTERN], strict=True)]
@@ -388,7 +388,9 @@ class ClusterSource:
 
         # Merge the most frequent forms of both sides into templates. All other forms are missing from `template_of`.
         frequent = dict(match_forms.most_common(MAX_FORMS) + other_forms.most_common(MAX_FORMS))
-        template_of = {form: template for template, forms in templates.merged(frequent, self.paced) for form in forms}
+        template_of = {
+            form: template for template, forms in message_templates.merged(frequent, self.paced) for form in forms
+        }
         for cell in self.paced(cells):
             cell[PATTERN] = list(map(template_of.get, cell[PATTERN]))
 
@@ -407,7 +409,7 @@ class _SampleMerger(Merger[Sampled]):
         limit_bytes: sampling stops once the columns take this much memory.
     """
 
-    def __init__(self, spellings: dict[str, dict[str, str]], paced: templates.Paced, limit_bytes: int) -> None:
+    def __init__(self, spellings: dict[str, dict[str, str]], paced: message_templates.Paced, limit_bytes: int) -> None:
         self._limit_bytes = limit_bytes
         self.matches: Columns = {name: [] for name in spellings}
         self.others: Columns = {name: [] for name in spellings}

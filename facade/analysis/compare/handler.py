@@ -15,9 +15,9 @@ from common import ids
 from common.client.progress_deadlines import LONGEST_QUESTION_S
 from common.errors import OverloadError, RequestError
 from common.formats.lines.catalog import FormatCatalog
-from common.protocol.messages import Page, Read
+from common.protocol.requests_and_replies import Page, Read
 from common.telemetry.metrics import Timing
-from facade.analysis.compare import query_terms as terms
+from facade.analysis.compare import findings_to_query_terms as terms
 from facade.analysis.compare.cluster_queries import ClusterSource, Period
 from facade.analysis.compare.ranking import Candidate, Ranking
 from facade.analysis.compare.significance import MIN_MATCHES, MIN_ODDS_RATIO, Against, Model, SamplingRates
@@ -29,8 +29,8 @@ from facade.query.advisor import query_checks, suggestions
 from facade.query.advisor.findings import members_of
 from facade.query.advisor.query_checks import SearchOutcome
 from facade.query.client.parallel_scans import DividedScan
+from facade.query.handler_dependencies import QueryServices
 from facade.query.schema import Advised
-from facade.query.services import QueryServices
 
 OWN_PARAMETERS = ("against", "top", "by", "bookkeeping")
 PARAMETERS = (*OWN_PARAMETERS, "from", "to", *search_params.SEARCH)

@@ -18,11 +18,11 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from common.query.dimensions import PATTERN
-from common.query.reducers.templates import Paced
+from common.query.group_by_dimensions import PATTERN
+from common.query.reducers.message_templates import Paced
 from facade.analysis.compare import statistics
-from facade.analysis.compare.query_terms import is_measurement, naming_rank
-from facade.analysis.compare.sample import LOW_CARDINALITY, FieldCounts, MessageSample
+from facade.analysis.compare.findings_to_query_terms import is_measurement, naming_rank
+from facade.analysis.compare.sampled_messages import LOW_CARDINALITY, FieldCounts, MessageSample
 from facade.analysis.compare.significance import (
     LARGE_RATIO,
     MIN_MATCHES,

@@ -2,17 +2,17 @@
 
 from typing import NamedTuple
 
-from common.analysis.marks.scope_conditions import value_term
+from common.analysis.error_marks.search_conditions import value_term
 from common.errors import RequestError
 from common.protocol.log_message import Message, fields_of
-from common.query.dimensions import ENVIRONMENT, RECORD_KIND, VALUE_CHARACTERS
+from common.query.condition_tree import Builtin
 from common.query.error_line_definition import ERRORS
-from common.query.kinds import kind_keys
+from common.query.group_by_dimensions import ENVIRONMENT, RECORD_KIND, VALUE_CHARACTERS
+from common.query.message_kinds import classify_record
 from common.query.service_and_host import source_of
 from common.query.syntax.conditions import QUERY_CHARACTERS, TERMS
 from common.query.syntax.quoting import quoted
-from common.query.tree import Builtin
-from facade.analysis.marks.schema import KIND_CHARACTERS
+from facade.analysis.error_marks.schema import KIND_CHARACTERS
 from facade.api import query_string
 
 PARAMETERS = ("kind", "service", "except", "environment", "at", query_string.TOPIC)
@@ -44,7 +44,7 @@ class ErrorSelection(NamedTuple):
         if service is None:
             # `source_of` returns {field: name} for the field that names the service, or {} if none does.
             service = next(iter(source_of(Builtin.SERVICE, message.msg, fields).values()), "")[:VALUE_CHARACTERS]
-        return self._replace(kind=kind_keys.spelled(kind_keys.key_of(message.msg, fields)), service=service)
+        return self._replace(kind=classify_record.spelled(classify_record.key_of(message.msg, fields)), service=service)
 
     def query(self, *, only_errors: bool) -> str:
         """The search for the lines of this error. Without `only_errors`, it selects the kind at any level."""

@@ -1,8 +1,8 @@
 """Handles `GET /v1/error`, which answers with everything about one error.
 
-`selection` builds the query for the error's lines, `impact_counts` counts them, and `occurrence` describes one of them.
-All of them see only the request's topics, except that the lines of a trace come from all topics that its token may
-read.
+`selection` builds the query for the error's lines, `impact_counts` counts them, and `occurrence_details` describes one
+of them. All of them see only the request's topics, except that the lines of a trace come from all topics that its token
+may read.
 """
 
 import operator
@@ -11,20 +11,20 @@ import falcon
 from msgspec.structs import replace
 
 from common import ids
-from common.analysis.marks.error_states import state_and_marks
+from common.analysis.error_marks.error_states import state_and_marks
 from common.errors import MissingError
 from common.protocol.log_message import Message
+from facade.analysis.error_marks.lookup import read_marks
+from facade.analysis.error_marks.schema import presented_marks
 from facade.analysis.error_page import error_query, impact_counts
 from facade.analysis.error_page.error_query import ErrorSelection
 from facade.analysis.error_page.impact_counts import MOST_VALUES, LineGroup
-from facade.analysis.error_page.markdown import markdown_of
+from facade.analysis.error_page.markdown_export import markdown_of
 from facade.analysis.error_page.node_queries import IdBounds, PageReader
-from facade.analysis.error_page.occurrence import read_occurrence, read_related, title_of
+from facade.analysis.error_page.occurrence_details import read_occurrence, read_related, title_of
 from facade.analysis.error_page.schema import AffectedValue, ErrorPage
-from facade.analysis.marks.lookup import read_marks
-from facade.analysis.marks.schema import presented_marks
 from facade.api import json_body
-from facade.query.services import QueryServices
+from facade.query.handler_dependencies import QueryServices
 
 
 def get_error(services: QueryServices, request: falcon.Request, response: falcon.Response) -> None:

@@ -8,11 +8,11 @@ from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from common import ids
-from common.analysis.marks.error_states import Occurrences
-from common.analysis.marks.mark_storage import MarkScope
-from common.query.dimensions import ENVIRONMENT, RECORD_KIND, RELEASE, TOPIC, USER
-from common.query.kinds import kind_keys
-from common.query.time_steps import trend_step_ms
+from common.analysis.error_marks.error_states import Occurrences
+from common.analysis.error_marks.mark_storage import MarkScope
+from common.query.group_by_dimensions import ENVIRONMENT, RECORD_KIND, RELEASE, TOPIC, USER
+from common.query.message_kinds import classify_record
+from common.query.time_buckets import trend_step_ms
 from facade.analysis.error_page.node_queries import IdBounds, PageReader
 from facade.analysis.error_page.schema import AffectedValue, ErrorTrend
 from facade.query.schema import KindSource
@@ -42,7 +42,7 @@ class LineGroup(NamedTuple):
 
     def as_occurrences(self) -> Occurrences:
         """Convert it to the form in which marks are applied, which saves a scan of their own."""
-        key = kind_keys.exact(self.kind)
+        key = classify_record.exact(self.kind)
         return Occurrences(self.scope, self.environment, self.release, key, self.messages, self.last_ms, self.first_ms)
 
 

@@ -9,16 +9,16 @@ from msgspec.structs import replace
 
 from common import ids
 from common.protocol.log_message import Message
-from common.protocol.messages import Page
+from common.protocol.requests_and_replies import Page
 from common.protocol.search import NO_SEARCH, Search
 from common.query import parser
 from common.query.protocol.tables import Tabulate, encoded_plan
 from facade.query import paging, search_params
 from facade.query.client.parallel_scans import DividedScan
-from facade.query.client.tables import tabulate
-from facade.query.message_bodies import Presenter
+from facade.query.client.table_queries import tabulate
+from facade.query.handler_dependencies import QueryServices
+from facade.query.messages_to_json import Presenter
 from facade.query.schema import MessageBody
-from facade.query.services import QueryServices
 
 SEARCH_S = 6.0  # A page makes up to four searches that can take long, and proxies close a silent connection after 60 s.
 _EXTRAS = frozenset(("error", "level", "service", "text"))

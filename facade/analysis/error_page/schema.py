@@ -8,7 +8,7 @@ from typing import Annotated, Literal
 
 from msgspec import Meta, Struct
 
-from common.analysis.marks.error_states import ErrorState
+from common.analysis.error_marks.error_states import ErrorState
 from facade.api.schema import Id, Time
 from facade.query.schema import KindMark, KindSource, MessageBody
 

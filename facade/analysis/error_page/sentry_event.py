@@ -9,8 +9,8 @@ from collections.abc import Mapping
 from common import ids
 from common.formats import sentry_fields as names
 from common.formats.exceptions.sentry_events import LANGUAGE_OF_PLATFORM, is_event
-from common.formats.languages.reading import PANIC
-from common.formats.unwrapping import as_unicode
+from common.formats.stack_trace_languages.parsing_helpers import PANIC
+from common.formats.unwrap_inner_message import as_unicode
 from facade.analysis.error_page.schema import (
     Breadcrumb,
     NamedValue,
@@ -20,10 +20,10 @@ from facade.analysis.error_page.schema import (
     StackTraceBody,
 )
 from facade.ingest.parsing.record_times import ns_of
-from facade.ingest.sentry.exceptions import Json, frames_of, valid_breadcrumbs, valid_exceptions
-from facade.ingest.sentry.grouping import as_panic, chain_of, is_in_app
-from facade.ingest.sentry.printing import place_of, type_of
-from facade.ingest.sentry.values import as_entries
+from facade.ingest.sentry.exception_validation import Json, frames_of, valid_breadcrumbs, valid_exceptions
+from facade.ingest.sentry.grouping_fields import as_panic, chain_of, is_in_app
+from facade.ingest.sentry.lenient_value_readers import as_entries
+from facade.ingest.sentry.stack_trace_printing import place_of, type_of
 
 LAST_LINE = 10**9  # A line number beyond this is not one.
 LAST_TIME_MS = 7_258_118_400_000  # A time after the year 2199 is not one either.

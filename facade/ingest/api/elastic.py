@@ -25,14 +25,14 @@ from msgspec import Meta, Struct
 from common.errors import KeyConflictError, MissingError, RequestError, ServiceError
 from facade.api import middleware
 from facade.client.write_outcomes import Acknowledgement, Dropped, Outcome
-from facade.content_coding import JSON
-from facade.ingest.api.services import IngestServices
-from facade.ingest.api.upload import open_upload, reads_lines, set_headers
+from facade.compression_and_charsets import JSON
+from facade.ingest.api.handler_dependencies import IngestServices
+from facade.ingest.api.http_upload_adapter import open_upload, reads_lines, set_headers
 from facade.ingest.cooperative_yielding import checkpoint
 from facade.ingest.protocols import body_formats
 from facade.ingest.protocols.body_formats import FormatOptions
 from facade.ingest.protocols.elastic import BulkAction, action_of
-from facade.ingest.sending.batch import BatchOutcome
+from facade.ingest.sending.outgoing_batch import BatchOutcome
 
 VERSION = "8.19.0"  # clients choose their request format by it
 INGESTION_ONLY = "Threefold supports only ingestion by Elasticsearch's API, such as POST /elastic/_bulk"

@@ -11,10 +11,10 @@ import falcon
 from opentelemetry.proto.collector.logs.v1 import logs_service_pb2
 
 from common.errors import ServiceError
-from facade.content_coding import JSON, PROTOBUF, type_and_charset
-from facade.ingest.api.services import IngestServices
-from facade.ingest.api.upload import joins_lines, open_upload, reads_lines, store_batch, topic_of_write
-from facade.ingest.protocols import body_formats, otlp_signals
+from facade.compression_and_charsets import JSON, PROTOBUF, type_and_charset
+from facade.ingest.api.handler_dependencies import IngestServices
+from facade.ingest.api.http_upload_adapter import joins_lines, open_upload, reads_lines, store_batch, topic_of_write
+from facade.ingest.protocols import body_formats, otlp_span_and_metric_counts
 
 
 def post(services: IngestServices, request: falcon.Request, response: falcon.Response) -> None:
@@ -28,12 +28,12 @@ def post(services: IngestServices, request: falcon.Request, response: falcon.Res
 
 def post_traces(services: IngestServices, request: falcon.Request, response: falcon.Response) -> None:
     """Reject all spans, and count them for Sources."""
-    _decline(services, request, response, otlp_signals.TRACES, "rejectedSpans")
+    _decline(services, request, response, otlp_span_and_metric_counts.TRACES, "rejectedSpans")
 
 
 def post_metrics(services: IngestServices, request: falcon.Request, response: falcon.Response) -> None:
     """Reject all metric points, and count them for Sources."""
-    _decline(services, request, response, otlp_signals.METRICS, "rejectedDataPoints")
+    _decline(services, request, response, otlp_span_and_metric_counts.METRICS, "rejectedDataPoints")
 
 
 def failure(content_type: str | None, _status: int, reason: str) -> tuple[str, bytes]:
@@ -49,13 +49,13 @@ def _decline(
     services: IngestServices,
     request: falcon.Request,
     response: falcon.Response,
-    signal: otlp_signals.Signal,
+    signal: otlp_span_and_metric_counts.Signal,
     count_name: str,
 ) -> None:
     """Count the items of a request, and answer that all are rejected. `count_name` names their number in JSON."""
     topic = topic_of_write(services, request)
     body_format = body_formats.Format(
-        lambda body, options, _limits: otlp_signals.count_by_service(signal, options.content_type, body)
+        lambda body, options, _limits: otlp_span_and_metric_counts.count_by_service(signal, options.content_type, body)
     )
     with open_upload(services, request, body_format, body_formats.FormatOptions(request.content_type)) as (_, counts):
         for service, count in services.client.scheduler.paced(counts.items()):

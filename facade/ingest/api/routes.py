@@ -9,7 +9,7 @@ from msgspec import Meta
 from common.config import Limits
 from common.query.syntax.conditions import QUERY_CHARACTERS
 from common.security.tokens import Scope
-from facade.api.route import ErrorFormat, Named, NameParameter, Operation, Route, TimeParameter
+from facade.api.route_types import ErrorFormat, Named, NameParameter, Operation, Route, TimeParameter
 from facade.api.write_route_helpers import (
     DROPPED_COUNT,
     INTO_TOPIC,
@@ -20,8 +20,16 @@ from facade.api.write_route_helpers import (
     WRITE_HEADERS,
     Text,
 )
-from facade.content_coding import JSON, NDJSON, PROTOBUF, TEXT
-from facade.ingest.api import collect, elastic, formats, ingest, messages, otlp, sentry
+from facade.compression_and_charsets import JSON, NDJSON, PROTOBUF, TEXT
+from facade.ingest.api import (
+    autodetect_handler,
+    collector_handler,
+    elastic,
+    line_formats_handler,
+    otlp,
+    post_messages_handler,
+    sentry,
+)
 from facade.ingest.api.schema import (
     BatchResults,
     FieldName,
@@ -49,7 +57,7 @@ _DROP: Named = {
 }
 
 POST_MESSAGES = Operation(
-    messages.post,
+    post_messages_handler.post,
     Scope.WRITE,
     "postMessages",
     "Store one message (201), or a batch (200) with a result for each message",
@@ -118,11 +126,11 @@ INGEST_ROUTES = {
         for_shippers=True,
         offers_basic=True,
         post=Operation(
-            ingest.post,
+            autodetect_handler.post,
             Scope.WRITE,
             "ingest",
             "Store a log file, JSON records or a form; the format is detected",
-            {200: {JSON: ingest.IngestCount}},
+            {200: {JSON: autodetect_handler.IngestCount}},
             (*WRITE_FAILS, 414),
             {TEXT: Annotated[Any, Meta(description="Any media type is accepted", examples=["ERROR disk full"])]},
             query={
@@ -137,22 +145,26 @@ INGEST_ROUTES = {
             headers=TENANT,
             response_headers=WRITE_HEADERS,
         ),
-        get=Operation(ingest.get, Scope.WRITE),  # only for Python's HTTPHandler
+        get=Operation(autodetect_handler.get, Scope.WRITE),  # only for Python's HTTPHandler
     ),
     "/v1/formats": Route(
         get=Operation(
-            formats.get, Scope.WRITE, "listFormats", "The configured line formats", {200: {JSON: formats.FormatList}}
+            line_formats_handler.get,
+            Scope.WRITE,
+            "listFormats",
+            "The configured line formats",
+            {200: {JSON: line_formats_handler.FormatList}},
         ),
     ),
     "/v1/collect": Route(
         in_history=True,
         offers_basic=True,
         post=Operation(
-            collect.post,
+            collector_handler.post,
             Scope.WRITE,
             "collect",
             "Store chunks of growing files exactly once, for `threefold collect`",
-            {200: {JSON: collect.CollectResult}},
+            {200: {JSON: collector_handler.CollectResult}},
             (*WRITE_FAILS, 414),
             {JSON: CollectRequest},
             query={

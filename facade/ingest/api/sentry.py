@@ -12,20 +12,20 @@ import falcon
 from msgspec.structs import replace
 
 from common.errors import RequestError, ServiceError
-from facade import content_coding
-from facade.api.event_senders import EventSender, admit_sender, key_in_request
+from facade import compression_and_charsets
+from facade.api.sentry_sender_auth import EventSender, admit_sender, key_in_request
 from facade.client.write_outcomes import KeyTakenError
+from facade.greenlet_scheduler import CpuMeter
+from facade.ingest.api.handler_dependencies import IngestServices
+from facade.ingest.api.http_upload_adapter import body_of, set_headers
 from facade.ingest.api.sentry_receipt import EnvelopeReceipt
-from facade.ingest.api.services import IngestServices
-from facade.ingest.api.upload import body_of, set_headers
 from facade.ingest.memory_limits import MEDIUM_BYTES, SMALL_BYTES
 from facade.ingest.parsing.record_times import ns_of
 from facade.ingest.protocols.body_formats import Format, FormatOptions
-from facade.ingest.sending.batch import BatchOutcome
-from facade.ingest.sentry.drafts import RecordMaker
+from facade.ingest.sending.outgoing_batch import BatchOutcome
+from facade.ingest.sentry.draft_to_record import RecordMaker
 from facade.ingest.sentry.envelopes import SentryEnvelope, dsn_in, parse_envelope, parse_single_event
-from facade.ingest.sink import Body, Producer, Upload
-from facade.scheduler import CpuMeter
+from facade.ingest.store_request_body import Body, Producer, Upload
 
 WEB_BODY_BYTES = MEDIUM_BYTES  # Anybody can use the key of a web page, so its bombs must not get the large slot.
 COSTLY_BYTES = 32_768  # Decoding and masking a larger body needs a memory slot, of which a key gets one at a time.
@@ -133,7 +133,9 @@ def _peek_at_dsn(body: Body) -> tuple[str, Body]:
     start = body.read(SMALL_BYTES)
     whole_body = replace(body, read=lambda size: start[:size] + body.read(max(size - len(start), 0)))
     try:
-        text = content_coding.decoded(start, body.content_encoding or content_coding.detected(start), SMALL_BYTES)
+        text = compression_and_charsets.decoded(
+            start, body.content_encoding or compression_and_charsets.detected(start), SMALL_BYTES
+        )
     except RequestError:
         return "", whole_body
     return dsn_in(text), whole_body

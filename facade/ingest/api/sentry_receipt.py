@@ -8,17 +8,17 @@ from collections import Counter
 from collections.abc import Iterator
 
 from common.errors import RequestError
-from facade.api.event_senders import EventSender
-from facade.auth.event_quotas import DataCategory, QuotaError
+from facade.api.sentry_sender_auth import EventSender
+from facade.auth.sentry_rate_limits import DataCategory, QuotaError
 from facade.ingest.cooperative_yielding import checkpoint
 from facade.ingest.json_decoding import Raw
-from facade.ingest.sentry.check_ins import check_in_draft
-from facade.ingest.sentry.drafts import RecordDraft
+from facade.ingest.sentry.cron_check_ins import check_in_draft
+from facade.ingest.sentry.draft_to_record import RecordDraft
 from facade.ingest.sentry.envelopes import EnvelopeItem, SentryEnvelope
-from facade.ingest.sentry.events import event_draft
-from facade.ingest.sentry.logs import log_draft, split_logs
-from facade.ingest.sentry.payloads import decode_payload
-from facade.ingest.sentry.values import as_uuid
+from facade.ingest.sentry.event_to_draft import event_draft
+from facade.ingest.sentry.lenient_value_readers import as_uuid
+from facade.ingest.sentry.log_items import log_draft, split_logs
+from facade.ingest.sentry.payload_decoding import decode_payload
 
 DECLINE_S = 3_600  # After this time an SDK tries again, so Sources keeps showing that it has the feature turned on.
 UNKNOWN_KIND = "unknown item"  # A sender must not be able to fill Sources with names of its own.

@@ -5,8 +5,8 @@ Nested members get dotted names, lists become JSON text, and nulls are left out:
     {"pod": {"name": "web"}, "tags": [1, 2], "user": null}  ->  {"pod.name":"web","tags":"[1,2]"}
 
 A `Numeral` is a number that a float would spell differently, such as 19.90. It stays a number, and
-`common.query.number_spellings` stores the original spelling in an extra field. Such fields, named `threefold.*`, are
-*notes*.
+`common.query.original_number_spellings` stores the original spelling in an extra field. Such fields, named
+`threefold.*`, are *notes*.
 
 *Ordinary* records are flattened and encoded many at a time. Any step of that raises ValueError if a record exceeds a
 limit, or has an invalid name or a value that the fast encoder would spell differently. That record is then *repaired*
@@ -29,11 +29,11 @@ import msgspec
 
 from common.config import Limits
 from common.formats.lossless_values import Numeral, merged
-from common.formats.unwrapping import as_unicode
+from common.formats.unwrap_inner_message import as_unicode
 from common.protocol.log_message import NAME_CHARACTERS, canonical, is_plain_float
-from common.query import number_spellings
-from common.query.number_spellings import MARK
-from common.query.text import SPELLINGS
+from common.query import original_number_spellings
+from common.query.original_number_spellings import MARK
+from common.query.text_normalisation import SPELLINGS
 from facade.ingest.cooperative_yielding import SLICE_ITEMS, checkpoint
 from facade.ingest.stream_label_caches import LabelCache
 
@@ -282,7 +282,7 @@ def fields_json(fields: Mapping[str, object]) -> str:
     if SPELLINGS in fields:
         fields = merged({SPELLINGS: {}}, fields)
         del fields[SPELLINGS]
-    return number_spellings.stored(_json_with_numeral_markers(fields))
+    return original_number_spellings.stored(_json_with_numeral_markers(fields))
 
 
 def fields_json_of_each(objects: list[Flat]) -> list[str]:
@@ -309,7 +309,7 @@ def _append(encoded: list[str], added: Mapping[int, Flat]) -> None:
 
 
 def _with_notes(marked: list[str]) -> list[str]:
-    return [number_spellings.stored(fields) if MARK in fields else fields for fields in marked]
+    return [original_number_spellings.stored(fields) if MARK in fields else fields for fields in marked]
 
 
 def _json_with_numeral_markers(fields: Mapping[str, object]) -> str:

@@ -28,7 +28,7 @@ from facade.ingest.cooperative_yielding import checkpoint, slices
 from facade.ingest.encoding.fields import FEWEST_ROWS, FieldEncoder, encoders
 from facade.ingest.encoding.hidden_fields import NoteWriter, without_layouts
 from facade.ingest.parsing.record_times import ns_of
-from facade.ingest.records import (
+from facade.ingest.record_types import (
     NO_FIELDS,
     DecodedBatch,
     ExactBatch,

@@ -12,16 +12,16 @@ import msgspec
 
 from common.config import Limits
 from common.formats.lossless_values import Numeral, unique
-from common.formats.unwrapping import as_unicode, layers
+from common.formats.unwrap_inner_message import as_unicode, layers
 from common.protocol.log_message import NAME_CHARACTERS, canonical
-from common.query.levels import level_of
+from common.query.log_levels import level_of
+from facade.ingest.bulk_json_helpers import rows_with
 from facade.ingest.cooperative_yielding import checkpoint, slices
 from facade.ingest.encoding.fields import CUT, DROPPED, IMPORTANT, LONG_CHARACTERS, REST, FieldEncoder, json_of, scalar
 from facade.ingest.field_name_collisions import Leaf, leaves_of
-from facade.ingest.json_columns import rows_with
 from facade.ingest.json_decoding import json_in
 from facade.ingest.parsing.record_times import ns_of
-from facade.ingest.records import Dated, LogRecord, ParsedBatch, Reading
+from facade.ingest.record_types import Dated, LogRecord, ParsedBatch, Reading
 
 PART = "threefold.part"  # such as 2/3, or 2/? if the end of the record is in a later request
 SMALL_BYTES = 1_024  # fields up to this size are kept in their order, and larger ones from the smallest on

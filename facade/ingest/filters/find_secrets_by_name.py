@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sequence
 from functools import lru_cache
 
 from common.text.lazy_regex import lazy_regex
-from facade.ingest.filters import names_without_values
+from facade.ingest.filters import harmless_secret_like_names
 
 SCHEME = lazy_regex(r"(?i:bearer|basic|digest|token|negotiate|ntlm|apikey)[ +]++")  # before the credentials in a header
 _CREDENTIALS = lazy_regex(rf"{SCHEME.pattern}(?![a-z]{{1,12}}(?!\S))")  # but not `token expired`
@@ -188,7 +188,7 @@ class Names:
         if _CREDENTIALS.match(name.string, name.end()):
             return True
         ends_with_key = bool(self._at_end.search(name[0]))
-        return not names_without_values.ends_path(name) and not names_without_values.names_logger(
+        return not harmless_secret_like_names.ends_path(name) and not harmless_secret_like_names.names_logger(
             name, ends_with_key=ends_with_key
         )
 

@@ -17,25 +17,25 @@ from msgspec.structs import replace
 
 from common.formats.key_value_pairs import LINE_CHARACTERS
 from common.formats.lines.builtin import access
-from common.formats.lines.description import FORMAT_FIELD
+from common.formats.lines.format_schema import FORMAT_FIELD
 from common.formats.lossless_values import unique
 from common.protocol.log_message import NAME_CHARACTERS
 from common.query import service_and_host
-from common.query.number_spellings import as_sent
-from common.query.text import SPELLINGS
-from common.query.tree import Builtin
+from common.query.condition_tree import Builtin
+from common.query.original_number_spellings import as_sent
+from common.query.text_normalisation import SPELLINGS
 from facade.ingest.cooperative_yielding import checkpoint
 from facade.ingest.encoding.fields import json_of
 from facade.ingest.encoding.message_maker import FUTURE_MS
 from facade.ingest.field_name_collisions import leaves_of
-from facade.ingest.filters.escapes import readings
-from facade.ingest.filters.secret_copies import Copies, is_long, places
+from facade.ingest.filters.decoding_escapes import readings
+from facade.ingest.filters.repeated_secret_values import Copies, is_long, places
 from facade.ingest.filters.secret_search import MASK, Edit, Masks, UnnamedValue, edited, merged
 from facade.ingest.json_decoding import json_in
-from facade.ingest.loki.records import DecodedStream, ParsedStream, Push, PushedRecord
-from facade.ingest.parsing.line_reader import LineReader
+from facade.ingest.loki.pushed_record_types import DecodedStream, ParsedStream, Push, PushedRecord
+from facade.ingest.parsing.record_text_parser import LineReader
 from facade.ingest.parsing.record_times import ns_of
-from facade.ingest.records import NO_FIELDS, DecodedBatch, ExactBatch, ExactRecord, Item, LogRecord, ParsedBatch
+from facade.ingest.record_types import NO_FIELDS, DecodedBatch, ExactBatch, ExactRecord, Item, LogRecord, ParsedBatch
 
 FIELDS_PER_CHECKPOINT = 32
 

@@ -13,12 +13,20 @@ from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache
 from typing import Any, NamedTuple
 
-from common.config.filter_validation import VALUE_GROUP
-from common.query.tree import NUMBER, compiled
+from common.config.drop_and_mask_validation import VALUE_GROUP
+from common.query.condition_tree import NUMBER, compiled
 from common.text.lazy_regex import lazy_regex
 from facade.ingest.cooperative_yielding import SLICE_ITEMS, checkpoint
 from facade.ingest.encoding.fields import json_of
-from facade.ingest.filters.escapes import BACKSLASHES, COLOURS, MOST_LAYERS, Escaping, Locator, outer_layer, readings
+from facade.ingest.filters.decoding_escapes import (
+    BACKSLASHES,
+    COLOURS,
+    MOST_LAYERS,
+    Escaping,
+    Locator,
+    outer_layer,
+    readings,
+)
 from facade.ingest.filters.find_secrets_by_name import Names, name_expression
 
 MASK = "[masked]"

@@ -4,9 +4,9 @@ Shippers send a few lines each of many streams. The general code for a batch has
 repay, and that for a single record must consider every special case. A *simple* line (see `parsing.simple_lines`) takes
 a fraction of the time here. The result is always the same as that of the general code, which gets every other line.
 
-Whatever depends only on a stream's labels, or on the structure of a JSON line (see `json_line_templates`), is cached
-between requests. The terms *layout*, *notes* and *clock* are explained in `original_line_notes`. The *maker* is
-`encoding.message_maker`.
+Whatever depends only on a stream's labels, or on the structure of a JSON line (see `fast_json_line_encoding`), is
+cached between requests. The terms *layout*, *notes* and *clock* are explained in `fields_to_restore_lines`. The *maker*
+is `encoding.message_maker`.
 """
 
 import functools
@@ -16,14 +16,14 @@ from collections.abc import Set as AbstractSet
 from typing import Any
 
 from common.config import Limits
-from common.formats.lines.matching import first_fit
+from common.formats.lines.compile_and_parse import first_fit
 from common.formats.timestamps import is_exact
-from common.formats.unwrapping import as_unicode
+from common.formats.unwrap_inner_message import as_unicode
 from common.protocol.log_message import canonical
-from common.query.loki import line_timestamps
-from common.query.loki.line_timestamps import Clock
+from common.query.loki import rebuild_line_timestamps
+from common.query.loki.rebuild_line_timestamps import Clock
 from common.query.loki.restoring_pushed_lines import compact, escaped
-from common.query.text import LAYOUT
+from common.query.text_normalisation import LAYOUT
 from common.text.durations import NS_PER_MS
 from common.text.times import SINCE_S
 from facade.ingest.cooperative_yielding import checkpoint
@@ -31,15 +31,15 @@ from facade.ingest.encoding.fields import FEWEST_ROWS, FieldEncoder
 from facade.ingest.encoding.hidden_fields import member_start, with_commas
 from facade.ingest.encoding.message_maker import SHARED_CHARACTERS
 from facade.ingest.json_decoding import json_in
-from facade.ingest.loki.json_line_templates import template_of
-from facade.ingest.loki.line_signatures import PushReader
-from facade.ingest.loki.original_line_notes import SAFE_CHARACTERS, StreamLabels
-from facade.ingest.loki.records import DecodedStream, Push, PushedRecord
+from facade.ingest.loki.fast_json_line_encoding import template_of
+from facade.ingest.loki.fields_to_restore_lines import SAFE_CHARACTERS, StreamLabels
+from facade.ingest.loki.json_line_signatures import PushReader
+from facade.ingest.loki.pushed_record_types import DecodedStream, Push, PushedRecord
 from facade.ingest.parsing.fast_path_lines import are_simple, simple_members
 from facade.ingest.parsing.format_from_source_name import NAMING_MEMBERS
-from facade.ingest.parsing.line_reader import SAME_TIME_NS, is_rounding, may_have_layers
+from facade.ingest.parsing.record_text_parser import SAME_TIME_NS, is_rounding, may_have_layers
 from facade.ingest.parsing.record_times import ns_of
-from facade.ingest.records import SHORTEST_BATCH, Dated, FinalBatch, Item, Reading
+from facade.ingest.record_types import SHORTEST_BATCH, Dated, FinalBatch, Item, Reading
 from facade.ingest.stream_label_caches import LabelCache
 
 LONG_STREAM = 100  # So many lines of any JSON, or of plain text, are converted as fast by column.
@@ -353,7 +353,7 @@ def _minute(minute: str, zone: str) -> tuple[int, Clock | None]:
     """
     start = f"{minute}:00.000{zone}"
     start_ns = ns_of(start)
-    clock_and_rest = line_timestamps.find(start, start_ns) if start_ns > 0 else None
+    clock_and_rest = rebuild_line_timestamps.find(start, start_ns) if start_ns > 0 else None
     return (start_ns, clock_and_rest[0]) if clock_and_rest else (0, None)
 
 

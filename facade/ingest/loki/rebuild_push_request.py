@@ -4,9 +4,9 @@ from collections.abc import Mapping
 
 from common.protocol.log_message import FieldValue, Message, fields_of
 from common.query.loki import restoring_pushed_lines
-from common.query.text import LAYOUT, REMAINDER, as_text
-from facade.ingest.loki.records import Push, PushedRecord
-from facade.ingest.records import LogRecord
+from common.query.text_normalisation import LAYOUT, REMAINDER, as_text
+from facade.ingest.loki.pushed_record_types import Push, PushedRecord
+from facade.ingest.record_types import LogRecord
 
 
 def with_push(record: LogRecord, message: Message) -> LogRecord:

@@ -1,4 +1,4 @@
-"""Parses the texts of many records at once, with the same result that `line_reader.LineReader` gives for each.
+"""Parses the texts of many records at once, with the same result that `record_text_parser.LineReader` gives for each.
 
 A *batch* holds a few hundred records as one list (a column) for each attribute, and a *row* is the index of a record. A
 text may have *layers*, such as a syslog prefix or JSON, and may end with *pairs* (`name=value`). *Labels* are the
@@ -24,17 +24,21 @@ from typing import Any, NamedTuple, cast
 
 from common.config import Limits
 from common.formats.lines.catalog import has_member_marker
-from common.formats.lines.matching import first_fit
+from common.formats.lines.compile_and_parse import first_fit
 from common.formats.timestamps import Timestamps, is_exact
-from common.formats.unwrapping import BUSINESS_TIME_NAMES, DATA_NAMES, HOISTED_NAMES, TEXT_NAMES, TIME_NAMES, hoisted
-from common.query import levels
-from common.query.level_fields import may_state
+from common.formats.unwrap_inner_message import (
+    BUSINESS_TIME_NAMES,
+    DATA_NAMES,
+    HOISTED_NAMES,
+    TEXT_NAMES,
+    TIME_NAMES,
+    hoisted,
+)
+from common.query import log_levels
+from common.query.log_level_from_fields import may_state
 from common.query.service_and_host import JOB
-from common.query.text import EXTRACTED, HIDDEN
-from facade.ingest.cooperative_yielding import checkpoint
-from facade.ingest.encoding.fields import FieldEncoder, FlatRecords, encoders
-from facade.ingest.field_name_collisions import leaves_of
-from facade.ingest.json_columns import (
+from common.query.text_normalisation import EXTRACTED, HIDDEN
+from facade.ingest.bulk_json_helpers import (
     MemberColumn,
     Members,
     picked,
@@ -45,9 +49,12 @@ from facade.ingest.json_columns import (
     texts_in,
     times_in,
 )
+from facade.ingest.cooperative_yielding import checkpoint
+from facade.ingest.encoding.fields import FieldEncoder, FlatRecords, encoders
+from facade.ingest.field_name_collisions import leaves_of
 from facade.ingest.json_decoding import DecodedLines, json_in
 from facade.ingest.parsing.format_choice import AUTOMATIC, FormatChoice
-from facade.ingest.parsing.line_reader import (
+from facade.ingest.parsing.record_text_parser import (
     ANY_TIME,
     LEVEL_HINTS,
     SAME_TIME_NS,
@@ -58,8 +65,8 @@ from facade.ingest.parsing.line_reader import (
 )
 from facade.ingest.parsing.record_times import ns_of_each
 from facade.ingest.parsing.rows_needing_slow_path import SpecialRows, is_only_text
-from facade.ingest.parsing.trailing_pairs import has_special_meaning
-from facade.ingest.records import (
+from facade.ingest.parsing.trailing_key_value_pairs import has_special_meaning
+from facade.ingest.record_types import (
     NO_FIELDS,
     SHORTEST_BATCH,
     Dated,
@@ -622,10 +629,10 @@ def _complete_serilog_rows(
         return rows.union(no_level)
 
     # A record whose text may name a level is unfinished. All others get the level `info` right here.
-    rows.update(no_level[index] for index in levels.texts_that_may_name_level(picked(texts, no_level)))
+    rows.update(no_level[index] for index in log_levels.texts_that_may_name_level(picked(texts, no_level)))
     rows.update(special.logfmt.intersection(no_level))  # the level must follow the fields of logfmt
     for row in set(no_level) - rows:
-        fields[row] = {**fields[row], "level": levels.INFO}
+        fields[row] = {**fields[row], "level": log_levels.INFO}
     return rows
 
 

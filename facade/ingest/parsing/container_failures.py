@@ -1,14 +1,14 @@
 """Decides whether a container's exit was a failure, and under which name it is reported.
 
 A failed container is stored as the failed unit `container NAME`, so the alert rules for failed systemd units report it
-too. `unit_failures` handles failures that a single line reveals, and `protocols.container_exits` those that take
-several journal entries.
+too. `systemd_unit_failures` handles failures that a single line reveals, and `protocols.container_exits` those that
+take several journal entries.
 """
 
 from collections.abc import Mapping
 from typing import Any
 
-from common.query.text import CONTAINER_UNIT, FAILED_UNIT
+from common.query.text_normalisation import CONTAINER_UNIT, FAILED_UNIT
 from common.text.lazy_regex import lazy_regex
 from facade.ingest.parsing.raise_level_to_error import error_level
 

@@ -8,18 +8,18 @@ from typing import Any, NamedTuple
 
 from common.formats.lines.builtin.access import access_line
 from common.formats.lines.catalog import FormatCatalog, builtins
-from common.formats.lines.description import FORMAT_FIELD
-from common.formats.lines.matching import CompiledFormat
+from common.formats.lines.compile_and_parse import CompiledFormat
+from common.formats.lines.format_schema import FORMAT_FIELD
 from common.formats.timestamps import Timestamps
-from common.formats.unwrapping import PLAIN, layers, unwrapped
-from common.query.levels import level_of
-from common.query.text import NOTES
+from common.formats.unwrap_inner_message import PLAIN, layers, unwrapped
+from common.query.log_levels import level_of
+from common.query.text_normalisation import NOTES
 from facade.ingest.cooperative_yielding import checkpoint
 from facade.ingest.json_decoding import json_in
 from facade.ingest.parsing.format_choice import FormatChoice
-from facade.ingest.parsing.line_reader import LineReader
+from facade.ingest.parsing.record_text_parser import LineReader
 from facade.ingest.parsing.record_times import ns_of
-from facade.ingest.records import LogRecord
+from facade.ingest.record_types import LogRecord
 
 PLAIN_TEXT = "auto"  # stands for plain text, and for the text that remains of JSON or CSV
 FIELDS_PER_LEVEL = 5  # A level or a time is worth as much as so many fields.

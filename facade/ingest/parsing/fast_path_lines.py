@@ -9,16 +9,16 @@ from functools import lru_cache
 from typing import Any
 
 from common.formats import crash_reports
-from common.formats.colours import ESCAPE
+from common.formats.ansi_colours import ESCAPE
 from common.formats.line_prefixes import split_prefix
 from common.formats.lines.builtin import access, logfmt
 from common.formats.lines.catalog import formats_with_marker, has_member_marker
-from common.formats.unwrapping import BUSINESS_TIME_NAMES, HOISTED_NAMES, LOGFMT_TIME_NAMES, pop_logfmt_text
-from facade.ingest.json_columns import Members
+from common.formats.unwrap_inner_message import BUSINESS_TIME_NAMES, HOISTED_NAMES, LOGFMT_TIME_NAMES, pop_logfmt_text
+from facade.ingest.bulk_json_helpers import Members
 from facade.ingest.parsing.batch_parsing import NAMES_TO_COMPLETE
-from facade.ingest.parsing.line_reader import SERILOG_TIME, may_have_layers, may_have_level
+from facade.ingest.parsing.record_text_parser import SERILOG_TIME, may_have_layers, may_have_level
 from facade.ingest.parsing.rows_needing_slow_path import may_be_layered
-from facade.ingest.parsing.trailing_pairs import pairs_in
+from facade.ingest.parsing.trailing_key_value_pairs import pairs_in
 
 SPECIAL_TIME_NAMES = BUSINESS_TIME_NAMES | {SERILOG_TIME}
 _SPECIAL_NAMES = frozenset((*NAMES_TO_COMPLETE, *HOISTED_NAMES))

@@ -10,18 +10,18 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from common.formats.colours import without_colours
+from common.formats.ansi_colours import without_colours
 from common.formats.line_prefixes import MAY_HAVE_PREFIX, Hosts, sender_fields, split_prefix
 from common.formats.lines.catalog import FormatCatalog
-from common.formats.lines.matching import CompiledFormat
+from common.formats.lines.compile_and_parse import CompiledFormat
 from common.formats.timestamps import Timestamps
-from common.formats.unwrapping import layers
+from common.formats.unwrap_inner_message import layers
 from common.query import service_and_host
-from common.query.tree import Builtin
+from common.query.condition_tree import Builtin
 from facade.ingest.field_name_collisions import leaves_of
 from facade.ingest.json_decoding import json_in
 from facade.ingest.parsing.format_from_source_name import detected_by
-from facade.ingest.records import LogRecord
+from facade.ingest.record_types import LogRecord
 
 _SERVICE_FIELDS = frozenset(service_and_host.FIELDS[Builtin.SERVICE])
 _SERVICE_MEMBERS = _SERVICE_FIELDS | {name.partition(".")[0] for name in _SERVICE_FIELDS}  # also before flattening

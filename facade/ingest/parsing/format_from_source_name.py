@@ -10,10 +10,10 @@ from itertools import accumulate
 from typing import Any
 
 from common.formats.lines.catalog import CACHED_SERVICES, FormatCatalog
-from common.formats.lines.matching import CompiledFormat
+from common.formats.lines.compile_and_parse import CompiledFormat
 from common.formats.lines.program_name_candidates import NAME_CHARACTERS
 from common.query import service_and_host
-from common.query.tree import Builtin
+from common.query.condition_tree import Builtin
 
 PATH = "log.file.path"
 FEW_OBJECTS = 4  # More than so many are searched by column.

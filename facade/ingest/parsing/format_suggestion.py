@@ -10,16 +10,16 @@ from msgspec import Meta, Struct
 
 from common.formats.lines.builtin.access import access_line
 from common.formats.lines.catalog import FormatCatalog, builtins
-from common.formats.lines.description import FORMAT_FIELD
-from common.formats.lines.matching import CompiledFormat, LineFit
+from common.formats.lines.compile_and_parse import CompiledFormat, LineFit
+from common.formats.lines.format_schema import FORMAT_FIELD
 from common.formats.timestamps import Timestamps
-from common.formats.unwrapping import unwrapped
-from common.query.levels import level_of
+from common.formats.unwrap_inner_message import unwrapped
+from common.query.log_levels import level_of
 from facade.ingest.cooperative_yielding import checkpoint
+from facade.ingest.parsing.add_extracted_fields import named_fields
 from facade.ingest.parsing.dry_run import Gain, LineReading
-from facade.ingest.parsing.format_fields import named_fields
 from facade.ingest.parsing.record_times import ns_of
-from facade.ingest.records import LogRecord
+from facade.ingest.record_types import LogRecord
 
 SAMPLED_RECORDS = 20  # of one chunk
 TRIED_CHARACTERS = 1_024  # The formats are tried on so much of a record.

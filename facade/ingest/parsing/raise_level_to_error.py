@@ -7,12 +7,12 @@ from collections.abc import Mapping
 from typing import Any
 
 from common.formats import crash_reports
-from common.formats.colours import without_colours
-from common.query import levels
-from common.query.level_fields import stated_by
+from common.formats.ansi_colours import without_colours
+from common.query import log_levels
+from common.query.log_level_from_fields import stated_by
 
 _LEVEL_NAMES = ("level", "levelname", "level.name")  # Each outranks those before it; see `level_fields`.
-_SEVERE = (levels.ERROR, levels.FATAL)
+_SEVERE = (log_levels.ERROR, log_levels.FATAL)
 
 
 def is_error(fields: Mapping[str, Any]) -> bool:
@@ -28,13 +28,13 @@ def error_level(known: Mapping[str, Any]) -> dict[str, Any]:
     if is_error(known):
         return {}
     for name in _LEVEL_NAMES:
-        if name not in known and is_error({**known, name: levels.ERROR}):
-            return {name: levels.ERROR}
+        if name not in known and is_error({**known, name: log_levels.ERROR}):
+            return {name: log_levels.ERROR}
     return {}
 
 
 def crash_level(stored_text: str, logged_text: str, known: Mapping[str, Any]) -> dict[str, Any]:
     """Like `error_level`, but empty unless the logged text is a runtime's crash report."""
-    if not crash_reports.is_report(without_colours(logged_text)) or levels.level_of(stored_text, known) in _SEVERE:
+    if not crash_reports.is_report(without_colours(logged_text)) or log_levels.level_of(stored_text, known) in _SEVERE:
         return {}
     return error_level(known)

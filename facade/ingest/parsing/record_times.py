@@ -15,7 +15,7 @@ import msgspec
 
 from common.formats.lossless_values import Numeral
 from common.text import times
-from facade.ingest.json_columns import samples_of
+from facade.ingest.bulk_json_helpers import samples_of
 
 EARLIEST_S = 100_000_000  # 1973; a smaller number is rather an uptime, a count of days, or a date such as 20261124
 # The shortcuts take only numbers whose unit is clear: seconds up to the year 2286, and nanoseconds from 2001 on.

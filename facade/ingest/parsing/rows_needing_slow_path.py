@@ -9,19 +9,19 @@ only adds fields, just as pairs do.
 from collections.abc import Set
 from itertools import compress, filterfalse
 
-from common.formats.colours import ESCAPE
+from common.formats.ansi_colours import ESCAPE
 from common.formats.line_prefixes import WITHOUT_COLON
 from common.formats.lines.builtin import access, logfmt
 from common.formats.lines.builtin.logfmt import STARTS_WITH_PAIR, logfmt_line
 from common.formats.lines.catalog import FormatCatalog
-from common.formats.unwrapping import LOGFMT_TIME_NAMES, PLAIN, layers
+from common.formats.unwrap_inner_message import LOGFMT_TIME_NAMES, PLAIN, layers
 from common.text.lazy_regex import lazy_regex
+from facade.ingest.bulk_json_helpers import Members, picked, rows_where, rows_with
 from facade.ingest.cooperative_yielding import checkpoint
-from facade.ingest.json_columns import Members, picked, rows_where, rows_with
 from facade.ingest.json_decoding import json_in
-from facade.ingest.parsing.line_reader import may_have_layers
-from facade.ingest.parsing.trailing_pairs import pairs_in
-from facade.ingest.records import DecodedBatch, LogRecord
+from facade.ingest.parsing.record_text_parser import may_have_layers
+from facade.ingest.parsing.trailing_key_value_pairs import pairs_in
+from facade.ingest.record_types import DecodedBatch, LogRecord
 
 # How a text starts if it has a prefix, or is JSON or logfmt: with a pair, a container's name, a priority or a time.
 _MAY_START_LAYER = lazy_regex(

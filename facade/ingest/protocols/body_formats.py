@@ -11,13 +11,13 @@ from msgspec import Struct, field
 
 from common.config import Limits
 from common.formats.timestamps import Timestamps
-from common.query.tree import Condition
-from facade.ingest.loki.records import DecodedStream
+from common.query.condition_tree import Condition
+from facade.ingest.loki.pushed_record_types import DecodedStream
 from facade.ingest.parsing.format_choice import AUTOMATIC, FormatChoice
 from facade.ingest.protocols import autodetect, elastic, loki, native, otlp, shipper_multiline
-from facade.ingest.protocols.json_field_inference import Inference
+from facade.ingest.protocols.json_text_and_time_inference import Inference
 from facade.ingest.protocols.logfile import LineCounts
-from facade.ingest.records import NO_FIELDS, DecodedBatch, Item, MemberNames
+from facade.ingest.record_types import NO_FIELDS, DecodedBatch, Item, MemberNames
 
 T_co = TypeVar("T_co", covariant=True)
 

@@ -8,7 +8,7 @@ cut and the keys of the records depend only on the request, so every facade trea
 bytes of the file come with each chunk (`FileChunk.head`), because they reveal its encoding and any CSV columns.
 
 *Backlog* is what a file already contained when the collector opened it. *History* is the backlog before the first
-recent record. A record is rejected for its age only if it is history (see `encoding.old_timestamps`).
+recent record. A record is rejected for its age only if it is history (see `encoding.old_or_missing_timestamps`).
 """
 
 import hashlib
@@ -30,27 +30,27 @@ from common.formats.line_joiner import DOTNET_INDENT, ENTRY_BYTES, FLAT_LINES, L
 from common.formats.line_prefixes import Hosts, certain_host
 from common.formats.line_prefixes import names_in as names_in_prefix
 from common.formats.lines.builtin import iis
-from common.formats.lines.matching import CompiledFormat, has_start
+from common.formats.lines.compile_and_parse import CompiledFormat, has_start
 from common.formats.multiline_errors import may_be_continued
 from common.formats.timestamps import Timestamps
 from common.security.tokens import mask_printed
 from facade.ingest.cooperative_yielding import checkpoint
 from facade.ingest.encoding.message_maker import StorableTimes
-from facade.ingest.encoding.old_timestamps import ChunkDater
+from facade.ingest.encoding.old_or_missing_timestamps import ChunkDater
 from facade.ingest.encoding.record_splitting import CutRecord, Divider, word_end
 from facade.ingest.filters.masking import Masker
 from facade.ingest.json_decoding import json_in
+from facade.ingest.parsing.fast_parsing_by_offsets import LineSlicer
 from facade.ingest.parsing.format_choice import AUTOMATIC, FormatChoice
 from facade.ingest.parsing.format_from_source_name import names_in
 from facade.ingest.parsing.format_suggestion import SAMPLED_RECORDS, SampleReading, reading_of
-from facade.ingest.parsing.line_reader import LineReader, SlicedLine
-from facade.ingest.parsing.line_slicing import LineSlicer
-from facade.ingest.parsing.time_zone_errors import depends_on_zone, with_zone_notes
+from facade.ingest.parsing.record_text_parser import LineReader, SlicedLine
+from facade.ingest.parsing.wrong_time_zone_detection import depends_on_zone, with_zone_notes
 from facade.ingest.protocols.container_log_joining import DOCKER_PIECE, INTERLEAVED_LINES
-from facade.ingest.protocols.json_field_inference import Inference
+from facade.ingest.protocols.json_text_and_time_inference import Inference
 from facade.ingest.protocols.logfile import LineCounts, LogFile
 from facade.ingest.protocols.systemd_journal_multiline import join_entries
-from facade.ingest.records import DecodedBatch, Item, LogRecord, ParsedBatch, gathered
+from facade.ingest.record_types import DecodedBatch, Item, LogRecord, ParsedBatch, gathered
 
 BODY_BYTES = 2_097_152  # a request is decoded in one step
 STEP_LINES = 250  # So many lines are parsed between two checkpoints.

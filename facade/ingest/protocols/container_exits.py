@@ -18,12 +18,12 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
 from facade.ingest.parsing import container_failures
-from facade.ingest.parsing.unit_failures import STOP_REQUESTED
+from facade.ingest.parsing.systemd_unit_failures import STOP_REQUESTED
 from facade.ingest.protocols.multiline_joiner import PAUSE_NS
 
 Entry = dict[str, Any]
 
-# The collector's fields; see `scripts.collector.container_exits`.
+# The collector's fields; see `scripts.collector.container_exit_details`.
 _STATUS = "collector.container.exit_status"
 _IS_STOPPED = "collector.container.stopped"  # It is missing if the collector could not find that out.
 _IS_RESTARTED = "collector.container.restarted"

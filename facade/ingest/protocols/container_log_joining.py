@@ -12,13 +12,13 @@ from itertools import repeat
 from typing import Any
 
 from common.formats.line_joiner import ENTRY_BYTES, are_headers, are_undated_texts
-from common.formats.lines.matching import has_start
+from common.formats.lines.compile_and_parse import has_start
 from common.formats.multiline_errors import may_be_continued
 from common.text import times
-from facade.ingest.json_columns import samples_of
+from facade.ingest.bulk_json_helpers import samples_of
 from facade.ingest.parsing.format_choice import AUTOMATIC, FormatChoice
 from facade.ingest.protocols.multiline_joiner import StreamJoiner, is_json_line
-from facade.ingest.records import line_of
+from facade.ingest.record_types import line_of
 
 DOCKER_PIECE = 16_384  # bytes, after which Docker splits a line
 CUT_CHARACTER_BYTES = 12  # by which a piece may be longer: each byte of a character that is cut becomes U+FFFD

@@ -11,8 +11,8 @@ import msgspec
 from common.errors import RequestError, TooLargeError
 from facade.ingest import json_decoding
 from facade.ingest.json_decoding import LENIENT
-from facade.ingest.protocols.json_field_inference import Inference
-from facade.ingest.records import RECORDS, TOO_MANY_RECORDS, Item, LogRecord
+from facade.ingest.protocols.json_text_and_time_inference import Inference
+from facade.ingest.record_types import RECORDS, TOO_MANY_RECORDS, Item, LogRecord
 
 INDEX_BYTES, ID_BYTES = 255, 512  # the limits of Elasticsearch
 NAMES_BYTES = 20_971_520  # limit on the indexes and ids of all actions, which the response repeats

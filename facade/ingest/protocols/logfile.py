@@ -20,19 +20,19 @@ from common.formats.line_joiner import ENTRY_BYTES, EntryJoiner, LogEntry, shows
 from common.formats.line_prefixes import MAY_HAVE_PREFIX
 from common.formats.lines.builtin import access
 from common.formats.lines.catalog import CRASH_REPORT
-from common.formats.lines.matching import first_fit
-from common.formats.stack_trace_blocks import is_unfinished
-from common.query.levels import level_of
+from common.formats.lines.compile_and_parse import first_fit
+from common.formats.stack_trace_state_machine import is_unfinished
+from common.query.log_levels import level_of
 from common.text import times
+from facade.ingest.bulk_json_helpers import rows_where
 from facade.ingest.cooperative_yielding import checkpoint, short_lists
-from facade.ingest.json_columns import rows_where
 from facade.ingest.json_decoding import DecodedLines, json_in
-from facade.ingest.parsing.line_reader import LineReader
-from facade.ingest.parsing.line_slicing import LineSlicer
+from facade.ingest.parsing.fast_parsing_by_offsets import LineSlicer
+from facade.ingest.parsing.record_text_parser import LineReader
 from facade.ingest.protocols.container_log_joining import ContainerLines, cri_line, cri_lines
 from facade.ingest.protocols.csv_and_tsv import Table
-from facade.ingest.protocols.json_field_inference import Inference, Inferred
-from facade.ingest.records import SHORTEST_BATCH, Dated, DecodedBatch, Item, LogRecord
+from facade.ingest.protocols.json_text_and_time_inference import Inference, Inferred
+from facade.ingest.record_types import SHORTEST_BATCH, Dated, DecodedBatch, Item, LogRecord
 
 _NOT_A_TITLE = re.compile(r'"?sep=.|#TYPE ')  # what Excel and PowerShell put above a header
 _WRAPPERS = ('{"log":"', '{"date":')  # how Docker and Fluent Bit start the JSON around a container's line

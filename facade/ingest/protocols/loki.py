@@ -17,13 +17,13 @@ from google.protobuf import descriptor_pb2, message_factory, text_format
 from common.errors import RequestError, TooLargeError
 from common.formats.lossless_values import AS_WINDOWS_1252, merged
 from facade.ingest import json_decoding
+from facade.ingest.bulk_json_helpers import rows_where
 from facade.ingest.cooperative_yielding import SLICE_ITEMS, checkpoint, has_long_turns
 from facade.ingest.duplicate_json_keys import object_of
-from facade.ingest.json_columns import rows_where
 from facade.ingest.json_decoding import LENIENT
-from facade.ingest.loki.records import DecodedStream, Push, PushedRecord
+from facade.ingest.loki.pushed_record_types import DecodedStream, Push, PushedRecord
 from facade.ingest.protocols import protobuf
-from facade.ingest.records import (
+from facade.ingest.record_types import (
     SHORTEST_BATCH,
     TOO_MANY_VALUES,
     VALUES,

@@ -14,9 +14,9 @@ from typing import Generic, TypeVar
 from msgspec import Struct
 
 from common.formats.line_joiner import ENTRY_BYTES, EntryJoiner, LogEntry, are_headers
-from common.query.levels import level_of
+from common.query.log_levels import level_of
 from facade.ingest.parsing.format_choice import AUTOMATIC, FormatChoice
-from facade.ingest.records import line_of
+from facade.ingest.record_types import line_of
 
 PAUSE_NS = 10**9  # an entry is printed at once, so a line that comes later is not part of it
 JSON_BYTES = 1_048_576  # limit on a line of JSON that is joined; any other is split before it would be truncated

@@ -13,15 +13,15 @@ from typing import Any
 
 from common.config import Limits
 from common.errors import InvalidMessageError, MediaTypeError, RequestError, TooLargeError
-from common.files import ENCODING_BY_BOM, why_no_text
+from common.file_helpers import ENCODING_BY_BOM, why_no_text
 from common.formats.lossless_values import Numeral, unique
 from common.protocol.log_message import NAME_CHARACTERS, canonical, is_plain_float, text_bytes
-from common.query.text import SPELLINGS
-from facade.content_coding import JSON, NDJSON, TEXT, text_of, type_and_charset
+from common.query.text_normalisation import SPELLINGS
+from facade.compression_and_charsets import JSON, NDJSON, TEXT, text_of, type_and_charset
 from facade.ingest.cooperative_yielding import checkpoint
 from facade.ingest.encoding.fields import FEWEST_ROWS, exceeds, fields_json, fields_json_of_each
 from facade.ingest.json_decoding import LENIENT, STRICT, JsonDialect, as_utf8, kind
-from facade.ingest.records import (
+from facade.ingest.record_types import (
     KEY,
     RECORDS,
     DecodedBatch,

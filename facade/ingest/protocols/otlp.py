@@ -21,14 +21,14 @@ from opentelemetry.proto.resource.v1 import resource_pb2
 
 from common.errors import MediaTypeError, RequestError, TooLargeError
 from common.formats.lossless_values import AS_WINDOWS_1252, merged
-from facade.content_coding import JSON, PROTOBUF, type_and_charset
+from facade.compression_and_charsets import JSON, PROTOBUF, type_and_charset
 from facade.ingest import json_decoding
 from facade.ingest.cooperative_yielding import checkpoint
 from facade.ingest.duplicate_json_keys import object_of
 from facade.ingest.encoding.fields import FEWEST_ROWS
 from facade.ingest.json_decoding import LENIENT, Raw
 from facade.ingest.protocols import protobuf
-from facade.ingest.records import DecodedBatch, Item, LogRecord, Reading, is_blank, json_type, line_of, lines_of
+from facade.ingest.record_types import DecodedBatch, Item, LogRecord, Reading, is_blank, json_type, line_of, lines_of
 
 DEPTH = 32  # limit on nested values
 TOO_DEEP = "nested too deeply"  # replaces a deeper one

@@ -11,7 +11,7 @@ from google.protobuf.message import DecodeError
 
 from common.errors import RequestError, TooLargeError
 from facade.ingest.cooperative_yielding import SLICE_ITEMS, checkpoint
-from facade.ingest.records import RECORDS, TOO_MANY_RECORDS, TOO_MANY_VALUES, VALUES
+from facade.ingest.record_types import RECORDS, TOO_MANY_RECORDS, TOO_MANY_VALUES, VALUES
 
 SAFE_BYTES = 2 * VALUES  # a shorter message cannot have too many values
 FIELDS = RECORDS + 16  # limit on the fields of one message: its records, and a few others

@@ -2,13 +2,13 @@
 
 A stop may take minutes, and its end may be collected only after a reboot. But systemd logs "Stopped" right after a
 failure that has ended a stop. So a failure waits briefly for that entry, as a stack trace does for its next line.
-`parsing.unit_failures` then does not report it as an error.
+`parsing.systemd_unit_failures` then does not report it as an error.
 """
 
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from facade.ingest.parsing.unit_failures import STOP_REQUESTED
+from facade.ingest.parsing.systemd_unit_failures import STOP_REQUESTED
 from facade.ingest.protocols.multiline_joiner import PAUSE_NS
 
 

@@ -22,8 +22,8 @@ from common import ids
 from common.errors import OverloadError
 from facade.client.write_outcomes import Acknowledgement
 from facade.client_disconnects import HttpPeer
-from facade.ingest.sending.batch import BatchOutcome, PreparedBatch
-from facade.scheduler import Scheduler, Semaphore
+from facade.greenlet_scheduler import Scheduler, Semaphore
+from facade.ingest.sending.outgoing_batch import BatchOutcome, PreparedBatch
 
 REMEMBER_S = 900.0  # after the last attempt; Alloy pauses for up to 5 minutes
 MEMORY_BYTES = 32 * 2**20  # of all remembered deliveries: about 900,000 ids

@@ -3,17 +3,17 @@
 An SDK posts an *envelope*, which is a list of *items*. Each item has a type and a *payload*. An event, a log and a
 check-in each become a *draft*: a record whose fields may still be nested, unmasked and too large.
 
-| module       | job                                                                        |
-| ------------ | -------------------------------------------------------------------------- |
-| `envelopes`  | splits a body into its items                                               |
-| `payloads`   | decodes the JSON of a payload, of which it keeps only a limited amount     |
-| `values`     | reads the members of a payload, whatever types they have                   |
-| `events`     | makes the draft of an event, with `exceptions` for its stack traces        |
-| `logs`       | makes the draft of a log                                                   |
-| `check_ins`  | makes the draft of a cron job's check-in                                   |
-| `drafts`     | masks a draft, and turns it into a record                                  |
-| `grouping`   | derives its frame and its fingerprint, with `printing` for its stack trace |
-| `shortening` | fits the fields of that record into a message                              |
+| module                  | job                                                                                    |
+| ----------------------- | -------------------------------------------------------------------------------------- |
+| `envelopes`             | splits a body into its items                                                           |
+| `payload_decoding`      | decodes the JSON of a payload, of which it keeps only a limited amount                 |
+| `lenient_value_readers` | reads the members of a payload, whatever types they have                               |
+| `event_to_draft`        | makes the draft of an event, with `exception_validation` for its stack traces          |
+| `log_items`             | makes the draft of a log                                                               |
+| `cron_check_ins`        | makes the draft of a cron job's check-in                                               |
+| `draft_to_record`       | masks a draft, and turns it into a record                                              |
+| `grouping_fields`       | derives its frame and its fingerprint, with `stack_trace_printing` for its stack trace |
+| `truncating_fields`     | fits the fields of that record into a message                                          |
 
 `logged_exceptions` gives a log the stack trace of the event for the same exception.
 

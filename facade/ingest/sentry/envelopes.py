@@ -15,12 +15,12 @@ from collections.abc import Iterator
 from typing import Any, NamedTuple
 
 from common.errors import RequestError, TooLargeError
-from facade import content_coding
+from facade import compression_and_charsets
 from facade.ingest import json_decoding
 from facade.ingest.cooperative_yielding import checkpoint
 from facade.ingest.json_decoding import LENIENT
-from facade.ingest.sentry.payloads import check_container_count
-from facade.ingest.sentry.values import as_text
+from facade.ingest.sentry.lenient_value_readers import as_text
+from facade.ingest.sentry.payload_decoding import check_container_count
 
 MAX_ITEMS = 1_000  # SDKs send a few items in an envelope, or at most 100 sessions.
 MAX_HEADER_BYTES = 65_536
@@ -61,7 +61,7 @@ def parse_single_event(body: bytes) -> SentryEnvelope:
             compressed = base64.b64decode(body)
         except ValueError as error:
             raise RequestError(f"the event is neither JSON nor valid Base64: {error}") from error
-        body = content_coding.decoded(compressed, content_coding.DEFLATE, MAX_LEGACY_BYTES)
+        body = compression_and_charsets.decoded(compressed, compression_and_charsets.DEFLATE, MAX_LEGACY_BYTES)
     check_container_count(body, "the event")
     declared_type = json_decoding.members(body, "type").get("type", b"")
     is_transaction = bytes(declared_type).strip() == b'"transaction"'

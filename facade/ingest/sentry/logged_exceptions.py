@@ -9,11 +9,11 @@ from collections import deque
 from typing import NamedTuple
 
 from common.formats import sentry_fields as names
-from common.query.level_fields import ERROR, FATAL
+from common.query.log_level_from_fields import ERROR, FATAL
 from facade.ingest.parsing.record_times import ns_of
-from facade.ingest.records import LogRecord
-from facade.ingest.sentry.drafts import RecordDraft, RecordMaker
-from facade.ingest.sentry.values import as_text
+from facade.ingest.record_types import LogRecord
+from facade.ingest.sentry.draft_to_record import RecordDraft, RecordMaker
+from facade.ingest.sentry.lenient_value_readers import as_text
 
 REMEMBERED_EVENTS = 256
 SAME_OCCURRENCE_NS = 5 * 10**9  # Between the two, a busy program may take seconds to serialize its local variables.

@@ -10,16 +10,16 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Literal, NamedTuple
 
-from common.query import quantities
+from common.query import number_and_unit_parsing
 from common.query.loki import parsers
-from common.query.loki.line_pipeline import ERROR_LABELS, LabelledLine
 from common.query.loki.logql_syntax_tree import FieldParser
-from common.query.text import EXTRACTED
-from facade.loki.logql.line_scanner import LABEL_BYTES
+from common.query.loki.run_pipeline_on_line import ERROR_LABELS, LabelledLine
+from common.query.text_normalisation import EXTRACTED
+from facade.greenlet_scheduler import connection_closed
+from facade.loki.logql.fetch_log_lines import LABEL_BYTES
 from facade.loki.logql.node_access import LogSource
 from facade.loki.logql.pipeline import StoredLine
 from facade.regex_thread import offloaded
-from facade.scheduler import connection_closed
 
 FieldType = Literal["string", "int", "float", "boolean", "duration", "bytes"]
 
@@ -142,17 +142,17 @@ def _fields_in_text(line: LabelledLine) -> list[_FoundField]:
 def _are_ids(values: Collection[str]) -> bool:
     if all(value in ("0", "1") for value in values):  # a flag
         return False
-    return all(quantities.number(value) is not None or _UUID.fullmatch(value) for value in values)
+    return all(number_and_unit_parsing.number(value) is not None or _UUID.fullmatch(value) for value in values)
 
 
 def _type_of(value: str) -> FieldType:
     """Return the first of Loki's field types that a value can be parsed as, or "string"."""
     if _INTEGER.fullmatch(value) and -(2**63) <= int(value) < 2**63:
         return "int"
-    if quantities.number(value) is not None:
+    if number_and_unit_parsing.number(value) is not None:
         return "float"
     if value in _BOOLEANS:
         return "boolean"
-    if quantities.seconds(value) is not None:
+    if number_and_unit_parsing.seconds(value) is not None:
         return "duration"
-    return "string" if quantities.size(value) is None else "bytes"
+    return "string" if number_and_unit_parsing.size(value) is None else "bytes"

@@ -11,20 +11,20 @@ from collections.abc import Iterable, Sequence
 from contextlib import closing
 
 from common.errors import RequestError, TableLimitError
-from common.protocol.messages import Read
+from common.protocol.requests_and_replies import Read
 from common.protocol.search import Search
+from common.query.condition_tree import Condition, Contains, Not, Or
 from common.query.expressions import Aggregate, Dimension, Value
-from common.query.loki.line_accessors import Asked, PushReading
+from common.query.loki.host_pod_file_labels import COLLECTED, IS_COLLECTED
 from common.query.loki.logql_syntax_tree import LogQuery
-from common.query.loki.origin_labels import COLLECTED, IS_COLLECTED
+from common.query.loki.pushed_line_expressions import Asked, PushReading
 from common.query.loki_labels import Label
 from common.query.message_matching import DecodedMessage
-from common.query.plan import Plan, StagedQuery, combined
+from common.query.pipeline_plans import Plan, StagedQuery, combined
 from common.query.protocol.search import encoded_search
 from common.query.stages.limit import Limit
 from common.query.stages.stats import Stats
-from common.query.tree import Condition, Contains, Not, Or
-from facade.loki.logql.line_scanner import LABEL_BYTES
+from facade.loki.logql.fetch_log_lines import LABEL_BYTES
 from facade.loki.logql.node_access import LogSource
 from facade.loki.logql.translate_to_search import IS_PUSHED, NO_LABEL, either, selected_subject
 

@@ -5,7 +5,7 @@ import re
 from common.errors import RequestError
 from common.query.loki.logql_syntax_tree import Placeholder, Template
 from common.text import durations
-from facade.loki.logql.syntax import UnsupportedError
+from facade.loki.logql.metric_syntax_tree import UnsupportedError
 
 MAX_PLACEHOLDERS = 200  # One template has at most this many.
 

@@ -8,20 +8,20 @@ import msgspec
 
 from common.client.discovery import LOGGING
 from common.errors import RequestError, UnavailableError
-from common.protocol.messages import Page, Read
+from common.protocol.requests_and_replies import Page, Read
 from common.protocol.search import TOO_LONG, Search
+from common.query.loki.host_pod_file_labels import Origin
 from common.query.loki.logql_syntax_tree import LogQuery
-from common.query.loki.origin_labels import Origin
-from common.query.plan import Plan
+from common.query.pipeline_plans import Plan
 from common.query.protocol.tables import PLAN_CHARACTERS, Tabulate, encoded_plan
 from common.query.result_warnings import Caveats
 from common.telemetry.metrics import Timing
 from facade.client.client import Client
+from facade.greenlet_scheduler import TimeSlices
 from facade.loki.logql.pipeline import LogPipeline
-from facade.memory import LogqlMemory
+from facade.memory_limits import LogqlMemory
 from facade.query.client.parallel_scans import DividedScan
-from facade.query.client.tables import fetch_table
-from facade.scheduler import TimeSlices
+from facade.query.client.table_queries import fetch_table
 
 T = TypeVar("T")
 

@@ -10,8 +10,8 @@ from msgspec.structs import astuple
 
 from common.errors import QueryError, RequestError
 from common.query.loki.logql_syntax_tree import LogQuery, Node
-from facade.loki.logql.syntax import Query, UnsupportedError, Unwrap
-from facade.scheduler import Scheduler
+from facade.greenlet_scheduler import Scheduler
+from facade.loki.logql.metric_syntax_tree import Query, UnsupportedError, Unwrap
 
 if TYPE_CHECKING:
     import lark

@@ -9,8 +9,9 @@ from collections.abc import Iterable, Sequence
 
 from common.errors import CostlyQueryError
 from common.protocol.log_message import Message
-from common.query.loki import filters, regexp_and_pattern
-from common.query.loki.line_pipeline import ERROR, ERROR_LABELS, LabelledLine
+from common.query.condition_tree import Builtin
+from common.query.loki import filters_to_conditions, parsers_to_extract_stages
+from common.query.loki.host_pod_file_labels import COLLECTED, DERIVED_LABELS, Origin
 from common.query.loki.logql_syntax_tree import (
     SAME_LINE,
     FieldParser,
@@ -22,13 +23,12 @@ from common.query.loki.logql_syntax_tree import (
     Template,
     TextParser,
 )
-from common.query.loki.origin_labels import COLLECTED, DERIVED_LABELS, Origin
+from common.query.loki.run_pipeline_on_line import ERROR, ERROR_LABELS, LabelledLine
 from common.query.loki_labels import label_name
 from common.query.message_matching import DecodedMessage
 from common.query.service_and_host import COLLECTOR_HOST
-from common.query.text import LAYOUT
-from common.query.tree import Builtin
-from facade.loki.logql.syntax import UnsupportedError
+from common.query.text_normalisation import LAYOUT
+from facade.loki.logql.metric_syntax_tree import UnsupportedError
 from facade.loki.logql.translate_to_search import MESSAGE_LABELS, WHOLE_LINE, Translation, stored_subject
 
 LINE_S = 0.5  # One line gets at most this much processor time.
@@ -130,15 +130,19 @@ class StoredLine(LabelledLine):
     def _passes_line_filter(self, line_filter: LineFilter) -> bool:
         """Test a line filter. Until the line is formatted, that also searches its fields, as on the nodes."""
         if self._is_formatted:
-            return filters.holds(filters.line_condition(line_filter, Builtin.TEXT), lambda _: (self.text,))
+            return filters_to_conditions.holds(
+                filters_to_conditions.line_condition(line_filter, Builtin.TEXT), lambda _: (self.text,)
+            )
         message = self._message if self.text == self._first_text else self._message.with_text(self.text)
-        return message.satisfies(filters.line_condition(line_filter, Builtin.ANY_TEXT, self._unsearched))
+        return message.satisfies(filters_to_conditions.line_condition(line_filter, Builtin.ANY_TEXT, self._unsearched))
 
     def _matches(self, matcher: LabelMatcher, value: str) -> bool:
-        return filters.matches(matcher, value)
+        return filters_to_conditions.matches(matcher, value)
 
     def _compares(self, number_filter: NumberFilter) -> bool:
-        return filters.holds(filters.label_condition(number_filter, str), lambda _: (self.value(number_filter.label),))
+        return filters_to_conditions.holds(
+            filters_to_conditions.label_condition(number_filter, str), lambda _: (self.value(number_filter.label),)
+        )
 
     def _parse_fields(self, parser: FieldParser) -> None:
         """Apply `| json` or `| logfmt`. The record was parsed when it was stored, so its fields are labels already.
@@ -160,7 +164,7 @@ class StoredLine(LabelledLine):
             self._set(label, self._stored(label_name(field)))
 
     def _parse_text(self, parser: TextParser) -> None:
-        for label, value in regexp_and_pattern.stage_of(parser, WHOLE_LINE).fields(self.text).items():
+        for label, value in parsers_to_extract_stages.stage_of(parser, WHOLE_LINE).fields(self.text).items():
             self._set(label, value)
 
     def _format(self, template: Template) -> None:

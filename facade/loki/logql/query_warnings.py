@@ -11,11 +11,11 @@ from contextlib import closing
 from functools import cached_property
 from itertools import takewhile
 
-from common.protocol.messages import Read
+from common.protocol.requests_and_replies import Read
 from common.protocol.search import TREE_CHARACTERS
-from common.query.loki import filters
-from common.query.loki.line_accessors import Asked, PushReading, may_change
-from common.query.loki.line_pipeline import ERROR, ERROR_LABELS, JSON_ERROR
+from common.query.condition_tree import And, Condition, Contains, Not, Or
+from common.query.loki import filters_to_conditions
+from common.query.loki.host_pod_file_labels import IS_COLLECTED, Origin
 from common.query.loki.logql_syntax_tree import (
     FieldParser,
     Keep,
@@ -29,12 +29,12 @@ from common.query.loki.logql_syntax_tree import (
     TextParser,
     names_in,
 )
-from common.query.loki.origin_labels import IS_COLLECTED, Origin
+from common.query.loki.pushed_line_expressions import Asked, PushReading, may_change
+from common.query.loki.run_pipeline_on_line import ERROR, ERROR_LABELS, JSON_ERROR
 from common.query.loki_labels import DEFAULTS, DETECTED_LEVEL, Label
 from common.query.message_matching import DecodedMessage
 from common.query.protocol.search import encoded_search
-from common.query.tree import And, Condition, Contains, Not, Or
-from facade.loki.logql.metrics.table_plans import LINE_COUNT
+from facade.loki.logql.metrics.node_aggregation_plans import LINE_COUNT
 from facade.loki.logql.node_access import LogSource
 from facade.loki.logql.translate_to_search import IS_PUSHED, either, selected_subject
 
@@ -126,7 +126,7 @@ class HintFinder:
         The selector itself may be where the mistake is.
         """
         only_in_line = _is_only_in_line(PushReading(Asked.STREAM_LABEL, matcher.label))
-        by_field = filters.label_condition(matcher, lambda name: Label(name).subject)
+        by_field = filters_to_conditions.label_condition(matcher, lambda name: Label(name).subject)
         return Or((self._selected(matcher), And((only_in_line, by_field))))
 
     def _check_collected_line(self, *, counts_bytes: bool) -> None:
@@ -152,18 +152,20 @@ class HintFinder:
         drops those that are not JSON, and `| __error__!=""` may find none at all.
         """
         stages = self._query.stages
-        tests = (test for stage in stages if isinstance(stage, LabelFilter) for test in filters.tests_in(stage))
+        tests = (
+            test for stage in stages if isinstance(stage, LabelFilter) for test in filters_to_conditions.tests_in(stage)
+        )
         matchers = [test for test in tests if isinstance(test, LabelMatcher) and test.label == ERROR]
         parses_json = any(isinstance(stage, FieldParser) and stage.kind == "json" for stage in stages)
 
         # Only with `loki_prefer_collector` can `| json` fail on a collected line. Otherwise its `__error__` is always
         # empty, so a filter that rejects "" drops every such line.
         if parses_json and self._source.origin is Origin.PREFERRED:
-            drops_errors = not all(filters.matches(matcher, JSON_ERROR) for matcher in matchers)
+            drops_errors = not all(filters_to_conditions.matches(matcher, JSON_ERROR) for matcher in matchers)
             sample = self._collected if drops_errors else []
             if sample and all(message.json_error for message in self._source.paced(sample)):
                 self._warn(NOT_JSON)
-        elif not all(filters.matches(matcher, "") for matcher in matchers) and self._collected:
+        elif not all(filters_to_conditions.matches(matcher, "") for matcher in matchers) and self._collected:
             self._warn(NO_ERRORS)
 
     @cached_property
@@ -172,7 +174,7 @@ class HintFinder:
         return self._sample(And((IS_COLLECTED, *map(self._selected, self._query.selector))), is_likely=True)
 
     def _selected(self, matcher: LabelMatcher) -> Condition:
-        return filters.label_condition(matcher, lambda name: selected_subject(name, self._source.origin))
+        return filters_to_conditions.label_condition(matcher, lambda name: selected_subject(name, self._source.origin))
 
     def _sample(self, condition: Condition, *, is_likely: bool) -> list[DecodedMessage]:
         """Fetch up to SAMPLED_LINES records that match a condition, or none if it is too long for a search.
@@ -230,4 +232,4 @@ def _labels_read_by(stage: PipelineStage) -> Iterable[str]:
             return labels
         case Keep(choices):
             return names_in(choices)
-    return [test.label for test in filters.tests_in(stage)] if isinstance(stage, LabelFilter) else ()
+    return [test.label for test in filters_to_conditions.tests_in(stage)] if isinstance(stage, LabelFilter) else ()

@@ -11,7 +11,7 @@ import lark
 from lark import Token
 
 from common.errors import RequestError
-from common.query import quantities
+from common.query import number_and_unit_parsing
 from common.query.loki.logql_syntax_tree import (
     Comparison,
     Decolorize,
@@ -32,16 +32,16 @@ from common.query.loki.logql_syntax_tree import (
     TextParser,
 )
 from common.query.loki_labels import LABEL_NAME
-from facade.loki.logql import literals, syntax
+from facade.loki.logql import literals, metric_syntax_tree
+from facade.loki.logql.metric_syntax_tree import LabelGrouping, Matching, MetricQuery, Scalar, UnsupportedError, Unwrap
 from facade.loki.logql.metrics.operators import of_numbers
-from facade.loki.logql.syntax import LabelGrouping, Matching, MetricQuery, Scalar, UnsupportedError, Unwrap
 
 NAME_CHARACTERS = 200  # The name of a label or a path has at most this length. A stored field's limit is lower.
 
 _ANY_LINE = re.compile(r"(\(\?i\))?(\.\*|\(\.\*\)|\(\))?")  # expressions that Loki knows to match everything
-_LINE_FUNCTIONS = get_args(syntax.LineFunction)
-_UNWRAP_FUNCTIONS = get_args(syntax.UnwrapFunction)
-_VECTOR_FUNCTIONS = get_args(syntax.VectorFunction)
+_LINE_FUNCTIONS = get_args(metric_syntax_tree.LineFunction)
+_UNWRAP_FUNCTIONS = get_args(metric_syntax_tree.UnwrapFunction)
+_VECTOR_FUNCTIONS = get_args(metric_syntax_tree.VectorFunction)
 _FUNCTIONS = dict.fromkeys((*_LINE_FUNCTIONS, *_UNWRAP_FUNCTIONS, *_VECTOR_FUNCTIONS, "vector", "label_replace"))
 _WITHOUT_GROUPING = (*_LINE_FUNCTIONS, "sum_over_time", "sort", "sort_desc", "vector")
 _PARAMETER_EXAMPLES = {"topk": 10, "bottomk": 10, "quantile_over_time": 0.99}
@@ -60,7 +60,7 @@ class _LogRange(NamedTuple):
 
 
 @lark.v_args(inline=True)
-class TreeBuilder(lark.Transformer[Token, syntax.Query]):
+class TreeBuilder(lark.Transformer[Token, metric_syntax_tree.Query]):
     """Has a method for each rule of `logql.lark`. Any of them may raise RequestError."""
 
     log = LogQuery
@@ -116,7 +116,7 @@ class TreeBuilder(lark.Transformer[Token, syntax.Query]):
         """
         text = f"{sign or ''}{amount}"
         for kind in ("number", "duration", "size"):
-            if (value := quantities.READERS[kind](text)) is not None and math.isfinite(value):
+            if (value := number_and_unit_parsing.READERS[kind](text)) is not None and math.isfinite(value):
                 return NumberFilter(label, "==" if operator == "=" else operator.value, kind, text)
         raise RequestError(f'compare {label} with a value such as 500, 1.5s, 10MB or "text", not {text[:100]}')
 
@@ -187,7 +187,7 @@ class TreeBuilder(lark.Transformer[Token, syntax.Query]):
         return _LogRange(LogQuery(log.selector, tuple(stages)), range_ms, offset_ms or 0, unwrap)
 
     def scalar(self, sign: Token | None, text: Token) -> Scalar:
-        value = quantities.number(f"{sign or ''}{text}")
+        value = number_and_unit_parsing.number(f"{sign or ''}{text}")
         if value is None:
             raise RequestError(f"expected a number such as 100 or 0.5, not {text[:100]}")
         return Scalar(value)
@@ -222,7 +222,7 @@ class TreeBuilder(lark.Transformer[Token, syntax.Query]):
             raise RequestError(f"bool may follow a comparison, as in > bool 10, but not {operator}")
         if isinstance(left, Scalar) and isinstance(right, Scalar):
             return Scalar(of_numbers(operator, left.value, right.value))
-        return syntax.BinaryOperation(operator.value.lower(), left, right, is_bool, matching)
+        return metric_syntax_tree.BinaryOperation(operator.value.lower(), left, right, is_bool, matching)
 
     def label_replace(
         self, operand: MetricQuery, label: str, template: str, source: str, expression: str
@@ -231,7 +231,7 @@ class TreeBuilder(lark.Transformer[Token, syntax.Query]):
             raise RequestError('label_replace needs series, such as those of rate({app="web"}[5m]) or vector(1)')
         if not re.fullmatch(LABEL_NAME, self.name(label)):
             raise RequestError(f"label_replace sets a label with letters, digits and _, such as host, not {label!r}")
-        return syntax.LabelReplacement(operand, label, template, self.name(source), expression)
+        return metric_syntax_tree.LabelReplacement(operand, label, template, self.name(source), expression)
 
     def function(self, name: str) -> str:
         if name.lower() not in _FUNCTIONS:
@@ -264,7 +264,7 @@ class TreeBuilder(lark.Transformer[Token, syntax.Query]):
         if function == "vector":
             if not isinstance(operand, Scalar):
                 raise RequestError("vector takes a number, as in vector(0)")
-            return syntax.Vector(operand.value)
+            return metric_syntax_tree.Vector(operand.value)
         number = parameter.value if parameter else None
         if function in _VECTOR_FUNCTIONS:
             return _vector_aggregation(function, number, operand, grouping)
@@ -272,18 +272,21 @@ class TreeBuilder(lark.Transformer[Token, syntax.Query]):
 
 
 def _vector_aggregation(
-    function: syntax.VectorFunction, k: float | None, operand: MetricQuery | _LogRange, grouping: LabelGrouping | None
+    function: metric_syntax_tree.VectorFunction,
+    k: float | None,
+    operand: MetricQuery | _LogRange,
+    grouping: LabelGrouping | None,
 ) -> MetricQuery:
     """Validate and build an aggregation over series, such as `sum(...)` or `topk(k, ...)`."""
     if isinstance(operand, _LogRange | Scalar):
         raise RequestError(f'{function} needs series, such as those of rate({{app="web"}}[5m])')
     if k is not None and not (k >= 1 and k.is_integer()):
         raise RequestError(f"{function} needs a whole number from 1 up, as in {function}(10, …)")
-    return syntax.VectorAggregation(function, operand, grouping, None if k is None else int(k))
+    return metric_syntax_tree.VectorAggregation(function, operand, grouping, None if k is None else int(k))
 
 
 def _range_aggregation(
-    function: syntax.LineFunction | syntax.UnwrapFunction,
+    function: metric_syntax_tree.LineFunction | metric_syntax_tree.UnwrapFunction,
     quantile: float | None,
     operand: MetricQuery | _LogRange,
     grouping: LabelGrouping | None,
@@ -297,4 +300,4 @@ def _range_aggregation(
         raise RequestError(f'{function} needs unwrap, as in {{app="web"}} | unwrap size [5m]')
     if quantile is not None and not 0 <= quantile <= 1:
         raise RequestError("quantile_over_time needs a quantile from 0 to 1, such as 0.99")
-    return syntax.RangeAggregation(function, *operand, quantile, grouping)
+    return metric_syntax_tree.RangeAggregation(function, *operand, quantile, grouping)

@@ -2,7 +2,8 @@
 
 One search covers two types of records at once:
 
-- *Pushed* records came through Loki's API. The nodes apply the stages to them; see `common.query.loki.line_accessors`.
+- *Pushed* records came through Loki's API. The nodes apply the stages to them; see
+  `common.query.loki.pushed_line_expressions`.
 - Records of *other routes* were parsed into fields when they were stored. The translation walks through the stages, and
   tracks the *source* of the line and of each label. A filter on a stored value becomes a condition for the nodes. A
   filter on a *formatted* value, which only the facade can compute, is left to `facade.loki.logql.pipeline`.
@@ -17,11 +18,11 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from common.errors import RequestError
-from common.formats.unwrapping import TEXT_NAMES
+from common.formats.unwrap_inner_message import TEXT_NAMES
 from common.protocol.search import TREE_CHARACTERS
-from common.query.loki import filters, regexp_and_pattern
-from common.query.loki.line_accessors import Asked, PushReading
-from common.query.loki.line_pipeline import ERROR, ERROR_LABELS
+from common.query.condition_tree import EVERYTHING, And, Builtin, Condition, Contains, Not, Or, Subject
+from common.query.loki import filters_to_conditions, parsers_to_extract_stages
+from common.query.loki.host_pod_file_labels import COLLECTED, Origin
 from common.query.loki.logql_syntax_tree import (
     SAME_LINE,
     Decolorize,
@@ -41,16 +42,16 @@ from common.query.loki.logql_syntax_tree import (
     TextParser,
     names_in,
 )
-from common.query.loki.origin_labels import COLLECTED, Origin
+from common.query.loki.pushed_line_expressions import Asked, PushReading
+from common.query.loki.run_pipeline_on_line import ERROR, ERROR_LABELS
 from common.query.loki_labels import NO_NAME, Label, extracted_name, label_name, label_of, may_read_text
-from common.query.plan import SEARCH_STAGES, StagedQuery, combined
+from common.query.pipeline_plans import SEARCH_STAGES, StagedQuery, combined
 from common.query.protocol.search import encoded_search
 from common.query.stages.base import RowStage
 from common.query.stages.extract import Extract
 from common.query.stages.where import Where
 from common.query.syntax.conditions import TERMS
-from common.query.text import LAYOUT
-from common.query.tree import EVERYTHING, And, Builtin, Condition, Contains, Not, Or, Subject
+from common.query.text_normalisation import LAYOUT
 
 MESSAGE_LABELS = frozenset(("message", "msg", "log"))  # After a parser, the text stands in for these if missing.
 _OTHER_TEXT_LABELS = frozenset(map(label_name, TEXT_NAMES)) - MESSAGE_LABELS  # such as `event`; also ordinary fields
@@ -251,7 +252,7 @@ class Translation:
     def _select(self, selector: Iterable[LabelMatcher]) -> None:
         for matcher in selector:
             self._conditions[0].append(
-                filters.label_condition(matcher, lambda name: selected_subject(name, self.origin))
+                filters_to_conditions.label_condition(matcher, lambda name: selected_subject(name, self.origin))
             )
 
     def _add_stages(self, stages: tuple[PipelineStage, ...]) -> None:
@@ -284,12 +285,12 @@ class Translation:
             return False
         if self.source(label) != Label.named(label, self.origin).subject:  # One has changed it in the other records.
             return False
-        return not filters.has_empty_expression(matcher)
+        return not filters_to_conditions.has_empty_expression(matcher)
 
     def _filter_all_records(self, matcher: LabelMatcher) -> None:
         """Add a label filter as one condition for pushed and other records, so that cubes can count its matches."""
         subject = either(Label.named(matcher.label, self.origin).subject, PushReading(Asked.LABEL, matcher.label))
-        self._conditions[-1].append(filters.label_condition(matcher, lambda _: subject))
+        self._conditions[-1].append(filters_to_conditions.label_condition(matcher, lambda _: subject))
 
     def _filter(self, stage: LineFilter | LabelFilter) -> None:
         """Translate a filter for the records that did not come through Loki's API.
@@ -306,10 +307,12 @@ class Translation:
         # everything, so any subject (the thing that it tests) will do: the text, or by `str` the label's name.
         if isinstance(stage, LineFilter):
             is_formatted = isinstance(self._line, Derived)
-            condition = filters.line_condition(stage, self._line_filter_subject(), self.stream_labels)
+            condition = filters_to_conditions.line_condition(stage, self._line_filter_subject(), self.stream_labels)
         else:
-            is_formatted = any(self.source(test.label) is Derived.FORMATTED for test in filters.tests_in(stage))
-            condition = filters.label_condition(stage, str if is_formatted else subject_of)
+            is_formatted = any(
+                self.source(test.label) is Derived.FORMATTED for test in filters_to_conditions.tests_in(stage)
+            )
+            condition = filters_to_conditions.label_condition(stage, str if is_formatted else subject_of)
 
         # A filter that passes every line needs no work anywhere.
         if condition == EVERYTHING:
@@ -397,7 +400,7 @@ class Translation:
         """
         # The stage must not read lines that were pushed through Loki's API, because those run the whole pipeline apart.
         line = self._line if isinstance(self._line, str) else whole_line(self.origin)
-        stage = regexp_and_pattern.stage_of(parser, either(line, PushReading(Asked.NOTHING)))
+        stage = parsers_to_extract_stages.stage_of(parser, either(line, PushReading(Asked.NOTHING)))
         self._named += stage.names
         if isinstance(self._line, Derived) or len(self._stages) == SEARCH_STAGES:
             self._sources |= dict.fromkeys(stage.names, Derived.FORMATTED)

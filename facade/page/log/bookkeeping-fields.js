@@ -1,4 +1,4 @@
-// `make docs` generates this file from common/formats/bookkeeping.py; do not edit it.
+// `make docs` generates this file from common/formats/collection_metadata_fields.py; do not edit it.
 const NAMES = [
   /^(?:__(?:CURSOR|SEQNUM|SEQNUM_ID)|_(?:SOURCE)?_(?:REALTIME|MONOTONIC|BOOTTIME)_TIMESTAMP)$/,
   /^(?:_(?:PID|UID|GID|COMM|EXE|CMDLINE|CAP_EFFECTIVE|SELINUX_CONTEXT|AUDIT_SESSION|AUDIT_LOGINUID))$/,

@@ -11,12 +11,12 @@ from dataclasses import dataclass
 from typing import Any
 
 from common import ids
-from common.query import quantities, unreadable_values
+from common.query import number_and_unit_parsing, unparsable_values
 from common.query.column_types import TIME
-from common.query.dimensions import TOPIC
+from common.query.condition_tree import Unreadable
 from common.query.error_line_definition import ERRORS
+from common.query.group_by_dimensions import TOPIC
 from common.query.result_warnings import Caveats
-from common.query.tree import Unreadable
 from facade.query.advisor.rewriting import CorrectedQuery, quote_masking
 
 
@@ -218,12 +218,12 @@ class UnreadableExample(QueryFinding):
     def text(self) -> str:
         """Say what skipped the value. If statistics skipped a duration or a size, show a query that reads it."""
         if self.use is FieldUse.CONDITION:
-            return unreadable_values.explained(self.term, self.value)  # Notifications of rules have this sentence too.
-        values = unreadable_values.described(self.term, self.value)
+            return unparsable_values.explained(self.term, self.value)  # Notifications of rules have this sentence too.
+        values = unparsable_values.described(self.term, self.value)
         if self.use is FieldUse.STAGE:
             return f"A formula has no result for {values}."
         sentence = f"The statistics leave out {values}."
-        for function, read in (("seconds", quantities.seconds), ("bytes", quantities.size)):
+        for function, read in (("seconds", number_and_unit_parsing.seconds), ("bytes", number_and_unit_parsing.size)):
             if read(self.value) is not None:
                 return f"{sentence} A table reads units: | stats sum({function}({self.term.subject}))."
         return sentence

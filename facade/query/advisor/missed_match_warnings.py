@@ -15,16 +15,16 @@ from msgspec.structs import replace
 
 from common import ids
 from common.errors import CostlyQueryError, ServiceError
-from common.protocol.messages import Page
+from common.protocol.requests_and_replies import Page
 from common.protocol.search import TREE_CHARACTERS, Search
+from common.query.condition_tree import And, Builtin, Condition, Equals, Not, Or, Regex
 from common.query.message_matching import DecodedMessage
 from common.query.missed_match_hints import SERVER_ERROR, Omission, omissions_of, omitted_sources
-from common.query.plan import StagedQuery
+from common.query.pipeline_plans import StagedQuery
 from common.query.protocol.search import encoded_search, staged_of
-from common.query.tree import And, Builtin, Condition, Equals, Not, Or, Regex
 from facade.client.client import Client
+from facade.query.advisor.field_and_value_lookups import range_of
 from facade.query.advisor.findings import Findings, OmittedPair, OmittedServerErrors, OmittedSource, QueryFinding
-from facade.query.advisor.log_lookups import range_of
 from facade.query.advisor.rewriting import quote_masking
 from facade.query.client.parallel_scans import DividedScan
 from facade.query.search_params import Query

@@ -22,15 +22,22 @@ from typing import NamedTuple, cast
 from common import ids
 from common.protocol.search import TREE_CHARACTERS, Search
 from common.query.column_types import TIME, Schema
-from common.query.plan import Plan, combined, is_changed, on_messages, stored_subjects
+from common.query.condition_tree import EVERYTHING, Condition, Or, terms
+from common.query.pipeline_plans import Plan, combined, is_changed, on_messages, stored_subjects
 from common.query.protocol.search import encoded_search, staged_of
 from common.query.protocol.tables import Answer
 from common.query.stages.limit import Limit
 from common.query.stages.where import Where
-from common.query.tree import EVERYTHING, Condition, Or, terms
 from facade.api import query_string
 from facade.query import search_params
-from facade.query.advisor import missed_match_warnings, missing_names, query_text_checks, suggestions, unreadable_values
+from facade.query.advisor import (
+    missed_match_warnings,
+    query_text_checks,
+    suggestions,
+    unknown_fields_and_topics,
+    unparsable_value_warnings,
+)
+from facade.query.advisor.field_and_value_lookups import range_of
 from facade.query.advisor.findings import (
     Ambiguity,
     FieldUse,
@@ -41,10 +48,9 @@ from facade.query.advisor.findings import (
     StageWarning,
     UnreadableExample,
 )
-from facade.query.advisor.log_lookups import range_of
 from facade.query.counts import Question
+from facade.query.handler_dependencies import QueryServices
 from facade.query.schema import Counts
-from facade.query.services import QueryServices
 
 
 class SearchOutcome(NamedTuple):
@@ -92,7 +98,7 @@ def for_count(
     field = question.request.of  # the numeric field of the statistics
     if field and outcome.has_matches:
         if not findings and not outcome.is_readable:
-            findings = unreadable_values.for_statistics(services.client, query, field, must_end, outcome.end)
+            findings = unparsable_value_warnings.for_statistics(services.client, query, field, must_end, outcome.end)
 
         # Only a complete answer, which has no cursor, shows that no step has any numbers.
         if not findings and not outcome.end and not any(step.stats for step in answer.counts):
@@ -149,7 +155,7 @@ def for_plan(
         return findings
     if caveats.unreadable:
         return [UnreadableExample(*caveats.unreadable)]
-    if outcome.has_matches and (findings := missing_names.field_of_plan(services, query, plan, must_end)):
+    if outcome.has_matches and (findings := unknown_fields_and_topics.field_of_plan(services, query, plan, must_end)):
         return findings
     if caveats.skipped:
         return [SkippedValues(next(iter(caveats.skipped)), caveats)]
@@ -176,10 +182,10 @@ def for_names(
     If the query has matches, the fields that every match must have obviously exist, and are not looked up.
     """
     suspicions = query_text_checks.screen(query.search, *query_string.as_list(query.given.get("q", [])))
-    if suspicions.topics and (findings := missing_names.topic(services, suspicions.topics)):
+    if suspicions.topics and (findings := unknown_fields_and_topics.topic(services, suspicions.topics)):
         return findings
     names = suspicions.optional_fields if has_matches else suspicions.fields
-    return missing_names.field(services, query, names, FieldUse.CONDITION, must_end) if names else []
+    return unknown_fields_and_topics.field(services, query, names, FieldUse.CONDITION, must_end) if names else []
 
 
 def for_stages(plan: Plan) -> Findings:
@@ -221,7 +227,7 @@ def _find_mistakes(
     if not findings and not _is_middle_page(query.given, outcome):
         findings = for_names(services, query, must_end, has_matches=outcome.has_matches)
     if not findings and not outcome.is_readable:
-        findings = unreadable_values.for_comparisons(services.client, query, must_end, outcome.end)
+        findings = unparsable_value_warnings.for_comparisons(services.client, query, must_end, outcome.end)
     return findings
 
 

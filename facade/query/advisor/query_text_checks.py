@@ -11,15 +11,15 @@ from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from common.protocol.search import Search
-from common.query import ip_networks, parser, reference
+from common.query import ip_networks, language_reference, parser
 from common.query.column_types import TIME, is_internal
-from common.query.dimensions import LEVEL, TEXT, is_field, shape_field
+from common.query.condition_tree import And, Builtin, Condition, Equals, Not, Or, Subject, subjects, terms
 from common.query.editor_outline import PIPELINE_PREFIX
-from common.query.plan import StagedQuery, is_changed
+from common.query.group_by_dimensions import LEVEL, TEXT, is_field, shape_field
+from common.query.pipeline_plans import StagedQuery, is_changed
 from common.query.protocol.search import staged_of
-from common.query.query_splitting import joined, read_pipeline
 from common.query.service_and_host import FROM_FIELDS
-from common.query.tree import And, Builtin, Condition, Equals, Not, Or, Subject, subjects, terms
+from common.query.split_query_text import joined, read_pipeline
 from facade.query.advisor import rewriting
 from facade.query.advisor.findings import Ambiguity, Pitfall
 
@@ -128,7 +128,7 @@ def _ambiguity(texts: Iterable[str]) -> Ambiguity | None:
 
     # A function call in a condition is read as a word. It is a pitfall only if there is a function of that name.
     for name in re.findall(r"(?<![^\s(])(\w+)\([^()\s]*\)[^\s<>=!~]*[<>=!~]", unquoted):  # such as `len(path)>5`
-        if any(entry.name == name for entry in reference.scalars()):
+        if any(entry.name == name for entry in language_reference.scalars()):
             return Ambiguity(Pitfall.CALL_AS_WORD, name)
     return None
 

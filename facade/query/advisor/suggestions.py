@@ -1,8 +1,8 @@
 """Suggests a corrected query in answers and syntax errors, and decides whether a client may run it unasked.
 
-`rewriting` makes the corrections, `format_suggestions` adds a `format` stage, and `json_escapes` escaped spellings.
-Checking a correction takes extra searches, so that happens only if something is already suspicious: the syntax, a
-finding, or a group without a value.
+`rewriting` makes the corrections, `format_stage_suggestions` adds a `format` stage, and `json_escape_suggestions`
+escaped spellings. Checking a correction takes extra searches, so that happens only if something is already suspicious:
+the syntax, a finding, or a group without a value.
 
 So an ordinary answer does not correct a query whose only mistake is a mistyped service, as in `@service=biling`. The
 web UI and alert rules do get that correction, because they always ask for one.
@@ -20,7 +20,8 @@ from common.query.editor_outline import outline
 from common.query.syntax.conditions import QUERY_CHARACTERS
 from facade.api import json_body, query_string
 from facade.query import search_params
-from facade.query.advisor import format_suggestions, json_escapes, query_text_checks, rewriting
+from facade.query.advisor import format_stage_suggestions, json_escape_suggestions, query_text_checks, rewriting
+from facade.query.advisor.field_and_value_lookups import StoredLog, range_of
 from facade.query.advisor.findings import (
     Ambiguity,
     Correction,
@@ -33,11 +34,10 @@ from facade.query.advisor.findings import (
     QueryFinding,
     members_of,
 )
-from facade.query.advisor.log_lookups import StoredLog, range_of
-from facade.query.advisor.rewriting import CorrectedQuery, ambiguities, quote_masking, rewrites, translate_terms
-from facade.query.advisor.rewriting.draft import Draft
+from facade.query.advisor.rewriting import CorrectedQuery, ambiguities, quote_masking, rewrite_rules, translate_terms
+from facade.query.advisor.rewriting.draft_query import Draft
+from facade.query.handler_dependencies import QueryServices
 from facade.query.schema import Advised
-from facade.query.services import QueryServices
 
 Handler = Callable[[QueryServices, falcon.Request, falcon.Response], None]
 
@@ -68,9 +68,11 @@ def get(services: QueryServices, request: falcon.Request, response: falcon.Respo
     # Try to rewrite the query. A valid one may instead need a `format` stage or escaped spellings.
     correction = _correction(services, request.params, must_end, has_matches=has_matches, reads_stages=reads_stages)
     if not correction and has_matches is None:
-        correction = format_suggestions.correction(
+        correction = format_stage_suggestions.correction(
             services, request.params, must_end, has_matches=None, lacks_field=False, reads_stages=reads_stages
-        ) or json_escapes.correction(services, request.params, must_end, has_matches=None, reads_stages=reads_stages)
+        ) or json_escape_suggestions.correction(
+            services, request.params, must_end, has_matches=None, reads_stages=reads_stages
+        )
     json_body.answer(response, Advised(**members_of([correction] if correction else [])))
 
 
@@ -97,7 +99,7 @@ def for_answer(
     syntax_correction = _corrected_spelling(text, has_topics=services.has_topics, reads_stages=reads_stages)
     if not syntax_correction:
         lacks_field = any(isinstance(finding, MissingField) for finding in findings)
-        correction = format_suggestions.correction(
+        correction = format_stage_suggestions.correction(
             services, parameters, must_end, has_matches=has_matches, lacks_field=lacks_field, reads_stages=reads_stages
         )
         if correction:
@@ -123,7 +125,7 @@ def for_answer(
     if syntax_correction and not findings and (has_matches is False or _NEGATION_OR_CHOICE.search(text)):
         findings = _for_unknown_names(services, parameters, text, must_end)
     findings = findings or for_spelling(services, other_queries)
-    correction = json_escapes.correction(
+    correction = json_escape_suggestions.correction(
         services, parameters, must_end, has_matches=has_matches, reads_stages=reads_stages
     )
     return [*findings, correction] if correction else findings
@@ -253,7 +255,7 @@ def _misses_program(
     services: QueryServices, parameters: query_string.Parameters, text: str, must_end: Callable[[], bool]
 ) -> bool:
     """True if a query filters by a program's name as the service, but its lines have other service names."""
-    term = re.search(rewrites.SERVICE_TERM, quote_masking.hidden(text))
+    term = re.search(rewrite_rules.SERVICE_TERM, quote_masking.hidden(text))
     return bool(
         term and translate_terms.log_of_program(term, Draft(StoredLog(services, range_of(parameters), must_end)))
     )

@@ -25,12 +25,12 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from common import ids
-from common.protocol.messages import CUT_ROUNDS, SCANNERS, BaseScanReply, Read
+from common.protocol.requests_and_replies import CUT_ROUNDS, SCANNERS, BaseScanReply, Read
 from common.query.protocol.search import stages_of
 from common.query.protocol.summary_requests import ScanRequest
 from common.telemetry.metrics import Timing
 from facade.client.client import Client
-from facade.scheduler import connection_closed, set_from_call
+from facade.greenlet_scheduler import connection_closed, set_from_call
 
 AHEAD_PER_NODE = 2  # For each node, this many splits of one scan may run ahead or hold an unread reply.
 MOST_AHEAD = 24  # All scans of a facade together may have this many. A reply has about PAGE_BYTES at most.

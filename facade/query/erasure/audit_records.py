@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from common import ids
 from common.flow_control.batches import batched
-from common.protocol.messages import LIST_BYTES, PAGE_MESSAGES, Page, Read
+from common.protocol.requests_and_replies import LIST_BYTES, PAGE_MESSAGES, Page, Read
 from common.telemetry.metrics import Timing
 from common.topics import ERASED_IDS_TOPIC, ERASURES_TOPIC, Topics, shown_name, stored_name
 from facade.client.client import Client

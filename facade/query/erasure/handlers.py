@@ -35,14 +35,14 @@ from common.errors import (
     without_pattern,
 )
 from common.protocol.log_message import UUID, Message
-from common.protocol.messages import PAGE_MESSAGES, Page
-from common.query import dimensions
+from common.protocol.requests_and_replies import PAGE_MESSAGES, Page
+from common.query import group_by_dimensions
 from common.query.protocol.search import Matcher
 from common.query.protocol.summary_requests import Count, Counted
-from common.query.time_steps import ALL_MS
+from common.query.time_buckets import ALL_MS
 from common.telemetry.metrics import Timing
 from common.topics import Topics, shown_name, stored_name
-from facade import content_coding, problem_details
+from facade import compression_and_charsets, problem_details
 from facade.api import json_body, middleware, query_string, responses, topics
 from facade.api.health_and_status import NO_STORE
 from facade.client.client import Client
@@ -52,7 +52,7 @@ from facade.query.advisor.findings import hint_of
 from facade.query.advisor.query_checks import SearchOutcome
 from facade.query.client.parallel_scans import DividedScan
 from facade.query.erasure import audit_records as erasure_records
-from facade.query.erasure import matched_fields
+from facade.query.erasure import preview_matched_fields
 from facade.query.erasure.schema import (
     ErasureByIds,
     ErasureList,
@@ -62,8 +62,8 @@ from facade.query.erasure.schema import (
     ErasureRequest,
     TopicMatches,
 )
-from facade.query.message_bodies import message_body
-from facade.query.services import QueryServices
+from facade.query.handler_dependencies import QueryServices
+from facade.query.messages_to_json import message_body
 
 log = structlog.get_logger()
 
@@ -138,9 +138,12 @@ def post(services: QueryServices, request: falcon.Request, response: falcon.Resp
     progress = _erase(client, matches, max_erased, context.client, context.must_end, warning=_archive_warning(services))
 
     # The erasure runs as `progress` is consumed: by the stream, which then releases the slot, or right here.
-    if request.client_prefers((content_coding.JSON, content_coding.NDJSON)) == content_coding.NDJSON:
+    if (
+        request.client_prefers((compression_and_charsets.JSON, compression_and_charsets.NDJSON))
+        == compression_and_charsets.NDJSON
+    ):
         response.stream = responses.Stream(_progress_lines(progress), services.streams.release)
-        response.content_type = content_coding.NDJSON
+        response.content_type = compression_and_charsets.NDJSON
         response.set_header("X-Accel-Buffering", "no")  # else nginx holds the lines back
         return
     try:
@@ -377,7 +380,7 @@ def _find_matches(client: Client, query: search_params.Query, timing: Timing, mu
         after=query.after,
         before=query.before,
         search=query.search,
-        group=(dimensions.TOPIC,),
+        group=(group_by_dimensions.TOPIC,),
         top=PAGE_MESSAGES,
     )
     by_topic = Counter[str]()
@@ -386,7 +389,7 @@ def _find_matches(client: Client, query: search_params.Query, timing: Timing, mu
             _raise_if_cancelled(must_end)
             for summary in reply.summaries:
                 for key, count in summary.values:
-                    (topic,) = dimensions.values_of(key)
+                    (topic,) = group_by_dimensions.values_of(key)
                     by_topic[stored_name(str(topic))] += count
     return _Matches(query, sample, dict(sorted(by_topic.items())))
 
@@ -456,7 +459,7 @@ def _preview(
     context = request.context
     refusal = _refusal_if_copied_host(services) or _refusal(body, matches, refusals)
     with contextlib.closing(_newest_first(client, matches, context.timing, context.must_end)) as messages:
-        fields, examined = matched_fields.count(client.scheduler, matches.query.search, messages)
+        fields, examined = preview_matched_fields.count(client.scheduler, matches.query.search, messages)
     return ErasurePreview(
         messages=len(matches),
         topics=[

@@ -5,9 +5,9 @@ from typing import Annotated, Literal
 from msgspec import Meta
 
 from common.security.tokens import Scope
-from facade.api.route import NODE_HEADER, TOPICS, CursorParameter, Named, Operation, PageSize, Route
+from facade.api.route_types import NODE_HEADER, TOPICS, CursorParameter, Named, Operation, PageSize, Route
 from facade.api.schema import Id
-from facade.content_coding import JSON, NDJSON
+from facade.compression_and_charsets import JSON, NDJSON
 from facade.query.erasure import handlers
 from facade.query.erasure.schema import (
     ErasureByIds,

@@ -4,7 +4,7 @@ from typing import Annotated, Literal
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
-from common.protocol.messages import PAGE_MESSAGES
+from common.protocol.requests_and_replies import PAGE_MESSAGES
 from facade.api.schema import Id, Time
 from facade.query.schema import Hint, MessageBody
 

@@ -18,9 +18,9 @@ from nodes.alerts.conditions import time_range_sets as spans
 from nodes.alerts.conditions.absence import Absence
 from nodes.alerts.conditions.any_match import AnyMatch
 from nodes.alerts.conditions.base import Condition
+from nodes.alerts.conditions.cluster_status_problems import LastingProblems
 from nodes.alerts.conditions.daily_digest import DailyDigest
-from nodes.alerts.conditions.lasting_problems import LastingProblems
-from nodes.alerts.conditions.new_kinds import NewKinds
+from nodes.alerts.conditions.new_message_kinds import NewKinds
 from nodes.alerts.conditions.notification_builder import closing_notifications
 from nodes.alerts.conditions.state import ConditionState, GroupState, condition_id, sources
 from nodes.alerts.conditions.table_query_condition import Windows

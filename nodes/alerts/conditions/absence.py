@@ -30,7 +30,7 @@ from msgspec.structs import replace
 
 from common import ids
 from common.alerts import minimum_duration
-from common.alerts.protocol import MatchTally, Watch
+from common.alerts.evaluator_protocol import MatchTally, Watch
 from common.alerts.rules import Group, Retirement, Rule, RuleEntry, first_absence_ms, watched_since_ms
 from common.errors import CostlyQueryError, TableLimitError, UnavailableError
 from common.query.alert_group_values import normalised

@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from common.alerts.protocol import MatchTally, Watch
+from common.alerts.evaluator_protocol import MatchTally, Watch
 from common.alerts.rules import Retirement
 from nodes.alerts.conditions.base import Condition
 from nodes.alerts.conditions.state import GROUPS, MatchRange

@@ -6,9 +6,9 @@ from datetime import datetime, time, timedelta
 from msgspec.structs import replace
 
 from common import ids
-from common.alerts import digests
+from common.alerts import daily_digest_rows
+from common.alerts.evaluator_protocol import MatchTally, Watch
 from common.alerts.notifications import Notification, Occasion
-from common.alerts.protocol import MatchTally, Watch
 from common.alerts.rules import Rule, RuleEntry, RuleKind
 from common.analysis.changes.baseline_periods import DAY_MS, HOUR_MS, MINUTE_MS
 from common.analysis.changes.find_changes import ChangeQuestion
@@ -120,7 +120,7 @@ class DailyDigest(Condition):
         if has_gap:
             start, end = map(ids.text_of_ms, (self.state.digested_ms, since_ms))
             report.notes.insert(0, f"No digest covers {start} to {end}, because the rule could not be evaluated.")
-        if has_gap or digests.is_worth_sending(report):
+        if has_gap or daily_digest_rows.is_worth_sending(report):
             self.state.closing.append(self._notification(report, since_ms, until_ms))
         self.state.checked_ms = self.state.digested_ms = until_ms
         self.must_store = True
@@ -148,7 +148,7 @@ class DailyDigest(Condition):
             from_ms=since_ms,
             to_ms=until_ms,
         )
-        return digests.with_rows(notification, digests.chosen_rows(report), report.notes)
+        return daily_digest_rows.with_rows(notification, daily_digest_rows.chosen_rows(report), report.notes)
 
 
 def last_due_ms(rule: Rule, now_ms: int) -> int:

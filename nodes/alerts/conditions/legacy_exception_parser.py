@@ -1,9 +1,9 @@
 """A frozen copy of the exception parser of release 0.6.0, including its bugs. Never correct or extend it.
 
 A rule for new kinds of messages stores only hashes of the kinds that it has seen. Once retention has removed their
-messages, only the parser that produced a hash can tell that a new message belongs to it; see `seen_kinds.py`. So this
-copy keeps known errors from being reported as new after an upgrade. Delete it when upgrades from 0.6.0 are no longer
-supported.
+messages, only the parser that produced a hash can tell that a new message belongs to it; see `seen_message_kinds.py`.
+So this copy keeps known errors from being reported as new after an upgrade. Delete it when upgrades from 0.6.0 are no
+longer supported.
 
 It reads stack traces of Python, Java, Node.js, .NET, Go, Ruby and PHP. Each language has a function that takes the
 lines of a trace, and returns a `Raised`: the root cause, with its frames from the innermost one outwards.
@@ -14,15 +14,15 @@ import itertools
 import re
 from collections.abc import Mapping, Sequence
 
-from common.formats.colours import without_colours
+from common.formats.ansi_colours import without_colours
 from common.formats.exceptions import from_fields, stable_message_parts
 from common.formats.exceptions.from_text import LINE_CHARACTERS, PANIC, PLACE_CHARACTERS, Raised
-from common.formats.exceptions.identifying_frame import CACHED_FRAMES, FRAME_CHARACTERS, Frame
-from common.formats.root_cause import CAUSE_CHARACTERS, ERROR_FIELDS, RootCause
-from common.formats.unwrapping import as_unicode, unwrapped
+from common.formats.exceptions.identifying_stack_frame import CACHED_FRAMES, FRAME_CHARACTERS, Frame
+from common.formats.root_cause_exception import CAUSE_CHARACTERS, ERROR_FIELDS, RootCause
+from common.formats.unwrap_inner_message import as_unicode, unwrapped
 from common.protocol.log_message import FieldValue
-from common.query import value_masking
-from common.query.error_kinds import AFTER_DOUBTFUL_NAME, BEFORE_NAMES, ErrorFeatures, kind_text
+from common.query import masking_for_patterns
+from common.query.exception_dimensions import AFTER_DOUBTFUL_NAME, BEFORE_NAMES, ErrorFeatures, kind_text
 from common.query.message_matching import DecodedMessage
 from common.text.lazy_regex import lazy_regex
 
@@ -127,7 +127,7 @@ def earlier_kind(text: str, fields: str, *, per_frame: bool) -> str:
     """Return the kind that release 0.6.0 gave a message with this text and these JSON-encoded fields."""
     message = DecodedMessage(text, fields)
     features = _features_of(text, message.fields, per_frame=per_frame)
-    return kind_text(message.form, value_masking.form_of(features.cause), features, per_frame=per_frame)
+    return kind_text(message.form, masking_for_patterns.form_of(features.cause), features, per_frame=per_frame)
 
 
 class _EarlierCause(RootCause):
@@ -144,8 +144,8 @@ def _features_of(text: str, fields: Mapping[str, FieldValue], *, per_frame: bool
     """
     cause = _root_cause(text, fields)
     if not (cause and cause.type):  # as in the log of a database
-        texts = filter(_has_clue, (text, value_masking.error_of(fields)))
-        line = " ".join(part[: value_masking.READ_CHARACTERS].partition("\n")[0] for part in texts)
+        texts = filter(_has_clue, (text, masking_for_patterns.error_of(fields)))
+        line = " ".join(part[: masking_for_patterns.READ_CHARACTERS].partition("\n")[0] for part in texts)
         names = _doubtful(stable_message_parts.missing_key(line)) or _names_in(line)
         place = cause.frame if cause and per_frame else ""
         return ErrorFeatures(_signature(place, names), cause.line if cause else "")

@@ -13,35 +13,35 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from common import ids
-from common.alerts.destinations.links import group_query
+from common.alerts.destinations.web_ui_links import group_query
 from common.alerts.notifications import LINES
 from common.alerts.rules import Group, Rule, RuleKind
 from common.analysis.changes.find_changes import ChangeQuestion, find_changes
-from common.analysis.changes.log_reader import LogRequest
+from common.analysis.changes.log_queries import LogRequest
 from common.analysis.changes.report_schema import ChangeReport
-from common.analysis.marks.mark_storage import MARK_STORES, StoredMark, marks_in_force
-from common.client.log import LogClient, loop_time
+from common.analysis.error_marks.mark_storage import MARK_STORES, StoredMark, marks_in_force
+from common.client.log_client import LogClient, loop_time
 from common.client.replicated_objects import CompactedTopic, ObjectTable
 from common.errors import CostlyQueryError, NotUpgradedError, TableLimitError
 from common.protocol.log_message import NAME_CHARACTERS, Message
-from common.protocol.messages import Page, Read
+from common.protocol.requests_and_replies import Page, Read
 from common.protocol.search import Search
-from common.query import dimensions
+from common.query import group_by_dimensions
 from common.query.alert_group_values import normalised
 from common.query.column_types import ID, TIME
+from common.query.condition_tree import Builtin
 from common.query.expressions import Aggregate, Dimension, Value
 from common.query.parser import parse, parse_table
-from common.query.plan import Plan, StagedQuery
+from common.query.pipeline_plans import Plan, StagedQuery
+from common.query.protocol.collecting_table_pages import TablePages
 from common.query.protocol.search import encoded_search, stages_of, upgraded_search
-from common.query.protocol.table_pages import TablePages
 from common.query.protocol.tables import PLAN_CHARACTERS, Answer, Tabulate, Tabulated, decoded_plan, encoded_plan
-from common.query.reducers.known_kinds import FormRow, forms_plan
+from common.query.reducers.seen_message_kinds import FormRow, forms_plan
 from common.query.result_warnings import Caveats
 from common.query.stages.base import Stage
 from common.query.stages.format import ApplyFormat
 from common.query.stages.limit import Limit
 from common.query.stages.stats import Stats
-from common.query.tree import Builtin
 from common.topics import Topics
 from nodes.alerts.conditions import window_prefilter
 from nodes.alerts.conditions.cooperative_yielding import SlicedWork
@@ -146,7 +146,7 @@ class Tables:
 
         # `group_query` narrows the query to the group, as from `level=error` to `level=error host=web-1`. It cannot do
         # that exactly for a pattern, and returns the query unchanged if it cannot express the values.
-        if rule.by and (dimensions.PATTERN in rule.by or query == rule.query.strip()):
+        if rule.by and (group_by_dimensions.PATTERN in rule.by or query == rule.query.strip()):
             return ()
         search = _search_within(rule, query) if rule.by else upgraded_search(rule.search)
 
@@ -292,7 +292,7 @@ def tallied_dimensions(rule: Rule) -> tuple[str, ...]:
         return rule.by
     # Match sees only the messages. So the rule must group once, and by plain fields, without functions or times.
     stats, *later = _grouping(rule)
-    if later or not isinstance(stats, Stats) or len(stats.by) > dimensions.DIMENSIONS:
+    if later or not isinstance(stats, Stats) or len(stats.by) > group_by_dimensions.DIMENSIONS:
         return ()
     names = []
     for dimension in stats.by:

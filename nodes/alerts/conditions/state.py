@@ -168,7 +168,7 @@ class StoredKinds(Struct, omit_defaults=True):
 
 
 class StoredRegressions(Struct, omit_defaults=True):
-    """What a rule knows of resolved kinds; see `regressions.py`.
+    """What a rule knows of resolved kinds; see `resolved_error_regressions.py`.
 
     Attributes:
         since_ms: when the rule got the option.
@@ -196,7 +196,7 @@ class ConditionState(Struct, omit_defaults=True):
         closing: notifications that are not queued yet: the last ones of dropped groups, and those of new kinds.
         kinds, regressions: only for a rule that reports new kinds.
         digested_ms: the time from which the next digest reports.
-        release: the version whose spelling the values of the groups have; see `group_renaming.py`.
+        release: the version whose spelling the values of the groups have; see `group_renaming_on_upgrade.py`.
         hosts: for a status rule, the `since` of each host's last known join, by its address.
     """
 

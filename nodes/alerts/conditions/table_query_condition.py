@@ -5,7 +5,8 @@ new match makes the steps whose windows contain it *stale*, however late it come
 the others are empty. A *burst* is a series of consecutive windows in which a group fires.
 
 This file runs the queries. `window_timing.py` decides when a window may be evaluated, and when a burst is over. The
-state machine in `bursts.py` decides what a window's rows mean for a group. Each `query` does this, in order:
+state machine in `burst_state_machine.py` decides what a window's rows mean for a group. Each `query` does this, in
+order:
 
 1. After an edit, it drops the groups that the new rule does not cover.
 2. It evaluates the windows that have ended since the last query, and moves `state.checked_ms` past them.
@@ -23,12 +24,12 @@ from msgspec.structs import replace
 
 from common import ids
 from common.alerts import minimum_duration
-from common.alerts.protocol import MatchTally, Watch
+from common.alerts.evaluator_protocol import MatchTally, Watch
 from common.alerts.rules import Group, Rule, RuleEntry
 from common.errors import CostlyQueryError, TableLimitError
-from nodes.alerts.conditions import bursts, time_range_sets
+from nodes.alerts.conditions import burst_state_machine, time_range_sets
 from nodes.alerts.conditions.base import Condition
-from nodes.alerts.conditions.bursts import BurstEvent, BurstPhase, FiringWindow, phase_of
+from nodes.alerts.conditions.burst_state_machine import BurstEvent, BurstPhase, FiringWindow, phase_of
 from nodes.alerts.conditions.log_queries import Tables
 from nodes.alerts.conditions.state import GROUPS, TOO_MANY_GROUPS, ConditionState, GroupState, MatchRange
 from nodes.alerts.conditions.time_range_sets import Span
@@ -234,7 +235,7 @@ class Windows(Condition):
         # If a clock was ahead, a group's last firing window (ending at `since_ms`) may lie in the future. Forget it.
         for group in self.groups.values():
             if group.since_ms > open_ms + step_ms and not self.state.is_edited:
-                bursts.remove_window(group, (open_ms + step_ms, ids.HIGHEST_MS))
+                burst_state_machine.remove_window(group, (open_ms + step_ms, ids.HIGHEST_MS))
 
     async def _evaluate_next_step(self, tables: Tables, empty_rows: Mapping[Group, Row]) -> None:
         """Evaluate the window of the step that begins at `checked_ms`, and move `checked_ms` past it.
@@ -341,7 +342,7 @@ class Windows(Condition):
             # FIRED means that the window is found to fire only when its burst is already over.
             event = BurstEvent.FIRED if timing.is_over(values, end_ms) else BurstEvent.FIRES
             window = FiringWindow(steps, timing.windows_of(steps), row)
-            bursts.add_window(self._group(values), self.rule, window, event)
+            burst_state_machine.add_window(self._group(values), self.rule, window, event)
             self._has_ended_bursts |= event is BurstEvent.FIRED
         self._has_waiting_bursts |= bool(rows)
 
@@ -351,7 +352,7 @@ class Windows(Condition):
         for values, group in self.groups.items():
             is_last_of_burst = bool(group.bursts) and group.bursts[-1][1] == end_ms
             if is_last_of_burst and values not in rows:
-                bursts.remove_window(group, steps)
+                burst_state_machine.remove_window(group, steps)
 
     # The ends of bursts
 
@@ -369,7 +370,7 @@ class Windows(Condition):
         self._has_waiting_bursts = False
         for group in self._firing_groups():
             if self._timing.is_over(group.group, group.since_ms):
-                bursts.end_burst(group)
+                burst_state_machine.end_burst(group)
                 self._has_ended_bursts = True
             elif group.since_ms < self.state.checked_ms:
                 # The windows after its last one (which ends at `since_ms`) were quiet, but it must wait longer.
@@ -392,7 +393,7 @@ class Windows(Condition):
             # A burst that was found late is not announced yet. If further late records show that it goes on, or may do
             # so in a moment, it must not be announced as over, or its continuation would page a second time.
             if group.has_unreported and not self._timing.is_over(group.group, group.since_ms):
-                bursts.resume_burst(group)
+                burst_state_machine.resume_burst(group)
                 self._has_waiting_bursts = True
             elif group.has_unreported and self._timing.may_recur(group.group, group.since_ms):
                 self._has_ended_bursts = True  # so the next query looks again
@@ -409,7 +410,7 @@ class Windows(Condition):
         # Each end covers the windows from the start of the first unfinished burst to the end of the last.
         for group in ended:
             burst_span = self._timing.windows_of((group.unfinished[0][0], group.unfinished[-1][1]))
-            bursts.finish_burst(group, MatchRange(sizes[group.group], (), *burst_span))
+            burst_state_machine.finish_burst(group, MatchRange(sizes[group.group], (), *burst_span))
 
     async def _burst_sizes(self, tables: Tables, ended: Sequence[GroupState]) -> Counter[Group]:
         """Return the number of matches in each group's ended bursts. Groups with the same span share one query."""
@@ -453,13 +454,13 @@ class Windows(Condition):
             for values in uncovered.intersection(await self._rows_or_warning(tables, steps)):
                 uncovered.remove(values)
                 if values in self.groups:  # it may have been erased meanwhile
-                    bursts.keep_firing(self.groups[values], steps)
+                    burst_state_machine.keep_firing(self.groups[values], steps)
 
         # Drop the firing groups that were not found.
         for values, group in [*self.groups.items()]:
             if not group.is_firing:
                 # It keeps its earlier bursts, so `for` goes on counting, and a late record does not report them again.
-                bursts.remove_window(group, (open_step_ms, ids.HIGHEST_MS))
+                burst_state_machine.remove_window(group, (open_step_ms, ids.HIGHEST_MS))
             elif values in uncovered:
                 del self.groups[values]
 

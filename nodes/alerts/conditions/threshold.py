@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from common import ids
+from common.alerts.evaluator_protocol import MatchTally, Watch
 from common.alerts.notifications import LINES
-from common.alerts.protocol import MatchTally, Watch
 from common.alerts.rules import Group, Rule, RuleEntry
 from common.query.alert_group_values import normalised
 from nodes.alerts.conditions import time_range_sets

@@ -13,16 +13,16 @@ from common import ids
 from common.alerts.notifications import EXAMPLE_COLUMN, LINES, TextSources, Values
 from common.alerts.rules import Group
 from common.errors import TableLimitError
-from common.query import dimensions
+from common.query import group_by_dimensions
 from common.query.column_types import COLUMNS, ID, INTERNAL, Cell, Kind, Schema, is_internal
+from common.query.condition_tree import And, Builtin, Contains, Subject
 from common.query.expressions import Aggregate, Dimension, Value
-from common.query.plan import Plan
+from common.query.pipeline_plans import Plan
 from common.query.protocol.tables import Answer
 from common.query.service_and_host import DERIVED
 from common.query.stages.base import Stage
 from common.query.stages.limit import Limit
 from common.query.stages.stats import Stats
-from common.query.tree import And, Builtin, Contains, Subject
 
 QUOTED_MESSAGES = 100  # limit on the messages that one text may quote
 LISTED_VALUES = 100_000  # limit on the values of all groups whose messages are looked up
@@ -31,9 +31,9 @@ TOO_MANY_VALUES = "(too many values)"  # stands for a text that an erasure could
 _IdsByGroup = Mapping[Group, list[str]] | None  # None if there are too many
 _MESSAGES = f"{INTERNAL}messages"
 _SUBJECTS: dict[str, Subject] = {
-    dimensions.PATTERN: Builtin.TEXT,
+    group_by_dimensions.PATTERN: Builtin.TEXT,
     **DERIVED,
-    f"@shape({dimensions.TEXT})": Builtin.TEXT,
+    f"@shape({group_by_dimensions.TEXT})": Builtin.TEXT,
 }
 
 
@@ -217,7 +217,7 @@ class TracedPlan:
 
 
 def _shortened(cell: Cell) -> Cell:
-    return cell[: dimensions.COMPUTED_CHARACTERS] if isinstance(cell, str) else cell
+    return cell[: group_by_dimensions.COMPUTED_CHARACTERS] if isinstance(cell, str) else cell
 
 
 def _group_of(cells: Iterable[Cell]) -> Group:
@@ -228,4 +228,4 @@ def _subject_of(value: Value, *, is_column: bool) -> Subject:
     """What a condition must test to tell whether a row has a value."""
     if is_column or isinstance(value.source, Builtin):
         return value.source
-    return _SUBJECTS.get(value.source, dimensions.shape_field(value.source) or value.source)
+    return _SUBJECTS.get(value.source, group_by_dimensions.shape_field(value.source) or value.source)

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Sequence
 
 from common.query.column_types import INTERNAL, NOW, TIME
 from common.query.expressions import Aggregate, Dimension, Value
-from common.query.plan import STAGES, Plan
+from common.query.pipeline_plans import STAGES, Plan
 from common.query.stages.base import RowStage, Stage
 from common.query.stages.limit import Limit
 from common.query.stages.math import Math

@@ -24,7 +24,7 @@ stale step before `checked_ms` is *late*.
 from collections.abc import Iterable, Mapping, Sequence
 
 from common import ids
-from common.alerts.protocol import MatchTally
+from common.alerts.evaluator_protocol import MatchTally
 from common.alerts.rules import LATE_MS, Group, Rule
 from common.query.alert_group_values import normalised
 from nodes.alerts.conditions import time_range_sets

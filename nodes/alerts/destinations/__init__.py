@@ -10,13 +10,13 @@ from functools import partial
 from pathlib import Path
 
 from common import hostport, ids
-from common.alerts.destinations.attempts import DeliveryAttempt, DeliveryLane
 from common.alerts.destinations.catalog import limits_of, services
-from common.alerts.destinations.content import Contents, Envelope, NotificationContent, Post, combined
-from common.alerts.destinations.service import DeliveryLimits, Service
-from common.cluster.roster import https_url
+from common.alerts.destinations.notification_content import Contents, Envelope, NotificationContent, Post, combined
+from common.alerts.destinations.service_interface import DeliveryLimits, Service
+from common.alerts.destinations.threads_with_timeout import DeliveryAttempt, DeliveryLane
+from common.cluster.host_roster import https_url
 from common.config import Config, NotifySettings
-from common.config.reloading import LiveConfig
+from common.config.notify_reloading import LiveConfig
 from common.errors import DeliveryError, FailureScope
 from nodes.alerts.destinations import http_request as web
 from nodes.alerts.destinations.secrets import Secrets

@@ -13,7 +13,7 @@ from typing import NamedTuple
 from urllib.parse import urlsplit
 
 from common import VERSION
-from common.alerts.destinations.attempts import DeliveryAttempt
+from common.alerts.destinations.threads_with_timeout import DeliveryAttempt
 
 LONGEST_WAIT_S = 3_600.0  # limit on Retry-After, so that a wrong one cannot use up the day of retries
 REASON_BYTES, REASON_S = 16_384, 1.0  # limits on reading the body of a refusal

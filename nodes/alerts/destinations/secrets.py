@@ -7,12 +7,12 @@ import ssl
 from collections.abc import Mapping
 from pathlib import Path
 
-from common.alerts.destinations.access import DestinationAccess
 from common.alerts.destinations.catalog import services
+from common.alerts.destinations.url_and_credentials import DestinationAccess
 from common.alerts.destinations.urls import WEB, why_no_url
 from common.config import AlertSettings, NotifySettings
 from common.errors import DeliveryError
-from common.files import read_text
+from common.file_helpers import read_text
 
 
 class Secrets:

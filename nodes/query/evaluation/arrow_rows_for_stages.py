@@ -13,29 +13,29 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common import ids
-from common.formats.lines.matching import CompiledFormat
-from common.query import functions, tree, value_masking
+from common.formats.lines.compile_and_parse import CompiledFormat
+from common.query import condition_tree, functions, masking_for_patterns
 from common.query.arrow import columns
 from common.query.column_types import ID, INTERNAL, NOW, TIME, column_name, is_internal
-from common.query.cost import TimeBudget
-from common.query.dimensions import PATTERN, is_field
+from common.query.condition_tree import Builtin, Condition, Subject
 from common.query.expressions import Formula, Value
 from common.query.functions.base import CellFunction
+from common.query.group_by_dimensions import PATTERN, is_field
 from common.query.loki_labels import label_of
 from common.query.result_warnings import EXAMPLE_CHARACTERS, Caveats, UnreadableValue
-from common.query.row_interfaces import Rows
+from common.query.search_cost_limits import TimeBudget
 from common.query.service_and_host import FROM_FIELDS
+from common.query.stage_row_interfaces import Rows
 from common.query.stages.base import Stage
-from common.query.tree import Builtin, Condition, Subject
-from common.query.unreadable_values import lenient, unreadable_tests
-from nodes.query.evaluation import dimensions
+from common.query.unparsable_values import lenient, unreadable_tests
+from nodes.query.evaluation import group_by_dimensions
+from nodes.query.evaluation.batch_after_stages import StagedBatch, WrittenField
 from nodes.query.evaluation.filters import FOLDED_SLICES, Evaluator
-from nodes.query.evaluation.line_formats import FormattedLines
 from nodes.query.evaluation.loki_lines import label_values
-from nodes.query.evaluation.staged_batch import StagedBatch, WrittenField
+from nodes.query.evaluation.query_time_line_parsing import FormattedLines
 from nodes.query.evaluation.typed_value_terms import RELATIONS
 from nodes.query.shortcut_hooks import hook
-from nodes.storage.batch import Batch, MessageBatch, lack_fraction
+from nodes.storage.arrow_batch_exports import Batch, MessageBatch, lack_fraction
 
 FEW_ROWS = 8  # So few rows, as a ranking leaves them, mostly lie in a few row groups.
 POSITION_CHARACTERS = 36  # those of an id
@@ -77,7 +77,7 @@ class BatchRows(Rows):
 
         The index is used only if no stage has changed a field that the condition tests.
         """
-        subjects = tree.subjects(condition)
+        subjects = condition_tree.subjects(condition)
         names = (subject for subject in subjects if isinstance(subject, str))
         is_stored = self._index is not None and not any(map(self.batch.is_changed, names))
 
@@ -295,18 +295,18 @@ class BatchRows(Rows):
         source = batch if is_changed else batch.stored
         if label := label_of(subject):
             values = label_values.column(source, label, batch.mask, self.budget)
-            return dimensions.first_of([values], batch.mask)
+            return group_by_dimensions.first_of([values], batch.mask)
 
         # The few rows that a top-N query leaves lie in few row groups. Decode only those, and not the whole column.
-        if 0 < len(self) <= FEW_ROWS and not is_changed and dimensions.is_stored_name(subject):
+        if 0 < len(self) <= FEW_ROWS and not is_changed and group_by_dimensions.is_stored_name(subject):
             cells = batch.stored.field_where(subject, batch.mask)
             return pa.nulls(len(self), pa.string()) if cells is None else columns.widened(cells)
 
         # Anything else is computed as a dimension. Patterns come in their internal form, so spell them as users see
         # them.
-        cells = dimensions.column(source, subject, batch.mask)
+        cells = group_by_dimensions.column(source, subject, batch.mask)
         if subject == PATTERN:
-            patterns = pa.array(map(value_masking.spelled, cells.dictionary.to_pylist()), pa.string())
+            patterns = pa.array(map(masking_for_patterns.spelled, cells.dictionary.to_pylist()), pa.string())
             return patterns.take(cells.indices)
         return cells
 
@@ -401,13 +401,13 @@ class _StagedEvaluator(Evaluator):
         self._staged = batch
 
     def evaluate(self, condition: Condition, wanted: pa.Array | None = None) -> pa.Array:
-        results = self._test_changed_field(condition) if isinstance(condition, tree.Term) else None
+        results = self._test_changed_field(condition) if isinstance(condition, condition_tree.Term) else None
         return super().evaluate(condition, wanted) if results is None else results.fill_null(fill_value=False)
 
     def _derived_column(self, subject: Builtin) -> pa.Array:
         return self._staged.levels() if subject is Builtin.LEVEL else super()._derived_column(subject)
 
-    def _test_changed_field(self, term: tree.Term) -> pa.Array | None:
+    def _test_changed_field(self, term: condition_tree.Term) -> pa.Array | None:
         """Evaluate a term that needs more than the current texts of its field, or return None for any other term.
 
         On None, the caller evaluates the term in the ordinary way. `of_all` is a written column with a cell for each
@@ -423,20 +423,20 @@ class _StagedEvaluator(Evaluator):
         field = batch.written_field(term.subject)
 
         # A stage has computed floats, as in `math x=a/b | where x>2`. Compare those without formatting them first.
-        if isinstance(term, tree.Compare) and field and field.cells.type == pa.float64():
+        if isinstance(term, condition_tree.Compare) and field and field.cells.type == pa.float64():
             return RELATIONS[term.relation](field.of_all, float(term.number))
 
         # The term asks for a JSON number, and the written field knows which of its cells are numbers.
-        if isinstance(term, tree.IsNumber) and field:
+        if isinstance(term, condition_tree.IsNumber) and field:
             return pc.and_(self._test_column(term, field.texts), field.is_number())
 
         # The field has changed but was not written, so it is gone.
-        if isinstance(term, tree.IsNumber) and batch.is_changed(term.subject):
+        if isinstance(term, condition_tree.IsNumber) and batch.is_changed(term.subject):
             return columns.constant(len(batch), value=False)
         return None
 
 
-def results_column(term: Condition | tree.Term) -> str:
+def results_column(term: Condition | condition_tree.Term) -> str:
     """The column in which a table of messages keeps the results of a term that needs the stored message."""
     return f"{INTERNAL}{term!r}"
 

@@ -1,4 +1,4 @@
-"""Computes the error dimensions, such as `@error(type)`, for a whole batch; see `common.query.error_kinds`.
+"""Computes the error dimensions, such as `@error(type)`, for a whole batch; see `common.query.exception_dimensions`.
 
 Parsing a stack trace in Python is slow, so only the *suspects* are parsed. These are the messages with a *clue*, a
 cheap sign of an error such as the word "exception" or a line break. A *form* is a text with its variable parts masked.
@@ -11,17 +11,17 @@ from typing import Any, TypeVar
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from common.formats import root_cause, sentry_fields
+from common.formats import root_cause_exception, sentry_fields
 from common.formats.exceptions import prefilter, sentry_events
-from common.query import error_kinds
+from common.query import exception_dimensions
 from common.query.arrow.columns import compact, constant, only, without_unused
-from common.query.dimensions import ERROR_PARTS
-from common.query.error_kinds import ErrorFeatures
-from common.query.text import FAILED_UNIT
-from nodes.query.evaluation import pattern_forms
-from nodes.query.evaluation.staged_batch import spread
+from common.query.exception_dimensions import ErrorFeatures
+from common.query.group_by_dimensions import ERROR_PARTS
+from common.query.text_normalisation import FAILED_UNIT
+from nodes.query.evaluation import masked_message_patterns
+from nodes.query.evaluation.batch_after_stages import spread
 from nodes.query.shortcut_hooks import hook
-from nodes.storage.batch import Batch
+from nodes.storage.arrow_batch_exports import Batch
 
 T = TypeVar("T")
 
@@ -36,7 +36,7 @@ def part(batch: Batch, dimension: str, mask: pa.Array) -> pa.Array:
     `dimension` is one of ERROR_PARTS. For example, `@error(type)` gives "ValueError" for a Python traceback of that
     type.
     """
-    read = functools.partial(error_kinds.part_of, dimension)
+    read = functools.partial(exception_dimensions.part_of, dimension)
 
     # A type or a frame is a name from the program's code, so traces that differ only in numbers can share one result.
     # An error's message quotes values such as ids, and passing None prevents that sharing.
@@ -46,18 +46,18 @@ def part(batch: Batch, dimension: str, mask: pa.Array) -> pa.Array:
 
 
 def kinds(batch: Batch, mask: pa.Array, *, per_frame: bool) -> pa.Array:
-    """Return the kind of each selected message (`error_kinds.kind_text`), as a dictionary array.
+    """Return the kind of each selected message (`exception_dimensions.kind_text`), as a dictionary array.
 
     The kind joins the message's form, which is its text with the variable parts masked, with the features of its error,
     such as the type of the exception. `numbers` has each message's index into `distinct` and `cause_forms`.
     """
-    read = functools.partial(error_kinds.features_of, per_frame=per_frame)
+    read = functools.partial(exception_dimensions.features_of, per_frame=per_frame)
     distinct, cause_forms, numbers = features(batch.as_stored(), mask, read)
 
     def join(form: str, index: int) -> str:
-        return error_kinds.kind_text(form, cause_forms[index], distinct[index], per_frame=per_frame)
+        return exception_dimensions.kind_text(form, cause_forms[index], distinct[index], per_frame=per_frame)
 
-    return pattern_forms.joined(pattern_forms.of_batch(batch, mask), numbers, join)
+    return masked_message_patterns.joined(masked_message_patterns.of_batch(batch, mask), numbers, join)
 
 
 def features(
@@ -74,7 +74,7 @@ def features(
     """
     distinct, indices = _read_distinct(batch, mask, read, lambda result: result.signature)
     lines = [result.cause for result in distinct]
-    cause_forms = pattern_forms.of_texts(pa.array(lines)).to_pylist() if any(lines) else lines
+    cause_forms = masked_message_patterns.of_texts(pa.array(lines)).to_pylist() if any(lines) else lines
     return distinct, cause_forms, pa.DictionaryArray.from_arrays(indices, pa.arange(0, len(distinct)))
 
 
@@ -140,7 +140,7 @@ class SuspectMessages:
         A *clue* is a cheap sign of an error, such as the word "exception" or a line break. Texts are searched for clues
         in their normalised form (lower case, with "0" for each number), because few of those are distinct.
         """
-        normalised = pattern_forms.normalised_in(batch, mask if mask.false_count else None)
+        normalised = masked_message_patterns.normalised_in(batch, mask if mask.false_count else None)
         text_has_clue = _has_clue(normalised)
         is_suspect = text_has_clue
         fields_with_clues = []
@@ -180,7 +180,7 @@ class SuspectMessages:
                 break
             # An error field is parsed as a continuation of the text, so the evidence may be split between the two.
             # Testing each alone could miss it, so any value in such a field keeps the message.
-            is_evidence = _always_counts(name) or name in root_cause.ERROR_FIELDS
+            is_evidence = _always_counts(name) or name in root_cause_exception.ERROR_FIELDS
             kept = pc.or_(kept, column.is_valid() if is_evidence else _has_evidence(column))
 
         if kept.false_count:
@@ -215,7 +215,7 @@ def _error_fields(batch: Batch, mask: pa.Array, fields_with_clues: list[str]) ->
     """Read the fields with clues and those that accompany them, unless no selected message has a value there."""
     fields = {}
     for name in batch.names():
-        if name in fields_with_clues or root_cause.is_companion(name, fields_with_clues):
+        if name in fields_with_clues or root_cause_exception.is_companion(name, fields_with_clues):
             column = batch.field_where(name, mask)
             if column is not None and column.null_count < len(column):
                 fields[name] = without_unused(column)
@@ -256,7 +256,7 @@ def _fields_to_examine(batch: Batch) -> list[str]:
 
 
 def _always_counts(field: str) -> bool:
-    return root_cause.is_clue(field) or field in ERROR_PARTS or field == FAILED_UNIT
+    return root_cause_exception.is_clue(field) or field in ERROR_PARTS or field == FAILED_UNIT
 
 
 def _has_clue(column: pa.Array) -> pa.Array:
@@ -269,8 +269,8 @@ def _has_clue(column: pa.Array) -> pa.Array:
 
     # Python searches a few short texts in less time than Arrow takes to compile the expression.
     if len(column) <= FEW_TEXTS and column.nbytes <= FEW_BYTES:
-        return pa.array([root_cause.has_clue(text or "") for text in column.to_pylist()], pa.bool_())
-    return pc.match_substring_regex(column, f"(?i){root_cause.CLUE}").fill_null(fill_value=False)
+        return pa.array([root_cause_exception.has_clue(text or "") for text in column.to_pylist()], pa.bool_())
+    return pc.match_substring_regex(column, f"(?i){root_cause_exception.CLUE}").fill_null(fill_value=False)
 
 
 def _has_evidence(column: pa.Array) -> pa.Array:

@@ -21,28 +21,28 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import re2
 
-from common.query import tree
+from common.query import condition_tree
 from common.query.arrow import strings
 from common.query.arrow.columns import constant, looked_up, true_rows
-from common.query.cost import STEP_WORK, TimeBudget, term_cost
-from common.query.loki.line_accessors import Asked, decode_reading
+from common.query.condition_tree import Builtin
+from common.query.loki.pushed_line_expressions import Asked, decode_reading
 from common.query.loki_labels import Label, is_in_line, label_of
-from common.query.text import LAYOUT, NOTES, composed
-from common.query.tree import Builtin
+from common.query.search_cost_limits import STEP_WORK, TimeBudget, term_cost
+from common.query.text_normalisation import LAYOUT, NOTES, composed
 from nodes.query.evaluation import (
     derived_record_values,
     error_dimensions,
-    json_lines,
-    pattern_forms,
-    record_kinds,
+    masked_message_patterns,
+    message_kinds,
+    rebuild_json_lines,
     service_and_host,
     typed_value_terms,
 )
+from nodes.query.evaluation.batch_after_stages import spread
 from nodes.query.evaluation.loki_lines import label_values
-from nodes.query.evaluation.staged_batch import spread
 from nodes.query.shortcut_hooks import hook
-from nodes.storage.batch import Batch, FieldArrays, spellings_of
-from nodes.storage.index import FIELD, OVERFLOW_COLUMN, TEXT_COLUMN, PartIndex
+from nodes.storage.arrow_batch_exports import Batch, FieldArrays, spellings_of
+from nodes.storage.search_index_exports import FIELD, OVERFLOW_COLUMN, TEXT_COLUMN, PartIndex
 
 SLICE_BYTES = 1_000_000  # So many bytes of strings are tested at once, because they stay in the processor's cache.
 LONG_WORD = 100  # For a word of at least so many characters, RE2 may need quadratic time.
@@ -93,23 +93,23 @@ class Evaluator:
         self._folded: dict[tuple[int, ...], tuple[pa.Array, pa.Array]] = {}
 
     @hook
-    def evaluate(self, condition: tree.Condition, wanted: pa.Array | None = None) -> pa.Array:
+    def evaluate(self, condition: condition_tree.Condition, wanted: pa.Array | None = None) -> pa.Array:
         """Return a mask of the messages that meet a condition. Where `wanted` is false, the result is arbitrary."""
         length = len(self.batch)
         wanted = constant(length, value=True) if wanted is None else wanted
         if not wanted.true_count:
             return wanted
         match condition:
-            case tree.Not(operand):
+            case condition_tree.Not(operand):
                 return pc.invert(self.evaluate(operand, wanted))
-            case tree.Or(operands):
+            case condition_tree.Or(operands):
                 # Each operand is tested only on the messages that no earlier one has accepted.
                 union = constant(length, value=False)
                 for operand in self._ordered(operands):
                     undecided = pc.and_not(wanted, union) if union.true_count else wanted
                     union = _any_of(length, [union, self.evaluate(operand, undecided)])
                 return union
-            case tree.And(operands):
+            case condition_tree.And(operands):
                 # Each operand is tested only on the messages that all earlier ones have accepted.
                 for operand in self._ordered(operands):
                     mask = self.evaluate(operand, wanted)
@@ -118,12 +118,12 @@ class Evaluator:
         return self._evaluate_term(condition, wanted)
 
     @hook
-    def may_pass_in(self, _term: tree.Term, _column: str, /) -> bool:
+    def may_pass_in(self, _term: condition_tree.Term, _column: str, /) -> bool:
         """False if a term need not be tested on a column, which is named as in an index."""
         return True
 
     @hook
-    def may_pass_other_types(self, _term: tree.Term, /) -> bool:
+    def may_pass_other_types(self, _term: condition_tree.Term, /) -> bool:
         """False if no spelling of a number or a boolean passes a term."""
         return True
 
@@ -133,42 +133,42 @@ class Evaluator:
         return True
 
     @hook
-    def lines_to_test(self, _term: tree.Term, wanted: pa.Array, /) -> pa.Array:
+    def lines_to_test(self, _term: condition_tree.Term, wanted: pa.Array, /) -> pa.Array:
         """The wanted messages whose lines must be restored for a term of LogQL. The others do not pass it."""
         return wanted
 
     @hook
-    def rows_to_test(self, _term: tree.Term, _column: str, wanted: pa.Array, /) -> pa.Array:
+    def rows_to_test(self, _term: condition_tree.Term, _column: str, wanted: pa.Array, /) -> pa.Array:
         """The wanted messages for which a stored column must be decoded. The others do not pass the term there."""
         return wanted
 
-    def _evaluate_term(self, term: tree.Term, wanted: pa.Array) -> pa.Array:
+    def _evaluate_term(self, term: condition_tree.Term, wanted: pa.Array) -> pa.Array:
         """Return a mask of the messages that pass a single term, such as `host=web-1` or `@error(type)=KeyError`."""
-        if isinstance(term, tree.IsNumber):
+        if isinstance(term, condition_tree.IsNumber):
             return self._test_numbers(term, wanted)
-        if isinstance(term, tree.Regex) and term.subject is Builtin.JSON_LINE:
+        if isinstance(term, condition_tree.Regex) and term.subject is Builtin.JSON_LINE:
             return self._test_json_lines(term, wanted)
 
         # Derived values are costly, so compute them only for the wanted messages. `spread_results` puts the results
         # back at their positions in the batch.
         if term.subject is Builtin.RECORD_KIND:
             return spread_results(self._test_column(term, self._kinds_where(wanted)), wanted)
-        if term.subject in tree.ERROR_DIMENSIONS:
-            values = error_dimensions.part(self.batch, tree.ERROR_DIMENSIONS[term.subject], wanted)
+        if term.subject in condition_tree.ERROR_DIMENSIONS:
+            values = error_dimensions.part(self.batch, condition_tree.ERROR_DIMENSIONS[term.subject], wanted)
             return spread_results(self._test_column(term, values), wanted)
 
         # A value such as `@record(status)` is cheaper. If many messages are wanted, `_test_subject` computes it for the
         # whole batch instead, and caches it for other terms.
-        if term.subject in tree.RECORD_SPELLINGS and wanted.true_count < SPARSE_SHARE * len(wanted):
-            values = derived_record_values.column(self.batch, tree.RECORD_SPELLINGS[term.subject], wanted)
+        if term.subject in condition_tree.RECORD_SPELLINGS and wanted.true_count < SPARSE_SHARE * len(wanted):
+            values = derived_record_values.column(self.batch, condition_tree.RECORD_SPELLINGS[term.subject], wanted)
             return spread_results(self._test_column(term, values), wanted)
         return _any_of(len(wanted), self._test_subject(term, wanted))
 
-    def _ordered(self, operands: tuple[tree.Condition, ...]) -> Iterable[tree.Condition]:
+    def _ordered(self, operands: tuple[condition_tree.Condition, ...]) -> Iterable[condition_tree.Condition]:
         """The cheapest first. Only in files are fields cheaper than texts."""
         return _cheapest_first(operands) if self.index else operands
 
-    def _test_subject(self, term: tree.Term, wanted: pa.Array) -> Iterator[pa.Array]:
+    def _test_subject(self, term: condition_tree.Term, wanted: pa.Array) -> Iterator[pa.Array]:
         """Yield a term's mask for each column that its subject stands for. A message passes if any mask has it.
 
         The subject is what the term tests: a field's name, a derived value such as the level, or the text. ANY_TEXT and
@@ -183,7 +183,7 @@ class Evaluator:
         if term.subject in (Builtin.ANY_TEXT, Builtin.ANY_VALUE):
             yield from self._test_all_fields(term, wanted)
 
-    def _test_all_fields(self, term: tree.Term, wanted: pa.Array) -> Iterator[pa.Array]:
+    def _test_all_fields(self, term: condition_tree.Term, wanted: pa.Array) -> Iterator[pa.Array]:
         """Search all fields for a term that names none, and yield a mask for each column in which it finds something.
 
         The subject ANY_TEXT searches only the fields whose value is a JSON string, and ANY_VALUE also numbers and
@@ -210,12 +210,12 @@ class Evaluator:
 
             yield _rows_with_member(members, is_searched, len(batch))
 
-    def _test_named(self, term: tree.Term, name: str, wanted: pa.Array) -> Iterator[pa.Array]:
+    def _test_named(self, term: condition_tree.Term, name: str, wanted: pa.Array) -> Iterator[pa.Array]:
         if label := label_of(name):
             return iter([self._test_label(term, label, wanted)])
         return (self._test_field(term, self._fields, stored, wanted) for stored in spellings_of(self._fields, name))
 
-    def _test_label(self, term: tree.Term, label: Label, wanted: pa.Array) -> pa.Array:
+    def _test_label(self, term: condition_tree.Term, label: Label, wanted: pa.Array) -> pa.Array:
         """Test a term on a LogQL label, whose values may first have to be computed by LogQL stages."""
         # A term that stands for a whole LogQL pipeline can match only the records that were pushed through Loki's API,
         # which are those with a LAYOUT field. Restoring their lines is slow, so narrow them down first.
@@ -225,7 +225,7 @@ class Evaluator:
                 return wanted
         return self._test_column(term, label_values.column(self._fields, label, wanted, self._budget, self.evaluate))
 
-    def _test_json_lines(self, term: tree.Regex, wanted: pa.Array) -> pa.Array:
+    def _test_json_lines(self, term: condition_tree.Regex, wanted: pa.Array) -> pa.Array:
         """Test a regular expression on the JSON lines from which the messages were collected.
 
         The collector has split each such line into a text and fields, so the line is rebuilt from those. Details such
@@ -235,7 +235,7 @@ class Evaluator:
         wanted = self.lines_to_test(term, wanted)
         if not wanted.true_count:
             return wanted
-        rebuilt_lines = json_lines.spellings(batch, wanted, term.pattern, self._budget)
+        rebuilt_lines = rebuild_json_lines.spellings(batch, wanted, term.pattern, self._budget)
 
         # Collect the row numbers of the lines that match. A row occurs once for each variant that does.
         matches = pa.chunked_array(
@@ -245,7 +245,7 @@ class Evaluator:
         # Turn the row numbers into a mask. In a batch of 4, [2, 0] gives [1, null, 0, null], so rows 0 and 2 are true.
         return pc.inverse_permutation(matches.combine_chunks(), max_index=len(batch) - 1).is_valid()
 
-    def _test_numbers(self, term: tree.IsNumber, wanted: pa.Array) -> pa.Array:
+    def _test_numbers(self, term: condition_tree.IsNumber, wanted: pa.Array) -> pa.Array:
         """Return a mask of the messages whose field has the term's value as a JSON number, not as a string.
 
         For example, `{"status": 500}` passes, and `{"status": "500"}` does not. The subject ANY_TEXT means any field.
@@ -272,7 +272,7 @@ class Evaluator:
                 masks.append(_rows_with_member(numbers, is_subject, len(batch)))
         return _any_of(len(batch), masks)
 
-    def _test_field(self, term: tree.Term, batch: Batch, name: str, wanted: pa.Array) -> pa.Array:
+    def _test_field(self, term: condition_tree.Term, batch: Batch, name: str, wanted: pa.Array) -> pa.Array:
         """Return a mask of the messages whose field `name` passes a term. If few are wanted, only those are read."""
         if not wanted.true_count:
             return wanted
@@ -284,19 +284,21 @@ class Evaluator:
         return spread_results(results, wanted) if is_sparse else results
 
     @hook
-    def test_texts(self, term: tree.Term, wanted: pa.Array) -> pa.Array:
+    def test_texts(self, term: condition_tree.Term, wanted: pa.Array) -> pa.Array:
         """Return a mask of the messages whose text passes a term."""
         # A pattern is compared with each distinct form, which is a text with its variable parts masked.
-        if isinstance(term, tree.Pattern):
+        if isinstance(term, condition_tree.Pattern):
             with self._budget:
-                return by_row(pattern_forms.fitting(self._forms.dictionary, term.template), self._forms.indices)
+                return by_row(
+                    masked_message_patterns.fitting(self._forms.dictionary, term.template), self._forms.indices
+                )
         # Without an index to rule out rows, and with many of them wanted, test the batch's whole array of texts. The
         # batch builds that once for all terms.
         if not self.index and wanted.true_count >= SPARSE_SHARE * len(wanted):
             return self._test_column(term, self.batch.texts())
         return self.read_and_test(term, wanted)
 
-    def read_and_test(self, term: tree.Term, wanted: pa.Array) -> pa.Array:
+    def read_and_test(self, term: condition_tree.Term, wanted: pa.Array) -> pa.Array:
         """Decode the wanted texts, and return a mask of those that pass a term.
 
         For a text that is not wanted, the mask has either its true result or false.
@@ -325,7 +327,7 @@ class Evaluator:
 
     @cached_property
     def _forms(self) -> pa.Array:
-        return pattern_forms.of_batch(self.batch)
+        return masked_message_patterns.of_batch(self.batch)
 
     def _kinds_where(self, wanted: pa.Array) -> pa.Array:
         """Return `@record(kind)` of the wanted messages. It is cached, because a condition may test many kinds."""
@@ -333,8 +335,8 @@ class Evaluator:
         known = self._derived.get(Builtin.RECORD_KIND)
         missing = wanted if known is None else pc.and_(wanted, known.is_null())
         if missing.true_count:
-            further = spread(record_kinds.of_batch(self.batch, missing), missing)
-            known = further if known is None else record_kinds.coalesced([known, further])
+            further = spread(message_kinds.of_batch(self.batch, missing), missing)
+            known = further if known is None else message_kinds.coalesced([known, further])
             self._derived[Builtin.RECORD_KIND] = known
         return self._derived[Builtin.RECORD_KIND].filter(wanted)
 
@@ -345,13 +347,15 @@ class Evaluator:
         if subject not in self._derived:
             if subject is Builtin.LEVEL:
                 self._derived[subject] = self.batch.levels()
-            elif subject in tree.RECORD_SPELLINGS:
-                self._derived[subject] = derived_record_values.column(self.batch, tree.RECORD_SPELLINGS[subject])
+            elif subject in condition_tree.RECORD_SPELLINGS:
+                self._derived[subject] = derived_record_values.column(
+                    self.batch, condition_tree.RECORD_SPELLINGS[subject]
+                )
             else:
                 self._derived[subject] = service_and_host.column(self.batch, subject)
         return self._derived[subject]
 
-    def _test_column(self, term: tree.Term, column: pa.Array) -> pa.Array:
+    def _test_column(self, term: condition_tree.Term, column: pa.Array) -> pa.Array:
         """Return whether each value of a column passes a term.
 
         Of a dictionary column, only the distinct values are tested. Plain strings are tested in slices of bounded work.
@@ -360,7 +364,7 @@ class Evaluator:
             return constant(0, value=False)
 
         # Every value contains the empty text.
-        if isinstance(term, tree.Contains) and not term.text:
+        if isinstance(term, condition_tree.Contains) and not term.text:
             return column.is_valid()
         if not isinstance(column, pa.DictionaryArray):
             # A costlier term gets smaller slices, so that the time budget is still checked often. Allowing twice the
@@ -374,36 +378,38 @@ class Evaluator:
             return self._test_column(term, column.dictionary_decode())
         return by_row(self._test_column(term, column.dictionary), column.indices)
 
-    def _test_strings(self, term: tree.Term, values: pa.Array) -> pa.Array:
+    def _test_strings(self, term: condition_tree.Term, values: pa.Array) -> pa.Array:
         """Return whether each string passes a term, like `term.passes` but with Arrow. Null counts as false."""
         with self._budget:
-            if tree.ignores_colours(term) and self.may_have_colours():
+            if condition_tree.ignores_colours(term) and self.may_have_colours():
                 values = strings.without_colours(values)
             match term:
-                case tree.Contains(text=text):
+                case condition_tree.Contains(text=text):
                     results = containing(text, self._comparable(values, text))
-                case tree.Equals(text=text):
+                case condition_tree.Equals(text=text):
                     results = pc.equal(self._comparable(values, text), pa.scalar(text, pa.string()))
-                case tree.OneOf():
+                case condition_tree.OneOf():
                     results = pc.is_in(values, pa.array(term.values, pa.string()))
-                case tree.IsNumber(spellings=spellings):
+                case condition_tree.IsNumber(spellings=spellings):
                     # Compare with the first and the last spelling of the number, which may be the same.
                     results = pc.or_(pc.equal(values, spellings[0]), pc.equal(values, spellings[-1]))
                 # RE2 may take seconds for a very large wildcard pattern, so Python tests that.
-                case tree.Wildcard() if 2 * term_cost(term) > tree.PATTERN_INSTRUCTIONS:
+                case condition_tree.Wildcard() if 2 * term_cost(term) > condition_tree.PATTERN_INSTRUCTIONS:
                     results = pa.array(value is not None and term.accepts(value) for value in values.to_pylist())
-                case tree.Wildcard() | tree.WildWord() | tree.Regex():
+                case condition_tree.Wildcard() | condition_tree.WildWord() | condition_tree.Regex():
                     results = self.test_expression(term, values)
-                case tree.HasShape(shape=shape):
+                case condition_tree.HasShape(shape=shape):
                     results = pc.equal(strings.shapes(values), shape)
-                case tree.ParsingTerm():
+                case condition_tree.ParsingTerm():
                     results = typed_value_terms.accepted(term, values)
         return results
 
     @hook
-    def test_expression(self, term: tree.Wildcard | tree.WildWord | tree.Regex, values: pa.Array) -> pa.Array:
+    def test_expression(
+        self, term: condition_tree.Wildcard | condition_tree.WildWord | condition_tree.Regex, values: pa.Array
+    ) -> pa.Array:
         """Whether each string matches the expression of a term."""
-        comparable = strings.composed(values) if isinstance(term, tree.Regex) else self._fold(values)
+        comparable = strings.composed(values) if isinstance(term, condition_tree.Regex) else self._fold(values)
         return pc.match_substring_regex(comparable, term.expression)
 
     def _comparable(self, values: pa.Array, word: str) -> pa.Array:
@@ -433,14 +439,14 @@ def by_row(results: pa.Array, indices: pa.Array) -> pa.Array:
 
 
 @lru_cache(maxsize=1_024)
-def _cheapest_first(operands: tuple[tree.Condition, ...]) -> list[tree.Condition]:
+def _cheapest_first(operands: tuple[condition_tree.Condition, ...]) -> list[condition_tree.Condition]:
     """Sort operands by cost: simple terms on fields, then words, which the index often decides, then the others.
 
     Operands of the same cost stay in their written order.
     """
 
-    def highest_effort(operand: tree.Condition) -> _TermEffort:
-        return max((_effort_of(term) for term, _ in tree.terms(operand)), default=_TermEffort.SIMPLE_FIELD)
+    def highest_effort(operand: condition_tree.Condition) -> _TermEffort:
+        return max((_effort_of(term) for term, _ in condition_tree.terms(operand)), default=_TermEffort.SIMPLE_FIELD)
 
     return sorted(operands, key=highest_effort)
 
@@ -461,32 +467,34 @@ def _rows_with_member(members: FieldArrays, is_wanted: Callable[[str], bool], le
     return pc.is_in(pa.arange(0, length), rows)
 
 
-def _effort_of(term: tree.Term) -> _TermEffort:
+def _effort_of(term: condition_tree.Term) -> _TermEffort:
     """Classify a term by how expensive it is to test, so that the cheap terms of a condition can go first."""
     if _runs_stages(term) or term.subject is Builtin.JSON_LINE:
         return _TermEffort.LOGQL_STAGES
     if term.subject in (Builtin.TEXT, Builtin.ANY_TEXT):
         # The index often decides a word without reading any text. It cannot do that for a verbatim term, such as a
         # number, because the texts that it keeps have "0" in place of each number.
-        is_word = isinstance(term, tree.Contains) and not is_verbatim(term)
+        is_word = isinstance(term, condition_tree.Contains) and not is_verbatim(term)
         return _TermEffort.WORD if is_word else _TermEffort.OTHER
 
     # These subjects look like fields, but their values may have to be parsed from the text.
-    may_need_texts = term.subject in (Builtin.SERVICE, Builtin.HOST, *tree.ERROR_DIMENSIONS)
+    may_need_texts = term.subject in (Builtin.SERVICE, Builtin.HOST, *condition_tree.ERROR_DIMENSIONS)
     return _TermEffort.SIMPLE_FIELD if is_cheap(term) and not may_need_texts else _TermEffort.OTHER
 
 
-def _runs_stages(term: tree.Term) -> bool:
+def _runs_stages(term: condition_tree.Term) -> bool:
     """True for the term that applies the stages of LogQL. Only pushed records can pass it."""
     label = label_of(term.subject)
     return bool(label and label.reading and decode_reading(label.reading).asked is Asked.PASSES)
 
 
-def _searches_field(term: tree.Term, name: str) -> bool:
+def _searches_field(term: condition_tree.Term, name: str) -> bool:
     """True if a term on ANY_TEXT or ANY_VALUE tests a field."""
     if term.subject is Builtin.ANY_VALUE:
         return True
-    return name not in NOTES and (not isinstance(term, tree.LineRegex) or is_in_line(name, term.stream_labels))
+    return name not in NOTES and (
+        not isinstance(term, condition_tree.LineRegex) or is_in_line(name, term.stream_labels)
+    )
 
 
 def needs_folding(word: str) -> bool:
@@ -495,14 +503,14 @@ def needs_folding(word: str) -> bool:
 
 
 @lru_cache(maxsize=1_024)
-def is_cheap(term: tree.Term) -> bool:
+def is_cheap(term: condition_tree.Term) -> bool:
     """True if `term.accepts` may be called for each of a few values, without a budget."""
     return term_cost(term) <= PYTHON_COST
 
 
-def is_verbatim(term: tree.Term) -> TypeGuard[tree.Contains]:
+def is_verbatim(term: condition_tree.Term) -> TypeGuard[condition_tree.Contains]:
     """True for a word that is found in the stored bytes as they are."""
-    return isinstance(term, tree.Contains) and not needs_folding(term.text)
+    return isinstance(term, condition_tree.Contains) and not needs_folding(term.text)
 
 
 @hook

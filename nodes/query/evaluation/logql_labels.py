@@ -10,11 +10,11 @@ from collections.abc import Iterable, Iterator
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from common.query.arrow.unwrapping import inner_texts
+from common.query.arrow.unwrap_inner_messages import inner_texts
+from common.query.condition_tree import Builtin, Subject
 from common.query.loki_labels import Label
-from common.query.tree import Builtin, Subject
 from nodes.query.evaluation import service_and_host
-from nodes.storage.batch import Batch
+from nodes.storage.arrow_batch_exports import Batch
 
 
 def column(batch: Batch, label: Label) -> pa.Array:

@@ -9,12 +9,12 @@ from collections.abc import Iterable
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from common.formats.colours import ESCAPE
+from common.formats.ansi_colours import ESCAPE
 from common.formats.line_prefixes import MAY_NAME_HOST, MAY_NAME_SERVICE
+from common.query.condition_tree import Builtin, Subject
 from common.query.service_and_host import FIELDS, is_denial, name_in, name_in_text
-from common.query.tree import Builtin, Subject
 from nodes.query.shortcut_hooks import hook
-from nodes.storage.batch import Batch
+from nodes.storage.arrow_batch_exports import Batch
 
 MAY_NAME: dict[Subject, str] = {
     Builtin.SERVICE: f"{MAY_NAME_SERVICE}|{ESCAPE}",

@@ -3,35 +3,39 @@
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from common.query import arrays, ip_networks, tree
-from common.query.arrow import quantities, strings
+from common.query import condition_tree, ip_networks, json_array_search
+from common.query.arrow import number_and_unit_parsing, strings
 
 RELATIONS = {"<": pc.less, "<=": pc.less_equal, ">": pc.greater, ">=": pc.greater_equal}
 
-_READERS = {"number": quantities.numbers, "duration": quantities.seconds, "size": quantities.sizes}
+_READERS = {
+    "number": number_and_unit_parsing.numbers,
+    "duration": number_and_unit_parsing.seconds,
+    "size": number_and_unit_parsing.sizes,
+}
 
 
-def accepted(term: tree.ParsingTerm, values: pa.Array) -> pa.Array:
+def accepted(term: condition_tree.ParsingTerm, values: pa.Array) -> pa.Array:
     """Return whether each string passes a term, like `term.accepts` but with Arrow. Null counts as false."""
     match term:
-        case tree.Compare():
+        case condition_tree.Compare():
             return _compare(term, values)
-        case tree.CompareQuantity():
+        case condition_tree.CompareQuantity():
             return RELATIONS[term.relation](_READERS[term.kind](values), term.bound)
-        case tree.HasElement() if not (is_array := pc.starts_with(values, "[")).true_count:
+        case condition_tree.HasElement() if not (is_array := pc.starts_with(values, "[")).true_count:
             # No value is an array, so this mask has no true, and is the answer.
             return is_array
-        case tree.HasElement() | tree.InNetwork():
+        case condition_tree.HasElement() | condition_tree.InNetwork():
             return _has_member(term, values)
         # These terms find the values that cannot be parsed, as examples for a hint to the user.
-        case tree.Unreadable(kind="address"):
+        case condition_tree.Unreadable(kind="address"):
             return pc.invert(pc.match_substring_regex(strings.folded(values), ip_networks.expression(*ip_networks.ALL)))
-        case tree.Unreadable(kind=kind):
+        case condition_tree.Unreadable(kind=kind):
             return pc.and_(values.is_valid(), _READERS[kind](values).is_null())
     raise NotImplementedError
 
 
-def _has_member(term: tree.HasElement | tree.InNetwork, values: pa.Array) -> pa.Array:
+def _has_member(term: condition_tree.HasElement | condition_tree.InNetwork, values: pa.Array) -> pa.Array:
     """Test a term that looks for an array's element, or for an address in a network.
 
     A regular expression decides most values. The JSON arrays that it cannot decide, such as those with escapes, are
@@ -42,7 +46,11 @@ def _has_member(term: tree.HasElement | tree.InNetwork, values: pa.Array) -> pa.
 
     # A value that did not match may still pass if it is an array. One that lacks the element's last word cannot.
     is_undecided = pc.and_not(pc.starts_with(values, "["), results)
-    if is_undecided.true_count and isinstance(term, tree.HasElement) and (words := arrays.words_of(term.parts)):
+    if (
+        is_undecided.true_count
+        and isinstance(term, condition_tree.HasElement)
+        and (words := json_array_search.words_of(term.parts))
+    ):
         is_undecided = pc.and_(is_undecided, pc.match_substring(folded, words[-1]))
     if not is_undecided.true_count:
         return results
@@ -53,11 +61,11 @@ def _has_member(term: tree.HasElement | tree.InNetwork, values: pa.Array) -> pa.
     return pc.replace_with_mask(results, is_undecided, decoded)
 
 
-def _compare(term: tree.Compare, values: pa.Array) -> pa.Array:
+def _compare(term: condition_tree.Compare, values: pa.Array) -> pa.Array:
     """Compare each value with the term's number. With a very large number, ties are checked exactly in Python."""
-    numbers, bound = quantities.numbers(values), float(term.number)
+    numbers, bound = number_and_unit_parsing.numbers(values), float(term.number)
     results = RELATIONS[term.relation](numbers, bound)
-    if abs(bound) < tree.EXACT_FLOATS:
+    if abs(bound) < condition_tree.EXACT_FLOATS:
         return results
     is_tie = pc.equal(numbers, bound)  # as floats, which cannot tell such large integers apart
     exact = pa.array(map(term.accepts, values.filter(is_tie).to_pylist()), pa.bool_())

@@ -10,16 +10,16 @@ from typing import Any, ClassVar, Generic, TypeVar
 
 import pyarrow as pa
 
-from common.protocol.messages import BaseScanReply
+from common.protocol.requests_and_replies import BaseScanReply
 from common.query.protocol.search import stages_of
 from common.query.protocol.summary_requests import ScanRequest
 from common.query.protocol.tables import Tabulate
-from nodes.query.evaluation import searching
+from nodes.query.evaluation import apply_search_to_batch
 from nodes.query.reducers import query_hint_checks
 from nodes.query.resources.scan_time_limits import ScanLimits
 from nodes.query.shortcut_hooks import hook
-from nodes.storage.batch import Batch
-from nodes.storage.index import PartIndex
+from nodes.storage.arrow_batch_exports import Batch
+from nodes.storage.search_index_exports import PartIndex
 
 RequestT = TypeVar("RequestT", bound=ScanRequest | Tabulate)
 PreparedT = TypeVar("PreparedT")
@@ -33,7 +33,8 @@ class Reducer(ABC, Generic[RequestT]):
     """Computes one reply from the batches of a scan. A subclass names its request: `class X(Reducer, answers=Read)`.
 
     Attributes:
-        cost: its work for a message, in the unit of `common.query.cost`. A higher cost makes portions smaller.
+        cost: its work for a message, in the unit of `common.query.search_cost_limits`. A higher cost makes portions
+        smaller.
         condition_cost: the cost of the conditions that it tests besides the search. It counts towards the `limits`.
         reads_texts: it reads most columns, so archived segments are fetched whole.
         reads_all: its reply usually has room for the whole range, so the scan will probably reach the end.
@@ -75,10 +76,10 @@ class Reducer(ABC, Generic[RequestT]):
 
     def matches(self, batch: Batch) -> pa.Array:
         """Whether the search finds each message of a batch."""
-        return searching.matching(batch, self.request.search, self.limits)
+        return apply_search_to_batch.matching(batch, self.request.search, self.limits)
 
     def may_match(self, _part: PartIndex, /) -> bool:
-        """False if `matches` would find nothing in a part, although `searching.may_match` allows it."""
+        """False if `matches` would find nothing in a part, although `apply_search_to_batch.may_match` allows it."""
         return True
 
     def is_full(self) -> bool:

@@ -16,9 +16,9 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common import ids
-from common.protocol.messages import PAGE_BYTES, PAGE_MESSAGES, REPLY_BYTES
+from common.protocol.requests_and_replies import PAGE_BYTES, PAGE_MESSAGES, REPLY_BYTES
 from common.query.arrow.columns import constant, has_one_value, true_rows
-from common.query.dimensions import LEVEL, PATTERN
+from common.query.group_by_dimensions import LEVEL, PATTERN
 from common.query.percentile_sketch import EXACT_POINTS
 from common.query.protocol.partial_count_encoding import (
     SENT_VALUES,
@@ -29,16 +29,16 @@ from common.query.protocol.partial_count_encoding import (
 )
 from common.query.protocol.summary_requests import COUNTED_VALUES, Count, Counted, StepCount
 from common.query.reducers.counts_by_value import Summary
-from common.query.time_steps import even_ms
-from nodes.query.evaluation import dimensions, searching, staged_batch
-from nodes.query.evaluation.time_steps import Steps
+from common.query.time_buckets import even_ms
+from nodes.query.evaluation import apply_search_to_batch, batch_after_stages, group_by_dimensions
+from nodes.query.evaluation.time_buckets import Steps
 from nodes.query.reducers import grouping, numeric_field_statistics
 from nodes.query.reducers.base import ParallelReducer
 from nodes.query.resources.scan_time_limits import ScanLimits
 from nodes.query.resources.spill import Workspace
 from nodes.query.shortcut_hooks import hook
-from nodes.storage.batch import Batch, spellings_of
-from nodes.storage.index import GRAINS_MS
+from nodes.storage.arrow_batch_exports import Batch, spellings_of
+from nodes.storage.search_index_exports import GRAINS_MS
 
 POINT_BYTES = 12  # One point of a distribution takes this much of a reply.
 PART_BYTES = 24  # A distribution takes this much of a reply, besides its points and its value.
@@ -95,8 +95,8 @@ class CountReducer(ParallelReducer[Count, BatchSteps], answers=Count):
         super().__init__(request, limits)
         self.steps = Steps(request.step_ms, request.tz)
         self._totals = dict[int, int]()  # the whole state if there are neither groups nor statistics
-        self.cost = len(request.by[1:]) + dimensions.cost_of(request.group)
-        self.reads_texts = dimensions.reads_texts(request.group)
+        self.cost = len(request.by[1:]) + group_by_dimensions.cost_of(request.group)
+        self.reads_texts = group_by_dimensions.reads_texts(request.group)
 
         # A reply has at most PAGE_MESSAGES steps, so with short steps, estimate the id at which it will be full. Steps
         # of a minute or more (GRAINS_MS[0]) get no estimate. An index has their counts, but only for whole parts of
@@ -131,7 +131,7 @@ class CountReducer(ParallelReducer[Count, BatchSteps], answers=Count):
         `request.of` names the numeric field whose statistics are wanted, such as `took_ms`, or is "" for none.
         """
         request = self.request
-        mask = searching.matching(batch, request.search, limits)
+        mask = apply_search_to_batch.matching(batch, request.search, limits)
         if not mask.true_count:
             return BatchSteps()
 
@@ -149,7 +149,7 @@ class CountReducer(ParallelReducer[Count, BatchSteps], answers=Count):
         number_columns = [column for name in spellings if (column := batch.field_where(name, None)) is not None]
         if not number_columns:
             return steps
-        numbers = dimensions.first_of(number_columns, mask)
+        numbers = group_by_dimensions.first_of(number_columns, mask)
         rows_with_number = true_rows(numbers.is_valid())
         if not len(rows_with_number):
             return steps
@@ -487,8 +487,8 @@ class CountReducer(ParallelReducer[Count, BatchSteps], answers=Count):
 def groups_of(batch: Batch, request: Count, mask: pa.Array) -> pa.Array | None:
     """Return the value or key under which each match is counted, or None if the batch has no such column."""
     if request.group:
-        return dimensions.keys(batch, request.group, mask)
+        return group_by_dimensions.keys(batch, request.group, mask)
     if request.by_level:
-        return dimensions.first_of([batch.levels()], mask)
-    named = [column for name in request.by for column in staged_batch.columns_of(batch, name)]
-    return numeric_field_statistics.groups(dimensions.first_of(named, mask)) if named else None
+        return group_by_dimensions.first_of([batch.levels()], mask)
+    named = [column for name in request.by for column in batch_after_stages.columns_of(batch, name)]
+    return numeric_field_statistics.groups(group_by_dimensions.first_of(named, mask)) if named else None

@@ -14,15 +14,15 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.query import percentile_sketch
-from common.query.arrow import quantities
+from common.query.arrow import number_and_unit_parsing
 from common.query.arrow.columns import compact, widened
-from common.query.dimensions import VALUE_CHARACTERS
 from common.query.functions.min import Minimum
 from common.query.functions.sum import Sum
+from common.query.group_by_dimensions import VALUE_CHARACTERS
 from common.query.reducers.counts_by_value import REST, Summary
-from common.query.reducers.distributions import Distribution
 from common.query.reducers.histograms import Histogram
-from nodes.storage.batch import narrowed
+from common.query.reducers.numeric_statistics import Distribution
+from nodes.storage.arrow_batch_exports import narrowed
 
 WAITING_NUMBERS = 100_000  # So many numbers are collected before the equal ones of each group are counted as points.
 WAITING_POINTS = 40_000  # So many points are collected before they are merged.
@@ -37,7 +37,7 @@ _GROUPS = pa.dictionary(pa.int32(), pa.string())  # the type of the first; it is
 
 def numbers_of(column: pa.Array) -> pa.Array:
     """Parse a dictionary array of texts into one of numbers. A value that is not a number becomes infinity."""
-    numbers = quantities.numbers(column.dictionary)
+    numbers = number_and_unit_parsing.numbers(column.dictionary)
     numbers = numbers.fill_null(math.inf) if numbers.null_count else numbers
     return pa.DictionaryArray.from_arrays(column.indices, numbers, safe=False)
 

@@ -4,11 +4,11 @@ For example, if every compared value was a number, the facade need not search fo
 nothing; the shortcuts `readability` and `omissions` provide the real ones.
 """
 
-from common.protocol.messages import BaseScan
-from common.query.cost import TimeBudget
+from common.protocol.requests_and_replies import BaseScan
+from common.query.search_cost_limits import TimeBudget
 from nodes.query.shortcut_hooks import hook
-from nodes.storage.batch import Batch
-from nodes.storage.index import PartIndex
+from nodes.storage.arrow_batch_exports import Batch
+from nodes.storage.search_index_exports import PartIndex
 
 
 class AdviceCheck:

@@ -4,13 +4,13 @@ import heapq
 from collections.abc import Iterable, Iterator
 
 from common.protocol.log_message import Message, content_bytes
-from common.protocol.messages import PAGE_BYTES, Page, Read
+from common.protocol.requests_and_replies import PAGE_BYTES, Page, Read
 from common.query.arrow.columns import true_rows
 from nodes.query.reducers.base import Reducer
 from nodes.query.resources.scan_time_limits import ScanLimits
 from nodes.query.shortcut_hooks import hook
-from nodes.storage.batch import Batch
-from nodes.storage.index import PartIndex
+from nodes.storage.arrow_batch_exports import Batch
+from nodes.storage.search_index_exports import PartIndex
 
 DECODED = 250  # messages that are decoded at once; a page of long texts ends after few of them
 

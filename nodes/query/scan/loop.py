@@ -24,20 +24,20 @@ import pyarrow as pa
 from msgspec.structs import replace
 
 from common import ids
-from common.protocol.messages import BaseScanReply, Unmatched
+from common.protocol.requests_and_replies import BaseScanReply, Unmatched
 from common.query.protocol.search import search_cost, stages_of
 from common.query.protocol.summary_requests import ScanRequest
 from nodes.query import reducers
-from nodes.query.evaluation import searching
+from nodes.query.evaluation import apply_search_to_batch
 from nodes.query.reducers.base import ParallelReducer, PortionOverflowError, Reducer
 from nodes.query.resources import threads
 from nodes.query.resources.scan_time_limits import ScanLimits
-from nodes.query.scan import split_points
+from nodes.query.scan import parallel_split_points
 from nodes.query.shortcut_hooks import hook
-from nodes.storage.batch import Batch, ScanPortion
-from nodes.storage.index import PartIndex, PartTests
-from nodes.storage.snapshot import Snapshot
-from nodes.storage.values import ABOVE_ALL
+from nodes.storage.arrow_batch_exports import Batch, ScanPortion
+from nodes.storage.read_snapshot import Snapshot
+from nodes.storage.search_index_exports import PartIndex, PartTests
+from nodes.storage.value_types import ABOVE_ALL
 
 THREAD_ROWS = 2_000  # a shorter batch is not handed to another thread
 # A scan without texts needs this multiple of THREAD_ROWS, because its short batches mostly hold the interpreter lock.
@@ -136,7 +136,7 @@ class Scan:
         if wants_cuts and self.cursor and limits.is_late() and not limits.budget.is_cancelled:
             # This is the time that one split should take, relative to the time that this scan has taken.
             split_ratio = limits.split_s / (time.perf_counter() - self._began_s)
-            suggested = split_points.suggest(snapshot, request, self.cursor, split_ratio)
+            suggested = parallel_split_points.suggest(snapshot, request, self.cursor, split_ratio)
 
         reply = self.reducer.finish(self.cursor)
         unmatched = _count_unmatched(self.unmatched, self.reducer, self.cursor) if self.unmatched else ()
@@ -156,7 +156,7 @@ class Scan:
         compared value was not a number. That may be the very reason why nothing matches, so they see a skipped part
         too.
         """
-        if searching.may_match(self.reducer.request.search, part) and self.reducer.may_match(part):
+        if apply_search_to_batch.may_match(self.reducer.request.search, part) and self.reducer.may_match(part):
             return True
         self.reducer.readability.add_part(part)
         self.reducer.omissions.add_part(part)
@@ -212,7 +212,7 @@ class Scan:
         reducer = self.reducer
         limits = reducer.limits
         is_parallel = isinstance(reducer, ParallelReducer) and limits.allows_threads
-        searches_texts = searching.reads_texts(reducer.request.search)
+        searches_texts = apply_search_to_batch.reads_texts(reducer.request.search)
         reads_only_fields = is_parallel and not (searches_texts or reducer.reads_texts)
         if reads_only_fields or not self._gains_by_division(snapshot):
             # The first request of a scan normally returns early, so that the client can divide the rest among the
@@ -276,7 +276,7 @@ class Scan:
             after = self.cursor
 
         # These tests let the snapshot skip a part, or answer from its index.
-        shortcuts = PartTests(cost=searching.index_cost(request.search))
+        shortcuts = PartTests(cost=apply_search_to_batch.index_cost(request.search))
         if request.search:  # Otherwise every part matches.
             shortcuts = shortcuts._replace(may_match=self.may_match)
         # Parts that their index answers make a portion long, however high the cost. That must not happen again after a
@@ -294,7 +294,7 @@ class Scan:
             newest_first=request.newest_first,
             cost=reducer.limits.admit(filter_cost) + reducer.cost,
             usual_cost=reducer.limits.expect(filter_cost) + reducer.cost,
-            reads_texts=reducer.reads_texts or searching.reads_texts(request.search),
+            reads_texts=reducer.reads_texts or apply_search_to_batch.reads_texts(request.search),
             likely_end=reducer.likely_end,
             reads_all=reducer.reads_all and not begins_small,
             shortcuts=shortcuts,
@@ -346,7 +346,7 @@ class Scan:
         """
         reducer = self.reducer
         if stages_of(reducer.request.search):
-            batch = staged = searching.staged(batch, reducer.request.search, limits)
+            batch = staged = apply_search_to_batch.staged(batch, reducer.request.search, limits)
             if staged.unmatched.true_count:
                 unmatched.append(reducer.places_of(staged.stored, staged.unmatched))
 
@@ -358,7 +358,7 @@ class Scan:
 
     def _is_worth_a_thread(self, batch: Batch) -> bool:
         """Check whether a batch takes enough work to be handed to another thread."""
-        reads_texts = self.reducer.reads_texts or searching.reads_texts(self.reducer.request.search)
+        reads_texts = self.reducer.reads_texts or apply_search_to_batch.reads_texts(self.reducer.request.search)
         least_rows = THREAD_ROWS if reads_texts else FIELD_ROWS_FACTOR * THREAD_ROWS
         if not batch.allows_threads or len(batch) < least_rows:
             return False

@@ -3,25 +3,25 @@
 The index of each part stores those two bounds for each numeric field.
 """
 
-from common.query import tree
+from common.query import condition_tree
 from nodes.query.shortcut_hooks import shortcut_for
-from nodes.query.shortcuts.index import column_types
-from nodes.storage.index import PartIndex
+from nodes.query.shortcuts.index_lookups import pruning_by_column_type
+from nodes.storage.search_index_exports import PartIndex
 
 
-@shortcut_for(column_types.may_pass)
-def _outside_bounds(term: tree.ParsingTerm, column: str, part: PartIndex) -> bool | None:
+@shortcut_for(pruning_by_column_type.may_pass)
+def _outside_bounds(term: condition_tree.ParsingTerm, column: str, part: PartIndex) -> bool | None:
     bounds = part.entry.number_bounds.get(column)
-    return False if bounds and isinstance(term, tree.Compare) and not _may_compare(term, bounds) else None
+    return False if bounds and isinstance(term, condition_tree.Compare) and not _may_compare(term, bounds) else None
 
 
-def _may_compare(term: tree.Compare, bounds: tuple[float, float]) -> bool:
+def _may_compare(term: condition_tree.Compare, bounds: tuple[float, float]) -> bool:
     """Return False if no number between a field's minimum and maximum (`bounds`) passes a comparison.
 
     The relation is one of <, <=, > and >=, so if any number in between passes, one of the two bounds does too.
     """
     number = float(term.number)
     # Very large integers may differ although they are equal as floats, so a tie with a bound proves nothing.
-    if abs(number) >= tree.EXACT_FLOATS and number in bounds:
+    if abs(number) >= condition_tree.EXACT_FLOATS and number in bounds:
         return True
-    return any(tree.RELATIONS[term.relation](bound, number) for bound in bounds)
+    return any(condition_tree.RELATIONS[term.relation](bound, number) for bound in bounds)

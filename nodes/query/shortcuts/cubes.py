@@ -1,8 +1,8 @@
 """Answers a count, or a `stats` that only counts, for a whole part of a file from its index, without reading rows.
 
 A *cube* is a table of precomputed counts in the index, by time, level and the values of some fields.
-`index/cube_counts` reads them. Their counts stay Python objects until those of a portion are added up, because the
-parts of a portion mostly share their steps of time. Each shortcut here returns None if no cube can answer.
+`index_lookups/precomputed_counts` reads them. Their counts stay Python objects until those of a portion are added up,
+because the parts of a portion mostly share their steps of time. Each shortcut here returns None if no cube can answer.
 """
 
 import functools
@@ -14,23 +14,23 @@ import pyarrow as pa
 
 from common.protocol.search import NO_SEARCH
 from common.query.column_types import TIME, Schema
-from common.query.dimensions import VALUE_CHARACTERS, characters_of, is_field, key_of
+from common.query.condition_tree import EVERYTHING, And, Builtin, Condition
+from common.query.group_by_dimensions import VALUE_CHARACTERS, characters_of, is_field, key_of
 from common.query.protocol.search import condition_of, encoded_search, stages_of
 from common.query.protocol.summary_requests import Count
 from common.query.result_warnings import Caveats
 from common.query.stages.stats import Stats, makes_steps
-from common.query.time_steps import ALL_MS
-from common.query.tree import EVERYTHING, And, Builtin, Condition
-from nodes.query.evaluation.time_steps import Steps
+from common.query.time_buckets import ALL_MS
+from nodes.query.evaluation.time_buckets import Steps
 from nodes.query.reducers.base import ParallelReducer, Reducer
 from nodes.query.reducers.counts import BatchSteps, CountReducer
 from nodes.query.reducers.table.aggregation import Aggregation
 from nodes.query.reducers.table.reducer import ReducedBatch, TableReducer
 from nodes.query.resources.scan_time_limits import ScanLimits
 from nodes.query.shortcut_hooks import once_per_object, shortcut_for
-from nodes.query.shortcuts.index.cube_counts import CubeCounter, CubeSteps, Group
-from nodes.storage.batch import Batch
-from nodes.storage.index import PartIndex
+from nodes.query.shortcuts.index_lookups.precomputed_counts import CubeCounter, CubeSteps, Group
+from nodes.storage.arrow_batch_exports import Batch
+from nodes.storage.search_index_exports import PartIndex
 
 MOST_CONDITIONS = 4  # Counting under more conditions is no faster than reading the rows.
 

@@ -18,14 +18,14 @@ from common.query.functions.base import CellFunction
 from common.query.stages.extract import FirstMatch
 from nodes.query.evaluation.arrow_rows_for_stages import BatchRows
 from nodes.query.shortcut_hooks import shortcut_for
-from nodes.storage.batch import interleaved
+from nodes.storage.arrow_batch_exports import interleaved
 
 FEW_TEXTS = 256  # RE2 is faster for fewer texts, because it needs only one call.
 SAMPLE_SHARE = 8  # One in so many texts tells whether they repeat.
 
 # Line breaks end a placeholder. The long s is the only letter of a composed text that RE2 folds to an ASCII letter.
 _NEEDS_RE2 = ("\n", "\r", "\N{LATIN SMALL LETTER LONG S}")
-# A stage has only the expression of its template (`common.formats.extraction_patterns`). These read it back.
+# A stage has only the expression of its template (`common.formats.extract_pattern_to_regex`). These read it back.
 _PIECE = r"(?:[ 0-9A-Za-z]|\\[!-/:-@\[-`{-~])*"
 _ANY, _WORD, _LAST_WORD, _REST = ".*?", r"[^ \n]*", r"[^ \r\n]*", r"[^\r\n]*"
 _VALUE = "|".join(map(re.escape, (_ANY, _WORD, _LAST_WORD, _REST)))

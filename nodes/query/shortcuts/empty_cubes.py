@@ -3,14 +3,14 @@
 `pruning` tests each term alone. A cube also knows which values occur together, as `status>=500 level=info` needs.
 """
 
-from common.query import tree
+from common.query import condition_tree
 from common.query.protocol.search import condition_of
-from common.query.time_steps import ALL_MS
-from nodes.query.evaluation.time_steps import Steps
+from common.query.time_buckets import ALL_MS
+from nodes.query.evaluation.time_buckets import Steps
 from nodes.query.reducers.search_pages import PageReducer
 from nodes.query.shortcut_hooks import once_per_object, shortcut_for
-from nodes.query.shortcuts.index.cube_counts import CubeCounter
-from nodes.storage.index import PartIndex
+from nodes.query.shortcuts.index_lookups.precomputed_counts import CubeCounter
+from nodes.storage.search_index_exports import PartIndex
 
 
 @shortcut_for(PageReducer.may_match)
@@ -23,5 +23,5 @@ def _skip_part(reducer: PageReducer, part: PartIndex) -> bool | None:
 def _counter_of(reducer: PageReducer) -> CubeCounter | None:
     """None unless the search tests several subjects. For one, its list of values tells as much as a cube."""
     search = reducer.request.search
-    subjects = set(tree.subjects(condition_of(search)))
+    subjects = set(condition_tree.subjects(condition_of(search)))
     return CubeCounter(search, Steps(ALL_MS, "").at, ()) if len(subjects) > 1 else None

@@ -8,10 +8,10 @@ from collections.abc import Sequence
 
 import pyarrow as pa
 
-from common.query.dimensions import VALUE_CHARACTERS
-from nodes.query.reducers.fields import CountedField, FieldReducer
+from common.query.group_by_dimensions import VALUE_CHARACTERS
+from nodes.query.reducers.field_listing import CountedField, FieldReducer
 from nodes.query.shortcut_hooks import shortcut_for
-from nodes.storage.batch import Batch
+from nodes.storage.arrow_batch_exports import Batch
 
 FEW_MATCHES = 500  # Python counts so many values as quickly as Arrow, and a list has room for them all.
 

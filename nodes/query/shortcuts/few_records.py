@@ -9,20 +9,20 @@ from collections.abc import Mapping
 from functools import lru_cache
 
 from common import ids
-from common.alerts.protocol import Watch
+from common.alerts.evaluator_protocol import Watch
 from common.errors import InvalidMessageError
 from common.protocol.log_message import check_fields
 from common.protocol.search import Search
-from common.query import service_and_host, tree
-from common.query.dimensions import RECORD_KEY, characters_of, key_of
+from common.query import condition_tree, service_and_host
+from common.query.condition_tree import Builtin
+from common.query.group_by_dimensions import RECORD_KEY, characters_of, key_of
 from common.query.message_matching import DecodedMessage
 from common.query.protocol.search import condition_of, search_cost, stages_of
-from common.query.tree import Builtin
-from nodes.query.evaluation import dimensions, filters
+from nodes.query.alert_searches import matching
+from nodes.query.alert_searches.match_counts import MatchTallies
+from nodes.query.evaluation import filters, group_by_dimensions
 from nodes.query.shortcut_hooks import shortcut_for
-from nodes.query.watches import matching
-from nodes.query.watches.match_tallies import MatchTallies
-from nodes.storage.batch import Batch, JsonBatch
+from nodes.storage.arrow_batch_exports import Batch, JsonBatch
 
 FEW_RECORDS = 50
 FEW_CHARACTERS = 50_000  # With the limit on the cost of a search, this bounds the work for one watch.
@@ -89,15 +89,15 @@ def _decoded(batch: Batch, topic: str) -> list[DecodedMessage]:
 
 
 @lru_cache(maxsize=1_024)
-def _simple_condition(search: Search) -> tree.Condition | None:
+def _simple_condition(search: Search) -> condition_tree.Condition | None:
     """The condition before the stages of a search; None if it is costly, or tests a computed value."""
     condition = condition_of(search)
-    is_simple = search_cost(search) <= filters.PYTHON_COST and all(map(_is_simple, tree.subjects(condition)))
+    is_simple = search_cost(search) <= filters.PYTHON_COST and all(map(_is_simple, condition_tree.subjects(condition)))
     return condition if is_simple else None
 
 
-def _is_simple(subject: tree.Subject) -> bool:
-    return dimensions.is_stored_name(subject) if isinstance(subject, str) else subject in _BUILTINS
+def _is_simple(subject: condition_tree.Subject) -> bool:
+    return group_by_dimensions.is_stored_name(subject) if isinstance(subject, str) else subject in _BUILTINS
 
 
 def _group_value(message: DecodedMessage, dimension: str) -> str | None:

@@ -3,14 +3,14 @@
 from collections import Counter
 
 from common import ids
-from common.protocol.messages import PAGE_MESSAGES
+from common.protocol.requests_and_replies import PAGE_MESSAGES
 from common.query.protocol.partial_count_encoding import SentSummary
 from common.query.protocol.summary_requests import Count, Counted, ScanRequest, StepCount
-from common.query.time_steps import step_at
-from nodes.query.scan.answer_without_scan import reply_without_scan
+from common.query.time_buckets import step_at
+from nodes.query.scan.skip_scan_hook import reply_without_scan
 from nodes.query.shortcut_hooks import shortcut_for
-from nodes.storage.snapshot import Snapshot
-from nodes.storage.values import ABOVE_ALL, HOUR_MS
+from nodes.storage.read_snapshot import Snapshot
+from nodes.storage.value_types import ABOVE_ALL, HOUR_MS
 
 
 @shortcut_for(reply_without_scan)

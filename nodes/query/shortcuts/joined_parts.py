@@ -16,14 +16,14 @@ from typing import Any, NamedTuple, cast
 import pyarrow as pa
 
 from common.flow_control.batches import batched
-from common.query import tree
+from common.query import condition_tree
 from common.query.arrow.columns import without_unused
-from common.query.dimensions import LEVEL
+from common.query.condition_tree import Builtin, Condition, Subject
+from common.query.group_by_dimensions import LEVEL
 from common.query.protocol.search import condition_of, search_cost, stages_of
 from common.query.service_and_host import FROM_FIELDS
-from common.query.time_steps import ALL_MS
-from common.query.tree import Builtin, Condition, Subject
-from nodes.query.evaluation import derived_record_values, dimensions, searching, service_and_host
+from common.query.time_buckets import ALL_MS
+from nodes.query.evaluation import apply_search_to_batch, derived_record_values, group_by_dimensions, service_and_host
 from nodes.query.evaluation.filters import spread_results
 from nodes.query.reducers.base import Reducer
 from nodes.query.reducers.counts import BatchSteps, CountReducer, groups_of
@@ -31,7 +31,7 @@ from nodes.query.reducers.table.reducer import TableReducer
 from nodes.query.resources.scan_time_limits import ORDINARY_COST, ScanLimits
 from nodes.query.scan.loop import Scan, ScannedBatch
 from nodes.query.shortcut_hooks import hook, once_per_object, shortcut_for
-from nodes.storage.batch import Batch, FieldBatch, JoinedBatch, SparseBatch
+from nodes.storage.arrow_batch_exports import Batch, FieldBatch, JoinedBatch, SparseBatch
 
 MOST_ROWS = 1_100_000  # A large segment usually has fewer.
 CELL_BYTES = 24  # Each field, dimension or aggregate takes about so much memory for a row.
@@ -83,7 +83,9 @@ def _join(scan: Scan, batches: list[Batch]) -> list[Batch] | None:
         run = part.run
         # Join only if the portion has all parts of this file (the run), so that a later scan forms the same batch and
         # finds its cached result. Parts that the search rules out may be missing, because they always are.
-        if run and all(index in whole_parts or not searching.may_match(search, index) for index in run.indexes):
+        if run and all(
+            index in whole_parts or not apply_search_to_batch.may_match(search, index) for index in run.indexes
+        ):
             return run.set_id, present
         return "", present
 
@@ -144,7 +146,7 @@ def prepare_together(scan: Scan, joined: JoinedBatch, limits: ScanLimits) -> lis
     # Counting by steps of time needs ascending times, which only a single part has. So search all parts at once, but
     # count each by itself. ALL_MS means one step for all time.
     if isinstance(reducer, CountReducer) and reducer.request.step_ms != ALL_MS:
-        mask = searching.matching(batch, reducer.request.search, limits)
+        mask = apply_search_to_batch.matching(batch, reducer.request.search, limits)
         if isinstance(batch, SparseBatch):
             mask = spread_results(mask, batch.mask)
         return [ScannedBatch(steps, []) for steps in _count_by_part(reducer, joined, mask)]
@@ -180,11 +182,11 @@ def _rare_field(scan: Scan, part: Batch, fields: Collection[str]) -> str | None:
 def _required_fields(condition: Condition) -> set[str]:
     """Return the fields that a message must have to meet a condition."""
     match condition:
-        case tree.And(operands):
+        case condition_tree.And(operands):
             return set().union(*map(_required_fields, operands))
-        case tree.Or(operands):
+        case condition_tree.Or(operands):
             return set.intersection(*map(_required_fields, operands)) if operands else set()
-        case tree.Not():
+        case condition_tree.Not():
             return set()
     return {condition.subject} if isinstance(condition.subject, str) else set()
 
@@ -199,14 +201,16 @@ def _plan_for(reducer: Reducer[Any]) -> _JoinPlan | None:
     inputs = _inputs_of(reducer)
     if not inputs or stages_of(search) or search_cost(search) + reducer.condition_cost > ORDINARY_COST:
         return None
-    terms = [term for condition in (condition_of(search), *inputs.conditions) for term, _ in tree.terms(condition)]
-    if any(isinstance(term, tree.IsNumber) for term in terms):  # It needs the types of the values.
+    terms = [
+        term for condition in (condition_of(search), *inputs.conditions) for term, _ in condition_tree.terms(condition)
+    ]
+    if any(isinstance(term, condition_tree.IsNumber) for term in terms):  # It needs the types of the values.
         return None
 
     # Apart from the derived values that a joined batch supports, every subject must be a stored field.
     subjects = (set(inputs.subjects) - _DERIVED_NAMES) | {term.subject for term in terms}
     subjects -= _DERIVED_SUBJECTS
-    fields = [name for name in subjects if isinstance(name, str) and dimensions.is_stored_name(name)]
+    fields = [name for name in subjects if isinstance(name, str) and group_by_dimensions.is_stored_name(name)]
     if not fields or len(fields) < len(subjects):
         return None
 

@@ -1,8 +1,9 @@
 """Answers the Errors, Patterns and Changes views from the counts by kind that each part's index stores.
 
-So the work does not grow with the number of rows. In those *stored kinds* (see the package `kinds`), a *group* has the
-rows of a part that agree in kind, service, level and a few fields. An *interval* is a range of time. A *cell* has the
-count, the first and last time, and the durations of one group in one interval. Each row's *code* is its group.
+So the work does not grow with the number of rows. In those *stored kinds* (see the package `message_kind_counts`), a
+*group* has the rows of a part that agree in kind, service, level and a few fields. An *interval* is a range of time. A
+*cell* has the count, the first and last time, and the durations of one group in one interval. Each row's *code* is its
+group.
 
 It serves lists of kinds, and a `stats` of counts, first and last times, and durations. The groups must decide the
 search, except for thresholds on durations. If the range or a step of time cuts an interval, cells are made from the
@@ -23,26 +24,26 @@ import pyarrow.compute as pc
 
 from common import ids
 from common.protocol.search import Search
-from common.query import tree
+from common.query import condition_tree
 from common.query.column_types import TIME
-from common.query.dimensions import RECORD_KEY, RECORD_KIND, RECORD_VALUES
 from common.query.expressions import Aggregate, Value
+from common.query.group_by_dimensions import RECORD_KEY, RECORD_KIND, RECORD_VALUES
 from common.query.protocol.search import condition_of, stages_of
 from common.query.result_warnings import Caveats
 from common.query.stages.stats import Stats
 from common.query.stages.where import Where
-from common.query.time_steps import trend_step_ms
-from nodes.query.evaluation import searching
-from nodes.query.evaluation.time_steps import PhasedSteps, Steps
+from common.query.time_buckets import trend_step_ms
+from nodes.query.evaluation import apply_search_to_batch
+from nodes.query.evaluation.time_buckets import PhasedSteps, Steps
 from nodes.query.reducers.base import ParallelReducer
-from nodes.query.reducers.patterns import PatternReducer
+from nodes.query.reducers.message_patterns import PatternReducer
 from nodes.query.reducers.table.aggregation import MAIN
 from nodes.query.reducers.table.reducer import ReducedBatch, TableReducer
 from nodes.query.resources.scan_time_limits import ScanLimits
 from nodes.query.scan.loop import Scan, ScannedBatch
 from nodes.query.shortcut_hooks import once_per_object, shortcut_for
-from nodes.query.shortcuts.kinds import counts_for_reducers, layout, row_durations
-from nodes.query.shortcuts.kinds.counts_for_reducers import (
+from nodes.query.shortcuts.message_kind_counts import counts_for_reducers, read_durations_from_rows, stored_format
+from nodes.query.shortcuts.message_kind_counts.counts_for_reducers import (
     TIME_STATES,
     AggregateInput,
     GroupAnswer,
@@ -50,10 +51,10 @@ from nodes.query.shortcuts.kinds.counts_for_reducers import (
     lines_in,
     of_each,
 )
-from nodes.query.shortcuts.kinds.layout import CellInterval, GroupValue, KindGroups
-from nodes.query.shortcuts.kinds.search_on_stored_groups import GroupReader, GroupTests, NotStoredError
-from nodes.storage.batch import Batch
-from nodes.storage.index import PartIndex
+from nodes.query.shortcuts.message_kind_counts.search_on_stored_groups import GroupReader, GroupTests, NotStoredError
+from nodes.query.shortcuts.message_kind_counts.stored_format import CellInterval, GroupValue, KindGroups
+from nodes.storage.arrow_batch_exports import Batch
+from nodes.storage.search_index_exports import PartIndex
 
 FEW_ROWS = 400  # So few rows become one cell each, because grouping them would not pay.
 # The durations of more rows of a part are left to the plain engine, which has threads, and whose results are cached.
@@ -200,19 +201,19 @@ def _with_durations(
         limits.start_batch(stop - start)
 
         # A row's code is the number of its group. Some groups do not fit a stage such as `extract`, and are unmatched.
-        codes = layout.read_codes(part, answer.groups, range(start, stop))
+        codes = stored_format.read_codes(part, answer.groups, range(start, stop))
         unmatched = pa.nulls(of_each(answer.unmatched, codes).true_count)  # A table needs only their number.
         piece = batch.of_rows(range(start, stop))
-        matches = row_durations.cells_of(piece, start - part.rows.start, codes, answer, limits.budget)
+        matches = read_durations_from_rows.cells_of(piece, start - part.rows.start, codes, answer, limits.budget)
         return _results_for_matches(reducer, answer, matches, [unmatched])
 
     rows = cast("range", batch.file_rows)
     inner_rows, inner_cells = _whole_intervals(rows, part, answer.groups)
     if answer.limits or not (inner_rows and _fits_steps(answer.groups, _table_steps(reducer))):
         return from_rows(rows.start, rows.stop)
-    cells = layout.read_cells(part)
+    cells = stored_format.read_cells(part)
     for field in answer.durations:
-        cells = counts_for_reducers.with_durations(cells, field, layout.read_durations(part, field))
+        cells = counts_for_reducers.with_durations(cells, field, stored_format.read_durations(part, field))
     return [
         *from_rows(rows.start, inner_rows.start),
         *_results_for_cells(reducer, answer, cells[inner_cells]),
@@ -232,7 +233,7 @@ def _tests_for(scan: Scan) -> GroupTests | None:
     """
     reducer = scan.reducer
     stages = stages_of(reducer.request.search)
-    if not searching.uses_indexes(reducer.request.search):
+    if not apply_search_to_batch.uses_indexes(reducer.request.search):
         return None
     if isinstance(reducer, PatternReducer):
         return GroupTests() if reducer.request.kinds and not stages else None
@@ -260,7 +261,7 @@ def _answer_for(scan: Scan, part: PartIndex) -> GroupAnswer | None:
     # Each scan has its own `tests` object, which therefore serves as the key of the cache.
     if tests not in part.verdicts:
         answer = None
-        if groups := layout.read_groups(part):
+        if groups := stored_format.read_groups(part):
             with contextlib.suppress(NotStoredError):
                 answer = _evaluate(scan, part, GroupReader(part, groups, tests))
         part.verdicts[tests] = answer
@@ -329,7 +330,7 @@ def _with_read_rows(reducer: TableReducer, part: PartIndex, answer: GroupAnswer)
     _, last = reached[-1]
     answer = answer._replace(read_rows=last.row_stop - before.row_stop)
     if answer.limits:
-        cells = row_durations.matching_cells(part, answer, slice(before.cell_stop, last.cell_stop))
+        cells = read_durations_from_rows.matching_cells(part, answer, slice(before.cell_stop, last.cell_stop))
         answer = answer._replace(cell_keys=cells["key"], read_rows=lines_in(cells))
     if answer.read_rows > MOST_ROWS:
         raise NotStoredError
@@ -357,7 +358,7 @@ def _apply_search(search: Search, reader: GroupReader) -> GroupAnswer:
         # Any other stage must be one of the extractions of a duration that were run when the index was built. The
         # groups without that duration do not fit it. It must not follow a limit, because it would then be unknown how
         # many rows reach the stage.
-        text_duration = layout.place_of(stage)
+        text_duration = stored_format.place_of(stage)
         if not text_duration or any(selection.values()):
             raise NotStoredError
         reader.extracted.add(text_duration.field)
@@ -365,7 +366,9 @@ def _apply_search(search: Search, reader: GroupReader) -> GroupAnswer:
         for group in selection:
             unmatched[group] |= values[group] is None
     selected = [group in selection for group in all_groups]
-    return GroupAnswer(reader.groups, selected, unmatched, row_durations.limits_by_field(selection, reader.groups))
+    return GroupAnswer(
+        reader.groups, selected, unmatched, read_durations_from_rows.limits_by_field(selection, reader.groups)
+    )
 
 
 def _key_of(value: Value, reader: GroupReader, selected: list[bool]) -> list[GroupValue] | None:
@@ -395,7 +398,7 @@ def _input_of(aggregate: Aggregate, reader: GroupReader, selected: list[bool]) -
 
     # Apply the aggregate's own condition. Plain counts and times need nothing more.
     wanted = selected
-    if aggregate.condition != tree.EVERYTHING:
+    if aggregate.condition != condition_tree.EVERYTHING:
         wanted = list(map(operator.and_, selected, reader.meeting(aggregate.condition)))
     if (function == "count" and value is None) or (function in TIME_STATES and value == _TIME):
         return AggregateInput(wanted)
@@ -471,20 +474,20 @@ def _cells_in(batch: Batch, part: PartIndex, groups: KindGroups, steps: Steps | 
         """Build cells from the groups and times of these rows of the file. The list is empty without rows."""
         if start == stop:
             return []
-        codes = layout.read_codes(part, groups, range(start, stop)).cast(pa.int64())
+        codes = stored_format.read_codes(part, groups, range(start, stop)).cast(pa.int64())
         times = batch.of_rows(range(start, stop)).times()
 
         # Grouping so few rows would cost more than it saves, so each becomes a cell of its own.
         if len(times) <= FEW_ROWS:
-            return [layout.cell_for_each(codes, times)]
-        cells, _ = layout.cells_of(codes, times, steps.starts(times) if steps else pa.scalar(0))
+            return [stored_format.cell_for_each(codes, times)]
+        cells, _ = stored_format.cells_of(codes, times, steps.starts(times) if steps else pa.scalar(0))
         return [cells]
 
     rows = cast("range", batch.file_rows)
     inner_rows, inner_cells = _whole_intervals(rows, part, groups)
     if not (inner_rows and _fits_steps(groups, steps)):
         return from_rows(rows.start, rows.stop)[0]
-    stored = layout.read_cells(part)[inner_cells]
+    stored = stored_format.read_cells(part)[inner_cells]
     if inner_rows == rows:
         return stored
     return pa.concat_batches([*from_rows(rows.start, inner_rows.start), stored, *from_rows(inner_rows.stop, rows.stop)])

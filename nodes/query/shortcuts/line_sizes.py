@@ -10,19 +10,19 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.query.arrow import columns
-from common.query.cost import TimeBudget
 from common.query.expressions import Formula, Value
-from common.query.loki.line_accessors import Asked, PushReading, decode_reading
-from common.query.loki.line_timestamps import Clock
+from common.query.loki.pushed_line_expressions import Asked, PushReading, decode_reading
+from common.query.loki.rebuild_line_timestamps import Clock
 from common.query.loki.restoring_pushed_lines import Hole, HoleSource
 from common.query.loki_labels import Label, label_of
-from common.query.text import LAYOUT
+from common.query.search_cost_limits import TimeBudget
+from common.query.text_normalisation import LAYOUT
 from nodes.query.evaluation.arrow_rows_for_stages import BatchRows
+from nodes.query.evaluation.batch_after_stages import spread
 from nodes.query.evaluation.loki_lines import label_values
 from nodes.query.evaluation.loki_lines.restore_lines_and_labels import PushedRecords, as_written
-from nodes.query.evaluation.staged_batch import spread
 from nodes.query.shortcut_hooks import shortcut_for
-from nodes.storage.batch import Batch
+from nodes.storage.arrow_batch_exports import Batch
 
 MOST_SOURCES = 256  # Each costs a pass over all records, so with more it is faster to restore the lines.
 

@@ -7,10 +7,10 @@ import pyarrow as pa
 from common.query.protocol.summary_requests import Survey
 from common.query.service_and_host import FROM_FIELDS
 from nodes.query.reducers.base import Reducer
-from nodes.query.reducers.fields import CountedField, FieldReducer
+from nodes.query.reducers.field_listing import CountedField, FieldReducer
 from nodes.query.shortcut_hooks import shortcut_for
-from nodes.storage.batch import Batch
-from nodes.storage.index import PartIndex, Values
+from nodes.storage.arrow_batch_exports import Batch
+from nodes.storage.search_index_exports import PartIndex, Values
 
 
 @shortcut_for(FieldReducer.count_field)

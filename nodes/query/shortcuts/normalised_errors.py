@@ -12,12 +12,12 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from common.formats import root_cause
+from common.formats import root_cause_exception
 from common.query.arrow.columns import only
-from nodes.query.evaluation import error_dimensions, pattern_forms
+from nodes.query.evaluation import error_dimensions, masked_message_patterns
 from nodes.query.shortcut_hooks import shortcut_for, without_shortcuts
-from nodes.storage.batch import Batch
-from nodes.storage.index import FIELD
+from nodes.storage.arrow_batch_exports import Batch
+from nodes.storage.search_index_exports import FIELD
 
 _NUMBER_OR_ID = "[A-Fa-f-]*[0-9][0-9A-Fa-f-]*"
 _DIGIT = re.compile("[0-9]")
@@ -65,7 +65,9 @@ def _columns_with_clues(batch: Batch) -> set[str] | None:
     if not (part := batch.index):
         return None
     with_texts = [FIELD + name for name in batch.columns if FIELD + name in part.entry.text_columns]
-    return {column.removeprefix(FIELD) for column in part.columns_matching_normalised(root_cause.CLUE, with_texts)}
+    return {
+        column.removeprefix(FIELD) for column in part.columns_matching_normalised(root_cause_exception.CLUE, with_texts)
+    }
 
 
 def _groups(suspects: error_dimensions.SuspectMessages) -> pa.Array:
@@ -77,7 +79,7 @@ def _groups(suspects: error_dimensions.SuspectMessages) -> pa.Array:
     # Those are in lower case, so `_spellings` adds the case. Each field is compared in the same two ways.
     keys = [_spellings(only(suspects.texts, pc.greater_equal(suspects.text_codes, 0)))]
     for column in suspects.fields.values():
-        keys.append(pattern_forms.normalise_texts(column.dictionary).indices.take(column.indices))
+        keys.append(masked_message_patterns.normalise_texts(column.dictionary).indices.take(column.indices))
         keys.append(_spellings(column.dictionary).take(column.indices))
     group_numbers = suspects.text_codes.dictionary_encode().indices
 

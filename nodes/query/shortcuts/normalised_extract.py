@@ -9,11 +9,11 @@ import functools
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from common.formats.unwrapping import WRAPPER_MARKERS
-from common.query import required_words
+from common.formats.unwrap_inner_message import WRAPPER_MARKERS
+from common.query import required_substrings
 from common.query.column_types import column_name
+from common.query.condition_tree import Builtin, Regex
 from common.query.stages.extract import FirstMatch
-from common.query.tree import Builtin, Regex
 from nodes.query.evaluation.arrow_rows_for_stages import BatchRows
 from nodes.query.evaluation.filters import by_row
 from nodes.query.shortcut_hooks import shortcut_for
@@ -52,7 +52,7 @@ def matches_among(rows: BatchRows, function: FirstMatch, wanted: pa.Array) -> pa
 
 
 @functools.lru_cache(maxsize=256)
-def _required_by(pattern: str) -> required_words.Words:
+def _required_by(pattern: str) -> required_substrings.Words:
     """Return what a text must contain to fit a pattern: the pattern's words, or else the sign of a wrapper.
 
     Inside a wrapper such as JSON, the words may be escaped, so such a text cannot be ruled out.
@@ -61,6 +61,6 @@ def _required_by(pattern: str) -> required_words.Words:
     # One such sign is "msg=". If a combining slash follows it, normalisation fuses that with the "=" into this
     # character.
     markers.append("\N{NOT EQUAL TO}")
-    return required_words.Words(
-        needs_all=False, items=(required_words.required_by(Regex(Builtin.TEXT, pattern)), *markers)
+    return required_substrings.Words(
+        needs_all=False, items=(required_substrings.required_by(Regex(Builtin.TEXT, pattern)), *markers)
     )

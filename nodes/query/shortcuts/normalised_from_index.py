@@ -8,11 +8,11 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.query.arrow.columns import without_unused
-from common.query.tree import Subject
-from nodes.query.evaluation import pattern_forms, service_and_host
+from common.query.condition_tree import Subject
+from nodes.query.evaluation import masked_message_patterns, service_and_host
 from nodes.query.shortcut_hooks import shortcut_for, without_shortcuts
-from nodes.query.shortcuts.index import service_and_host_fields
-from nodes.storage.batch import Batch
+from nodes.query.shortcuts.index_lookups import service_and_host_fields
+from nodes.storage.arrow_batch_exports import Batch
 
 CACHE_BYTES = 8_000_000  # The _FormCache is emptied when it exceeds this size.
 ENTRY_BYTES = 150  # It needs this much for each normalised text, besides the characters.
@@ -32,7 +32,7 @@ class _FormCache:
         known, wanted = self._forms, normalised.to_pylist()  # another thread may replace the dict
         if missing := [normalised_text for normalised_text in wanted if normalised_text not in known]:
             unknown = pa.array(missing, pa.string())
-            forms = pattern_forms.forms_of(unknown).dictionary_decode()
+            forms = masked_message_patterns.forms_of(unknown).dictionary_decode()
             known.update(zip(missing, forms.to_pylist(), strict=True))
             self._size_bytes += unknown.nbytes + forms.nbytes + ENTRY_BYTES * len(missing)
         return pa.array([known[normalised_text] for normalised_text in wanted], pa.string()).dictionary_encode()
@@ -41,7 +41,7 @@ class _FormCache:
 _CACHE = _FormCache()
 
 
-@shortcut_for(pattern_forms.normalised_in)
+@shortcut_for(masked_message_patterns.normalised_in)
 def _normalised(batch: Batch, mask: pa.Array | None) -> pa.Array | None:
     normalised = batch.normalised_texts()
     if normalised is None or (mask is None and batch.is_whole_part):
@@ -49,9 +49,9 @@ def _normalised(batch: Batch, mask: pa.Array | None) -> pa.Array | None:
     return without_unused(normalised if mask is None else normalised.filter(mask))
 
 
-@shortcut_for(pattern_forms.of_stored_texts)
+@shortcut_for(masked_message_patterns.of_stored_texts)
 def _forms(batch: Batch, mask: pa.Array | None) -> pa.Array:
-    normalised = pattern_forms.normalised_in(batch, mask)
+    normalised = masked_message_patterns.normalised_in(batch, mask)
     return _CACHE.of_normalised(normalised.dictionary).take(normalised.indices)
 
 

@@ -7,16 +7,16 @@ word that the term requires, none of its messages matches. If it contains a sear
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from common.query import required_words, tree
+from common.query import condition_tree, required_substrings
 from common.query.arrow.columns import constant
 from nodes.query.evaluation.filters import SPARSE_SHARE, Evaluator, by_row, is_verbatim, spread_results
 from nodes.query.shortcut_hooks import once_per_object, shortcut_for
 from nodes.query.shortcuts import pruning
-from nodes.storage.index import PartIndex
+from nodes.storage.search_index_exports import PartIndex
 
 
 @shortcut_for(Evaluator.test_texts)
-def _test_normalised(evaluator: Evaluator, term: tree.Term, wanted: pa.Array) -> pa.Array | None:
+def _test_normalised(evaluator: Evaluator, term: condition_tree.Term, wanted: pa.Array) -> pa.Array | None:
     """Return a mask of the messages whose text passes a term, reading as few texts as possible.
 
     The index has each message's *normalised text*, in lower case and with "0" for each number and id, such as "retry 0
@@ -24,7 +24,7 @@ def _test_normalised(evaluator: Evaluator, term: tree.Term, wanted: pa.Array) ->
     are read. Decline if the normalised texts would not help.
     """
     part = evaluator.index
-    if not part or isinstance(term, tree.Pattern):
+    if not part or isinstance(term, condition_tree.Pattern):
         return None
     normalised = _normalised_of(evaluator)
     # The normalised texts are those of the whole part. They save nothing if they outnumber the messages of this batch.
@@ -56,13 +56,13 @@ def _normalised_of(evaluator: Evaluator) -> pa.Array | None:
     return evaluator.batch.normalised_texts()
 
 
-def _judge_normalised(term: tree.Term, distinct: pa.Array, part: PartIndex) -> tuple[pa.Array, pa.Array]:
+def _judge_normalised(term: condition_tree.Term, distinct: pa.Array, part: PartIndex) -> tuple[pa.Array, pa.Array]:
     """Judge a term on the `distinct` normalised texts, and return two masks over them.
 
     The first says that all messages with that normalised text pass. The second says that they may, and must be tested.
     """
-    possible = pruning.normalised_with(required_words.required_by(term), part)
-    passes = part.normalised_proving(term.text) if isinstance(term, tree.Contains) else None
+    possible = pruning.normalised_with(required_substrings.required_by(term), part)
+    passes = part.normalised_proving(term.text) if isinstance(term, condition_tree.Contains) else None
     if passes is None:
         return constant(len(distinct), value=False), possible
     return passes, pc.and_not(possible, passes)

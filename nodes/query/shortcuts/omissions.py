@@ -7,24 +7,24 @@ the facade need not make a second search.
 
 from functools import cache
 
-from common.protocol.messages import BaseScan, Read
-from common.query import tree
-from common.query.cost import TimeBudget
+from common.protocol.requests_and_replies import BaseScan, Read
+from common.query import condition_tree
 from common.query.missed_match_hints import Omission, omissions_of
 from common.query.protocol.search import condition_of, encoded_search
 from common.query.protocol.summary_requests import Count
 from common.query.protocol.tables import Tabulate
-from common.query.text import folded
-from common.query.time_steps import ALL_MS
-from nodes.query.evaluation import filters, searching
-from nodes.query.evaluation.time_steps import Steps
+from common.query.search_cost_limits import TimeBudget
+from common.query.text_normalisation import folded
+from common.query.time_buckets import ALL_MS
+from nodes.query.evaluation import apply_search_to_batch, filters
+from nodes.query.evaluation.time_buckets import Steps
 from nodes.query.reducers import query_hint_checks
 from nodes.query.shortcut_hooks import shortcut_for
 from nodes.query.shortcuts import pruning
-from nodes.query.shortcuts.index import service_and_host_fields
-from nodes.query.shortcuts.index.cube_counts import CubeCounter
-from nodes.storage.batch import Batch
-from nodes.storage.index import TEXT_COLUMN, PartIndex
+from nodes.query.shortcuts.index_lookups import service_and_host_fields
+from nodes.query.shortcuts.index_lookups.precomputed_counts import CubeCounter
+from nodes.storage.arrow_batch_exports import Batch
+from nodes.storage.search_index_exports import TEXT_COLUMN, PartIndex
 
 
 @shortcut_for(query_hint_checks.for_omissions)
@@ -48,7 +48,7 @@ class OmissionCheck(query_hint_checks.AdviceCheck):
         An *omission* has a term, what it was meant to find, and perhaps a `pair`. For example, `user=eve` tests a
         field, and misses the messages that only have the pair `user=eve` in their text.
         """
-        gets_hints = isinstance(request, Read | Count | Tabulate) and searching.uses_indexes(request.search)
+        gets_hints = isinstance(request, Read | Count | Tabulate) and apply_search_to_batch.uses_indexes(request.search)
         self._omissions = omissions_of(condition_of(request.search)) if gets_hints else []
         self.holds = True if self._omissions else None
         self._counter_of = cache(_counter_of)
@@ -81,7 +81,7 @@ class OmissionCheck(query_hint_checks.AdviceCheck):
         elif batch.allows_threads:
             self.holds = False
         else:
-            missed = tree.Or(tuple(omission.missed for omission in self._omissions))
+            missed = condition_tree.Or(tuple(omission.missed for omission in self._omissions))
             if filters.Evaluator(batch, None, budget, 0).evaluate(missed).true_count:
                 self.holds = False
 
@@ -90,7 +90,7 @@ class OmissionCheck(query_hint_checks.AdviceCheck):
         term, meant, pair = omission
         # A term such as `service=shop` may have meant `@service`. It misses nothing if only that field names services
         # here.
-        is_source = not pair and isinstance(meant, tree.Term)
+        is_source = not pair and isinstance(meant, condition_tree.Term)
         if is_source and service_and_host_fields.is_named_by(str(term.subject), part):
             return False
         if not pruning.may_match(omission.missed, part):

@@ -16,16 +16,16 @@ import pyarrow.compute as pc
 import re2
 
 from common.protocol.search import Search
-from common.query import required_words, tree
+from common.query import condition_tree, required_substrings
 from common.query.arrow import strings
 from common.query.arrow.columns import constant
-from common.query.cost import TimeBudget
+from common.query.condition_tree import Builtin
 from common.query.protocol.search import condition_of
-from common.query.tree import Builtin
-from nodes.query.evaluation import filters, searching
+from common.query.search_cost_limits import TimeBudget
+from nodes.query.alert_searches import matching
+from nodes.query.evaluation import apply_search_to_batch, filters
 from nodes.query.shortcut_hooks import shortcut_for
-from nodes.query.watches import matching
-from nodes.storage.batch import Batch
+from nodes.storage.arrow_batch_exports import Batch
 
 SHORTEST_KEYWORD = 3  # A word with fewer characters rules out too little.
 LONGEST_KEYWORD = 24  # Of a longer word, the beginning is enough.
@@ -38,14 +38,14 @@ class _RegexNode(NamedTuple):
     """A regular expression for the keywords of some terms. Each child covers a subset of these terms."""
 
     expression: str
-    terms: Sequence[tree.Term]
+    terms: Sequence[condition_tree.Term]
     children: "Sequence[_RegexNode]"
 
 
 class Prefilter(NamedTuple):
     """Skips texts that no search can match. A text can match a term only if it contains one of its keywords."""
 
-    keywords: dict[tree.Term, tuple[bytes, ...]]
+    keywords: dict[condition_tree.Term, tuple[bytes, ...]]
     roots: Sequence[_RegexNode]
 
 
@@ -62,16 +62,16 @@ def prefilter_of(searches: frozenset[Search]) -> Prefilter:
     keywords of all its terms, such as `disk|refused|timeout`, and its children divide those terms among them. Only the
     terms on texts that have keywords are covered.
     """
-    keywords: dict[tree.Term, Sequence[str]] = {}
-    for search in sorted(filter(searching.uses_indexes, searches)):
-        for term, _ in tree.terms(condition_of(search)):
+    keywords: dict[condition_tree.Term, Sequence[str]] = {}
+    for search in sorted(filter(apply_search_to_batch.uses_indexes, searches)):
+        for term, _ in condition_tree.terms(condition_of(search)):
             # The prefilter sees texts without their colours, so it cannot serve a term that looks for colours.
-            if tree.ignores_colours(term) and term.subject in (Builtin.TEXT, Builtin.ANY_TEXT):
-                term_keywords = keywords_of(required_words.required_by(term))
+            if condition_tree.ignores_colours(term) and term.subject in (Builtin.TEXT, Builtin.ANY_TEXT):
+                term_keywords = keywords_of(required_substrings.required_by(term))
                 if term_keywords:
                     keywords[term] = term_keywords
 
-    def nodes_of(terms: Sequence[tree.Term], terms_per_node: int) -> list[_RegexNode]:
+    def nodes_of(terms: Sequence[condition_tree.Term], terms_per_node: int) -> list[_RegexNode]:
         """Build a node for each `terms_per_node` terms, and recursively its children."""
         nodes = []
         for start in range(0, len(terms), terms_per_node):
@@ -87,7 +87,7 @@ def prefilter_of(searches: frozenset[Search]) -> Prefilter:
     return Prefilter(encoded, nodes_of(list(keywords), REGEX_TERMS))
 
 
-def keywords_of(required: required_words.Words | str) -> tuple[str, ...]:
+def keywords_of(required: required_substrings.Words | str) -> tuple[str, ...]:
     """Choose keywords of which every matching value contains at least one; () if they are too short to help.
 
     `required` is a word, or a tree of words of which a match needs all or any.
@@ -116,18 +116,18 @@ class SharedFilter(filters.Evaluator):
     def __init__(self, batch: Batch, prefilter: Prefilter, budget: TimeBudget) -> None:
         super().__init__(batch, None, budget, filters.FOLDED_SLICES)
         self._prefilter = prefilter
-        self._masks: dict[tree.Term, pa.Array] = {}
-        self._candidates_of: dict[tuple[int, ...], tuple[pa.Array, dict[tree.Term, _Candidates]]] = {}
+        self._masks: dict[condition_tree.Term, pa.Array] = {}
+        self._candidates_of: dict[tuple[int, ...], tuple[pa.Array, dict[condition_tree.Term, _Candidates]]] = {}
 
-    def evaluate(self, condition: tree.Condition, wanted: pa.Array | None = None) -> pa.Array:
+    def evaluate(self, condition: condition_tree.Condition, wanted: pa.Array | None = None) -> pa.Array:
         """Evaluate a condition. A term is tested on all messages and cached, because other searches reuse it."""
-        if not isinstance(condition, tree.Term):
+        if not isinstance(condition, condition_tree.Term):
             return super().evaluate(condition, wanted)
         if condition not in self._masks:
             self._masks[condition] = super().evaluate(condition)
         return self._masks[condition]
 
-    def _test_column(self, term: tree.Term, column: pa.Array) -> pa.Array:
+    def _test_column(self, term: condition_tree.Term, column: pa.Array) -> pa.Array:
         """Whether each value of a column passes a term. Only the values that pass the prefilter are tested."""
         if term not in self._prefilter.keywords or not len(column):
             return super()._test_column(term, column)
@@ -141,7 +141,7 @@ class SharedFilter(filters.Evaluator):
         candidates = self._candidates(values).get(term)
         if candidates is None:
             return constant(len(column), value=False)
-        if isinstance(term, tree.Contains) and len(term.text) < filters.LONG_WORD:
+        if isinstance(term, condition_tree.Contains) and len(term.text) < filters.LONG_WORD:
             # The candidates are folded already, which the inherited test would do again.
             with self._budget:
                 passes = pc.match_substring_regex(candidates.folded, re2.escape(term.text))
@@ -152,7 +152,7 @@ class SharedFilter(filters.Evaluator):
         results = pc.scatter(passes, candidates.rows, max_index=len(values) - 1).fill_null(fill_value=False)
         return filters.by_row(results, column.indices) if is_encoded else results
 
-    def _candidates(self, values: pa.Array) -> dict[tree.Term, _Candidates]:
+    def _candidates(self, values: pa.Array) -> dict[condition_tree.Term, _Candidates]:
         """Run the prefilter on some values, once, and return for each term the values that may pass it.
 
         A term that no value can pass is left out.
@@ -160,14 +160,16 @@ class SharedFilter(filters.Evaluator):
         # Many terms test the same array, so cache the result by the array's address.
         key = strings.identity(values)
         if key not in self._candidates_of:
-            by_term: dict[tree.Term, _Candidates] = {}
+            by_term: dict[condition_tree.Term, _Candidates] = {}
             everything = _Candidates(pa.arange(0, len(values)), strings.folded(strings.without_colours(values)))
             for node in self._prefilter.roots:
                 self._narrow(node, everything, by_term)
             self._candidates_of[key] = values, by_term  # with `values`, so that their address is not reused
         return self._candidates_of[key][1]
 
-    def _narrow(self, node: _RegexNode, candidates: _Candidates, by_term: dict[tree.Term, _Candidates]) -> None:
+    def _narrow(
+        self, node: _RegexNode, candidates: _Candidates, by_term: dict[condition_tree.Term, _Candidates]
+    ) -> None:
         """Pass some values down the prefilter's tree, and add to `by_term` the values that each term must still test.
 
         A node's regular expression has the keywords of all its terms, so a value that fails it can match none of them.

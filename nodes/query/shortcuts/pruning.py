@@ -16,32 +16,32 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from msgspec.structs import replace
 
-from common.formats.colours import without_colours
+from common.formats.ansi_colours import without_colours
 from common.protocol.search import Search
-from common.query import quantities, required_words, tree
+from common.query import condition_tree, number_and_unit_parsing, required_substrings
 from common.query.arrow.columns import constant
+from common.query.condition_tree import Builtin
+from common.query.derived_record_values import ValueSource, sources_among
 from common.query.loki import prefilters as loki_required
 from common.query.loki_labels import Label, label_of
 from common.query.protocol.search import condition_of
-from common.query.record_values import ValueSource, sources_among
-from common.query.required_words import Words
+from common.query.required_substrings import Words
 from common.query.service_and_host import is_denial, name_in
-from common.query.text import LAYOUT, composed, folded
-from common.query.tree import Builtin
+from common.query.text_normalisation import LAYOUT, composed, folded
 from common.topics import shown_name
-from nodes.query.evaluation import derived_record_values, searching
+from nodes.query.evaluation import apply_search_to_batch, derived_record_values
 from nodes.query.evaluation.filters import Evaluator, is_cheap
 from nodes.query.shortcut_hooks import once_per_object, shortcut_for
-from nodes.query.shortcuts.index import (
+from nodes.query.shortcuts.index_lookups import (
     ansi_colour_detection,
-    column_types,
     derived_value_fields,
-    label_fields,
+    logql_label_fields,
     loki_push_label_fields,
+    pruning_by_column_type,
     service_and_host_fields,
 )
-from nodes.storage.batch import Batch
-from nodes.storage.index import FIELD, OVERFLOW_COLUMN, TEXT_COLUMN, PartIndex
+from nodes.storage.arrow_batch_exports import Batch
+from nodes.storage.search_index_exports import FIELD, OVERFLOW_COLUMN, TEXT_COLUMN, PartIndex
 
 PYTHON_VALUES = 32  # A term is tested on the listed values of a field only if they are at most so many.
 
@@ -51,13 +51,15 @@ T = TypeVar("T")
 _IN_NUMBER_OR_BOOLEAN = re.compile("[-+.0-9e]+|[true]+|[false]+")
 
 
-@shortcut_for(searching.may_match)
+@shortcut_for(apply_search_to_batch.may_match)
 def _skip_part(search: Search, part: PartIndex) -> bool | None:
     return None if _pruner_for(search)(part) else False
 
 
 @shortcut_for(Evaluator.evaluate)
-def _skip_condition(evaluator: Evaluator, condition: tree.Condition, wanted: pa.Array | None = None) -> pa.Array | None:
+def _skip_condition(
+    evaluator: Evaluator, condition: condition_tree.Condition, wanted: pa.Array | None = None
+) -> pa.Array | None:
     """Decide a condition from the index: all false if no message can meet it, all true if every one passes a term.
 
     Return None if the rows must be tested.
@@ -67,7 +69,7 @@ def _skip_condition(evaluator: Evaluator, condition: tree.Condition, wanted: pa.
         return None
     if not may_match(condition, part):
         return constant(len(evaluator.batch), value=False)
-    if isinstance(condition, tree.Term):
+    if isinstance(condition, condition_tree.Term):
         if all_pass(condition, part):
             return constant(len(evaluator.batch), value=True)
 
@@ -78,14 +80,14 @@ def _skip_condition(evaluator: Evaluator, condition: tree.Condition, wanted: pa.
 
 
 @shortcut_for(Evaluator.may_pass_in)
-def _skip_column(evaluator: Evaluator, term: tree.Term, column: str) -> bool | None:
+def _skip_column(evaluator: Evaluator, term: condition_tree.Term, column: str) -> bool | None:
     return False if evaluator.index and column not in columns_for(term, evaluator.index) else None
 
 
 @shortcut_for(Evaluator.may_pass_other_types)
-def _skip_types(_evaluator: Evaluator, term: tree.Term) -> bool | None:
+def _skip_types(_evaluator: Evaluator, term: condition_tree.Term) -> bool | None:
     """Most words can occur only in strings, so the column with the types need not be read."""
-    is_word = isinstance(term, tree.Contains) and term.text and not _IN_NUMBER_OR_BOOLEAN.fullmatch(term.text)
+    is_word = isinstance(term, condition_tree.Contains) and term.text and not _IN_NUMBER_OR_BOOLEAN.fullmatch(term.text)
     return False if is_word else None
 
 
@@ -103,7 +105,7 @@ def _skip_sources(batch: Batch, spelling: str) -> tuple[ValueSource, ...] | None
 
 @functools.lru_cache(maxsize=256)
 def _pruner_for(search: Search) -> Callable[[PartIndex], bool]:
-    return pruner_of(condition_of(search) if searching.uses_indexes(search) else tree.EVERYTHING)
+    return pruner_of(condition_of(search) if apply_search_to_batch.uses_indexes(search) else condition_tree.EVERYTHING)
 
 
 def _once_per_part(function: Callable[[KeyT, PartIndex], T]) -> Callable[[KeyT, PartIndex], T]:
@@ -119,25 +121,25 @@ def _once_per_part(function: Callable[[KeyT, PartIndex], T]) -> Callable[[KeyT, 
     return cached
 
 
-def may_match(condition: tree.Condition, part: PartIndex) -> bool:
+def may_match(condition: condition_tree.Condition, part: PartIndex) -> bool:
     """False if no message of a part meets a condition."""
     return pruner_of(condition)(part)
 
 
 @functools.lru_cache(maxsize=1_024)
-def pruner_of(condition: tree.Condition) -> Callable[[PartIndex], bool]:
+def pruner_of(condition: condition_tree.Condition) -> Callable[[PartIndex], bool]:
     """Compile a condition into a function that returns False for a part in which no message can meet it.
 
     A scan calls that function for each part, so the condition's tree is taken apart only once.
     """
     match condition:
-        case tree.And((operand,)) | tree.Or((operand,)):
+        case condition_tree.And((operand,)) | condition_tree.Or((operand,)):
             return pruner_of(operand)
-        case tree.And(operands):
+        case condition_tree.And(operands):
             return functools.partial(_all_allow, tuple(map(pruner_of, operands)))
-        case tree.Or(operands):
+        case condition_tree.Or(operands):
             return functools.partial(_any_allows, tuple(map(pruner_of, operands)))
-        case tree.Not(operand):
+        case condition_tree.Not(operand):
             return lambda part: not all_match(operand, part)
     return functools.partial(may_pass, condition)
 
@@ -156,25 +158,25 @@ def _any_allows(pruners: Iterable[Callable[[PartIndex], bool]], part: PartIndex)
     return False
 
 
-def all_match(condition: tree.Condition, part: PartIndex) -> bool:
+def all_match(condition: condition_tree.Condition, part: PartIndex) -> bool:
     """True if the index shows that every message of a part meets a condition. False promises nothing."""
     match condition:
-        case tree.And(operands):
+        case condition_tree.And(operands):
             return all(all_match(operand, part) for operand in operands)
-        case tree.Or(operands):
+        case condition_tree.Or(operands):
             return any(all_match(operand, part) for operand in operands)
-        case tree.Not(operand):
+        case condition_tree.Not(operand):
             return not may_match(operand, part)
         # This is `field=*`, which asks only whether the field is present.
-        case tree.Contains(str(field), "") if not label_of(field):
+        case condition_tree.Contains(str(field), "") if not label_of(field):
             return part.has_everywhere(field)
     return all_pass(condition, part)
 
 
-def all_pass(term: tree.Term, part: PartIndex) -> bool:
+def all_pass(term: condition_tree.Term, part: PartIndex) -> bool:
     """True if the index shows that every message of a part passes a term, as when all are from the wanted service."""
     subject = term.subject
-    if isinstance(term, tree.IsNumber) or not is_cheap(term):  # the index does not know the types of values
+    if isinstance(term, condition_tree.IsNumber) or not is_cheap(term):  # the index does not know the types of values
         return False
     if label := label_of(subject):
         return _all_pass_label(term, label, part)
@@ -188,22 +190,22 @@ def all_pass(term: tree.Term, part: PartIndex) -> bool:
         return bool(names) and all(name and not is_denial(field, name) and term.passes(name) for name in names)
 
     # For a value such as `@record(status)`, the first source field must give every message a value that passes.
-    if subject in tree.RECORD_SPELLINGS and (
-        sources := derived_value_fields.sources_in(part, tree.RECORD_SPELLINGS[subject])
+    if subject in condition_tree.RECORD_SPELLINGS and (
+        sources := derived_value_fields.sources_in(part, condition_tree.RECORD_SPELLINGS[subject])
     ):
         given = derived_value_fields.listed_values(part, sources[0]) or ()
         return derived_value_fields.gives_all(part, sources[0]) and all(map(_test_of(term), filter(None, given)))
     return False
 
 
-def _all_pass_label(term: tree.Term, label: Label, part: PartIndex) -> bool:
+def _all_pass_label(term: condition_tree.Term, label: Label, part: PartIndex) -> bool:
     """True if one field gives each message this label, and all its values pass."""
     if not (field := loki_push_label_fields.only_source(part, label)):
         return False
     known = part.values(field)
 
     # Test the listed values in Python only if they are few, or if the term merely asks whether the label is present.
-    is_quick = len(known.values) <= PYTHON_VALUES or term == tree.Contains(term.subject, "")
+    is_quick = len(known.values) <= PYTHON_VALUES or term == condition_tree.Contains(term.subject, "")
     return known.is_complete and is_quick and all(value and term.passes(value) for value in known.values)
 
 
@@ -214,19 +216,19 @@ def _values_everywhere(field: str, part: PartIndex) -> list[str]:
 
 
 @_once_per_part
-def may_pass(term: tree.Term, part: PartIndex) -> bool:  # noqa: PLR0911 (one for each kind of subject)
+def may_pass(term: condition_tree.Term, part: PartIndex) -> bool:  # noqa: PLR0911 (one for each kind of subject)
     """False if no message of a part passes a term."""
     subject = term.subject
-    if isinstance(term, tree.IsNumber):
+    if isinstance(term, condition_tree.IsNumber):
         return bool(columns_for(term, part))
 
     # The parts of an error are parsed from the messages at query time, so the index knows nothing about them.
-    if subject in tree.ERROR_DIMENSIONS:
+    if subject in condition_tree.ERROR_DIMENSIONS:
         return True
     if subject is Builtin.JSON_LINE:
         # A regular expression on the original JSON line requires some words, which must be in the stored values unless
         # they are in a field's name. That needs the names of all fields.
-        fields = label_fields.fields_in(part)
+        fields = logql_label_fields.fields_in(part)
         return fields is None or may_match(loki_required.for_json_line(term, tuple(fields)), part)
     if label := label_of(subject):
         return _may_pass_label(term, label, part)
@@ -234,7 +236,7 @@ def may_pass(term: tree.Term, part: PartIndex) -> bool:  # noqa: PLR0911 (one fo
         return may_pass_field(term, subject, part)
     if subject in (Builtin.SERVICE, Builtin.HOST):
         return _may_pass_service_or_host(term, part)
-    if subject in tree.RECORD_SPELLINGS:
+    if subject in condition_tree.RECORD_SPELLINGS:
         return _may_pass_record_value(term, part)
     if subject in (Builtin.LEVEL, Builtin.TOPIC):
         values = part.levels() if subject is Builtin.LEVEL else [shown_name(part.topic)]
@@ -242,23 +244,23 @@ def may_pass(term: tree.Term, part: PartIndex) -> bool:  # noqa: PLR0911 (one fo
     return bool(columns_for(term, part))  # The term tests the text, or all texts.
 
 
-def _may_pass_record_value(term: tree.Term, part: PartIndex) -> bool:
+def _may_pass_record_value(term: condition_tree.Term, part: PartIndex) -> bool:
     """False if no field of a part gives a value, such as `@record(status)`, that passes a term."""
-    spelling = tree.RECORD_SPELLINGS[term.subject]
+    spelling = condition_tree.RECORD_SPELLINGS[term.subject]
     sources = derived_value_fields.sources_in(part, spelling)
     if sources is None:
         # The part has so many fields without a column (the overflow) that the index does not list their names, and any
         # of them may give the value. Only an equality can still be ruled out, if the overflow lacks its text. A status
         # cannot, because whether it counts may depend on an HTTP method that is stored there.
-        if term.subject is Builtin.STATUS or not isinstance(term, tree.Equals):
+        if term.subject is Builtin.STATUS or not isinstance(term, condition_tree.Equals):
             return True
-        if may_pass_column(tree.Contains(term.subject, term.text), OVERFLOW_COLUMN, part):
+        if may_pass_column(condition_tree.Contains(term.subject, term.text), OVERFLOW_COLUMN, part):
             return True
         sources = sources_among(spelling, part.entry.fields)
     return any(_may_give(term, source, part) for source in sources)
 
 
-def _may_give(term: tree.Term, source: ValueSource, part: PartIndex) -> bool:
+def _may_give(term: condition_tree.Term, source: ValueSource, part: PartIndex) -> bool:
     """Return False if no value that one source gives in a part passes a term.
 
     A source is a field from which a value such as `@record(status)` may be derived. With `is_piece`, the value is only
@@ -268,29 +270,29 @@ def _may_give(term: tree.Term, source: ValueSource, part: PartIndex) -> bool:
         return any(map(_test_of(term), filter(None, values)))
     if not source.is_piece:  # The value is that of the field, so whatever rules out the field's values applies.
         return may_pass_field(replace(term, subject=source.field), source.field, part)
-    if isinstance(term, tree.Equals):
-        return may_pass_field(tree.Contains(source.field, term.text), source.field, part)
+    if isinstance(term, condition_tree.Equals):
+        return may_pass_field(condition_tree.Contains(source.field, term.text), source.field, part)
     return True
 
 
-def _may_pass_service_or_host(term: tree.Term, part: PartIndex) -> bool:
+def _may_pass_service_or_host(term: condition_tree.Term, part: PartIndex) -> bool:
     """False if neither the fields nor the texts of a part give a name that passes a term."""
     if any(_may_name(term, field, part) for field in service_and_host_fields.fields_in(part, term.subject)):
         return True
     if not service_and_host_fields.needs_texts(part, term.subject):
         return False
     # A name that comes from a text is a piece of that text. For other terms than equality, any text may do.
-    name = term.text if isinstance(term, tree.Equals) else ""
-    return may_pass(tree.Contains(Builtin.TEXT, name), part)
+    name = term.text if isinstance(term, condition_tree.Equals) else ""
+    return may_pass(condition_tree.Contains(Builtin.TEXT, name), part)
 
 
 @_once_per_part
-def columns_for(term: tree.Term, part: PartIndex) -> list[str]:
+def columns_for(term: condition_tree.Term, part: PartIndex) -> list[str]:
     """Return the columns of a part in which a term on the text, on all texts, or on a number may match."""
-    if isinstance(term, tree.IsNumber):
+    if isinstance(term, condition_tree.IsNumber):
         return _columns_with_number(term, part)
     columns = [TEXT_COLUMN] if term.subject is Builtin.TEXT else part.entry.text_columns
-    if isinstance(term, tree.Contains):  # For a plain word, this quick test already rules out most columns.
+    if isinstance(term, condition_tree.Contains):  # For a plain word, this quick test already rules out most columns.
         columns = part.candidates_for_word(columns, term.text)
 
         # ANY_VALUE also searches numbers and booleans, so add their columns if the word could occur in one.
@@ -299,7 +301,7 @@ def columns_for(term: tree.Term, part: PartIndex) -> list[str]:
     return [column for column in columns if may_pass_column(term, column, part)]
 
 
-def _may_pass_label(term: tree.Term, label: Label, part: PartIndex) -> bool:
+def _may_pass_label(term: condition_tree.Term, label: Label, part: PartIndex) -> bool:
     """Return False if the index shows that no message passes a term on a LogQL label, pushed through Loki or not."""
     # Only records that were pushed through Loki's API have a LAYOUT, and only for them does the `reading` define the
     # label. Without either, the label is just a stored field.
@@ -315,13 +317,13 @@ def _may_pass_label(term: tree.Term, label: Label, part: PartIndex) -> bool:
     return not part.has_everywhere(LAYOUT) and _may_pass_stored_label(term, label, part)
 
 
-def _may_pass_stored_label(term: tree.Term, label: Label, part: PartIndex) -> bool:
+def _may_pass_stored_label(term: condition_tree.Term, label: Label, part: PartIndex) -> bool:
     """Return False if no stored field that may give a LogQL label its value passes a term."""
     # The index cannot judge a label whose value is not stored as such: a message inside a wrapper, which is stored with
     # escapes, or a JSON line that is rebuilt from several fields.
     if label.wrapper_start is not None or label.reads_rebuilt_line:
         return True
-    if (known := label_fields.sources_in(part, label)) is not None:
+    if (known := logql_label_fields.sources_in(part, label)) is not None:
         return _may_pass_sources(term, label, known, part)
 
     # The index does not list all fields. A label that is derived from a record's origin may then be anything. For any
@@ -332,14 +334,16 @@ def _may_pass_stored_label(term: tree.Term, label: Label, part: PartIndex) -> bo
     return in_columns or may_pass_column(term, OVERFLOW_COLUMN, part)
 
 
-def _may_pass_sources(term: tree.Term, label: Label, subjects: Iterable[tree.Subject], part: PartIndex) -> bool:
+def _may_pass_sources(
+    term: condition_tree.Term, label: Label, subjects: Iterable[condition_tree.Subject], part: PartIndex
+) -> bool:
     """False if neither the default of a label nor a value of some of its sources passes a term."""
     if label.default and (not is_cheap(term) or term.accepts(label.default)):
         return True
     return any(may_pass(replace(term, subject=subject), part) for subject in subjects)
 
 
-def _may_name(term: tree.Term, field: str, part: PartIndex) -> bool:
+def _may_name(term: condition_tree.Term, field: str, part: PartIndex) -> bool:
     """Return False if no service or host that a field names in a part passes a term.
 
     The name may be only a piece of the field's value, which `name_in` extracts.
@@ -351,18 +355,18 @@ def _may_name(term: tree.Term, field: str, part: PartIndex) -> bool:
     if values := part.few_values(field, PYTHON_VALUES):
         names = (name_in(field, value) for value in values)
         return any(name is not None and term.passes(name) for name in names)
-    if isinstance(term, tree.Equals):  # The name is a piece of the field's value.
-        return may_pass_field(tree.Contains(field, term.text), field, part)
+    if isinstance(term, condition_tree.Equals):  # The name is a piece of the field's value.
+        return may_pass_field(condition_tree.Contains(field, term.text), field, part)
     return True
 
 
 @functools.lru_cache(maxsize=64)
-def _test_of(term: tree.Term) -> Callable[[str], bool]:
+def _test_of(term: condition_tree.Term) -> Callable[[str], bool]:
     """`term.accepts` with a cache, because most parts have the same few values."""
     return functools.lru_cache(maxsize=2 * PYTHON_VALUES)(term.accepts)
 
 
-def may_pass_field(term: tree.Term, name: str, part: PartIndex) -> bool:
+def may_pass_field(term: condition_tree.Term, name: str, part: PartIndex) -> bool:
     """False if no value of a field passes a term."""
     # A name with accents may be stored in another Unicode composition, under which the index lists it.
     if not name.isascii():
@@ -371,7 +375,9 @@ def may_pass_field(term: tree.Term, name: str, part: PartIndex) -> bool:
         return not part.lacks(name) and may_pass_column(term, OVERFLOW_COLUMN, part)
     # The column's type or its bounds often rule out these terms, without loading its values. That matters because each
     # `name=value` also searches arrays, by a HasElement term.
-    if isinstance(term, tree.HasElement | tree.Compare) and not column_types.may_pass(term, FIELD + name, part):
+    if isinstance(term, condition_tree.HasElement | condition_tree.Compare) and not pruning_by_column_type.may_pass(
+        term, FIELD + name, part
+    ):
         return False
     if is_cheap(term) and (values := part.few_values(name, PYTHON_VALUES)):
         plain = map(without_colours, values) if part.may_have_colours(FIELD + name) else ()
@@ -380,16 +386,16 @@ def may_pass_field(term: tree.Term, name: str, part: PartIndex) -> bool:
     return may_pass_column(term, FIELD + name, part)
 
 
-def may_pass_column(term: tree.Term, column: str, part: PartIndex) -> bool:
+def may_pass_column(term: condition_tree.Term, column: str, part: PartIndex) -> bool:
     """False if the index shows that no value of a column passes a term."""
-    if isinstance(term, tree.OneOf):
+    if isinstance(term, condition_tree.OneOf):
         return _may_be_one_of(term, column, part)
-    if isinstance(term, tree.ParsingTerm) and not column_types.may_pass(term, column, part):
+    if isinstance(term, condition_tree.ParsingTerm) and not pruning_by_column_type.may_pass(term, column, part):
         return False
 
     # A match must contain certain words. Check that the column has them, then that one text has them all together, and
     # then that a whole value can match.
-    required = required_words.required_by(term)
+    required = required_substrings.required_by(term)
     if not _holds(required, functools.partial(part.may_contain, column)):
         return False
     if column == TEXT_COLUMN and not _may_occur_in_one_text(required, part):
@@ -397,31 +403,31 @@ def may_pass_column(term: tree.Term, column: str, part: PartIndex) -> bool:
     return _may_have_value(term, required, column, part)
 
 
-def _may_be_one_of(term: tree.OneOf, column: str, part: PartIndex) -> bool:
+def _may_be_one_of(term: condition_tree.OneOf, column: str, part: PartIndex) -> bool:
     """Return False if the index shows that a column has none of a term's values."""
     if column.startswith(FIELD) and (known := part.values(column.removeprefix(FIELD))).is_complete:
         return not set(term.values).isdisjoint(known.values)
 
     # Without a complete list of the column's values, ask the index about each wanted value, unless they are too many.
-    equalities = (tree.Equals(term.subject, folded(value)) for value in term.values)
-    return len(term.values) > required_words.MOST_WORDS or any(
+    equalities = (condition_tree.Equals(term.subject, folded(value)) for value in term.values)
+    return len(term.values) > required_substrings.MOST_WORDS or any(
         may_pass_column(equal, column, part) for equal in equalities
     )
 
 
-def _may_have_value(term: tree.Term, required: Words, column: str, part: PartIndex) -> bool:
+def _may_have_value(term: condition_tree.Term, required: Words, column: str, part: PartIndex) -> bool:
     """Return False if the index shows that no whole value of a column can pass a term.
 
     An equality is looked up directly. For any other term, the `required` words must occur in the field's listed values,
     which are joined into one case-folded byte string. None means that there is no such list to check.
     """
-    if isinstance(term, tree.Equals):
+    if isinstance(term, condition_tree.Equals):
         return part.may_equal(column, term.text)
     values = part.folded_values(column.removeprefix(FIELD)) if column.startswith(FIELD) and required.items else None
     return values is None or _holds(required, lambda word: word.encode() in values)
 
 
-def _columns_with_number(term: tree.IsNumber, part: PartIndex) -> list[str]:
+def _columns_with_number(term: condition_tree.IsNumber, part: PartIndex) -> list[str]:
     """Return the columns that may hold a term's number: those of fields, and the shared overflow column."""
     entry = part.entry
     names = (name for name in entry.fields if term.subject is Builtin.ANY_TEXT or term.subject == composed(name))
@@ -432,15 +438,17 @@ def _columns_with_number(term: tree.IsNumber, part: PartIndex) -> list[str]:
         column
         for spelling in dict.fromkeys(term.spellings)
         for column in part.candidates_for_number(columns, spelling)
-        if may_pass_column(tree.Equals(term.subject, spelling), column, part)
+        if may_pass_column(condition_tree.Equals(term.subject, spelling), column, part)
     ]
 
 
-def _may_be_within(term: tree.IsNumber, bounds: tuple[float, float] | None) -> bool:
+def _may_be_within(term: condition_tree.IsNumber, bounds: tuple[float, float] | None) -> bool:
     if not bounds:
         return True
     lowest, highest = bounds
-    return any(number is None or lowest <= number <= highest for number in map(quantities.number, term.spellings))
+    return any(
+        number is None or lowest <= number <= highest for number in map(number_and_unit_parsing.number, term.spellings)
+    )
 
 
 def _may_occur_in_one_text(required: Words, part: PartIndex) -> bool:

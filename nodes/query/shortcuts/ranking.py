@@ -14,24 +14,24 @@ import pyarrow.compute as pc
 from common import ids
 from common.query.arrow import columns
 from common.query.column_types import ID, SortKey
+from common.query.condition_tree import Contains, Subject
 from common.query.result_warnings import Caveats
 from common.query.stages.base import Stage
 from common.query.stages.fields import SelectFields
 from common.query.stages.limit import Limit
 from common.query.stages.sort import Sort
-from common.query.time_steps import ALL_MS
-from common.query.tree import Contains, Subject
-from nodes.query.evaluation import searching
+from common.query.time_buckets import ALL_MS
+from nodes.query.evaluation import apply_search_to_batch
 from nodes.query.evaluation.arrow_rows_for_stages import BatchRows
-from nodes.query.evaluation.dimensions import is_stored_name
-from nodes.query.evaluation.time_steps import Steps
+from nodes.query.evaluation.group_by_dimensions import is_stored_name
+from nodes.query.evaluation.time_buckets import Steps
 from nodes.query.reducers.base import ParallelReducer
 from nodes.query.reducers.table.reducer import ReducedBatch, TableReducer
 from nodes.query.reducers.table.ungrouped_rows import MessageList
 from nodes.query.shortcut_hooks import once_per_object, shortcut_for, without_shortcuts
-from nodes.query.shortcuts.index.cube_counts import CubeCounter
-from nodes.storage.batch import Batch
-from nodes.storage.index import FIELD, PartIndex
+from nodes.query.shortcuts.index_lookups.precomputed_counts import CubeCounter
+from nodes.storage.arrow_batch_exports import Batch
+from nodes.storage.search_index_exports import FIELD, PartIndex
 
 MOST_ROWS = 10_000  # With a higher limit, nearly every batch has rows that reach the threshold.
 
@@ -172,7 +172,7 @@ def _count_outranked(reducer: TableReducer, batch: Batch, _limits: object) -> Re
     source = _selected_source(reducer, ranking) if reducer.scanned else ranking.key.subject
     if not (source and ranking.rules_out(batch.index, source)):
         return None
-    match searching.bare_condition(reducer.request.search):
+    match apply_search_to_batch.bare_condition(reducer.request.search):
         # For `took=*`, the index has the number of matches, although no cube has a field with so many values.
         case Contains(str(field), "") if is_stored_name(field) and field in batch.index.entry.fields:
             return ReducedBatch(batch.index.values(field).messages, Caveats())

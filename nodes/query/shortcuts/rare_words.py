@@ -9,9 +9,9 @@ import functools
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from common.query import tree
+from common.query import condition_tree
 from common.query.arrow import memmem, strings
-from common.query.required_words import required_by
+from common.query.required_substrings import required_by
 from nodes.query.evaluation import filters
 from nodes.query.evaluation.filters import Evaluator
 from nodes.query.shortcut_hooks import shortcut_for, without_shortcuts
@@ -60,7 +60,9 @@ def containing(word: str, values: pa.Array) -> pa.Array | None:
 
 @shortcut_for(Evaluator.test_expression)
 def _expression(
-    evaluator: Evaluator, term: tree.Wildcard | tree.WildWord | tree.Regex, values: pa.Array
+    evaluator: Evaluator,
+    term: condition_tree.Wildcard | condition_tree.WildWord | condition_tree.Regex,
+    values: pa.Array,
 ) -> pa.Array | None:
     """Run a term's regular expression only on the strings that contain one of its required keywords."""
     # So few strings have usually been chosen by an index, and most of them have a keyword anyway.

@@ -7,25 +7,25 @@ this with an example, for which it needs a second search. It skips that search i
 from collections import Counter
 from collections.abc import Iterator
 
-from common.protocol.messages import BaseScan, Read
-from common.query import tree
-from common.query.cost import TimeBudget
-from common.query.plan import on_messages
+from common.protocol.requests_and_replies import BaseScan, Read
+from common.query import condition_tree
+from common.query.pipeline_plans import on_messages
 from common.query.protocol.search import staged_of
 from common.query.protocol.summary_requests import Count
 from common.query.protocol.tables import Tabulate, decoded_plan
+from common.query.search_cost_limits import TimeBudget
 from common.query.stages.extract import Extract
 from common.query.stages.where import Where
-from common.query.text import composed
-from common.query.unreadable_values import lenient, unreadable_tests
+from common.query.text_normalisation import composed
+from common.query.unparsable_values import lenient, unreadable_tests
 from nodes.query.evaluation import filters
-from nodes.query.evaluation.staged_batch import StagedBatch
+from nodes.query.evaluation.batch_after_stages import StagedBatch
 from nodes.query.reducers import query_hint_checks
 from nodes.query.shortcut_hooks import shortcut_for
 from nodes.query.shortcuts import pruning
-from nodes.query.shortcuts.index import column_types
-from nodes.storage.batch import Batch
-from nodes.storage.index import PartIndex
+from nodes.query.shortcuts.index_lookups import pruning_by_column_type
+from nodes.storage.arrow_batch_exports import Batch
+from nodes.storage.search_index_exports import PartIndex
 
 
 @shortcut_for(query_hint_checks.for_readability)
@@ -49,7 +49,7 @@ class ReadabilityCheck(query_hint_checks.AdviceCheck):
         """
         staged = staged_of(request.search)
         # Each pair has a term that finds unreadable values, and the full condition under which such a value counts.
-        self._tests: set[tuple[tree.Unreadable, tree.Condition]] = set()
+        self._tests: set[tuple[condition_tree.Unreadable, condition_tree.Condition]] = set()
         for condition in _conditions(request):
             self._tests.update(unreadable_tests(condition).items())
         for stage in staged.stages:
@@ -57,15 +57,17 @@ class ReadabilityCheck(query_hint_checks.AdviceCheck):
 
         # These are the messages that the search may miss only because it cannot read one of their values. The lenient
         # form of a condition lets such values pass.
-        has_unreadable_value = tree.Or(tuple(unreadable_tests(staged.condition).values()))
-        self._missed_as_unreadable = tree.And((has_unreadable_value, lenient(staged.condition)))
+        has_unreadable_value = condition_tree.Or(tuple(unreadable_tests(staged.condition).values()))
+        self._missed_as_unreadable = condition_tree.And((has_unreadable_value, lenient(staged.condition)))
 
         writes_by_field = Counter(name for stage in staged.stages for name in stage.writes())
         can_tell = (
             isinstance(request, Read | Count | Tabulate)
             and all(isinstance(stage, Extract | Where) for stage in staged.stages)
             and max(writes_by_field.values(), default=1) == 1  # otherwise a stage may replace an unreadable value
-            and not any(isinstance(term, tree.Unreadable) for term, _ in tree.terms(staged.conditions))
+            and not any(
+                isinstance(term, condition_tree.Unreadable) for term, _ in condition_tree.terms(staged.conditions)
+            )
         )
         self.holds = can_tell if self._tests else None  # False makes the facade run its own search.
 
@@ -80,19 +82,21 @@ class ReadabilityCheck(query_hint_checks.AdviceCheck):
             self.holds = False
 
 
-def _conditions(request: BaseScan) -> Iterator[tree.Condition]:
+def _conditions(request: BaseScan) -> Iterator[condition_tree.Condition]:
     """Yield the conditions that a request applies to messages. A statistic counts as a comparison of its field."""
     staged = staged_of(request.search)
     yield from (staged.condition, *(condition for stage in staged.stages for condition in stage.conditions()))
     if isinstance(request, Count) and request.of:
         # The bound does not matter. Any comparison makes the check look for values that are not numbers.
-        yield tree.Compare(composed(request.of), ">", "0")
+        yield condition_tree.Compare(composed(request.of), ">", "0")
     if isinstance(request, Tabulate):
         for stage in on_messages(decoded_plan(request.plan).stages):
             yield from stage.conditions()
 
 
-def _has_unreadable(batch: Batch, term: tree.Unreadable, test: tree.Condition, budget: TimeBudget) -> bool:
+def _has_unreadable(
+    batch: Batch, term: condition_tree.Unreadable, test: condition_tree.Condition, budget: TimeBudget
+) -> bool:
     """Check whether a batch has a value that a comparison cannot parse, in a message where that matters.
 
     `term` finds such values, and `test` is the full condition under which one matters. A whole part without any is
@@ -110,5 +114,5 @@ def _has_unreadable(batch: Batch, term: tree.Unreadable, test: tree.Condition, b
     if (unreadable := evaluator.evaluate(term)).true_count:
         return bool(evaluator.evaluate(test, unreadable).true_count)
     if batch.index and batch.is_whole_part:
-        column_types.confirm_readable(term, batch.index)
+        pruning_by_column_type.confirm_readable(term, batch.index)
     return False

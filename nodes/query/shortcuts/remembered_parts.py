@@ -20,24 +20,24 @@ from typing import Any, NamedTuple, cast
 import pyarrow as pa
 from msgspec.structs import replace
 
-from common.protocol.messages import Read
+from common.protocol.requests_and_replies import Read
 from common.query.column_types import NOW
 from common.query.protocol.search import stages_of
 from common.query.protocol.summary_requests import Classify, Count, Survey
 from common.query.stages.base import Stage
 from nodes.query import shortcut_hooks
 from nodes.query.reducers.base import Reducer
-from nodes.query.reducers.fields import BatchFields, FieldReducer
+from nodes.query.reducers.field_listing import BatchFields, FieldReducer
 from nodes.query.reducers.table.reducer import TableReducer
-from nodes.query.resources.result_packing import PackedResult, packed
+from nodes.query.resources.cached_result_compression import PackedResult, packed
 from nodes.query.resources.scan_time_limits import ScanLimits
 from nodes.query.scan.loop import Scan, ScannedBatch
 from nodes.query.shortcut_hooks import once_per_object, shortcut_for, without_shortcuts
 from nodes.query.shortcuts.joined_parts import prepare_together
-from nodes.query.shortcuts.kinds.counts_for_reducers import PartCells
-from nodes.storage.batch import Batch, JoinedBatch
-from nodes.storage.index import PartIndex
-from nodes.storage.values import ABOVE_ALL
+from nodes.query.shortcuts.message_kind_counts.counts_for_reducers import PartCells
+from nodes.storage.arrow_batch_exports import Batch, JoinedBatch
+from nodes.storage.search_index_exports import PartIndex
+from nodes.storage.value_types import ABOVE_ALL
 
 MOST_PIECES = 64  # of one part
 MOST_BYTES = 2_000_000  # A larger result takes about as long to merge as to compute.

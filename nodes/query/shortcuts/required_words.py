@@ -3,7 +3,7 @@
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from common.query import tree
+from common.query import condition_tree
 from common.query.loki import prefilters
 from common.query.loki_labels import label_of
 from nodes.query.evaluation.filters import Evaluator
@@ -11,7 +11,7 @@ from nodes.query.shortcut_hooks import shortcut_for
 
 
 @shortcut_for(Evaluator.lines_to_test)
-def _with_required_words(evaluator: Evaluator, term: tree.Term, wanted: pa.Array) -> pa.Array:
+def _with_required_words(evaluator: Evaluator, term: condition_tree.Term, wanted: pa.Array) -> pa.Array:
     """Narrow `wanted` to the messages whose stored text and fields have the words that a term requires."""
     if label := label_of(term.subject):
         condition = prefilters.for_term(term, label)

@@ -12,12 +12,12 @@ import pyarrow.compute as pc
 from msgspec.structs import replace
 
 from common.query import parser
+from common.query.condition_tree import EXACT_FLOATS
 from common.query.expressions import Dimension, Value
-from common.query.kinds import time_series_stages
-from common.query.plan import Plan, schema_after
+from common.query.message_kinds import time_series_query_stages
+from common.query.pipeline_plans import Plan, schema_after
 from common.query.stages.math import Math
 from common.query.stages.stats import Stats
-from common.query.tree import EXACT_FLOATS
 from nodes.query.reducers.grouping import grouped
 from nodes.query.reducers.table.aggregation import Aggregation
 from nodes.query.reducers.table.distinct_value_counts import numbered_groups
@@ -27,7 +27,9 @@ from nodes.query.resources.scan_time_limits import ScanLimits
 from nodes.query.shortcut_hooks import shortcut_for
 
 MOST_BYTES = 8_000_000  # The plain engine takes a larger table in slices, and can spill it.
-MOST_STEPS = EXACT_FLOATS // time_series_stages.PACKING_BASE  # The plain engine would round the counts of later steps.
+MOST_STEPS = (
+    EXACT_FLOATS // time_series_query_stages.PACKING_BASE
+)  # The plain engine would round the counts of later steps.
 
 _STAGE_COUNT = 3  # of a series: stats, math and stats
 _MERGES = {"lines": "sum", "first_ms": "min", "last_ms": "max"}
@@ -47,7 +49,7 @@ def _compute_series(reducer: TableReducer, limits: ScanLimits) -> ResultTable | 
         return None
 
     # `origin` is the number of the step from which the series counts its steps.
-    origin = time_series_stages.origin_of(reducer.context.timeframe.from_ms or 0, step_ms)
+    origin = time_series_query_stages.origin_of(reducer.context.timeframe.from_ms or 0, step_ms)
     listing = _listing_stage(plan, step_ms, origin)
     if not listing:
         return None
@@ -85,7 +87,7 @@ def _compute_series(reducer: TableReducer, limits: ScanLimits) -> ResultTable | 
     rows = {dimension.name: key.take(examples) for dimension, key in zip(listing.by, keys, strict=True)}
     rows["firsts"] = listed(cells["first_ms"])
     rows["lasts"] = listed(cells["last_ms"])
-    rows["counts"] = listed(pc.add(pc.multiply(steps, _int(time_series_stages.PACKING_BASE)), cells["lines"]))
+    rows["counts"] = listed(pc.add(pc.multiply(steps, _int(time_series_query_stages.PACKING_BASE)), cells["lines"]))
     rows["lines"] = pc.subtract(lines_before[1:], lines_before[:-1]).cast(pa.float64())
 
     reducer.later = plan.stages[_STAGE_COUNT:]
@@ -118,7 +120,7 @@ def _listing_stage(plan: Plan, step_ms: int, origin: int) -> Stats | None:
 @functools.lru_cache(maxsize=32)
 def _model(step_ms: int, origin: int) -> Plan:
     """The stages of a series, with a placeholder for its dimensions."""
-    return parser.parse_table(time_series_stages.stages("group", step_ms, origin), step_ms=step_ms).plan
+    return parser.parse_table(time_series_query_stages.stages("group", step_ms, origin), step_ms=step_ms).plan
 
 
 def _int(number: int) -> pa.Scalar:

@@ -17,15 +17,15 @@ from collections.abc import Hashable, Iterator
 import pyarrow as pa
 
 from common.protocol.search import Search
-from common.query import tree
+from common.query import condition_tree
 from common.query.protocol.search import condition_of, search_cost, stages_of
-from common.query.unreadable_values import unreadable_tests
+from common.query.unparsable_values import unreadable_tests
 from nodes.query import shortcut_hooks
-from nodes.query.evaluation import searching
+from nodes.query.evaluation import apply_search_to_batch
 from nodes.query.resources.scan_time_limits import UNLIMITED_COST, ScanLimits
 from nodes.query.shortcut_hooks import shortcut_for, without_shortcuts
-from nodes.storage.batch import Batch
-from nodes.storage.index import KnownMatches, PartIndex
+from nodes.storage.arrow_batch_exports import Batch
+from nodes.storage.search_index_exports import KnownMatches, PartIndex
 
 WAIT_S = 1.0  # After waiting so long for another request, a request searches the part itself.
 
@@ -33,7 +33,7 @@ _locks = weakref.WeakValueDictionary[Hashable, threading.Lock]()
 _locks_lock = threading.Lock()
 
 
-@shortcut_for(searching.meeting_condition)
+@shortcut_for(apply_search_to_batch.meeting_condition)
 def _shared(batch: Batch, search: Search, limits: ScanLimits) -> pa.Array | None:
     """Return a batch's matches from the cached bitmaps, after searching the rows that they do not cover yet.
 
@@ -50,7 +50,7 @@ def _shared(batch: Batch, search: Search, limits: ScanLimits) -> pa.Array | None
         # Both are integers in which bit N stands for row N of the part. A first search of the whole part is simple.
         searched, matches = part.recall(digest)
         if not searched and rows == part.rows:
-            mask = without_shortcuts(searching.meeting_condition)(batch, search, limits)
+            mask = without_shortcuts(apply_search_to_batch.meeting_condition)(batch, search, limits)
             part.remember_all(digest, mask)
             return mask
         wanted = part.bitmap_of(rows)
@@ -62,7 +62,7 @@ def _shared(batch: Batch, search: Search, limits: ScanLimits) -> pa.Array | None
             # only the lowest set bit. If `missing` is 0b10100, the gap has the rows 2 to 4.
             lowest_bit = missing & -missing
             gap = part.rows[lowest_bit.bit_length() - 1 : missing.bit_length()]
-            mask = without_shortcuts(searching.meeting_condition)(batch.of_rows(gap), search, limits)
+            mask = without_shortcuts(apply_search_to_batch.meeting_condition)(batch.of_rows(gap), search, limits)
             limits.messages = len(batch)  # The stages and the reducer work on the batch, not on the gap.
             matches |= _bitmap_of(mask) << (gap.start - part.rows.start)
             part.remember(digest, KnownMatches(searched | part.bitmap_of(gap), matches))
@@ -71,7 +71,7 @@ def _shared(batch: Batch, search: Search, limits: ScanLimits) -> pa.Array | None
     return _mask_of((matches & wanted) >> (rows.start - part.rows.start), len(rows))
 
 
-@shortcut_for(searching.may_match)
+@shortcut_for(apply_search_to_batch.may_match)
 def _may_match(search: Search, part: PartIndex) -> bool | None:
     """Skip a part in which this condition has matched nothing before. Decline if it was never searched.
 
@@ -93,8 +93,8 @@ def _may_match(search: Search, part: PartIndex) -> bool | None:
 @functools.lru_cache(maxsize=256)
 def _digest_of(search: Search, switched_off: frozenset[str]) -> bytes | None:
     """A digest of the condition before the stages of a search; None if it has none."""
-    condition = searching.bare_condition(search)  # A table wraps its condition.
-    if condition == tree.EVERYTHING:
+    condition = apply_search_to_batch.bare_condition(search)  # A table wraps its condition.
+    if condition == condition_tree.EVERYTHING:
         return None
     return hashlib.sha256(repr((condition, sorted(switched_off))).encode()).digest()
 
@@ -104,7 +104,7 @@ def _takes_whole_groups(search: Search) -> bool:
 
     A costly search must keep to its narrow portions, and stages reuse the columns that were decoded for their batch.
     """
-    return searching.reads_texts(search) and not stages_of(search) and search_cost(search) <= UNLIMITED_COST
+    return apply_search_to_batch.reads_texts(search) and not stages_of(search) and search_cost(search) <= UNLIMITED_COST
 
 
 @contextlib.contextmanager

@@ -6,21 +6,23 @@ files therefore have each of them, but few row groups do.
 
 import pyarrow as pa
 
-from common.query import tree
+from common.query import condition_tree
 from nodes.query.evaluation.filters import LONG_WORD, Evaluator, is_verbatim
 from nodes.query.shortcut_hooks import shortcut_for
-from nodes.storage.index import TEXT_COLUMN
+from nodes.storage.search_index_exports import TEXT_COLUMN
 
 RARE_NUMBER = 5  # A number of at least so many characters is missing in most row groups.
 
 
 @shortcut_for(Evaluator.rows_to_test)
-def _groups_with_number(evaluator: Evaluator, term: tree.Term, column: str, wanted: pa.Array) -> pa.Array | None:
+def _groups_with_number(
+    evaluator: Evaluator, term: condition_tree.Term, column: str, wanted: pa.Array
+) -> pa.Array | None:
     """Narrow `wanted` to the row groups whose raw bytes contain a term's number. Decline for other terms."""
     part = evaluator.index
     if not part:
         return None
-    if isinstance(term, tree.IsNumber) and term.spellings[0] in term.spellings[-1]:
+    if isinstance(term, condition_tree.IsNumber) and term.spellings[0] in term.spellings[-1]:
         # A number may have two spellings, such as 12345 and 12345.0. Finding the first then covers both.
         word = term.spellings[0]
     elif is_verbatim(term) and not part.may_have_colours(column):  # A colour code may divide a number.

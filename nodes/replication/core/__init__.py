@@ -4,6 +4,6 @@ The runtime reports each event to `state_machine.Core`, with the current time: a
 finished commit, a timer tick. The core updates its `state`, and returns `effects`, such as "send" or "commit", for the
 runtime to execute. That lets a simulation run it through any order of events.
 
-`write_path` replicates and acknowledges records, `membership` joins the in-sync set and removes failed members from it,
-and `idempotency_keys` deduplicates retries. The docstring of `nodes.replication` defines the terms.
+`write_path` replicates and acknowledges records, `in_sync_membership` joins the in-sync set and removes failed
+members from it, and `idempotency_keys` deduplicates retries. The docstring of `nodes.replication` defines the terms.
 """

@@ -11,9 +11,9 @@ from dataclasses import dataclass
 from msgspec import Struct
 
 from common.protocol.codec import Reply, Request
-from common.protocol.messages import LEASE_S, RENEWAL_S
 from common.protocol.replication import InSyncSet, Lineage, RegistryRequest
-from nodes.storage.values import Range
+from common.protocol.requests_and_replies import LEASE_S, RENEWAL_S
+from nodes.storage.value_types import Range
 
 Token = Hashable  # identifies a waiting request at the runtime
 

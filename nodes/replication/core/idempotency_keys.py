@@ -19,10 +19,10 @@ from common.protocol.log_message import Message
 from common.protocol.packed_batch import Packed, keys_of
 from common.protocol.replication import PackedRecords, Record
 from nodes.replication.core.effects import AppendOutcome, FindKeys, FinishAppend, Forward, Token
-from nodes.replication.core.key_owners import group_by_owner
+from nodes.replication.core.idempotency_key_owners import group_by_owner
 from nodes.replication.core.state import Replica
 from nodes.replication.core.write_path import Records
-from nodes.storage.values import KEY_S, Claim, covers, digest, key_time_ms
+from nodes.storage.value_types import KEY_S, Claim, covers, digest, key_time_ms
 
 WAITING_KEYS = 20_000  # limit of messages that wait for a lookup, to bound memory; further ones are refused
 FAILED_KEYS = 10_000  # limit of keys remembered after failed commits, to bound memory; the oldest are dropped

@@ -24,7 +24,7 @@ from common.protocol.replication import (
     Replicate,
 )
 from nodes.replication.core.effects import Effect, Send, Settings
-from nodes.storage.values import Opened
+from nodes.storage.value_types import Opened
 
 HOPS = 4  # times that a process waits for a processor between a request and its answer: two at each end
 # At a healthy peer, records may wait for this many commits: the running one, one of another origin, and their own.

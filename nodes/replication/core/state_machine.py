@@ -15,7 +15,6 @@ from collections.abc import Mapping, Sequence
 
 from common.protocol.codec import Reply, Request
 from common.protocol.log_message import Message
-from common.protocol.messages import Code, Failure, failure
 from common.protocol.replication import (
     Heartbeat,
     InSyncSet,
@@ -27,6 +26,7 @@ from common.protocol.replication import (
     Replicate,
     Replicated,
 )
+from common.protocol.requests_and_replies import Code, Failure, failure
 from nodes.replication.core.effects import (
     AnswerPeer,
     AppendOutcome,
@@ -38,10 +38,10 @@ from nodes.replication.core.effects import (
     Token,
 )
 from nodes.replication.core.idempotency_keys import Claims, KeyedAppend
-from nodes.replication.core.membership import Membership
+from nodes.replication.core.in_sync_membership import Membership
 from nodes.replication.core.state import COMMITS, Phase, Replica
 from nodes.replication.core.write_path import Records
-from nodes.storage.values import Claim, Opened, Range
+from nodes.storage.value_types import Claim, Opened, Range
 
 PeerRequest = Join | Heartbeat | Replicate
 DEFAULT = Settings()

@@ -18,10 +18,10 @@ from typing import NamedTuple
 from common.protocol.log_message import Message, content_bytes
 from common.protocol.packed_batch import Packed, wire_fields
 from common.protocol.replication import PackedRecords, Record, Replicate, Replicated
-from nodes.replication.core import lineages
+from nodes.replication.core import left_behind_replicas
 from nodes.replication.core.effects import AnswerPeer, AppendOutcome, FinishAppend, LoadRecords, Token
 from nodes.replication.core.state import Peer, Phase, Replica, merge
-from nodes.storage.values import Range, covers, records_after
+from nodes.storage.value_types import Range, covers, records_after
 
 # Limit of own records kept in memory for peers, to bound memory. A peer that lacks older ones gets them from the disk.
 RECENT_RECORDS = 16_000
@@ -155,7 +155,7 @@ class Records:
             # A set that was started without some replica may be replaced by it while the set is idle, which means that
             # its record count still equals `inherited.records`. Alert state and retention cut-offs, which the cluster
             # writes by itself, must not end that, so they raise both counts.
-            if replica.inherited.passed_over and lineages.is_bookkeeping(written.records):
+            if replica.inherited.passed_over and left_behind_replicas.is_bookkeeping(written.records):
                 replica.inherited = replica.inherited._replace(records=replica.inherited.records + added)
             self._unstable.add(written.origin)
 

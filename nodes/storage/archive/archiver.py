@@ -24,13 +24,13 @@ from common import ids
 from common.errors import DamagedError, StoreError
 from common.flow_control.batches import batched
 from common.protocol.admin import ArchiveReport
-from common.protocol.messages import REASON_CHARACTERS
-from nodes.storage.archive import checkpoints, local_copies, manifest, manifest_state, upload_plans
+from common.protocol.requests_and_replies import REASON_CHARACTERS
+from nodes.storage.archive import local_segment_copies, manifest, manifest_checkpoints, manifest_state, upload_plans
+from nodes.storage.archive.adopting_archived_segments import Adoption
 from nodes.storage.archive.bucket import Bucket
 from nodes.storage.archive.manifest import ArchiveManifest, Head
 from nodes.storage.archive.manifest_state import PendingSlot
 from nodes.storage.archive.recent_messages_file import Unarchived
-from nodes.storage.archive.switching_to_archived import Adoption
 from nodes.storage.archive.uploader import Uploader
 from nodes.storage.db.repair_advice import repair_advice
 from nodes.storage.journal import SqliteJournal
@@ -39,7 +39,7 @@ from nodes.storage.log.writer import ChangedError
 from nodes.storage.maintenance.compaction.merge_policy import FAN_IN
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import Tier
-from nodes.storage.values import DiskUsage, covers
+from nodes.storage.value_types import DiskUsage, covers
 
 logger = structlog.get_logger()
 
@@ -202,18 +202,18 @@ class Archiver:
         engine, bucket = self._engine, self._bucket
         head_number = self._uploader.head.number
         object_count = await engine.in_background(lambda log: catalog.totals(log.sql, Tier.OBJECT).segments)
-        interval = checkpoints.interval(object_count)
+        interval = manifest_checkpoints.interval(object_count)
         if head_number - (last or 0) < interval:
             return last
 
         # One seems due, but another node may have written it. So look up the latest one in the bucket.
-        stored_numbers = await engine.request(partial(checkpoints.numbers, bucket))
+        stored_numbers = await engine.request(partial(manifest_checkpoints.numbers, bucket))
         last = max((number for number in stored_numbers if number <= head_number), default=0)
         if head_number - last < interval:
             return last
 
-        combined = await local_copies.read_sum(engine, bucket, head_number)
-        await engine.request(partial(checkpoints.store, bucket, combined))
+        combined = await local_segment_copies.read_sum(engine, bucket, head_number)
+        await engine.request(partial(manifest_checkpoints.store, bucket, combined))
         return head_number
 
     async def _publish_erasures(self) -> None:
@@ -403,9 +403,9 @@ class Archiver:
             segments.clear_damage(await engine.in_background(unneeded))
         if self._clock() >= self._recheck_at_s:
             try:
-                for name in itertools.islice(segments.lost, local_copies.AT_ONCE):
+                for name in itertools.islice(segments.lost, local_segment_copies.AT_ONCE):
                     # A successful download removes the object from `lost`.
-                    await engine.request(partial(local_copies.download, engine, self._bucket, name))
+                    await engine.request(partial(local_segment_copies.download, engine, self._bucket, name))
             except DamagedError:
                 self._recheck_at_s = self._clock() + RECHECK_S
 
@@ -420,7 +420,7 @@ class Archiver:
         # The local copies of objects (`history_bytes`) may use what the node's own files leave of the limit.
         is_full = engine.segments.history_bytes > max(limit_bytes - files.size_bytes, 0)
         if is_flush or is_full or objects != self._objects_at_trim or self._clock() >= self._next_trim_s:
-            await local_copies.trim(engine, self._bucket, limit_bytes)
+            await local_segment_copies.trim(engine, self._bucket, limit_bytes)
             # A trim lists all copies, so the more there are, the longer the next one waits. Their number is estimated
             # from the share of the objects' bytes that is on this disk.
             estimated_copies = objects.segments * engine.segments.history_bytes // max(objects.size_bytes, 1)
@@ -562,7 +562,7 @@ class Archiver:
         # Read the following manifests in order, until one does not exist yet.
         while new := await read(head.number + 1):
             if not head.number:  # A node without manifests skips ahead to the latest checkpoint, if there is one.
-                latest = partial(checkpoints.latest, self._bucket, self._engine.cluster_name)
+                latest = partial(manifest_checkpoints.latest, self._bucket, self._engine.cluster_name)
                 new = await self._engine.request(latest) or new
             manifest.check_owner(self._bucket, new, self._engine.cluster_id.text, vector)
             replaced_names = await self._engine.in_transaction(partial(manifest_state.note, manifest=new))
@@ -683,7 +683,7 @@ class Archiver:
         waves = list(batched(added, lambda pair: pair[1].size_bytes, max_bytes=WAVE_BYTES, max_items=FAN_IN))
         # The first wave, usually the only one, is downloaded before the compactor's lock is taken.
         first_wave = waves[0] if waves else []
-        first_content = await local_copies.read(engine, self._bucket, [segment for _, segment in first_wave])
+        first_content = await local_segment_copies.read(engine, self._bucket, [segment for _, segment in first_wave])
 
         async def switch() -> bool:
             """Prepare all new objects wave by wave, and commit the switch.
@@ -695,9 +695,9 @@ class Archiver:
                 if wave is first_wave:
                     content = first_content
                 else:
-                    content = await local_copies.read(engine, self._bucket, [segment for _, segment in wave])
+                    content = await local_segment_copies.read(engine, self._bucket, [segment for _, segment in wave])
                 if keeps_copies:
-                    await local_copies.keep(engine, content)
+                    await local_segment_copies.keep(engine, content)
                 for slot, segment in wave:
                     if not await engine.in_background(partial(adoption.add, slot=slot, segment=segment), content):
                         return False
@@ -720,5 +720,5 @@ class Archiver:
             await engine.compactor.expire()  # Cut-offs are applied now, while the disk has the copies.
             if keeps_copies and added:
                 await engine.compactor.sweep()
-                await local_copies.trim(engine, self._bucket, self._limits.local_bytes, downloaded)
+                await local_segment_copies.trim(engine, self._bucket, self._limits.local_bytes, downloaded)
         return True

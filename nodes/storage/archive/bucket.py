@@ -19,7 +19,7 @@ from obstore.exceptions import AlreadyExistsError, BaseError, PermissionDeniedEr
 from obstore.store import LocalStore, S3Store
 
 from common.errors import StoreError
-from common.files import flush_folder, write_flushed
+from common.file_helpers import flush_folder, write_flushed
 
 if TYPE_CHECKING:
     from obstore.store import S3Config

@@ -27,10 +27,10 @@ from nodes.storage.archive.manifest import download as download_object
 from nodes.storage.log import tombstones
 from nodes.storage.log.reader import Log
 from nodes.storage.maintenance.compaction.merge_policy import FAN_IN
-from nodes.storage.maintenance.seal import backlog
+from nodes.storage.maintenance.seal import unsealed_backlog
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import Segment, Tier
-from nodes.storage.values import ABOVE_ALL, Cutoff, SegmentLimits, Stored
+from nodes.storage.value_types import ABOVE_ALL, Cutoff, SegmentLimits, Stored
 from nodes.storage.write import duplicate_records, retention
 
 QUIET_SHARE = 1 / 4  # All quiet topics together fill at most this share of a segment, as each upload rewrites them.
@@ -60,7 +60,7 @@ class Unarchived(NamedTuple):
                 sealed[topic] = max(files.messages / limits.segment_rows, files.content_bytes / limits.segment_bytes)
 
         total = dict(sealed)
-        for topic, unsealed in backlog.measure(log, limits).items():
+        for topic, unsealed in unsealed_backlog.measure(log, limits).items():
             total[topic] = unsealed.segments + sealed.get(topic, 0)
         return cls(sealed, total)
 

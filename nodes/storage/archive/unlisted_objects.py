@@ -8,9 +8,9 @@ from collections.abc import Iterator
 from common.errors import DamagedError
 from nodes.storage.archive import recent_messages_file
 from nodes.storage.archive.bucket import LONG_S, Bucket
-from nodes.storage.maintenance import deletion_proof
+from nodes.storage.maintenance import safe_to_delete_check
 from nodes.storage.segments import catalog
-from nodes.storage.values import Stored
+from nodes.storage.value_types import Stored
 
 
 def download(bucket: Bucket, name: str) -> Iterator[Stored]:
@@ -19,7 +19,7 @@ def download(bucket: Bucket, name: str) -> Iterator[Stored]:
     return (
         _in_spool(name, data)
         if data is not None and name.endswith(".json.gz")
-        else deletion_proof.messages_in(name, data)
+        else safe_to_delete_check.messages_in(name, data)
     )
 
 

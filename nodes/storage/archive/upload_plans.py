@@ -21,16 +21,16 @@ from common.protocol.replication import Record
 from nodes.storage.archive import recent_messages_file
 from nodes.storage.archive.manifest import SLOTS, Head, NewObject, Slot, merged, object_name
 from nodes.storage.db.schema import CUTOFF_COLUMNS
-from nodes.storage.log import pending_removals, sqlite_messages, tombstones
+from nodes.storage.log import messages_still_in_sqlite, pending_removals, tombstones
 from nodes.storage.log.reader import Log
-from nodes.storage.maintenance.compaction import encode_visible_rows
+from nodes.storage.maintenance.compaction import write_surviving_rows
 from nodes.storage.maintenance.compaction.merge_policy import FAN_IN, Merge
 from nodes.storage.segments import catalog
-from nodes.storage.segments.arrow import ordering
+from nodes.storage.segments.arrow import sorting_and_splitting
 from nodes.storage.segments.catalog import Segment, Span, Tier
 from nodes.storage.segments.file_reader import FileReader
 from nodes.storage.segments.reader_interface import Probe, Reader
-from nodes.storage.values import ABOVE_ALL, Cutoff, SegmentLimits
+from nodes.storage.value_types import ABOVE_ALL, Cutoff, SegmentLimits
 from nodes.storage.write import erasures, retention
 
 # Arrival numbers are local to a node. Archived ones are negative, so they precede those of every node.
@@ -93,7 +93,7 @@ def oldest(
 
     # Unresolved rows may be duplicates of sealed messages. While a damaged segment prevents that check they cannot be
     # sealed, and would hold up the archive unless they are spooled.
-    spools_unresolved = spools_unresolved and sqlite_messages.unresolved_rows_fit_segment(log, limits)
+    spools_unresolved = spools_unresolved and messages_still_in_sqlite.unresolved_rows_fit_segment(log, limits)
 
     ceiling = _highest_uploadable(log, head, settled, quiet, spools_unresolved=spools_unresolved)
     highest_vector = merged(head.vector, ceiling)
@@ -137,7 +137,7 @@ def _highest_uploadable(
     the first one that is still in SQLite, unless that goes into the spool.
     """
     busy_topics = log.narrowed(lambda topic: topic not in quiet)
-    first_unsealed = sqlite_messages.first_sequences(busy_topics, head.vector, only_resolved=spools_unresolved)
+    first_unsealed = messages_still_in_sqlite.first_sequences(busy_topics, head.vector, only_resolved=spools_unresolved)
     ceiling = dict(settled)
     for origin, last_confirmed in settled.items():
         if origin in first_unsealed:
@@ -242,12 +242,14 @@ def encode_upload(
     def parts() -> Iterator[list[pa.RecordBatch]]:
         """Yield the rows of each new object: topic by topic, renumbered, and with the stragglers cut off."""
         for _, readers in itertools.groupby(sorted(upload.readers, key=_topic), _topic):
-            for batches in encode_visible_rows.parts_of(list(readers), limits, rest):
+            for batches in write_surviving_rows.parts_of(list(readers), limits, rest):
                 rows = renumbered(pa.concat_batches(batches))
                 batches.clear()  # `rows` is a copy, so this frees their memory.
-                yield from ([rows[start:stop]] for start, stop in itertools.pairwise(ordering.straggler_cuts(rows)))
+                yield from (
+                    [rows[start:stop]] for start, stop in itertools.pairwise(sorting_and_splitting.straggler_cuts(rows))
+                )
 
-    for index, new in enumerate(encode_visible_rows.encode_parts(parts(), limits, rest)):
+    for index, new in enumerate(write_surviving_rows.encode_parts(parts(), limits, rest)):
         slot, data = _as_object(new, number, index)
         # `kept` has a byte for each row, which format 1 requires. Its presence also tells an upload from a merge.
         all_rows = b"\1" * cast("Segment", slot.segment).length
@@ -261,7 +263,7 @@ def encode_merge(
     if not readers:
         return
     indices = itertools.count()
-    for new in encode_visible_rows.encode_merge(merge, readers, limits, rest):
+    for new in write_surviving_rows.encode_merge(merge, readers, limits, rest):
         yield _as_object(new, number, next(indices)) if new else None
 
 
@@ -315,7 +317,7 @@ def _spans_between(after: Mapping[int, int], upto: Mapping[int, int]) -> Iterato
     return ((origin, after.get(origin, 0), last) for origin, last in upto.items() if last > after.get(origin, 0))
 
 
-def _as_object(new: encode_visible_rows.NewSegment, number: int, index: int) -> NewObject:
+def _as_object(new: write_surviving_rows.NewSegment, number: int, index: int) -> NewObject:
     """Name a new segment as the object number `index` of the manifest `number`, and make its slot."""
     data, segment, spans, sums = new
     name = object_name(number, index, data, segment.topic, segment.run_set)

@@ -28,7 +28,7 @@ from common.protocol.replication import Record
 from common.telemetry import logs
 from common.topics import is_internal
 from nodes.storage.archive import (
-    local_copies,
+    local_segment_copies,
     manifest,
     manifest_state,
     recent_messages_file,
@@ -46,9 +46,8 @@ from nodes.storage.archive.manifest import (
     NewObject,
     Slot,
 )
-from nodes.storage.engine import StorageEngine
 from nodes.storage.log.reader import Log
-from nodes.storage.maintenance import deletion_proof
+from nodes.storage.maintenance import safe_to_delete_check
 from nodes.storage.maintenance.compaction import merge_policy
 from nodes.storage.maintenance.compaction.compactor import EXPIRED_S, WASTE
 from nodes.storage.maintenance.compaction.merge_planner import MergePlanner
@@ -57,7 +56,8 @@ from nodes.storage.maintenance.compaction.old_index_upgrades import UnindexedSeg
 from nodes.storage.maintenance.throttling import URGENT_REST, LargeMergePace, Pace, RewritePace
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import HISTORY, Segment, Tier
-from nodes.storage.values import IdRange
+from nodes.storage.transaction_runner import StorageEngine
+from nodes.storage.value_types import IdRange
 
 logger = structlog.get_logger()
 
@@ -300,7 +300,7 @@ class Uploader:
         ]
         for start in range(0, len(due), AT_ONCE):
             names = due[start : start + AT_ONCE]
-            await local_copies.all_of(self._engine, [partial(self._bucket.delete, name) for name in names])
+            await local_segment_copies.all_of(self._engine, [partial(self._bucket.delete, name) for name in names])
             for name in names:
                 del self._garbage[name]
 
@@ -473,7 +473,7 @@ class Uploader:
         self._forget_strays(self._strays - unlisted)
         for name in sorted(unlisted):
             read = partial(engine.request, partial(unlisted_objects.download, self._bucket, name))
-            if await deletion_proof.may_delete_stray(engine, f"{self._bucket.url}/{name}", read):
+            if await safe_to_delete_check.may_delete_stray(engine, f"{self._bucket.url}/{name}", read):
                 self._strays.discard(name)
                 self._unlisted.add(name)
 
@@ -491,7 +491,7 @@ class Uploader:
         inputs = merge.inputs
         await engine.require_checked_catalog()
         try:
-            fetched = await local_copies.read(engine, self._bucket, inputs)
+            fetched = await local_segment_copies.read(engine, self._bucket, inputs)
         except DamagedError:
             return True  # The damage is noted, so the next round takes other objects.
 
@@ -529,7 +529,7 @@ class Uploader:
         while steps := await self._engine.in_thread(lambda: list(itertools.islice(objects, AT_ONCE))):
             encoded = [new for new in steps if new]  # A step of a large merge yields None instead of an object.
             self._unlisted.update(new.slot.name for new in encoded)  # They are orphans if the job fails.
-            added += await local_copies.all_of(self._engine, [partial(put, new) for new in encoded])
+            added += await local_segment_copies.all_of(self._engine, [partial(put, new) for new in encoded])
         return added
 
     async def _commit(

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any, TypeVar, cast
 
 from common.errors import FatalError, StoreError
-from nodes.storage.db.raw_pages import NEW_PAGE_BYTES
+from nodes.storage.db.raw_sqlite_file_parser import NEW_PAGE_BYTES
 from nodes.storage.db.thread_pool import WorkerThreads
 
 BUSY_MS = 900  # wait for a lock that another program, such as a backup, holds; below the facade's attempt timeout

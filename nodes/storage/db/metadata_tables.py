@@ -18,7 +18,7 @@ from common.protocol.cluster_identity import Certainty
 from common.protocol.log_message import Message
 from common.protocol.replication import InSyncSet, Lineage, Record
 from nodes.storage.db.connections import UnusableError
-from nodes.storage.values import RECORD_COLUMNS, checksum_of
+from nodes.storage.value_types import RECORD_COLUMNS, checksum_of
 
 ARCHIVED_ARRIVAL = "archived_arrival"  # in `meta`: the highest arrival number of a message that moved to the archive
 RECENT_AFTER = "recent_after"  # in `meta`: a retry can repeat only messages with a higher arrival number

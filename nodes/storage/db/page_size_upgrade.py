@@ -11,7 +11,7 @@ from pathlib import Path
 
 import structlog
 
-from nodes.storage.db import raw_pages, schema
+from nodes.storage.db import raw_sqlite_file_parser, schema
 from nodes.storage.db.connections import reason_of
 from nodes.storage.db.metadata_tables import IN_LIST, as_list
 
@@ -29,7 +29,7 @@ def shrink_pages(path: Path) -> None:
 
     A file that is large, damaged, short of room or read by another program stays as it is until the next start.
     """
-    if raw_pages.stated_page_bytes(path) <= raw_pages.NEW_PAGE_BYTES:
+    if raw_sqlite_file_parser.stated_page_bytes(path) <= raw_sqlite_file_parser.NEW_PAGE_BYTES:
         return
     try:
         with contextlib.closing(sqlite3.connect(path, timeout=0, isolation_level=None)) as connection:
@@ -63,5 +63,5 @@ def _rebuild(connection: sqlite3.Connection) -> None:
     connection.execute("PRAGMA writable_schema = ON")
     connection.execute(_PUT_FIRST, (as_list(schema.FIRST_TABLES),))
     connection.execute("PRAGMA writable_schema = OFF")
-    connection.execute(f"PRAGMA page_size = {raw_pages.NEW_PAGE_BYTES}")
+    connection.execute(f"PRAGMA page_size = {raw_sqlite_file_parser.NEW_PAGE_BYTES}")
     connection.execute("VACUUM")

@@ -19,7 +19,7 @@ from nodes.storage.db.metadata_tables import (
     new_incarnation,
     set_meta,
 )
-from nodes.storage.values import KIND_RULES, RECORD_COLUMNS, RecordColumn, hour_of
+from nodes.storage.value_types import KIND_RULES, RECORD_COLUMNS, RecordColumn, hour_of
 
 FORMAT_1 = "1"  # messages numbered by arrival, without origins and sequences
 # A journal names the lowest format whose programs can read it. A new table does not raise it, nor does a new column,
@@ -114,7 +114,7 @@ SCHEMA = (
     """CREATE TABLE IF NOT EXISTS segment_hours (segment TEXT, hour INTEGER, messages INTEGER, digest INTEGER,
         PRIMARY KEY (segment, hour)) WITHOUT ROWID""",
     "CREATE INDEX IF NOT EXISTS segment_hours_by_hour ON segment_hours (hour)",
-    # See nodes.storage.segments.blocks.
+    # See nodes.storage.segments.compressed_sqlite_blocks.
     "CREATE TABLE IF NOT EXISTS blocks (name TEXT PRIMARY KEY, header BLOB, packed BLOB)",
     # See nodes.storage.archive.manifest_state. `name` is the object in the last manifest, and `listed` the one in
     # `segments`.
@@ -132,7 +132,7 @@ SCHEMA = (
     "CREATE INDEX IF NOT EXISTS recent_segments ON segment_states (newest_arrival, stale, has_claims)",
     "CREATE INDEX IF NOT EXISTS stale_segments ON segment_states (name) WHERE stale",
     "CREATE INDEX IF NOT EXISTS segments_without_claims ON segment_states (name) WHERE NOT has_claims",
-    # See nodes.storage.values.Unresolved.
+    # See nodes.storage.value_types.Unresolved.
     """CREATE TABLE IF NOT EXISTS unresolved (id TEXT PRIMARY KEY, key TEXT, made_ms INTEGER NOT NULL,
         is_erased INTEGER NOT NULL) WITHOUT ROWID""",
     "CREATE INDEX IF NOT EXISTS unresolved_by_key ON unresolved (key, made_ms, is_erased)",

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
-from common.files import flush_folder, write_flushed
+from common.file_helpers import flush_folder, write_flushed
 
 _OWN_NAME = re.compile(r"[0-9].*-.*\.parquet(\.partial)?")  # An operator's `….parquet.bak` is left alone.
 _DAMAGED_NAME = re.compile(r"[0-9].*-.*\.parquet\.damaged")

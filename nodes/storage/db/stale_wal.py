@@ -9,7 +9,7 @@ import sqlite3
 from pathlib import Path
 
 from nodes.storage.db import metadata_tables
-from nodes.storage.values import covers
+from nodes.storage.value_types import covers
 
 REASON = "its write-ahead log is older than the file itself"
 

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Any, NamedTuple
 
 from nodes.storage.segments.reader_interface import Reader
-from nodes.storage.values import DEFAULT_LIMITS, LOAD_BYTES, Stored
+from nodes.storage.value_types import DEFAULT_LIMITS, LOAD_BYTES, Stored
 
 READ_AHEAD = 501  # An iterator decodes this many sealed records at once. Twice that is a full page and a look beyond.
 OBJECTS_AHEAD = 8  # They come from at most this many archived segments.

@@ -20,7 +20,7 @@ from nodes.storage.db.schema import CUTOFF_COLUMNS
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import Segment, Span
 from nodes.storage.segments.reader_interface import Probe, Reader
-from nodes.storage.values import Cutoff, Unresolved
+from nodes.storage.value_types import Cutoff, Unresolved
 
 # The topic of the alias `a`.
 ALIAS_TOPIC = "coalesce((SELECT topic FROM alias_topics WHERE origin = a.origin AND sequence = a.sequence), '')"

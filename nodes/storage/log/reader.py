@@ -29,17 +29,17 @@ from nodes.storage.db.metadata_tables import IN_LIST, RECORD, as_list, checked, 
 from nodes.storage.log.ordered_merge import READ_AHEAD, Place, decoded, descending_id, merge
 from nodes.storage.log.pending_removals import PendingRemovals
 from nodes.storage.segments import catalog
-from nodes.storage.segments.blocks import BlockReader
 from nodes.storage.segments.bucket_range_reads import ENOUGH_BYTES, Fetched, NotFetchedError
 from nodes.storage.segments.catalog import Segment, Span, Tier
+from nodes.storage.segments.compressed_sqlite_blocks import BlockReader
+from nodes.storage.segments.file_state_across_threads import Segments
 from nodes.storage.segments.reader_interface import Probe, Reader
-from nodes.storage.segments.shared_file_state import Segments
 from nodes.storage.segments.topic_sql_conditions import UNFILTERED, TopicFilter, stored_topics
-from nodes.storage.values import ABOVE_ALL, ALL_IDS, IdRange, Stored
+from nodes.storage.value_types import ABOVE_ALL, ALL_IDS, IdRange, Stored
 
 if TYPE_CHECKING:
     from nodes.storage.segments.file_reader import FileReader
-    from nodes.storage.segments.index.part_index import PartIndex
+    from nodes.storage.segments.index.part_index_reader import PartIndex
 
 _ROWS = f"""SELECT {RECORD}, crc, coalesce(incarnation, 0), arrival
     FROM messages LEFT JOIN incarnations ON number = origin WHERE """  # noqa: S608 (made of constants, also below)

@@ -20,7 +20,7 @@ from nodes.storage.segments.cache import Cache
 from nodes.storage.segments.catalog import Segment, Span
 from nodes.storage.segments.file_reader import OBJECT_BYTES, FileReader
 from nodes.storage.segments.parquet.columns import RECORDS, stored_of
-from nodes.storage.values import LOAD_BYTES, Stored
+from nodes.storage.value_types import LOAD_BYTES, Stored
 
 CHUNK_NUMBERS = 8_192
 CHUNK_BYTES = 4_000_000  # Only about this much of a chunk is cached.

@@ -9,8 +9,8 @@ from common.protocol.replication import Record
 from nodes.storage.db import schema
 from nodes.storage.db.connections import UnusableError, snapshot
 from nodes.storage.db.metadata_tables import checked
-from nodes.storage.segments import blocks, catalog
-from nodes.storage.values import ABOVE_ALL, AFTER_ARRIVALS, HOUR_MS, RECORD_COLUMNS, hour_of
+from nodes.storage.segments import catalog, compressed_sqlite_blocks
+from nodes.storage.value_types import ABOVE_ALL, AFTER_ARRIVALS, HOUR_MS, RECORD_COLUMNS, hour_of
 
 STEP_S = 0.001  # duration of one step; it holds the interpreter lock, for which a commit in another thread waits
 
@@ -43,7 +43,9 @@ class MessageCheck:
         """Go on verifying for STEP_S: first the blocks, then the rows, the newest first. False when all are done."""
         ends_s = time.perf_counter() + STEP_S
         for block in catalog.blocks_before(connection, self._before_block):
-            blocks.read(connection, block)  # Reading it compares its checksum; the content is not needed.
+            compressed_sqlite_blocks.read(
+                connection, block
+            )  # Reading it compares its checksum; the content is not needed.
             self._before_block = block.last_arrival
             if time.perf_counter() > ends_s:
                 return True

@@ -22,15 +22,15 @@ from nodes.storage.db.metadata_tables import (
     raise_format,
     set_meta,
 )
-from nodes.storage.log import sqlite_messages
+from nodes.storage.log import messages_still_in_sqlite
 from nodes.storage.log.ordered_merge import by_reader, decoded
 from nodes.storage.log.reader import Log
-from nodes.storage.segments import blocks, catalog
+from nodes.storage.segments import catalog, compressed_sqlite_blocks
 from nodes.storage.segments.catalog import Entry, Segment, Span, Tier
 from nodes.storage.segments.hourly_checksums import Sums, negated, sums_of, total
 from nodes.storage.segments.reader_interface import Reader
 from nodes.storage.segments.sealed_idempotency_keys import ClaimPage
-from nodes.storage.values import (
+from nodes.storage.value_types import (
     CONTENT_COLUMNS,
     OPTIONAL_COLUMNS,
     RECORD_COLUMNS,
@@ -86,7 +86,7 @@ class LogWriter(Log):
 
     def reader(self, segment: Segment, *, with_duplicates: bool = False) -> Reader:  # noqa: ARG002
         """Return the reader of a block, without pending removals."""
-        return blocks.BlockReader(self.sql, self.segments, segment)
+        return compressed_sqlite_blocks.BlockReader(self.sql, self.segments, segment)
 
     def require_topics(self) -> None:
         """Keep versions without topics from ever opening the journal again."""
@@ -130,7 +130,7 @@ class LogWriter(Log):
     def insert_blocks(self, origin: int, batches: Sequence[Sequence[Record]]) -> int:
         """Store batches with new and distinct ids and keys as a block each; returns the last arrival number."""
         arrivals = draw_arrivals(self.sql, sum(map(len, batches)))
-        self._add_to_catalog(blocks.write(self.sql, self.segments, origin, batches, arrivals.start))
+        self._add_to_catalog(compressed_sqlite_blocks.write(self.sql, self.segments, origin, batches, arrivals.start))
         return arrivals[-1]
 
     def remove(self, message_ids: Collection[str]) -> None:
@@ -181,14 +181,14 @@ class LogWriter(Log):
         update = "UPDATE messages SET key = ?, arrived_ms = ? WHERE id = ? AND key IS NULL"
         self.sql.executemany(update, [(record.key, record.arrived_ms, record.id) for record in records])
 
-    def release_rows(self, step: sqlite_messages.RowStep) -> bool:
+    def release_rows(self, step: messages_still_in_sqlite.RowStep) -> bool:
         """Delete rows that have been written to a new segment, and return True.
 
         Returns False and deletes nothing if one of them has changed since the sealer read it.
         """
-        if sqlite_messages.state_of(self, step.selection) != step.state:
+        if messages_still_in_sqlite.state_of(self, step.selection) != step.state:
             return False
-        unsealed_rows = f"FROM messages WHERE {sqlite_messages.step_condition(self)}"
+        unsealed_rows = f"FROM messages WHERE {messages_still_in_sqlite.step_condition(self)}"
         # The table `keys` need not keep these rows' idempotency keys, because the pages of claims now have them.
         if self.sql.execute("SELECT 1 FROM keys").fetchone():
             implied = f"SELECT key, id, term {unsealed_rows}"
@@ -208,7 +208,7 @@ class LogWriter(Log):
         self._add_hours(negated(catalog.total_hours(self.sql, names)))
         catalog.drop(self.sql, *names)
         for name in names:
-            blocks.uncache(self.segments, name)
+            compressed_sqlite_blocks.uncache(self.segments, name)
         return True
 
     # The catalog

@@ -10,8 +10,8 @@ from common.flow_control.async_change_signal import Notifier
 from nodes.storage.db.writer_cache import WriterCache
 from nodes.storage.log.reader import Log
 from nodes.storage.log.writer import LogWriter
-from nodes.storage.segments.shared_file_state import Segments
-from nodes.storage.values import SegmentLimits
+from nodes.storage.segments.file_state_across_threads import Segments
+from nodes.storage.value_types import SegmentLimits
 
 T = TypeVar("T")
 LONGEST_WAIT_S = 600.0
@@ -41,7 +41,7 @@ class ChangeSignal:
 
 
 class JobHost(Protocol):
-    """The part of nodes.storage.engine.StorageEngine that jobs use. Its methods raise StoreError."""
+    """The part of nodes.storage.transaction_runner.StorageEngine that jobs use. Its methods raise StoreError."""
 
     sealing: bool
     needs_scrub: bool

@@ -14,7 +14,7 @@ import structlog
 from common.errors import FatalError
 from nodes.storage.db import checksums, packed_erasure_records, schema
 from nodes.storage.db.connections import in_transaction
-from nodes.storage.db.files import Files
+from nodes.storage.db.locking_and_opening import Files
 from nodes.storage.db.metadata_tables import HOLDER, in_sync_set, lineage, new_incarnation, set_meta
 from nodes.storage.db.repair_advice import repair_advice
 from nodes.storage.db.schema import FORMAT, FORMAT_1, FORMATS
@@ -23,8 +23,8 @@ from nodes.storage.log.writer import LogWriter
 from nodes.storage.maintenance import legacy_sqlite_import
 from nodes.storage.maintenance.damage.file_checks import STEP_FILES
 from nodes.storage.segments import catalog
-from nodes.storage.segments.shared_file_state import Segments
-from nodes.storage.values import Opened
+from nodes.storage.segments.file_state_across_threads import Segments
+from nodes.storage.value_types import Opened
 
 log = structlog.get_logger()
 

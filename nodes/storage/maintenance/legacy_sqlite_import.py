@@ -11,14 +11,14 @@ from pathlib import Path
 import structlog
 
 from common.errors import FatalError
-from common.protocol.messages import PAGE_MESSAGES
 from common.protocol.replication import Record
+from common.protocol.requests_and_replies import PAGE_MESSAGES
 from nodes.storage.db import schema
 from nodes.storage.db.connections import UnusableError
 from nodes.storage.db.metadata_tables import checked, meta
 from nodes.storage.db.writer_cache import read_cache
 from nodes.storage.log.writer import LogWriter
-from nodes.storage.values import Range
+from nodes.storage.value_types import Range
 from nodes.storage.write import commit
 from nodes.storage.write.duplicate_screening import NO_SUSPECTS, Suspects
 

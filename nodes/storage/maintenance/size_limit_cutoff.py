@@ -19,14 +19,14 @@ from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from common import ids
 from common.errors import StoreError
-from nodes.storage.log import sqlite_messages
+from nodes.storage.log import messages_still_in_sqlite
 from nodes.storage.log.reader import Log
 from nodes.storage.maintenance.compaction.merge_policy import Merge, fullness
 from nodes.storage.maintenance.job_interface import JobHost
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import SEALED, Segment, Tier
 from nodes.storage.segments.reader_interface import Reader
-from nodes.storage.values import ABOVE_ALL, SegmentLimits
+from nodes.storage.value_types import ABOVE_ALL, SegmentLimits
 from nodes.storage.write.retention import EXPIRE_SEGMENTS
 
 if TYPE_CHECKING:
@@ -88,7 +88,7 @@ class ExcessSearch:
         tier_bytes = {tier: sums.size_bytes for tier, sums in catalog.topic_totals(log.sql).get(topic, {}).items()}
         self._newer_bytes = sum(tier_bytes.get(tier, 0) for tier in tiers) - _file_bytes(self._segments + tiny)
         block_bytes = tier_bytes.get(Tier.BLOCK, 0) if seals else 0
-        self._unsealed_bytes = sqlite_messages.row_bytes(log, topic) + block_bytes + _file_bytes(tiny)
+        self._unsealed_bytes = messages_still_in_sqlite.row_bytes(log, topic) + block_bytes + _file_bytes(tiny)
 
         # Find the latest segment start from which on even the lower bound of the size exceeds the limit. Everything
         # before that id, `_start`, is in excess without any measurement.
@@ -255,7 +255,7 @@ def sparing_newest(log: Log, until: str, limits: SegmentLimits) -> str:
     log = log.within([""])
     newest_segment = next(log.overlapping("", ABOVE_ALL, newest_first=True), None)
     newest_sealed_id = newest_segment.last_id if newest_segment else ""
-    newest_id = max(until, sqlite_messages.newest_default_id(log), newest_sealed_id)
+    newest_id = max(until, messages_still_in_sqlite.newest_default_id(log), newest_sealed_id)
     last_old_id = ids.last_id(max(ids.time_ms(newest_id) - YOUNG_MS, 0))
     if until <= last_old_id:
         return until
@@ -269,7 +269,7 @@ def sparing_newest(log: Log, until: str, limits: SegmentLimits) -> str:
 def _exceeds_a_segment(log: Log, after: str, limits: SegmentLimits) -> bool:
     """Check whether the rows of `default` and the whole segments after an id hold more than one full segment."""
     segments = [segment for segment in log.overlapping(after, ABOVE_ALL) if segment.first_id > after]
-    messages, content_bytes = sqlite_messages.default_rows_after(log, after)
+    messages, content_bytes = messages_still_in_sqlite.default_rows_after(log, after)
     messages += sum(segment.messages for segment in segments)
     content_bytes += sum(segment.share(segment.content_bytes) for segment in segments)
     return content_bytes > limits.segment_bytes or messages > limits.segment_rows
@@ -277,9 +277,9 @@ def _exceeds_a_segment(log: Log, after: str, limits: SegmentLimits) -> bool:
 
 def _measure_as_rows(log: Log, topic: str) -> _UnsealedSizes:
     """Return the oldest unsealed ids, and a function for the size from an id on, counted as rows in SQLite."""
-    oldest = dict(itertools.islice(sqlite_messages.oldest(log, ABOVE_ALL, topic), OLDEST_ROWS))
+    oldest = dict(itertools.islice(messages_still_in_sqlite.oldest(log, ABOVE_ALL, topic), OLDEST_ROWS))
     message_ids = list(oldest)
-    total_bytes = sqlite_messages.row_bytes(log, topic)
+    total_bytes = messages_still_in_sqlite.row_bytes(log, topic)
 
     # `sizes[n]` is the size from the n-th oldest row on: rows of 10 and 20 bytes in a total of 100 give [100, 90, 70].
     sizes = [total_bytes - older for older in itertools.accumulate(oldest.values(), initial=0)]
@@ -322,7 +322,7 @@ def _measure_as_segment(log: Log, topic: str, tiny: list[Segment], limits: Segme
 
 def _rewritten_bytes(reader: Reader, limits: SegmentLimits) -> int:
     """Measure how many bytes the visible rows of a segment would take if it were rewritten, by encoding them."""
-    from nodes.storage.maintenance.compaction import encode_visible_rows  # noqa: PLC0415 (imports pyarrow)
+    from nodes.storage.maintenance.compaction import write_surviving_rows  # noqa: PLC0415 (imports pyarrow)
     from nodes.storage.segments.file_reader import FileReader  # noqa: PLC0415
 
     # A block, which is a compressed batch in SQLite, is measured as the segment that it would become.
@@ -337,7 +337,7 @@ def _rewritten_bytes(reader: Reader, limits: SegmentLimits) -> int:
     if not segment.messages:
         return whole_bytes
     merge = Merge([segment], run_set=segment.run_set)
-    files = encode_visible_rows.encode_merge(merge, [reader.showing(segment)], limits, lambda: None)
+    files = write_surviving_rows.encode_merge(merge, [reader.showing(segment)], limits, lambda: None)
     return whole_bytes + sum(len(new.data) for new in files if new)
 
 

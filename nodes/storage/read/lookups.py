@@ -5,11 +5,11 @@ from collections.abc import Collection, Iterable
 from common import ids
 from common.errors import StoreError
 from common.protocol.log_message import Message, content_bytes
-from common.protocol.messages import PAGE_BYTES, PAGE_MESSAGES
+from common.protocol.requests_and_replies import PAGE_BYTES, PAGE_MESSAGES
 from nodes.storage.db.metadata_tables import ARCHIVED_ARRIVAL, meta_number
-from nodes.storage.log import totals
+from nodes.storage.log import message_totals
 from nodes.storage.log.reader import Log
-from nodes.storage.values import ABOVE_ALL, HOUR_MS, Matches, Stored
+from nodes.storage.value_types import ABOVE_ALL, HOUR_MS, Matches, Stored
 
 
 def page(log: Log, after: str, before: str, limit: int, *, newest_first: bool) -> Matches:
@@ -68,6 +68,6 @@ def get(log: Log, message_ids: Collection[str]) -> list[Message]:
 
 def total(log: Log) -> tuple[int, str]:
     """Return the number of messages, from the sums for each hour, and their highest id, or "" if there are none."""
-    hours = totals.hours(log, 0, ids.HIGHEST_MS // HOUR_MS)
+    hours = message_totals.hours(log, 0, ids.HIGHEST_MS // HOUR_MS)
     newest = next(log.between("", ABOVE_ALL, newest_first=True, read_ahead=1), None)
     return sum(messages for _, messages, _ in hours), newest.record.id if newest else ""

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 from nodes.storage.log.ordered_merge import Place, by_reader, decoded
 from nodes.storage.log.reader import Log
 from nodes.storage.read.lookups import fill
-from nodes.storage.values import ABOVE_ALL, KnownText, Matches, Stored, checksum
+from nodes.storage.value_types import ABOVE_ALL, KnownText, Matches, Stored, checksum
 
 
 def page_ids(log: Log, after: str, limit: int) -> list[str]:

@@ -4,11 +4,11 @@ import heapq
 
 from common.errors import StoreError
 from common.protocol.log_message import content_bytes
-from common.protocol.messages import PAGE_MESSAGES
 from common.protocol.replication import Record
+from common.protocol.requests_and_replies import PAGE_MESSAGES
 from nodes.storage.db.schema import CUTOFF_COLUMNS
 from nodes.storage.log.reader import Log
-from nodes.storage.values import ALL_IDS, LOAD_BYTES, IdRange, Range
+from nodes.storage.value_types import ALL_IDS, LOAD_BYTES, IdRange, Range
 from nodes.storage.write import duplicate_records, erasures, retention
 
 _IN_RANGE = """origin = (SELECT number FROM incarnations WHERE incarnation = :origin)

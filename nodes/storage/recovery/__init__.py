@@ -6,7 +6,17 @@ All other modules are private.
 The functions block. They raise OSError, sqlite3.Error or StoreError, and FatalError if a database is locked.
 """
 
-from nodes.storage.db.files import STAGING
+from nodes.storage.db.locking_and_opening import STAGING
+from nodes.storage.recovery.copying_journal_files import (
+    drafted,
+    install,
+    is_disk_full,
+    link,
+    make_cluster_id_provisional,
+    mark_as_former_member,
+    segment_path,
+    write_segment,
+)
 from nodes.storage.recovery.database_inspection import (
     DATABASE,
     PARTIAL,
@@ -18,16 +28,6 @@ from nodes.storage.recovery.database_inspection import (
     may_have_messages,
     must_be_converted,
     nodes_of,
-)
-from nodes.storage.recovery.snapshots import (
-    drafted,
-    install,
-    is_disk_full,
-    link,
-    make_cluster_id_provisional,
-    mark_as_former_member,
-    segment_path,
-    write_segment,
 )
 from nodes.storage.recovery.wiping import EMBEDDED_FILES, keep_erasures, locked_for_removal, remove
 

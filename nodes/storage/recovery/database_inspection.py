@@ -12,7 +12,14 @@ import msgspec
 
 from common.cluster.cluster_ids import NO_ID, ClusterId
 from common.errors import DamagedError, StoreError
-from nodes.storage.db import checksums, metadata_tables, packed_erasure_records, raw_pages, schema, stale_wal
+from nodes.storage.db import (
+    checksums,
+    metadata_tables,
+    packed_erasure_records,
+    raw_sqlite_file_parser,
+    schema,
+    stale_wal,
+)
 from nodes.storage.db.connections import (
     UnusableError,
     connect_without_room,
@@ -21,13 +28,13 @@ from nodes.storage.db.connections import (
     suspecting_damage,
 )
 from nodes.storage.db.disk_reserve import reserve_of
-from nodes.storage.db.files import approval_of, segments_of
+from nodes.storage.db.locking_and_opening import approval_of, segments_of
 from nodes.storage.db.segment_folder import Folder
-from nodes.storage.log import totals
+from nodes.storage.log import message_totals
 from nodes.storage.log.verification import MessageCheck
 from nodes.storage.maintenance.damage import sqlite_integrity_check
 from nodes.storage.segments import catalog
-from nodes.storage.values import covers
+from nodes.storage.value_types import covers
 
 DATABASE = "journal.sqlite"  # the name of the database in the folder of a snapshot
 PARTIAL = "partial.sqlite"  # the database of a partial backup beside an earlier backup, whose segments it shares
@@ -121,14 +128,14 @@ def has_vanished(journal: Path) -> bool:
 
 def has_orphaned_log(journal: Path) -> bool:
     """Check whether a database is missing or empty while its write-ahead log has commits. Only a repair reads those."""
-    return not (journal.exists() and journal.stat().st_size) and raw_pages.has_commits(journal.resolve())
+    return not (journal.exists() and journal.stat().st_size) and raw_sqlite_file_parser.has_commits(journal.resolve())
 
 
 def check_log(journal: Path) -> None:
     """Raise DamagedError if a closed journal's write-ahead log has commits that SQLite would ignore."""
     if has_orphaned_log(journal):
         raise DamagedError("it is missing or empty, but its write-ahead log has messages")
-    if raw_pages.is_log_damaged(journal.resolve()):
+    if raw_sqlite_file_parser.is_log_damaged(journal.resolve()):
         raise DamagedError("its write-ahead log is damaged")
     if stale_wal.is_stale(journal.resolve()):
         raise DamagedError(stale_wal.REASON)
@@ -215,9 +222,9 @@ def read_manifest(connection: sqlite3.Connection) -> Manifest:
     return Manifest(
         cluster=meta.get("cluster", ""),
         vector=vector,
-        messages=totals.message_count(connection),
+        messages=message_totals.message_count(connection),
         segments=segments,
-        archived=archived - totals.internal_counts(connection)[catalog.Tier.OBJECT],
+        archived=archived - message_totals.internal_counts(connection)[catalog.Tier.OBJECT],
         cluster_id=metadata_tables.cluster_id(meta),
         needs_archive=archived > 0,
         objects=tuple(catalog.object_sizes(connection)),

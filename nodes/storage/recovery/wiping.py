@@ -7,9 +7,9 @@ from pathlib import Path
 
 from nodes.storage.db.connections import exclusive
 from nodes.storage.db.disk_reserve import borrowed, reserve_of
-from nodes.storage.db.files import REPAIRING, STAGING
+from nodes.storage.db.locking_and_opening import REPAIRING, STAGING
 from nodes.storage.maintenance.legacy_sqlite_import import ADOPTED, EMBEDDED
-from nodes.storage.recovery import kept_erasures
+from nodes.storage.recovery import preserving_erasures
 
 EMBEDDED_FILES = (EMBEDDED, EMBEDDED + ADOPTED)  # the names of the database of 0.0.1, which a node adopts at its start
 # The suffixes of a journal's files and folders.
@@ -29,7 +29,7 @@ def keep_erasures(journal: Path) -> bool:
         OSError: they cannot be read or written, so the journal must stay.
     """
     with borrowed(journal):  # This makes room on a full disk.
-        return kept_erasures.save(journal)
+        return preserving_erasures.save(journal)
 
 
 def remove(journal: Path) -> list[Path]:

@@ -7,7 +7,7 @@ expired, or while another place has them. A *run* is one of several files that t
 which retention removes old messages.
 
 Only `nodes.storage.log.writer` calls the functions that change the catalog. For files on the disk that it does not
-list, see `maintenance.deletion_proof`.
+list, see `maintenance.safe_to_delete_check`.
 """
 
 import bisect
@@ -26,7 +26,7 @@ from nodes.storage.db import schema
 from nodes.storage.db.metadata_tables import IN_LIST, as_list, insert_many, meta_number, raise_format
 from nodes.storage.segments.hourly_checksums import Sums
 from nodes.storage.segments.topic_sql_conditions import FEW_TOPICS, UNFILTERED, TopicFilter
-from nodes.storage.values import Cutoff
+from nodes.storage.value_types import Cutoff
 
 HISTORY = "history"  # This folder has the archived segments, in the bucket and on the disk. Their names begin with it.
 BLOCK = "+"  # The name of a block begins with this, and that of a local file with a digit.

@@ -29,7 +29,7 @@ import pyarrow.parquet as pq
 
 from common import ids
 from common.errors import DamagedError, StoreError
-from nodes.storage.segments.arrow.fields import narrowed
+from nodes.storage.segments.arrow.json_field_conversion import narrowed
 from nodes.storage.segments.bucket_range_reads import (
     CHECKSUMS,
     DAMAGED,
@@ -42,23 +42,23 @@ from nodes.storage.segments.bucket_range_reads import (
     in_reads,
 )
 from nodes.storage.segments.catalog import Segment, Span, is_intact
+from nodes.storage.segments.file_state_across_threads import Segments
 from nodes.storage.segments.hourly_checksums import Sums, sums_of
 from nodes.storage.segments.index.loading import parts_of
-from nodes.storage.segments.index.part_index import PartIndex
-from nodes.storage.segments.match_cache import PartMatches
+from nodes.storage.segments.index.part_index_reader import PartIndex
 from nodes.storage.segments.parquet import (
     chunk_checksums,
     columns,
     dictionaries,
     field_columns,
-    file_buffers,
     footers,
     pages,
+    sparse_file_buffers,
 )
 from nodes.storage.segments.parquet.columns import FIELD, RECORDS, UNCHANGED, Footer, tuples
 from nodes.storage.segments.reader_interface import Probe, Reader
-from nodes.storage.segments.shared_file_state import Segments
-from nodes.storage.values import OPTIONAL_COLUMNS, RECORD_COLUMNS, Cutoff, Stored
+from nodes.storage.segments.search_match_cache import PartMatches
+from nodes.storage.value_types import OPTIONAL_COLUMNS, RECORD_COLUMNS, Cutoff, Stored
 
 STEP = 128  # An iterator converts this many values to Python objects at once.
 CHUNK_METADATA_BYTES = 1_000  # The metadata of one chunk take about this much memory.
@@ -911,7 +911,7 @@ class FileReader(Reader):
         needed = self._chunks(groups, names)
         reads = [extent_of(read) for read in in_reads(needed)]
         try:
-            with file_buffers.borrowed(size, *extent_of(reads)) as image:
+            with sparse_file_buffers.borrowed(size, *extent_of(reads)) as image:
                 try:
                     if not self._segments.folder.read_into(name, reads, image):
                         raise self._segments.report(name, "it has the wrong size")

@@ -7,7 +7,7 @@ import bisect
 from collections.abc import Iterable
 from operator import itemgetter
 
-from nodes.storage.values import hour_of, last_id_of
+from nodes.storage.value_types import hour_of, last_id_of
 
 Sums = tuple[int, int, int]  # an hour since 1970, a number of messages, and the sum of their checksums
 

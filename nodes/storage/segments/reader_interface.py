@@ -9,12 +9,12 @@ from typing import TYPE_CHECKING, Self
 
 from nodes.storage.segments.catalog import Segment
 from nodes.storage.segments.hourly_checksums import Sums, sums_of
-from nodes.storage.values import Cutoff, Stored, checksum
+from nodes.storage.value_types import Cutoff, Stored, checksum
 
 if TYPE_CHECKING:
     import pyarrow as pa
 
-    from nodes.storage.segments.index.part_index import PartIndex
+    from nodes.storage.segments.index.part_index_reader import PartIndex
 
 
 class Probe:

@@ -23,7 +23,7 @@ from common.protocol.replication import Record
 from common.topics import key_prefix
 from nodes.storage.db.connections import UnusableError
 from nodes.storage.db.metadata_tables import meta_number, raise_meta_number
-from nodes.storage.values import Claim
+from nodes.storage.value_types import Claim
 
 PAGE_CLAIMS = 512  # A page is small, because each retry decodes one.
 ZSTD_LEVEL = 1  # On ids and hashes, the default of 3 is both slower and larger.

@@ -21,15 +21,15 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from common.protocol.log_message import Message
-from common.query.level_versions import RULES
+from common.query.log_level_rule_versions import RULES
 from nodes.storage.db.schema import INDEX_VERSION
-from nodes.storage.segments.arrow import fields, ordering
-from nodes.storage.segments.arrow.fields import FieldArrays
-from nodes.storage.segments.batch import Batch, shown_names
+from nodes.storage.segments.arrow import json_field_conversion, sorting_and_splitting
+from nodes.storage.segments.arrow.json_field_conversion import FieldArrays
+from nodes.storage.segments.arrow_batch import Batch, shown_names
 from nodes.storage.segments.catalog import Entry, Segment, Span, name_of
 from nodes.storage.segments.hourly_checksums import Sums, sums_of, total
-from nodes.storage.segments.index import building, layout
-from nodes.storage.segments.index.layout import BuiltPart
+from nodes.storage.segments.index import building, stored_format
+from nodes.storage.segments.index.stored_format import BuiltPart
 from nodes.storage.segments.parquet import chunk_checksums, columns, field_columns, footers
 from nodes.storage.segments.parquet.columns import (
     FIELD,
@@ -41,7 +41,7 @@ from nodes.storage.segments.parquet.columns import (
     FilePart,
     Footer,
 )
-from nodes.storage.values import SegmentLimits, key_time_ms
+from nodes.storage.value_types import SegmentLimits, key_time_ms
 
 GROUP_BYTES = 3_000_000  # A row group has at most this much content, because a read of one message decodes all of it.
 RECORD_BYTES = 96  # A decoded record takes about this much memory besides its text, its fields and its key.
@@ -101,7 +101,7 @@ class _ParsedRecords(Batch):
 
     def __init__(self, records: pa.RecordBatch) -> None:
         self._records = records
-        self._fields, self._inexact = fields.split(records["fields"])
+        self._fields, self._inexact = json_field_conversion.split(records["fields"])
 
     def __len__(self) -> int:
         return len(self._records)
@@ -192,7 +192,9 @@ class FileWriter:
         The batches may have different field columns; they are converted to those of this file.
         """
         groups = []
-        for rows in ordering.in_groups(map(self._stored_columns, batches), self._group_rows, self._group_bytes):
+        for rows in sorting_and_splitting.in_groups(
+            map(self._stored_columns, batches), self._group_rows, self._group_bytes
+        ):
             self._rest()
             groups.append(rows)
         if not self._parquet:
@@ -339,7 +341,7 @@ class FileWriter:
             footer.offsets = footers.row_group_offsets(parquet_footer)
         parquet_footer = footers.with_description(parquet_footer, msgspec.json.encode(footer))
         if self._is_indexed:  # The index goes before the footer, which has no offset that this would move.
-            self._sink.writelines(layout.serialised(self._indexes))
+            self._sink.writelines(stored_format.serialised(self._indexes))
         self._sink.write(parquet_footer)
         self._sink.truncate()
         return self._sink.getvalue()
@@ -421,7 +423,7 @@ def rows_of(records: pa.RecordBatch, limits: SegmentLimits, rest: Callable[[], N
     # All fields are parsed and counted first, because the counts decide which of them get columns.
     groups: list[_ParsedRecords] = []
     counts = Counter[str]()
-    for group in ordering.in_groups([sized], limits.group_rows, GROUP_BYTES):
+    for group in sorting_and_splitting.in_groups([sized], limits.group_rows, GROUP_BYTES):
         rest()
         groups.append(_ParsedRecords(group))
         counts += field_columns.frequent_names(groups[-1].overflow().names)

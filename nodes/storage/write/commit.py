@@ -16,7 +16,7 @@ from nodes.storage.db.metadata_tables import Version, add_incarnation, advance, 
 from nodes.storage.db.writer_cache import Change, WriterCache
 from nodes.storage.log import pending_removals
 from nodes.storage.log.writer import LogWriter, Numbered
-from nodes.storage.values import (
+from nodes.storage.value_types import (
     Range,
     SegmentLimits,
     Unresolved,

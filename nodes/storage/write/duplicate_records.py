@@ -24,7 +24,7 @@ from nodes.storage.log.pending_removals import ALIAS_TOPIC
 from nodes.storage.log.reader import Log
 from nodes.storage.log.writer import LogWriter, Numbered
 from nodes.storage.segments.catalog import Span
-from nodes.storage.values import ALL_IDS, Cutoff, IdRange, Stored
+from nodes.storage.value_types import ALL_IDS, Cutoff, IdRange, Stored
 
 _ALIAS = "INSERT OR IGNORE INTO aliases"
 _ALIASES = """SELECT origin, sequence, term, twins.id, arrived_ms

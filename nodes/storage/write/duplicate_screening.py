@@ -22,7 +22,7 @@ from nodes.storage.segments import catalog
 from nodes.storage.segments.bucket_range_reads import NotFetchedError
 from nodes.storage.segments.catalog import SEALED, Segment
 from nodes.storage.segments.reader_interface import Probe
-from nodes.storage.values import Range, key_time_bounds, with_keys
+from nodes.storage.value_types import Range, key_time_bounds, with_keys
 from nodes.storage.write import idempotency_keys as keys
 
 

@@ -17,8 +17,8 @@ from typing import NamedTuple
 
 from common.ids import time_ms
 from common.protocol.log_message import canonical, fields_of
-from common.protocol.messages import PAGE_MESSAGES
 from common.protocol.replication import ERASURE, Record
+from common.protocol.requests_and_replies import PAGE_MESSAGES
 from common.topics import includes
 from nodes.storage.db.metadata_tables import insert_many, raise_format
 from nodes.storage.db.packed_erasure_records import Tombstone
@@ -27,7 +27,7 @@ from nodes.storage.db.writer_cache import Change
 from nodes.storage.log import tombstones
 from nodes.storage.log.reader import Log
 from nodes.storage.log.writer import LogWriter, Numbered
-from nodes.storage.values import Unresolved, is_same_use, key_time_ms
+from nodes.storage.value_types import Unresolved, is_same_use, key_time_ms
 from nodes.storage.write import duplicate_records, idempotency_keys
 
 

@@ -30,14 +30,14 @@ from nodes.storage.db.metadata_tables import (
 )
 from nodes.storage.db.schema import SEGMENT_FORMAT
 from nodes.storage.db.writer_cache import Change
-from nodes.storage.log import sqlite_messages
+from nodes.storage.log import messages_still_in_sqlite
 from nodes.storage.log.ordered_merge import decoded
 from nodes.storage.log.reader import Log, with_keys_between
 from nodes.storage.log.writer import LogWriter, Numbered
 from nodes.storage.segments import catalog
 from nodes.storage.segments import sealed_idempotency_keys as claims
 from nodes.storage.segments.catalog import Segment
-from nodes.storage.values import (
+from nodes.storage.value_types import (
     ABOVE_ALL,
     KEY_S,
     SAME_USE_MS,
@@ -300,7 +300,7 @@ def surplus_pages(log: Log, topic: str, above_bytes: float) -> list[int]:
     The newest `above_bytes` of those are spared.
     """
     first = next(catalog.overlapping(log.sql, "", ABOVE_ALL, topic=topic), None)
-    oldest_id = min(sqlite_messages.oldest_id(log, topic), first.first_id if first else ABOVE_ALL)
+    oldest_id = min(messages_still_in_sqlite.oldest_id(log, topic), first.first_id if first else ABOVE_ALL)
     return claims.surplus_pages(log.sql, topic, oldest_id, above_bytes)
 
 

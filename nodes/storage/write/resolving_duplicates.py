@@ -20,7 +20,7 @@ from nodes.storage.log.writer import LogWriter
 from nodes.storage.segments.catalog import SEALED, Segment
 from nodes.storage.segments.hourly_checksums import sums_of
 from nodes.storage.segments.reader_interface import Probe
-from nodes.storage.values import Stored, Unresolved, checksum, digest, is_same_use, key_time_ms
+from nodes.storage.value_types import Stored, Unresolved, checksum, digest, is_same_use, key_time_ms
 from nodes.storage.write import duplicate_records, erasures, idempotency_keys, retention
 
 

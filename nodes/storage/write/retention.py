@@ -19,12 +19,12 @@ from common.protocol.read_position import Position
 from common.protocol.replication import CUTOFF, Record
 from nodes.storage.db.schema import CUTOFF_COLUMNS
 from nodes.storage.db.writer_cache import Change
-from nodes.storage.log import pending_removals, sqlite_messages
+from nodes.storage.log import messages_still_in_sqlite, pending_removals
 from nodes.storage.log.reader import Log, together
 from nodes.storage.log.writer import LogWriter
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import Segment
-from nodes.storage.values import ABOVE_ALL, Cutoff
+from nodes.storage.value_types import ABOVE_ALL, Cutoff
 from nodes.storage.write import duplicate_records, idempotency_keys
 
 # Limits on the rows that one decision covers and that one transaction removes, so that commits get in between.
@@ -80,7 +80,7 @@ def plan(log: Log, until: str, topic: str = "") -> list[Record]:
 
     # Each cut-off must reach the last sequence number of its origin among the messages up to the bound.
     in_segments = together(last_sequences, list(log.overlapping("", f"{bound}~")))
-    in_unsealed = sqlite_messages.last_sequences(log, bound, topic).items()
+    in_unsealed = messages_still_in_sqlite.last_sequences(log, bound, topic).items()
     # The pairs are sorted, so the dictionary keeps the highest number of each origin.
     last_by_origin = dict(sorted(itertools.chain(in_unsealed, *in_segments)))
     if failures and not last_by_origin:
@@ -92,7 +92,7 @@ def plan(log: Log, until: str, topic: str = "") -> list[Record]:
 
 def _end_of_first_batch(log: Log, until: str, topic: str) -> str:
     """Lower the id `until` so far that it covers only one batch of a topic's unsealed messages, and one of segments."""
-    oldest_ids, is_full_batch = _first_batch(sqlite_messages.oldest(log, until, topic))
+    oldest_ids, is_full_batch = _first_batch(messages_still_in_sqlite.oldest(log, until, topic))
     bound = oldest_ids[-1] if is_full_batch else min(until, last_id(HIGHEST_MS))
     # Ranges of ids are exclusive. An appended "~" gives a bound just above an id, and so includes it.
     oldest_segments = list(itertools.islice(log.overlapping("", f"{bound}~"), EXPIRE_SEGMENTS))
@@ -129,7 +129,7 @@ def plan_forgetting(log: Log, topic: str, position: Position) -> list[Record]:
 def _ends_to_reach(log: Log, topic: str, forgotten: Mapping[int, int]) -> dict[int, list[tuple[int, str]]]:
     """Return by origin the (sequence number, id) pairs that a cut-off must reach to remove the `forgotten` records."""
     # An extent describes some stored records of the topic, whose sequence numbers lie in (after, upto].
-    extents = sqlite_messages.extents(log, topic)
+    extents = messages_still_in_sqlite.extents(log, topic)
     for segment in log.within([topic]).overlapping("", ABOVE_ALL):
         extents += [(*span, segment.last_id) for span in catalog.spans(log.sql, segment.name)]
 
@@ -201,17 +201,19 @@ def apply(log: LogWriter, change: Change) -> None:
     handled = 0
     for origin, sequence, *extent in log.sql.execute(_PENDING).fetchall():
         cutoff = Cutoff(*extent)
-        batch, _ = _first_batch(sqlite_messages.covered(log, cutoff, change.swept))
+        batch, _ = _first_batch(messages_still_in_sqlite.covered(log, cutoff, change.swept))
         covered_ids = list(dict.fromkeys(batch))  # A message with several records may be listed more than once.
         _remove_covered(log, change, cutoff, covered_ids)
         handled += len(covered_ids)
         change.swept = max(covered_ids, default="")
-        if any(sqlite_messages.covered(log, cutoff, change.swept)):  # One batch was not enough for this cut-off.
+        if any(
+            messages_still_in_sqlite.covered(log, cutoff, change.swept)
+        ):  # One batch was not enough for this cut-off.
             return
         # Before the cut-off counts as done, check once more from the start, because a commit between two batches may
         # have put a covered record below `swept`. Also stop if this transaction has done enough.
         change.swept = ""
-        if handled > EXPIRE_MESSAGES or any(sqlite_messages.covered(log, cutoff, "")):
+        if handled > EXPIRE_MESSAGES or any(messages_still_in_sqlite.covered(log, cutoff, "")):
             return
         log.sql.execute("UPDATE cutoffs SET pending = 0 WHERE origin = ? AND sequence = ?", (origin, sequence))
     log.finish_cutoffs()

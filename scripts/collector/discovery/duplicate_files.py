@@ -8,7 +8,7 @@ import os
 import re
 from collections.abc import Iterable, Sequence
 
-from ...machine.access import Machine
+from ...machine.files_programs_systemd import Machine
 
 SAMPLE_BYTES = 64_000  # at the end of a file; the original must have each of these lines
 SEARCHED_BYTES = 8_000_000  # at the end of a possible original

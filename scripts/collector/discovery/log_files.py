@@ -12,7 +12,7 @@ from itertools import islice
 from pathlib import Path, PurePath
 from typing import NamedTuple
 
-from ...machine.access import Machine
+from ...machine.files_programs_systemd import Machine
 from ..file_listing import matches_path
 from ..options import DOCKER_FOLDER, DOCKER_LOGS, POD_LOGS
 from ..rotated_names import uncompressed, unrotated

@@ -9,7 +9,7 @@ from pathlib import Path
 import click
 
 from common.config import config_option, expanded
-from common.runtime import cpu_check, process
+from common.runtime import cpu_instruction_check, process_setup
 
 
 @click.command()
@@ -24,16 +24,16 @@ def main(folder: Path, node: int | None, path: Path, *, full: bool = False, veri
     Run it on the host of a logging node. Running it again updates FOLDER, and copies only new segments. If some files
     are damaged, it saves all the rest, keeps the previous backup, and exits with 1.
     """
-    cpu_check.check()
-    from scripts.recovery import advice, backing_up, verifying  # noqa: PLC0415 (they import pyarrow)
+    cpu_instruction_check.check()
+    from scripts.recovery import backing_up, operator_advice, verifying  # noqa: PLC0415 (they import pyarrow)
 
     folder = expanded(folder)
     if not verify:
         if os.path.isdir(folder):  # noqa: PTH112 (Its owner must be able to update it again after `sudo`.)
-            process.write_as_owner_of(folder)
+            process_setup.write_as_owner_of(folder)
         backing_up.back_up(folder, node, path, full=full)
     elif full or node is not None:
-        alone = advice.quoted("backup", "--verify", folder)
+        alone = operator_advice.quoted("backup", "--verify", folder)
         raise click.UsageError(f"--verify makes no backup, so run it by itself: {alone}")
     else:
         verifying.verify(folder, path)

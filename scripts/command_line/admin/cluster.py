@@ -18,21 +18,21 @@ import click
 from rich.table import Table
 
 from common import config
-from common.cluster.roster import RosterFile
+from common.cluster.host_roster import RosterFile
 from common.config import config_option
-from common.data_folder import set_aside
+from common.data_folder import set_aside_old_data
 from common.errors import FatalError
 from common.protocol.admin import ConfirmLimits
-from common.runtime import process
-from facade.alerts.status import AlertStatusPart
+from common.runtime import process_setup
+from facade.alerts.cluster_status_section import AlertStatusPart
 from facade.status.status_collection import StatusCollector
 from facade.status.topics import cluster_command
 from scripts.command_line.admin.export import connected
 from scripts.launcher import confirm_retention_options
-from scripts.launcher.cluster import ENGINES, Cluster, are_equal
+from scripts.launcher.local_cluster import ENGINES, Cluster, are_equal
 from scripts.launcher.prepare_java import prepare
 from scripts.shared import output
-from scripts.shared.command_group import CommandGroup
+from scripts.shared.click_help_group import CommandGroup
 from scripts.shared.removed_host_notice import removed_host_notice
 
 DEMO = ".demo"  # a file that marks the folder of a demo, which `down` removes
@@ -56,7 +56,7 @@ def _with_cluster(command: Callable[..., None]) -> Callable[..., None]:
     @wraps(command)
     def run(engine: str | None, server: str | None = None, **arguments: Any) -> None:
         with contextlib.closing(click.get_current_context().obj(engine, server)) as cluster:
-            process.write_as_owner_of(cluster.folder)
+            process_setup.write_as_owner_of(cluster.folder)
             command(cluster, **arguments)
 
     return run
@@ -172,7 +172,7 @@ def wipe(cluster: Cluster, numbers: tuple[int, ...], yes: bool) -> None:
     where = " and ".join(folders)
 
     # Folders with data that was set aside earlier are not wiped, so the user is told about them.
-    aside = set_aside.folders(cluster.folder)
+    aside = set_aside_old_data.folders(cluster.folder)
     if not yes:
         click.confirm(f"Remove every message {whose} in {where}?", abort=True)
     removed = cluster.wipe(numbers, lambda text: output.warnings([text]))

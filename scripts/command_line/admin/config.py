@@ -15,13 +15,13 @@ import msgspec
 from common import config
 from common.config import config_option
 from common.errors import FatalError
-from common.runtime.process import printable
+from common.runtime.process_setup import printable
 from common.security import tokens
 from facade import tls_settings
 from nodes.alerts.destinations import Destinations
 from scripts.client.printing import FORMATS, Format
 from scripts.shared import data_folder_selection, output
-from scripts.shared.command_group import CommandGroup
+from scripts.shared.click_help_group import CommandGroup
 
 
 @click.group(cls=CommandGroup)

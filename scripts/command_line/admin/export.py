@@ -24,30 +24,30 @@ import click
 import msgspec
 
 from common import config, ids
-from common.client.log import RetryPolicy
+from common.client.log_client import RetryPolicy
 from common.cluster.cluster_id_gate import BlockingGate
+from common.cluster.host_roster import RosterFile
 from common.cluster.process_cluster_id import IdFollower
-from common.cluster.roster import RosterFile
 from common.config import config_option
 from common.errors import FatalError, InvalidMessageError, RequestError, ServiceError, without_pattern
 from common.extras import install_hint
-from common.files import arriving_lines, why_no_text
+from common.file_helpers import arriving_lines, why_no_text
 from common.flow_control.batches import batched
 from common.formats import lossless_values
 from common.protocol.log_message import FIELDS_BYTES, Message, MessageId, Text, canonical, content_bytes, fields_of
-from common.protocol.messages import Page
-from common.query.text import SPELLINGS
+from common.protocol.requests_and_replies import Page
+from common.query.text_normalisation import SPELLINGS
 from common.rpc.client import PooledTransport, WaitingTransport
-from common.runtime import process
-from common.security import keyring
+from common.runtime import process_setup
+from common.security import curve_keyring
 from common.topics import DEFAULT, NAME, NAME_RULE, shown_name, stored_name
 from facade.client.client import Client
+from facade.greenlet_scheduler import Scheduler
 from facade.ingest.encoding.fields import fields_json
 from facade.ingest.encoding.message_maker import MessageMaker
-from facade.ingest.filters.topic_filters import Filters
+from facade.ingest.filters.per_topic_masks_and_drops import Filters
 from facade.ingest.pipeline import IngestPipeline
 from facade.ingest.protocols.body_formats import FormatOptions
-from facade.scheduler import Scheduler
 from facade.status.status_collection import StatusCollector
 from scripts.client.durations import typed_ms
 from scripts.shared import output
@@ -191,7 +191,7 @@ def _table_export(
 
     # The options are valid. Load the optional dependency only now.
     try:
-        from scripts.iceberg.command import export_table  # noqa: PLC0415 (optional, and slow to import)
+        from scripts.iceberg.export_command import export_table  # noqa: PLC0415 (optional, and slow to import)
     except ImportError as error:
         raise FatalError(f"--iceberg needs the `iceberg` extra ({error}): {install_hint('iceberg')}") from error
     except Exception as error:  # pyiceberg parses its configuration when it is imported.
@@ -230,7 +230,7 @@ def connected(settings: config.Config, folder: Path) -> Iterator[Client]:
     `folder` contains the config.toml. The paths in `settings` are relative to it.
     """
     scheduler = Scheduler()
-    pools = PooledTransport(process.keyring_of(settings, folder, keyring.OPERATOR), scheduler.loop)
+    pools = PooledTransport(process_setup.keyring_of(settings, folder, curve_keyring.OPERATOR), scheduler.loop)
     try:
         # Make the asynchronous connections usable from blocking code, and call only processes that have this cluster's
         # id, which the IdFollower learns.

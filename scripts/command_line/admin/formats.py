@@ -13,7 +13,7 @@ import msgspec
 from common import config
 from common.errors import RequestError
 from common.formats.lines.catalog import FormatCatalog, builtins
-from common.formats.lines.description import BuiltinDescription, FormatDescription
+from common.formats.lines.format_schema import BuiltinDescription, FormatDescription
 from scripts.client.printing import FORMATS, Format
 from scripts.shared import output
 

@@ -14,15 +14,15 @@ from rich.table import Table
 from common import config, hostport
 from common.config import config_option, expanded
 from common.errors import FatalError
-from common.files import matching, write_private
+from common.file_helpers import matching, write_private
 from common.rpc import sockets
-from common.runtime import process
-from common.security.keyring import OPERATOR, PUBLIC, SECRET
+from common.runtime import process_setup
+from common.security.curve_keyring import OPERATOR, PUBLIC, SECRET
 from common.security.tokens import Scope
 from scripts.command_line.admin import tokens
 from scripts.launcher import cluster_secret as shared
 from scripts.shared import output
-from scripts.shared.command_group import CommandGroup
+from scripts.shared.click_help_group import CommandGroup
 
 FOLDER = "keys"  # beside config.toml, unless [security] keys names another folder
 
@@ -65,7 +65,7 @@ def ca(folder: Path) -> None:
 
     folder = expanded(folder)
     shared.read_secret(folder)  # A mistyped folder must not get a second CA.
-    process.write_as_owner_of(folder)
+    process_setup.write_as_owner_of(folder)
     click.echo(ensure_authority(folder).pem, nl=False)
 
 

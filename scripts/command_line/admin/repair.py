@@ -9,7 +9,7 @@ from pathlib import Path
 import click
 
 from common.config import config_option
-from common.runtime import cpu_check
+from common.runtime import cpu_instruction_check
 
 
 @click.command()
@@ -36,7 +36,7 @@ def main(
     It recovers what it can from the damaged files, the bucket, backups and peers. Then it shows what is lost, asks, and
     sets the damaged files aside. It is safe to interrupt and to repeat.
     """
-    cpu_check.check()
+    cpu_instruction_check.check()
     from scripts.recovery import repairing  # noqa: PLC0415 (imports obstore and pyarrow)
 
     repairing.run(path, folders, node, dry_run=dry_run, quick=quick, without_peers=without_peers, yes=yes)

@@ -9,8 +9,8 @@ from pathlib import Path
 import click
 
 from common.config import config_option
-from common.runtime import cpu_check, process
-from scripts.launcher.cluster import Cluster
+from common.runtime import cpu_instruction_check, process_setup
+from scripts.launcher.local_cluster import Cluster
 
 
 @click.command()
@@ -28,9 +28,9 @@ def main(source: str, node: int, path: Path, **flags: bool) -> None:
     node must be wiped, and messages that were erased after the backup return. The other nodes copy the restored journal
     when they start. Messages that they still have are kept.
     """
-    cpu_check.check()
+    cpu_instruction_check.check()
     from scripts.recovery.restoring import RestoreCommand  # noqa: PLC0415 (imports pyarrow)
 
     with closing(Cluster(path)) as cluster:
-        process.write_as_owner_of(cluster.folder)
+        process_setup.write_as_owner_of(cluster.folder)
         RestoreCommand(source, node, cluster, [f"--{name.replace('_', '-')}" for name in flags if flags[name]]).run()

@@ -16,8 +16,8 @@ from common import config
 from common.client import token_cache_file
 from common.config import config_option
 from common.errors import FatalError
-from common.files import explained
-from common.runtime import process
+from common.file_helpers import explained
+from common.runtime import process_setup
 from common.security.tokens import NAME, Scope, Token, TokenFile, digest_of, load, new_secret, write
 from common.topics import DEFAULT, MOST_TOPICS, NAME_RULE
 from common.topics import NAME as TOPIC_NAME
@@ -26,7 +26,7 @@ from scripts.command_line.commands.query_command_base import notify
 from scripts.command_line.commands.shared_options import NAME as PROGRAM
 from scripts.command_line.commands.shared_options import Terminal, connection_options
 from scripts.shared import data_folder_selection, output
-from scripts.shared.command_group import CommandGroup
+from scripts.shared.click_help_group import CommandGroup
 
 FILE = "tokens.toml"  # beside config.toml, unless [security] tokens names another file
 
@@ -252,7 +252,7 @@ def _file_to_change(path: Path, folder: Path | None, data: Path | None) -> Path:
     file = _selected_file(path, folder, data)
     if data and not folder:
         data_folder_selection.check_token_file_is_own(path, data, file)
-        process.write_as_owner_of(file.parent)
+        process_setup.write_as_owner_of(file.parent)
     return file
 
 

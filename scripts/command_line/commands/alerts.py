@@ -15,17 +15,17 @@ from typing import Any
 
 import click
 
-from common import files
+from common import file_helpers
 from common.errors import suggestion
-from common.query.dimensions import VALUE_CHARACTERS
-from common.runtime.process import printable
+from common.query.group_by_dimensions import VALUE_CHARACTERS
+from common.runtime.process_setup import printable
 from common.text.durations import rough_duration
 from scripts.client import Client, Error, RefusedError
-from scripts.command_line.commands.local_times import local_zone
+from scripts.command_line.commands.display_time_zone import local_zone
 from scripts.command_line.commands.query_command_base import QueryCommand, notify
 from scripts.command_line.commands.shared_options import Terminal, form_option, read_topics_option
 from scripts.shared import output
-from scripts.shared.command_group import CommandGroup
+from scripts.shared.click_help_group import CommandGroup
 from scripts.shared.legacy_client import ApiError
 
 MEMBERS = [  # The keys that a rule may have in a TOML file.
@@ -357,7 +357,7 @@ def _read_rules(file: Path) -> dict[str, dict[str, Any]]:
     A misspelt or missing table raises ApiError. If it were ignored, `--prune` would remove the rules.
     """
     try:
-        document = tomllib.loads(files.read_text(file))
+        document = tomllib.loads(file_helpers.read_text(file))
     except (OSError, ValueError) as error:
         raise ApiError(f"{file} cannot be read: {getattr(error, 'strerror', error)}") from error
     if unknown := sorted(document.keys() - {"alerts"}):

@@ -12,12 +12,12 @@ import click
 from rich.table import Column, Table
 from rich.text import Text
 
-from common.runtime.process import printable
+from common.runtime.process_setup import printable
 from common.text.plurals import counted
 from scripts.client.changes import Change, Changes
 from scripts.client.search import Parameters
-from scripts.command_line.commands import kind_tables, query_corrections
-from scripts.command_line.commands.local_times import local_zone, note_zone
+from scripts.command_line.commands import message_kind_tables, query_corrections
+from scripts.command_line.commands.display_time_zone import local_zone, note_zone
 from scripts.command_line.commands.query_command_base import (
     SearchCommand,
     SearchProgress,
@@ -125,7 +125,7 @@ def _request_changes(terminal: Terminal, parameters: Parameters, *, ranked: bool
     if ranked:
         return client.find_changes({**parameters, "ranked": "true"})
     if ranked is None and terminal.form == "table" and sys.stdout.isatty():
-        return kind_tables.find_with_fallback(client.find_changes, parameters, {"ranked": "true"})
+        return message_kind_tables.find_with_fallback(client.find_changes, parameters, {"ranked": "true"})
     return client.find_changes(parameters)
 
 

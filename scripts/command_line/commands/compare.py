@@ -8,11 +8,11 @@ import sys
 import click
 from rich.table import Column, Table
 
-from common.runtime.process import printable
+from common.runtime.process_setup import printable
 from scripts.client.comparisons import FINDINGS, Comparison, Period
 from scripts.client.search import Parameters
-from scripts.command_line.commands import kind_tables, query_corrections
-from scripts.command_line.commands.local_times import note_zone
+from scripts.command_line.commands import message_kind_tables, query_corrections
+from scripts.command_line.commands.display_time_zone import note_zone
 from scripts.command_line.commands.query_command_base import (
     SearchCommand,
     SearchProgress,
@@ -37,7 +37,7 @@ NUMBERS = ("matches", "share", "of others", "before", "rate", "rate before")
 @click.option("--top", type=click.IntRange(1, 1_000), default=FINDINGS, show_default=True, help="Number of findings.")
 @click.option("--queries", is_flag=True, help="At a terminal too, print each finding as the terms of a query.")
 @click.option("--full", is_flag=True, help="At a terminal, also compare bookkeeping fields such as _PID.")
-@kind_tables.by_option
+@message_kind_tables.by_option
 @read_topics_option
 @form_option
 @click.pass_obj
@@ -59,16 +59,16 @@ def compare(
     """
     parameters = {**search, **query((), top=str(top), **given)}
     if by == "kind":
-        parameters |= kind_tables.BY_KIND
+        parameters |= message_kind_tables.BY_KIND
 
     # A terminal gets friendlier defaults. They are `optional`, because an older server may refuse them.
     is_for_people = terminal.form == "table" and sys.stdout.isatty()
-    optional = kind_tables.BY_KIND if is_for_people and not by else {}
+    optional = message_kind_tables.BY_KIND if is_for_people and not by else {}
     if is_for_people and not full:
         optional = optional | {"bookkeeping": "false"}
 
     with SearchProgress():
-        document = kind_tables.find_with_fallback(terminal.client().find_comparison, parameters, optional)
+        document = message_kind_tables.find_with_fallback(terminal.client().find_comparison, parameters, optional)
     comparison = Comparison.of(document)
     if not (comparison.range and comparison.range.matches):
         # This raises an exception if a corrected query is to run in place of this one, and otherwise returns.

@@ -18,19 +18,19 @@ from rich.bar import Bar
 from rich.table import Column, Table
 
 from common import ids
-from common.formats.bookkeeping import is_bookkeeping
-from common.query.dimensions import is_field
-from common.query.shapes import shape_of
-from common.query.time_steps import EXAMPLES, parse_step, step_at
-from common.runtime.process import printable
+from common.formats.collection_metadata_fields import is_bookkeeping
+from common.query.group_by_dimensions import is_field
+from common.query.time_buckets import EXAMPLES, parse_step, step_at
+from common.query.value_shapes import shape_of
+from common.runtime.process_setup import printable
 from common.text.times import zone_of
 from scripts.client import Counts, Fields, Step
 from scripts.client.search import Parameters
 from scripts.client.summaries import GROUPS, VALUES, WHOLE_RANGE, count_parameters
 from scripts.client.zones import machine_zone
 from scripts.command_line.commands import query_corrections
-from scripts.command_line.commands.level_shift_detection import groups_of, onset, shifts
-from scripts.command_line.commands.local_times import local_zone, note_zone
+from scripts.command_line.commands.count_jump_detection import groups_of, onset, shifts
+from scripts.command_line.commands.display_time_zone import local_zone, note_zone
 from scripts.command_line.commands.query_command_base import (
     SearchCommand,
     SearchProgress,

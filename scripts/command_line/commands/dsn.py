@@ -6,13 +6,13 @@ from urllib.parse import urlsplit
 import click
 
 from common import hostport
-from common.security.dsn_keys import MAX_RATE, SERVER_RATE, WEB_RATE, WEB_TOPIC
+from common.security.sentry_dsn_keys import MAX_RATE, SERVER_RATE, WEB_RATE, WEB_TOPIC
 from common.topics import DEFAULT
 from scripts.client.connection import checked_url
 from scripts.command_line.commands.query_command_base import notify
 from scripts.command_line.commands.shared_options import Terminal, form_option
 from scripts.shared import output
-from scripts.shared.command_group import CommandGroup
+from scripts.shared.click_help_group import CommandGroup
 
 COLUMNS = ("name", "project", "service", "topic", "origins", "rate", "state", "changed", "changed_by")
 

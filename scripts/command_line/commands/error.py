@@ -12,16 +12,16 @@ from itertools import groupby
 
 import click
 
-from common.analysis.marks.scope_conditions import service_term
-from common.formats.colours import without_colours
+from common.analysis.error_marks.search_conditions import service_term
+from common.formats.ansi_colours import without_colours
 from common.protocol.log_message import UUID
 from scripts.client import Client, RefusedError
 from scripts.client.printing import Format
 from scripts.client.search import Json, Parameters
-from scripts.command_line.commands import kind_tables
+from scripts.command_line.commands import message_kind_tables
+from scripts.command_line.commands.display_time_zone import note_zone
 from scripts.command_line.commands.errors import RANKED_KINDS, environment_term, find_errors
-from scripts.command_line.commands.kinds_matching_query import find_kinds
-from scripts.command_line.commands.local_times import note_zone
+from scripts.command_line.commands.find_message_kinds import find_kinds
 from scripts.command_line.commands.query_command_base import QueryCommand, SearchProgress, notify
 from scripts.command_line.commands.shared_options import Terminal, form_option, read_topics_option
 from scripts.shared import output
@@ -84,7 +84,7 @@ def error(
             row = _only_kind(client, query, " ".join(terms))
             kind = row["kind"]
             excepted = row.get("except", ())
-            service = kind_tables.only_service(row)
+            service = message_kind_tables.only_service(row)
             occurrence_id = row["example"]["id"] if row["example"] else ""
         try:
             page = client.error(
@@ -116,7 +116,7 @@ def _only_kind(client: Client, query: str, further_terms: str) -> Json:
 
     Open errors are searched first, then ignored and resolved ones, and finally the messages of lower levels.
     """
-    parameters: Parameters = {**kind_tables.BY_KIND, "with": "services", "top": str(RANKED_KINDS)}
+    parameters: Parameters = {**message_kind_tables.BY_KIND, "with": "services", "top": str(RANKED_KINDS)}
 
     def find(condition: str) -> Json:
         search = {**parameters, "q": [condition, further_terms, query]}  # The server's hints are about the last query.
@@ -131,7 +131,7 @@ def _only_kind(client: Client, query: str, further_terms: str) -> Json:
         return rows[0]
     if rows:
         count = f"over {RANKED_KINDS}" if document["more_patterns"] else len(rows)
-        choices = [f"  {_visible(row['title'])}\n    {_visible(kind_tables.page_command(row))}" for row in rows]
+        choices = [f"  {_visible(row['title'])}\n    {_visible(message_kind_tables.page_command(row))}" for row in rows]
         raise ApiError("\n".join([f"{count} kinds match; add words to the query, or choose one:", *choices[:NAMED]]))
     notify("hint", document.get("hint", ""))
     raise ApiError("no message matches; `threefold errors` lists all errors")
@@ -149,7 +149,7 @@ def _page_lines(page: Json, *, is_full: bool) -> Iterator[str]:
 
 def _overview(page: Json) -> dict[str, str | None]:
     """Return the facts at the top of an error's page, by their labels. One that is not known is empty."""
-    marks = [kind_tables.mark_text(mark) for mark in page["marks"][:NAMED]]
+    marks = [message_kind_tables.mark_text(mark) for mark in page["marks"][:NAMED]]
     services = dict.fromkeys(source["service"] for source in page["sources"] if source["service"])
     times = f", from {_time(page['first'])} to {_time(page['last'])}" if page["messages"] else ""
     has_trend = page["trend"] and any(page["trend"]["counts"])
@@ -157,7 +157,7 @@ def _overview(page: Json) -> dict[str, str | None]:
         "state": "; ".join([page["state"], *marks]),
         "services": _listed(list(services)),
         "messages": f"{page['messages']:,}{times}",
-        "trend": kind_tables.bars(page["trend"]["counts"]) if has_trend else "",
+        "trend": message_kind_tables.bars(page["trend"]["counts"]) if has_trend else "",
         "users": "" if page["users"] is None else f"{page['users']:,}",
     }
     for name in ("releases", "environments", "hosts"):
@@ -284,7 +284,9 @@ def _one_line_summary(message: Json) -> str:
 
 def _command_for(page: Json, message_id: str) -> str:
     """The command that shows the same error with another occurrence."""
-    return kind_tables.error_command(message_id, page["kind"], page["service"], page["except"], page["environment"])
+    return message_kind_tables.error_command(
+        message_id, page["kind"], page["service"], page["except"], page["environment"]
+    )
 
 
 def _facts(facts: dict[str, str | None]) -> Iterator[str]:

@@ -14,15 +14,15 @@ import click
 from rich.table import Column, Table
 from rich.text import Text
 
-from common.query.dimensions import ENVIRONMENT
 from common.query.error_line_definition import ERRORS
+from common.query.group_by_dimensions import ENVIRONMENT
 from common.query.syntax.quoting import quoted
 from scripts.client import Client, Patterns, RefusedError, UnavailableError
 from scripts.client.search import Json, Parameters, advice_of
 from scripts.client.suggestions import PROPERTIES
 from scripts.client.summaries import PATTERNS
-from scripts.command_line.commands import kind_tables, query_corrections
-from scripts.command_line.commands.local_times import note_zone
+from scripts.command_line.commands import message_kind_tables, query_corrections
+from scripts.command_line.commands.display_time_zone import note_zone
 from scripts.command_line.commands.query_command_base import (
     SearchCommand,
     SearchProgress,
@@ -91,9 +91,9 @@ def errors(
 
     # An older server may refuse the `optional` parameters, and is then asked without them. An explicit --marks must not
     # be dropped like that.
-    optional = dict(kind_tables.BY_KIND)
+    optional = dict(message_kind_tables.BY_KIND)
     if marks and uses_marks:
-        parameters = {**parameters, **kind_tables.BY_KIND, "marks": marks}
+        parameters = {**parameters, **message_kind_tables.BY_KIND, "marks": marks}
     elif marks is None and is_at_terminal:
         optional["marks"] = "open"
 
@@ -102,7 +102,7 @@ def errors(
 
         def find(errors_query: str) -> Json:
             queries = {"q": [errors_query, *search.get("q", [])]}
-            return kind_tables.find_with_fallback(client.find_patterns, {**parameters, **queries}, optional)
+            return message_kind_tables.find_with_fallback(client.find_patterns, {**parameters, **queries}, optional)
 
         # Scripts rely on an earlier, narrower definition of an error, so a pipe keeps that unless --marks is used.
         document = find_errors(find) if is_at_terminal or uses_marks else find(PIPED_ERRORS)
@@ -216,7 +216,7 @@ def _print_rows(listed: Sequence[Json], *, with_queries: bool) -> None:
         cells = [
             str(kind["messages"]),
             "back" if kind.get("back") else novelty,
-            kind_tables.bars(kind["trend"]),
+            message_kind_tables.bars(kind["trend"]),
             *times,
             *texts,
         ]
@@ -240,11 +240,11 @@ def _print_for_terminal(listed: Sequence[Json], environment: str | None, *, with
 
         # The last column has the services and the title, followed by details and the command that shows the error's
         # page.
-        marks = map(kind_tables.mark_text, kind.get("marks", ()))
+        marks = map(message_kind_tables.mark_text, kind.get("marks", ()))
         details = [_place(kind), _environments(kind), *marks, kind["query"] if with_queries else ""]
-        details.append(kind_tables.page_command(kind, environment))
-        text = kind_tables.description(kind["services"], kind.get("headline") or kind["title"], details)
-        table.add_row(count, kind_tables.bars(kind["trend"]), times, text)
+        details.append(message_kind_tables.page_command(kind, environment))
+        text = message_kind_tables.description(kind["services"], kind.get("headline") or kind["title"], details)
+        table.add_row(count, message_kind_tables.bars(kind["trend"]), times, text)
     output.PlainConsole().print(table)
 
 

@@ -11,18 +11,18 @@ from http import HTTPStatus
 
 import click
 
-from common.runtime.process import printable
+from common.runtime.process_setup import printable
 from scripts.client import Client, RefusedError
 from scripts.client.marks import MadeMarks
 from scripts.client.search import Json, Parameters
-from scripts.command_line.commands import kind_tables
+from scripts.command_line.commands import message_kind_tables
 from scripts.command_line.commands.count import cell
 from scripts.command_line.commands.errors import RANKED_KINDS, find_errors
-from scripts.command_line.commands.kinds_matching_query import find_kinds
+from scripts.command_line.commands.find_message_kinds import find_kinds
 from scripts.command_line.commands.query_command_base import QueryCommand, SearchProgress, notify, query, time_options
 from scripts.command_line.commands.shared_options import Terminal, form_option, read_topics_option
 from scripts.shared import output
-from scripts.shared.command_group import CommandGroup
+from scripts.shared.click_help_group import CommandGroup
 from scripts.shared.legacy_client import ApiError
 
 NAMED_KINDS = 10  # An error names this many of the kinds that match.
@@ -93,13 +93,13 @@ def list_marks(terminal: Terminal) -> None:
     rows = []
     for mark in listed:
         row = [mark[name] or "" for name in texts]
-        row += [kind_tables.minute_of(mark[name]) for name in times]
+        row += [message_kind_tables.minute_of(mark[name]) for name in times]
         rows.append(row)
     # Programs may rely on the columns above, so the others appear only once some mark needs them.
-    if any(kind_tables.environment_of(mark) or mark.get("next_release") for mark in listed):
+    if any(message_kind_tables.environment_of(mark) or mark.get("next_release") for mark in listed):
         columns += ["environment", "next_release"]
         for row, mark in zip(rows, listed, strict=True):
-            row += [kind_tables.environment_of(mark), "yes" if mark["next_release"] else "no"]
+            row += [message_kind_tables.environment_of(mark), "yes" if mark["next_release"] else "no"]
     # A tab or a line break in a name would break its row apart. A missing value stays an empty cell.
     output.rows(columns, [[cell(text) if text else "" for text in row] for row in rows])
 
@@ -165,7 +165,7 @@ def _report(terminal: Terminal, title: str, stored: MadeMarks) -> None:
     """Print the marks of one kind if the output is a table. The server's warning goes to stderr in any case."""
     if terminal.form == "table":
         for mark in stored:
-            click.echo(printable(f"{title}: {kind_tables.mark_text(mark)}", sys.stdout))
+            click.echo(printable(f"{title}: {message_kind_tables.mark_text(mark)}", sys.stdout))
     if stored.note:
         notify("note", f"{title}: {stored.note}")
 
@@ -177,7 +177,7 @@ def _matching_kinds(client: Client, text: str, bounds: Parameters, *, takes_all:
     hidden count only if no open one matches. A query that names the kind of one row finds only that row, unless
     `takes_all` is set.
     """
-    parameters: Parameters = {**bounds, **kind_tables.BY_KIND, "with": "services", "top": str(RANKED_KINDS)}
+    parameters: Parameters = {**bounds, **message_kind_tables.BY_KIND, "with": "services", "top": str(RANKED_KINDS)}
 
     def find(*conditions: str) -> Json:
         return find_kinds(client, {**parameters, "q": [text, *conditions]}, "" if takes_all else text)

@@ -13,8 +13,8 @@ from rich.text import Text
 from scripts.client import Pattern, Patterns
 from scripts.client.search import Json, Parameters
 from scripts.client.summaries import PATTERNS
-from scripts.command_line.commands import kind_tables, query_corrections
-from scripts.command_line.commands.local_times import note_zone
+from scripts.command_line.commands import message_kind_tables, query_corrections
+from scripts.command_line.commands.display_time_zone import note_zone
 from scripts.command_line.commands.query_command_base import (
     SearchCommand,
     SearchProgress,
@@ -33,7 +33,7 @@ EXAMPLE_CHARACTERS = 200
 @click.option("--new-since", metavar="TIME", help="Only patterns first seen since TIME, such as 1h (ago) or 14:30.")
 @click.option("--top", type=click.IntRange(1, 1_000), default=PATTERNS, show_default=True, help="Number of patterns.")
 @click.option("--queries", is_flag=True, help="Also print the query that finds the messages of each pattern.")
-@kind_tables.by_option
+@message_kind_tables.by_option
 @time_options
 @read_topics_option
 @form_option
@@ -49,12 +49,12 @@ def patterns(
     is_for_people = terminal.form == "table" and sys.stdout.isatty()
     optional = {"with": "services"} if is_for_people else {}
     if by == "kind":
-        parameters |= kind_tables.BY_KIND
+        parameters |= message_kind_tables.BY_KIND
     elif is_for_people and not by:
-        optional |= kind_tables.BY_KIND
+        optional |= message_kind_tables.BY_KIND
 
     with SearchProgress():
-        document = kind_tables.find_with_fallback(terminal.client().find_patterns, parameters, optional)
+        document = message_kind_tables.find_with_fallback(terminal.client().find_patterns, parameters, optional)
     summary = Patterns.of(document)
     if not summary.messages:
         # This raises an exception if a corrected query is to run in place of this one, and otherwise returns.
@@ -87,7 +87,14 @@ def _print_rows(summary: Patterns, *, with_queries: bool) -> None:
     rows = []
     for kind in summary.patterns:
         first = f"{kind.first.astimezone():%Y-%m-%d %H:%M:%S}"
-        row = [str(kind.messages), kind.level, kind_tables.bars(kind.trend), first, kind.pattern, _example(kind)]
+        row = [
+            str(kind.messages),
+            kind.level,
+            message_kind_tables.bars(kind.trend),
+            first,
+            kind.pattern,
+            _example(kind),
+        ]
         if with_queries:
             row.append(kind.query)
         rows.append(row)
@@ -107,8 +114,10 @@ def _print_for_terminal(summary: Patterns, documents: Sequence[Json], *, with_qu
     for kind, document in zip(summary.patterns, documents, strict=True):
         details = [kind.example_cause or _example(kind), kind.query if with_queries else ""]
         title = kind.pattern if kind.category == "exception" else kind.title  # That title would repeat the example.
-        text = kind_tables.description(document.get("services", []), document.get("headline", title), details)
-        trend = Text.assemble(kind_tables.bars(kind.trend), (f"\n{kind.first.astimezone():%m-%d %H:%M:%S}", "dim"))
+        text = message_kind_tables.description(document.get("services", []), document.get("headline", title), details)
+        trend = Text.assemble(
+            message_kind_tables.bars(kind.trend), (f"\n{kind.first.astimezone():%m-%d %H:%M:%S}", "dim")
+        )
         table.add_row(str(kind.messages), kind.level, trend, text)
     output.PlainConsole().print(table)
     if summary.patterns:

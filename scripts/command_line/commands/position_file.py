@@ -14,7 +14,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from common import files
+from common import file_helpers
 from common.errors import FatalError, InvalidMessageError
 from common.protocol.read_position import BEGINNING, NOW, PREFIX, Position
 from common.text import times
@@ -95,7 +95,7 @@ def _load(file: Path) -> str:
     if not file.is_file():  # such as /dev/null, which must not be replaced
         raise FatalError(f"{file} is not a regular file: use a separate file, such as log.position")
     try:
-        text = files.read_text(file).strip()
+        text = file_helpers.read_text(file).strip()
         if text != NOW:
             Position.parse(text)
     except OSError as error:
@@ -122,4 +122,4 @@ def _save(file: Path, position: str) -> None:
     sys.stdout.flush()
     with contextlib.suppress(OSError):  # a pipe or a terminal has no disk
         os.fsync(sys.stdout.fileno())
-    files.write_private(file.resolve(), f"{position}\n")
+    file_helpers.write_private(file.resolve(), f"{position}\n")

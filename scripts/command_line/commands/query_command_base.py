@@ -16,7 +16,7 @@ import click
 from rich.cells import cell_len
 
 from common import ids
-from common.runtime.process import printable
+from common.runtime.process_setup import printable
 from common.text import times
 from scripts.client import RefusedError
 from scripts.client.flags import filter_parameters

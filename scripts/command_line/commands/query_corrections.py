@@ -10,7 +10,7 @@ from collections.abc import Sequence
 import click
 from click.core import ParameterSource
 
-from common.runtime.process import take_option
+from common.runtime.process_setup import take_option
 from scripts.client.suggestions import Option, Suggestion, command_line, corrected_arguments
 
 OPTIONS = "threefold.options"  # A key in the click context's `meta`: the options of the running command.

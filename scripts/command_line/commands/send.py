@@ -16,7 +16,7 @@ from typing import IO, Any
 
 import click
 
-from common import files
+from common import file_helpers
 from common.text import times
 from common.text.times import zone_of
 from common.topics import DEFAULT
@@ -89,7 +89,7 @@ def send(
     # Choose where the messages go. A dry run stands in for the client, and prints what would happen to them.
     client: Destination
     if dry_run:
-        from scripts.command_line.commands.dry_run import DryRun  # noqa: PLC0415 (slow to import)
+        from scripts.command_line.commands.send_dry_run import DryRun  # noqa: PLC0415 (slow to import)
 
         client = DryRun(terminal.topics[0] if terminal.topics else DEFAULT, drop)
         choose_formats = partial(client.choose_formats)
@@ -101,7 +101,7 @@ def send(
     store_texts = partial(stored, client, fields=shared_fields, may_repeat=retry_s > 0)
 
     def store_lines(chunks: Iterable[bytes], _has_paused: object) -> Results:
-        for lines in files.arriving_lines(chunks, longest=LINE_BYTES):
+        for lines in file_helpers.arriving_lines(chunks, longest=LINE_BYTES):
             yield from store_texts([line for line in lines if line.strip()])
 
     # Choose the input: files or stdin to parse, the plain lines of stdin, or the arguments themselves.

@@ -17,8 +17,8 @@ from msgspec import convert
 from common.errors import RequestError
 from common.formats.bytes_to_lines import text_lines
 from common.formats.lines.catalog import FormatCatalog
-from common.formats.lines.description import FormatDescription
-from common.formats.lines.matching import CompiledFormat
+from common.formats.lines.compile_and_parse import CompiledFormat
+from common.formats.lines.format_schema import FormatDescription
 from common.formats.lossless_values import merged
 from common.formats.timestamps import Timestamps
 from common.text import times
@@ -26,11 +26,11 @@ from facade.ingest.encoding.fields import json_of
 from facade.ingest.encoding.message_maker import FUTURE_MS
 from facade.ingest.parsing.format_choice import AUTOMATIC, FormatChoice
 from facade.ingest.parsing.format_from_source_name import PATH
-from facade.ingest.parsing.line_reader import LineReader
+from facade.ingest.parsing.record_text_parser import LineReader
 from facade.ingest.parsing.record_times import ns_of
-from facade.ingest.protocols.json_field_inference import Inference
+from facade.ingest.protocols.json_text_and_time_inference import Inference
 from facade.ingest.protocols.logfile import LineCounts, LogFile
-from facade.ingest.records import Dated, DecodedBatch, Item, LogRecord
+from facade.ingest.record_types import Dated, DecodedBatch, Item, LogRecord
 from scripts.client.client import Client, connection_of
 from scripts.client.errors import RefusedError
 from scripts.client.idempotency_keys import new_key

@@ -16,7 +16,7 @@ from rich.table import Column, Table
 from scripts.client.search import Parameters
 from scripts.client.sources import SOURCES, DeclinedItems, Remedy, Source, Sources
 from scripts.command_line.commands import query_corrections
-from scripts.command_line.commands.local_times import note_zone
+from scripts.command_line.commands.display_time_zone import note_zone
 from scripts.command_line.commands.query_command_base import (
     SearchCommand,
     SearchProgress,

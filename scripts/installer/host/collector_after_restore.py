@@ -8,14 +8,14 @@ import re
 import secrets
 from http import HTTPStatus
 
-from common.cluster.roster import https_url
+from common.cluster.host_roster import https_url
 from scripts.client.connection import split_urls
 from scripts.client.errors import RefusedError
 from scripts.installer import collector_service
 from scripts.installer.join_requests import without_proxy
-from scripts.machine.access import Machine, SetupError
-from scripts.machine.plan import say
-from scripts.shared.local_host_service import LocalHost
+from scripts.machine.files_programs_systemd import Machine, SetupError
+from scripts.machine.setup_plan import say
+from scripts.shared.local_systemd_service import LocalHost
 
 
 def reconnect_collector(machine: Machine, host: LocalHost) -> None:

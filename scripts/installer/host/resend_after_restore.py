@@ -18,13 +18,13 @@ from common.text.durations import rough_duration
 from scripts.collector.delivery import REQUEST_BYTES
 from scripts.collector.position_backups import REFILL, read_positions, rewind
 from scripts.installer import collector_service
-from scripts.installer.host.backups import DailyBackup
 from scripts.installer.host.collector_after_restore import reconnect_collector
-from scripts.machine.access import Machine, SetupError
-from scripts.machine.plan import SetupPlan, say
-from scripts.recovery import last_restore
-from scripts.recovery.last_restore import POSITIONS_SUFFIX
-from scripts.shared.local_host_service import UNIT, LocalHost
+from scripts.installer.host.daily_backup_timer import DailyBackup
+from scripts.machine.files_programs_systemd import Machine, SetupError
+from scripts.machine.setup_plan import SetupPlan, say
+from scripts.recovery import last_restore_record
+from scripts.recovery.last_restore_record import POSITIONS_SUFFIX
+from scripts.shared.local_systemd_service import UNIT, LocalHost
 
 KEPT_POSITIONS = 7  # A restore from a copied backup, or from another host's backup, may need older positions.
 CATCH_UP_S = 600
@@ -82,7 +82,7 @@ def plan_refill(plan: SetupPlan, host: LocalHost, backup_time: datetime | None) 
     if backup_time:
         until_ms = round(backup_time.timestamp() * 1_000)
         refill_id = f"backup of {until_ms}"
-    elif not is_wiped and (restore := last_restore.read(machine.path(host.data))):
+    elif not is_wiped and (restore := last_restore_record.read(machine.path(host.data))):
         until_ms = restore.complete_until_ms
         refill_id = f"restore of {restore.restored_ms}"
         backups.append(restore.source)

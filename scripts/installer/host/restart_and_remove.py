@@ -7,12 +7,18 @@ from pathlib import Path
 
 from scripts.client.errors import Error
 from scripts.installer import collector_restart_remove, collector_service
-from scripts.installer.host.backups import BACKUP_CRON_JOB, BACKUP_TIMER, BACKUP_TIMER_STAMP, BACKUP_UNIT, DailyBackup
-from scripts.installer.host.rules import RULES_BY_MACHINE, retire_machine
-from scripts.installer.invitations import collector_trust
-from scripts.machine.access import SETTINGS, SOURCES, Machine, SetupError
-from scripts.machine.plan import SetupPlan
-from scripts.shared.local_host_service import ACCOUNT, CONFIG, UNIT, LocalHost
+from scripts.installer.host.daily_backup_timer import (
+    BACKUP_CRON_JOB,
+    BACKUP_TIMER,
+    BACKUP_TIMER_STAMP,
+    BACKUP_UNIT,
+    DailyBackup,
+)
+from scripts.installer.host.default_alert_rules import RULES_BY_MACHINE, retire_machine
+from scripts.installer.invitations import untrust_replaced_ca
+from scripts.machine.files_programs_systemd import SETTINGS, SOURCES, Machine, SetupError
+from scripts.machine.setup_plan import SetupPlan
+from scripts.shared.local_systemd_service import ACCOUNT, CONFIG, UNIT, LocalHost
 from scripts.shared.removed_host_notice import removed_host_notice
 
 CACHE = "/var/cache/threefold"
@@ -31,7 +37,7 @@ def plan_restart(plan: SetupPlan, host: LocalHost) -> str:
     plan.add("wait until the host is in sync", partial(_wait_and_show_warnings, host))
     if machine.has(collector_service.CERTIFICATES):
         description = f"check that {collector_service.CERTIFICATES} has the cluster's current CA, and no earlier one"
-        plan.add(description, partial(collector_trust.replace_cluster_ca, machine, host))
+        plan.add(description, partial(untrust_replaced_ca.replace_cluster_ca, machine, host))
     summary = "The host is restarted, and in sync."
     if machine.command_of(collector_service.UNIT) is not None:  # after the host: a new collector may need a new server
         summary += f" {collector_restart_remove.plan_restart(plan)}"

@@ -12,9 +12,9 @@ import psutil
 
 from common import hostport
 from common.cluster.cluster_id_gate import in_threads
-from common.cluster.roster import https_address, ports_of
-from scripts.machine.access import SetupError
-from scripts.serve.addresses import NAME_CHARACTERS
+from common.cluster.host_roster import https_address, ports_of
+from scripts.machine.files_programs_systemd import SetupError
+from scripts.serve.address_validation import NAME_CHARACTERS
 
 CONNECT_S = 4.0  # It allows for two lost packets.
 LOCAL_BRIDGES = ("docker", "br-", "virbr", "cni", "podman", "lxcbr", "lxdbr")  # Other machines cannot reach these.

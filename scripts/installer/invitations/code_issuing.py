@@ -2,15 +2,15 @@
 
 import time
 
-from common.cluster.roster import https_address
+from common.cluster.host_roster import https_address
 from common.runtime.file_ownership import as_owner_of
 from common.security import certificate_authority
-from common.security.invitations import HostTerms, Invitation, InvitationStore, Role, content_digest, hosts_only
+from common.security.join_codes import HostTerms, Invitation, InvitationStore, Role, content_digest, hosts_only
 from common.security.tokens import new_secret
 from scripts.installer.invitation_codes import InvitationCode
 from scripts.launcher import cluster_secret
-from scripts.machine.access import Machine
-from scripts.shared.local_host_service import SECRETS, LocalHost
+from scripts.machine.files_programs_systemd import Machine
+from scripts.shared.local_systemd_service import SECRETS, LocalHost
 
 
 def issue_code(

@@ -8,7 +8,7 @@ from typing import Any
 import tomli
 
 from common import config
-from scripts.machine.access import SetupError
+from scripts.machine.files_programs_systemd import SetupError
 
 KeyChanges = Mapping[tuple[str, str], object]  # new values by heading and key; None removes the key
 

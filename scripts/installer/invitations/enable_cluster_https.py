@@ -14,19 +14,19 @@ from functools import partial
 from http import HTTPStatus
 
 from common import VERSION, config, hostport
-from common.cluster.roster import Roster, https_address, https_url, ports_of, read_roster
+from common.cluster.host_roster import Roster, https_address, https_url, ports_of, read_roster
 from common.protocol.cluster_identity import Profile
 from common.security import certificate_authority
 from scripts.client.connection import split_urls
 from scripts.client.errors import RefusedError, UnavailableError
 from scripts.installer import collector_service
-from scripts.installer.invitations import address_and_port_checks, collector_trust, shared_settings
+from scripts.installer.invitations import address_and_port_checks, shared_settings, untrust_replaced_ca
 from scripts.installer.invitations.config_editing import KeyChanges, edited
 from scripts.installer.join_requests import without_proxy
-from scripts.launcher.cluster import Cluster
-from scripts.machine.access import UNITS, Machine, SetupError
-from scripts.machine.plan import SetupPlan, say
-from scripts.shared.local_host_service import ADMIN_TOKEN, CONFIG, ROTATION_ADVICE, SECRETS, UNIT, LocalHost
+from scripts.launcher.local_cluster import Cluster
+from scripts.machine.files_programs_systemd import UNITS, Machine, SetupError
+from scripts.machine.setup_plan import SetupPlan, say
+from scripts.shared.local_systemd_service import ADMIN_TOKEN, CONFIG, ROTATION_ADVICE, SECRETS, UNIT, LocalHost
 
 CLUSTER_HTTPS = "[facade] cluster_https"  # in the profile of a host; 0.7.0 lacks it
 
@@ -145,7 +145,7 @@ class HostOpening:
             urls = [url for url in split_urls(variables["FACADE_URL"]) if not url.startswith("https:")]
             urls += map(https_url, dict.fromkeys([roster.own, *roster.active]))
             if ca_pem not in trusted:
-                machine.write(collector_service.CERTIFICATES, collector_trust.with_cluster_ca(trusted, ca_pem))
+                machine.write(collector_service.CERTIFICATES, untrust_replaced_ca.with_cluster_ca(trusted, ca_pem))
 
             # Replace the URL and the CA file, and keep all other variables, including the token.
             others = re.sub(r"(?m)^FACADE_(URL|CA_FILE)=.*\n?", "", machine.read(collector_service.ENVIRONMENT))

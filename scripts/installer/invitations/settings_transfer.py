@@ -12,16 +12,16 @@ from dataclasses import replace
 import tomli
 
 from common import config
-from common.config.shared_values import is_own
+from common.config.settings_shared_by_hosts import is_own
 from common.errors import ConfigError
-from common.security.invitations import content_digest
+from common.security.join_codes import content_digest
 from facade import tls_settings
 from nodes.alerts.destinations import Destinations
 from scripts.installer.invitation_codes import InvitationCode, parse_code
 from scripts.installer.invitations import shared_settings
 from scripts.installer.invitations.code_issuing import invitation_secret, issue_code, own_address, own_fingerprint
 from scripts.installer.invitations.config_editing import edited, values_in
-from scripts.installer.invitations.settings_restart import (
+from scripts.installer.invitations.restart_with_rollback import (
     REJECTED,
     RESTORED,
     SettingsRestart,
@@ -30,9 +30,9 @@ from scripts.installer.invitations.settings_restart import (
 )
 from scripts.installer.invitations.shared_settings import VARIABLES
 from scripts.installer.join_requests import Inviter
-from scripts.machine.access import SETTINGS, Machine, SetupError
-from scripts.machine.plan import SetupPlan, ask_secret, say
-from scripts.shared.local_host_service import CONFIG, SECRETS, LocalHost
+from scripts.machine.files_programs_systemd import SETTINGS, Machine, SetupError
+from scripts.machine.setup_plan import SetupPlan, ask_secret, say
+from scripts.shared.local_systemd_service import CONFIG, SECRETS, LocalHost
 
 HOW_TO_GET_A_CODE = "run `sudo threefold invite settings` on the host that you have edited"
 

@@ -14,15 +14,15 @@ from msgspec.structs import fields
 
 from common import config
 from common.config.schema import TABLES
-from common.config.shared_values import is_own
-from common.files import read_text
+from common.config.settings_shared_by_hosts import is_own
+from common.file_helpers import read_text
 from common.security import certificate_authority
-from common.security.invitations import HostTerms
-from scripts.installer.host.rules import ADDED_RULES
+from common.security.join_codes import HostTerms
+from scripts.installer.host.default_alert_rules import ADDED_RULES
 from scripts.installer.invitations.config_editing import edited, values_in
 from scripts.launcher import cluster_secret
-from scripts.machine.access import SETTINGS, Machine, SetupError
-from scripts.shared.local_host_service import ADMIN_TOKEN, CONFIG, SECRETS, UNIT, LocalHost
+from scripts.machine.files_programs_systemd import SETTINGS, Machine, SetupError
+from scripts.shared.local_systemd_service import ADMIN_TOKEN, CONFIG, SECRETS, UNIT, LocalHost
 
 VARIABLES = f"{SETTINGS}/environment"
 MAX_FILE_BYTES = 2 * 1_048_576  # The largest token file fits.

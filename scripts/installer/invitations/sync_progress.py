@@ -7,11 +7,11 @@ from pathlib import Path
 
 from rich.progress import DownloadColumn, Progress
 
-from common.cluster.roster import ports_of
+from common.cluster.host_roster import ports_of
 from scripts.client.errors import UnavailableError
-from scripts.machine.access import Machine, SetupError
-from scripts.machine.plan import say
-from scripts.shared.local_host_service import UNIT, LocalHost
+from scripts.machine.files_programs_systemd import Machine, SetupError
+from scripts.machine.setup_plan import say
+from scripts.shared.local_systemd_service import UNIT, LocalHost
 
 STALLED_S = 300  # A copy may take any time, but not this long without a further byte.
 REPORT_S = 30  # A pipe gets a line at this interval, in place of the bar.

@@ -11,8 +11,8 @@ from contextlib import contextmanager
 import psutil
 
 from scripts.installer.collector_service import HISTORY_DAYS, sources_text
-from scripts.installer.host import command
-from scripts.installer.host.rules import RULES
+from scripts.installer.host import setup_command
+from scripts.installer.host.default_alert_rules import RULES
 from tests.bench.measure.host import REQUEST_S, MeasuredHost, check, wait_until_sealed
 from tests.bench.measure.ingestion import figures_of
 from tests.bench.measure.text_logs import TextLogs
@@ -36,7 +36,7 @@ def measure(run):
     logs.append(end_s - DAY_S + DAY_S * number / lines for number in range(lines))
 
     with Receiver() as receiver, MeasuredHost(run, has_secrets=True) as host:
-        config = command.config_text(HISTORY_DAYS, command.RETENTION_GB)
+        config = setup_command.config_text(HISTORY_DAYS, setup_command.RETENTION_GB)
         config += f'[notify.ops]\nkind = "webhook"\nurl = "{receiver.url}"\n'
         host.start(config)
         for name, arguments in RULES.items():

@@ -14,11 +14,11 @@ import psutil
 import urllib3
 
 from common import hostport
-from nodes.storage.maintenance.seal.backlog import MANY, PAUSE_S
 from nodes.storage.maintenance.seal.sealer import TICK_S
+from nodes.storage.maintenance.seal.unsealed_backlog import MANY, PAUSE_S
 from scripts.client import Client
-from scripts.launcher.ports import free_addresses
-from scripts.launcher.processes import end
+from scripts.launcher.background_processes import end
+from scripts.launcher.free_ports import free_addresses
 from tests.bench.measure.usage import Stopwatch
 from tests.support.served import Foreground
 

@@ -8,7 +8,7 @@ from statistics import median
 import msgspec
 import psutil
 
-from scripts.installer.host import command
+from scripts.installer.host import setup_command
 from tests.bench.measure.host import (
     COMMAND_S,
     POST,
@@ -38,7 +38,7 @@ def measure(run):
 def measure_file(run, path):
     """Collect a user's file into a new host."""
     with MeasuredHost(run) as host:
-        host.start(command.config_text(days=0, gigabytes=0))
+        host.start(setup_command.config_text(days=0, gigabytes=0))
         figures = _collect(run, host, glob.escape(str(path)))
         host.compact()
         lines = figures["lines"]

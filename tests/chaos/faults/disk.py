@@ -13,8 +13,8 @@ import psutil
 from common.errors import FatalError
 from nodes.storage import recovery
 from nodes.storage.db.disk_reserve import reserve_of
-from nodes.storage.db.files import segments_of
-from scripts.launcher import processes
+from nodes.storage.db.locking_and_opening import segments_of
+from scripts.launcher import background_processes
 from tests.chaos.faults.stage import DEAD_S, NODES, stopped
 from tests.support.clusters import quiet
 from tests.support.nodes.journals import is_whole
@@ -122,7 +122,7 @@ def full(stage):
     run_command("mount", "-t", "tmpfs", "-o", "size=1G", "small", str(small))
     stage.cleanup.callback(run_command, "umount", str(small))
     stage.recorder.mark("stop")
-    processes.end([stage.node(victim)], psutil.Process.terminate)
+    background_processes.end([stage.node(victim)], psutil.Process.terminate)
     _move(stage.cluster.journal(victim), small)
     stage.cluster.start([victim], quiet)
     reserve_of(stage.cluster.journal(victim)).unlink()  # it would last for the whole fault
@@ -142,10 +142,10 @@ def _await_end(stage, number, node):
         FatalError: it runs after GONE_S, or its last log line does not name the journal.
     """
     ends = time.monotonic() + GONE_S
-    while not processes.gone(node):
+    while not background_processes.gone(node):
         if time.monotonic() > ends:
             raise FatalError(f"logging node {number} still runs, although its disk fails")
-        time.sleep(processes.POLL_S)
+        time.sleep(background_processes.POLL_S)
     last = stage.cluster.last_line(f"logging-{number}")
     if "the journal cannot be used any more" not in last:
         raise FatalError(f"logging node {number} did not log why it ended; its last line: {last}")

@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 import psutil
 
 from common.errors import FatalError
-from scripts.launcher import processes
+from scripts.launcher import background_processes
 from tests.chaos.checker import WriteOutcome
 from tests.chaos.faults.stage import DEAD_S, NODES, stopped
 from tests.support.clusters import quiet
@@ -104,5 +104,5 @@ def facade(stage):
         unanswered = [write.text for write in (post.result() for post in held) if write.outcome is not WriteOutcome.OK]
     if unanswered:
         raise FatalError(f"{len(unanswered)} of {ACCEPTED} requests that the facade had accepted were not answered")
-    processes.end([victim], psutil.Process.terminate)
+    background_processes.end([victim], psutil.Process.terminate)
     cluster.up(quiet)

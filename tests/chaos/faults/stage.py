@@ -9,9 +9,9 @@ from dataclasses import dataclass, field, replace
 import psutil
 
 from common import hostport
-from scripts.launcher import processes
-from scripts.launcher.cluster import Cluster, ProcessSpec
-from scripts.launcher.ports import write_config
+from scripts.launcher import background_processes
+from scripts.launcher.free_ports import write_config
+from scripts.launcher.local_cluster import Cluster, ProcessSpec
 from tests.chaos.faults.hosts import Hosts
 from tests.chaos.recorder import FULL, ONE_SLOW_WRITER, Recorder
 from tests.support.clusters import quiet, up_until_killed
@@ -74,7 +74,7 @@ class Stage:
     def stop(self, number):
         """Stop a logging node with SIGTERM, and restart it."""
         self.recorder.mark("stop")
-        processes.end([self.node(number)], psutil.Process.terminate)
+        background_processes.end([self.node(number)], psutil.Process.terminate)
         self.recorder.mark("start")
         self.cluster.start([number], quiet)
 

@@ -15,8 +15,8 @@ from pathlib import Path
 import click
 
 from common.alerts.rules import TOPIC
-from common.runtime import process
-from scripts.launcher import processes
+from common.runtime import process_setup
+from scripts.launcher import background_processes
 from tests.chaos import convergence
 from tests.chaos.checker import Ledger, Query
 from tests.chaos.mixed.alerts import RULES, Notifications
@@ -164,7 +164,7 @@ def _running(stage, ledger, seed, names):
 
 
 def _finally(ledger, complaint, succeeds):
-    if not processes.wait_until(succeeds, FINAL_S):
+    if not background_processes.wait_until(succeeds, FINAL_S):
         ledger.violate("unavailable", complaint)
 
 
@@ -205,7 +205,7 @@ def _compare_replicas(ledger, faults):
         replicas[:] = [faults.read_replica(number) for number in NODES]
         return all(replica == replicas[0] for replica in replicas)
 
-    if not processes.wait_until(agree, FINAL_S / 3):
+    if not background_processes.wait_until(agree, FINAL_S / 3):
         disputed = set.union(*replicas) - set.intersection(*replicas)
         sizes = [len(replica) for replica in replicas]
         ledger.violate("diverged", f"the nodes have {sizes} messages; not all have {sorted(disputed)[:3]}")
@@ -261,7 +261,7 @@ def main(seconds, seed, checkout, without, min_in_sync, keep, report):
         without |= NEED_TOPICS
     if keep and keep.exists():
         raise click.BadParameter(f"{keep} exists already", param_hint="--keep")
-    process.exit_on_signal("mixed")
+    process_setup.exit_on_signal("mixed")
     began_s = time.monotonic()
 
     def say(text):
@@ -270,7 +270,7 @@ def main(seconds, seed, checkout, without, min_in_sync, keep, report):
     ledger = Ledger(LIMITS, announce=lambda kind, text: say(f"BROKEN {kind}: {text}"))
     with tempfile.TemporaryDirectory(prefix="threefold-mixed-") as temporary:
         (folder := (keep or Path(temporary)).resolve()).mkdir(parents=True, exist_ok=True)
-        code = Path(checkout or processes.ROOT)
+        code = Path(checkout or background_processes.ROOT)
         code = code.resolve() if code.is_dir() else checkout_of(checkout, folder)
         if not (code / "facade/ingest/sentry").is_dir():
             without.add("events")
@@ -294,4 +294,4 @@ def _listed(counts):
 
 
 if __name__ == "__main__":
-    process.entry("mixed", main)()
+    process_setup.entry("mixed", main)()

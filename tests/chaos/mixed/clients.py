@@ -10,7 +10,7 @@ from urllib.parse import urlencode
 from common import ids
 from common.security.tokens import digest_of
 from common.topics import DEFAULT
-from scripts.launcher import processes
+from scripts.launcher import background_processes
 from tests.chaos.checker import WORDS, Query, word_of
 from tests.chaos.mixed.stage import (
     AUDIT,
@@ -365,7 +365,7 @@ class Client:
         receiver, seen = self._stage.receiver, len(self._stage.receiver.requests)
         receiver.status = HTTPStatus.SERVICE_UNAVAILABLE
         try:
-            processes.wait_until(lambda: len(receiver.requests) > seen, REFUSAL_S)
+            background_processes.wait_until(lambda: len(receiver.requests) > seen, REFUSAL_S)
             for line in (line for request in receiver.requests[seen : seen + 1] for line in request.json["lines"]):
                 entry = self._ledger.entries[line["fields"]["n"]]
                 if self._stage.may_erase and entry.host == "app" and entry.id:  # others may be in a bulk erasure

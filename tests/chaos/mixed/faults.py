@@ -13,12 +13,12 @@ import psutil
 from common import ids
 from common.errors import PeerError
 from common.protocol.admin import Inspect, Report
-from common.query.number_spellings import as_sent
+from common.query.original_number_spellings import as_sent
 from common.rpc.client import ask
 from common.topics import shown_name
-from nodes.storage.db.files import segments_of
-from nodes.storage.db.raw_pages import SECTOR_BYTES
-from scripts.launcher import processes
+from nodes.storage.db.locking_and_opening import segments_of
+from nodes.storage.db.raw_sqlite_file_parser import SECTOR_BYTES
+from scripts.launcher import background_processes
 from tests.chaos import convergence
 from tests.chaos.checker import Query
 from tests.chaos.mixed.stage import LIMIT_BYTES, NODES, REPORT_S
@@ -107,7 +107,7 @@ class Faults:
             with self._restarting(victims):
                 stage.cluster.kill(victims)
                 stage.overrides = overrides
-            if not processes.wait_until(lambda: self._limit_at(victims[0]) == LIMIT_BYTES, LIMIT_S):
+            if not background_processes.wait_until(lambda: self._limit_at(victims[0]) == LIMIT_BYTES, LIMIT_S):
                 self._ledger.violate("mislimited", f"node {victims[0]} applies {self._limit_at(victims[0])} bytes")
             time.sleep(self._chance.uniform(*DEAD_S))
 
@@ -146,7 +146,7 @@ class Faults:
     def await_archiver(self):
         """Wait for the next write to the bucket; False if the archiver has stopped. Clients must be writing."""
         began_s = time.monotonic()
-        if processes.wait_until(lambda: self._stage.written_s > began_s, ARCHIVER_S):
+        if background_processes.wait_until(lambda: self._stage.written_s > began_s, ARCHIVER_S):
             return True
         self._ledger.violate("stalled", f"nothing was written to the working bucket for {ARCHIVER_S:.0f} s")
         return False
@@ -207,8 +207,10 @@ class Faults:
                 time.sleep(DRAIN_S)
                 with _killed_at_next_flush(process) as is_traced:
                     armed.set()
-                    processes.wait_until(lambda: processes.gone(process), COMMIT_S if is_traced else 0)
-                processes.end([process], psutil.Process.kill)
+                    background_processes.wait_until(
+                        lambda: background_processes.gone(process), COMMIT_S if is_traced else 0
+                    )
+                background_processes.end([process], psutil.Process.kill)
             finally:
                 stage.on_request, stage.may_erase = lambda _node, _request: None, True
                 stage.writable.set()

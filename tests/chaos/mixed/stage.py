@@ -12,8 +12,8 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from common.topics import DEFAULT
-from scripts.launcher.cluster import Cluster
-from scripts.launcher.ports import write_config
+from scripts.launcher.free_ports import write_config
+from scripts.launcher.local_cluster import Cluster
 from tests.support.clusters import up_until_killed
 from tests.support.receiver import Receiver
 from tests.support.s3 import s3_mock
@@ -87,7 +87,7 @@ class Stage:
         self.bucket, self._checkout, self.overrides = bucket, checkout, ()
         self.topics = (DEFAULT, AUDIT, DEBUG) if has_topics else (DEFAULT,)
         self.has_filters = (checkout / "facade/ingest/filters").is_dir()
-        filters = BUILT_IN_FILTERS if (checkout / "facade/ingest/filters/builtin").is_dir() else FILTERS
+        filters = BUILT_IN_FILTERS if (checkout / "facade/ingest/filters/secret_detection").is_dir() else FILTERS
         self.backup, self.full_backup = str(folder / "backup"), str(folder / "full-backup")
         own_python = checkout / ".venv/bin/python"
         self._python = str(own_python if own_python.exists() else Path(sys.executable))

@@ -10,7 +10,7 @@ from statistics import median
 import psutil
 
 from common import hostport
-from scripts.launcher.processes import gone
+from scripts.launcher.background_processes import gone
 
 SAMPLE_EVERY_S = 5.0
 MB = 1_000_000  # bytes

@@ -10,7 +10,7 @@ import urllib3
 from msgspec.structs import replace
 
 from common import ids
-from common.protocol.messages import UPGRADE_ADVICE
+from common.protocol.requests_and_replies import UPGRADE_ADVICE
 from common.security import tokens
 from common.security.tokens import digest_of
 from tests.support.clusters import another_facade, compact_all, up_until_killed

@@ -6,7 +6,7 @@ from functools import partial
 
 import pytest
 
-from scripts.collector.kubernetes_workloads import workload_of
+from scripts.collector.workload_from_pod_name import workload_of
 from tests.support.kubernetes import CHART, HELM, control_plane, run, values_in_manual
 from tests.support.waiting import eventually
 from tests.tools.manifests import FOLDER

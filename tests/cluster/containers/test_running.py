@@ -13,7 +13,7 @@ import pytest
 import yaml
 
 from scripts.client import Client, RefusedError
-from scripts.launcher.founder_check import is_waiting_for
+from scripts.launcher.new_or_unreachable_cluster import is_waiting_for
 from tests.chaos.faults.hosts import Hosts
 from tests.support.certificates import issue
 from tests.support.containers import BUILT, EXAMPLES, Container, Mount, image_in, wait_for_texts

@@ -8,10 +8,10 @@ from functools import partial
 
 from common.config import Config
 from common.hostport import split
-from nodes.hazelcast.hot_set import ENTRY_BYTES
-from nodes.hazelcast.java import environment
+from nodes.hazelcast.java_and_jar_lookup import environment
+from nodes.hazelcast.newest_messages_in_budget import ENTRY_BYTES
 from scripts.client import Client
-from scripts.launcher.ports import free_addresses
+from scripts.launcher.free_ports import free_addresses
 from tests.support.clusters import fill, quiet, running_cluster, wait_for_all_nodes
 from tests.support.stock_client import stock_map, wait_for_members
 from tests.support.waiting import eventually

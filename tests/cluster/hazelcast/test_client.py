@@ -15,8 +15,8 @@ from common.errors import StoreError
 from nodes.hazelcast import client as client_module
 from nodes.hazelcast.background_requests import quiet_abandoned_calls
 from nodes.hazelcast.client import MAP, MapClient
-from nodes.hazelcast.member import running_member
-from scripts.launcher.ports import free_addresses
+from nodes.hazelcast.member_process import running_member
+from scripts.launcher.free_ports import free_addresses
 from tests.support.nodes.entries import map_items
 from tests.support.nodes.texts import LARGE_TEXT, new_entries
 from tests.support.waiting import becomes

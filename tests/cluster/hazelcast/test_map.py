@@ -11,7 +11,7 @@ import pytest
 
 from common import ids
 from scripts.client import Client
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
 from scripts.shared.output import map_summary
 from tests.support.clusters import compact_all, restore, wait_for_all_nodes
 from tests.support.http_client import client

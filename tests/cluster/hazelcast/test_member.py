@@ -1,4 +1,4 @@
-"""Tests of nodes.hazelcast.member with a real Java."""
+"""Tests of nodes.hazelcast.member_process with a real Java."""
 
 import asyncio
 import os
@@ -8,9 +8,9 @@ import psutil
 import pytest
 
 from common.errors import FatalError
-from nodes.hazelcast import member
+from nodes.hazelcast import member_process
 from nodes.hazelcast.client import MapClient
-from scripts.launcher.ports import free_addresses
+from scripts.launcher.free_ports import free_addresses
 from tests.support.clusters import alive
 from tests.support.nodes.texts import LARGE_TEXT, new_entries
 from tests.support.waiting import becomes, eventually
@@ -18,7 +18,7 @@ from tests.support.waiting import becomes, eventually
 
 def starting(runtime, address, log_path, **options):
     """A member of a cluster of its own."""
-    return member.running_member(
+    return member_process.running_member(
         runtime, address=address, members=[address], cluster_name="alone", heap_mb=128, log_path=log_path, **options
     )
 
@@ -32,7 +32,7 @@ async def becomes_served(address, *, timeout_s=60.0):
     """Return when the member at an address serves."""
 
     async def serves():
-        return await asyncio.to_thread(member.serves, address)
+        return await asyncio.to_thread(member_process.serves, address)
 
     await becomes(True, serves, timeout_s=timeout_s)
 
@@ -67,7 +67,7 @@ def test_a_member_without_memory_ends_and_is_started_again(runtime, tmp_path, lo
 
     async def run():
         works = [
-            member.keep_running(
+            member_process.keep_running(
                 lambda: starting(runtime, address, tmp_path / "member.log", options=["-Xms8m", "-Xmx32m"])
             ),
             (client := MapClient("alone", [address])).run(),
@@ -92,18 +92,20 @@ def test_a_member_without_memory_ends_and_is_started_again(runtime, tmp_path, lo
 
 def test_a_member_that_hangs_is_killed_and_started_again(runtime, tmp_path, monkeypatch, logged):
     """Nobody else ends it: a process without progress keeps its connections, and the others wait for it."""
-    monkeypatch.setattr(member, "HEALTH_S", 0.2)
-    monkeypatch.setattr(member, "CHECK_S", 0.1)
+    monkeypatch.setattr(member_process, "HEALTH_S", 0.2)
+    monkeypatch.setattr(member_process, "CHECK_S", 0.1)
     (address,) = free_addresses(1)
 
     async def run():
-        task = asyncio.create_task(member.keep_running(lambda: starting(runtime, address, tmp_path / "member.log")))
+        task = asyncio.create_task(
+            member_process.keep_running(lambda: starting(runtime, address, tmp_path / "member.log"))
+        )
 
         async def has_started():
             return any(line["event"] == "the Hazelcast member has started" for line in logged)
 
         await becomes(True, has_started, timeout_s=60.0)
-        monkeypatch.setattr(member, "STOP_S", 0.2)
+        monkeypatch.setattr(member_process, "STOP_S", 0.2)
         hangs = java_of(psutil.Process())
         hangs.send_signal(signal.SIGSTOP)
 
@@ -116,7 +118,7 @@ def test_a_member_that_hangs_is_killed_and_started_again(runtime, tmp_path, monk
         await asyncio.wait([task])
 
     asyncio.run(run())
-    assert not member.serves(address)
+    assert not member_process.serves(address)
     assert "is STARTED" in (tmp_path / "member.log").read_text()
 
 

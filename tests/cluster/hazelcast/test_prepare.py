@@ -5,9 +5,9 @@ import shutil
 import subprocess
 import sys
 
-from nodes.hazelcast import java
+from nodes.hazelcast import java_and_jar_lookup
 from scripts.launcher import prepare_java
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
 
 
 def test_the_archive_is_made_once_and_old_archives_are_removed(runtime, tmp_path):
@@ -28,7 +28,7 @@ def test_the_archive_is_made_once_and_old_archives_are_removed(runtime, tmp_path
         ).stdout
 
     first, second = run(), run()
-    archive = java.find(environ).archive
+    archive = java_and_jar_lookup.find(environ).archive
 
     assert "preparing Java for Hazelcast, once: about 5 s\n" == first[: first.index("ready")]
     assert first.endswith(second)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from common.protocol.messages import PAGE_MESSAGES, Page, Read
+from common.protocol.requests_and_replies import PAGE_MESSAGES, Page, Read
 from common.rpc.client import ask
 from tests.support.clusters import running_cluster, wait_for_all_nodes
 from tests.support.http_client import client

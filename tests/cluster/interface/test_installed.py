@@ -13,8 +13,8 @@ import pytest
 import urllib3
 
 from common import VERSION
-from scripts.launcher.ports import free_addresses
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
+from scripts.launcher.free_ports import free_addresses
 from tests.support.collector import collecting
 
 LONGEST_S = 120

@@ -3,10 +3,10 @@
 import pytest
 
 from common.errors import PeerError, UnreachableError
-from common.protocol.messages import Lookup, LookupResult, Ping
+from common.protocol.requests_and_replies import Lookup, LookupResult, Ping
 from common.rpc.client import ask
-from common.runtime import process
-from common.security import keyring
+from common.runtime import process_setup
+from common.security import curve_keyring
 from tests.support.clusters import running_cluster, wait_for_all_nodes
 from tests.support.http_client import client
 from tests.support.servers import single
@@ -36,7 +36,7 @@ def test_a_cluster_with_keys_answers_only_its_own_processes(tmp_path):
 
 def listed_nodes(cluster):
     """The logging nodes that the registry lists; none while it waits for the first renewals or stands still."""
-    ring = process.keyring_of(cluster.settings, cluster.path.parent, keyring.OPERATOR)
+    ring = process_setup.keyring_of(cluster.settings, cluster.path.parent, curve_keyring.OPERATOR)
     with single(ring) as transport:
         registry = cluster.settings.registry.addresses[0]
         try:

@@ -8,9 +8,9 @@ import urllib.request
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
-from common.alerts.protocol import RuleReport
-from facade.alerts.status import AlertStatus, alert_metrics
-from scripts.launcher.processes import ROOT
+from common.alerts.evaluator_protocol import RuleReport
+from facade.alerts.cluster_status_section import AlertStatus, alert_metrics
+from scripts.launcher.background_processes import ROOT
 from tests.support.servers import metric_values, scrape
 from tests.support.waiting import eventually
 

@@ -6,9 +6,9 @@ import subprocess
 
 import pytest
 
-from scripts.launcher.cluster import Cluster
-from scripts.launcher.ports import write_config
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
+from scripts.launcher.free_ports import write_config
+from scripts.launcher.local_cluster import Cluster
 from tests.support.clusters import wait_for_all_nodes
 from tests.support.waiting import eventually
 

@@ -8,8 +8,8 @@ from functools import partial
 import msgpack
 import zmq
 
-from scripts.launcher.ports import free_addresses
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
+from scripts.launcher.free_ports import free_addresses
 from tests.support.http_client import client
 from tests.support.waiting import eventually
 

@@ -17,15 +17,15 @@ import urllib3
 
 from common.errors import PeerError, StoreError
 from common.protocol.admin import Inspect, Report
-from common.protocol.messages import WIRE
+from common.protocol.requests_and_replies import WIRE
 from common.rpc.client import ask
 from nodes.storage.archive.bucket import Bucket
-from nodes.storage.db.files import segments_of
-from nodes.storage.recovery.from_bucket import restore_journal as restore_archive
+from nodes.storage.db.locking_and_opening import segments_of
+from nodes.storage.recovery.restore_from_bucket import restore_journal as restore_archive
 from nodes.storage.segments.catalog import topic_of
 from scripts.client import Client
-from scripts.launcher.ports import free_addresses
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
+from scripts.launcher.free_ports import free_addresses
 from tests.chaos.convergence import differing
 from tests.cluster.log.test_sealed import NODES
 from tests.support import seaweedfs

@@ -7,7 +7,7 @@ import pytest
 
 from common import ids
 from nodes.storage.recovery.backups.incremental_file_updates import back_up
-from nodes.storage.recovery.snapshots import copy_to_journal
+from nodes.storage.recovery.copying_journal_files import copy_to_journal
 from scripts.client import Client, RefusedError
 from tests.support.clusters import quiet, wait_for_all_nodes
 from tests.support.commands import operate, run, url

@@ -6,9 +6,9 @@ import json
 import pytest
 
 from common.errors import PeerError
-from common.protocol.messages import Ping
+from common.protocol.requests_and_replies import Ping
 from nodes.storage.recovery.database_inspection import must_be_converted
-from scripts.launcher.ports import write_config
+from scripts.launcher.free_ports import write_config
 from tests.support.clusters import quiet
 from tests.support.commands import operate
 from tests.support.forking import ForkedCluster

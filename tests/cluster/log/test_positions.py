@@ -13,7 +13,7 @@ import pytest
 import urllib3
 
 from scripts.client import Client, RefusedError
-from scripts.launcher.processes import ROOT, end
+from scripts.launcher.background_processes import ROOT, end
 from tests.support.clusters import fill, restore, wait_for_all_nodes
 from tests.support.commands import command, objects, run, url
 from tests.support.waiting import eventually

@@ -7,7 +7,7 @@ from contextlib import closing
 
 import pytest
 
-from nodes.storage.db.files import segments_of
+from nodes.storage.db.locking_and_opening import segments_of
 from nodes.storage.recovery.database_inspection import manifest_of
 from scripts.client import Client, RefusedError
 from tests.chaos.convergence import differing

@@ -18,7 +18,7 @@ from opentelemetry.sdk._logs.export import BatchLogRecordProcessor
 from opentelemetry.sdk.resources import Resource
 from opentelemetry.sdk.trace import TracerProvider
 
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
 from scripts.shared.legacy_client import Api
 from tests.support.http_client import client
 

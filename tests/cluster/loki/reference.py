@@ -12,7 +12,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
-from common.formats.colours import without_colours
+from common.formats.ansi_colours import without_colours
 from tests.cluster.loki.records import MS
 
 STREAM_LABELS = {"service_name", "job", "app", "host", "container", "env"}  # the default labels that the records have

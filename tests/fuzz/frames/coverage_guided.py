@@ -9,7 +9,7 @@ from pathlib import Path
 
 import click
 
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
 from tests.fuzz import corpus
 from tests.fuzz.frames import frames
 from tests.fuzz.outcome import Outcome

@@ -9,7 +9,7 @@ from msgspec import UNSET, structs
 
 from common.errors import InvalidMessageError
 from common.protocol import codec
-from common.protocol.messages import REPLY_BYTES, REQUEST_BYTES, WIRE, Failure
+from common.protocol.requests_and_replies import REPLY_BYTES, REQUEST_BYTES, WIRE, Failure
 from tests.fuzz.corpus import changed, endless
 from tests.fuzz.outcome import Outcome
 

@@ -9,10 +9,10 @@ from msgspec import inspect
 
 from common import ids
 from common.cluster.settings_comparison import LIMIT_KEYS
-from common.protocol import codec, log_message, messages, read_position
+from common.protocol import codec, log_message, read_position, requests_and_replies
 from common.protocol.admin import ConfirmedLimit
-from common.protocol.messages import WireMessage
 from common.protocol.packed_batch import Packed
+from common.protocol.requests_and_replies import WireMessage
 from common.telemetry.request_context import RequestContext
 from common.topics import Topic, key_prefix
 from tests.support.wire_types import REPLY_TYPES, REQUEST_TYPES
@@ -70,10 +70,10 @@ _HOSTILE = (
 
 # Requests that a registry or a node grants; among generated examples they are rare.
 GRANTED = (
-    codec.encode(messages.Ping()),
-    codec.encode(messages.Append(entries=(log_message.Message(ids.first_id(1), "fuzzed"),))),
-    codec.encode(messages.Lookup(name="messages-service")),
-    codec.encode(messages.Deregister(name="messages-service", address=LOOPBACK[0])),
+    codec.encode(requests_and_replies.Ping()),
+    codec.encode(requests_and_replies.Append(entries=(log_message.Message(ids.first_id(1), "fuzzed"),))),
+    codec.encode(requests_and_replies.Lookup(name="messages-service")),
+    codec.encode(requests_and_replies.Deregister(name="messages-service", address=LOOPBACK[0])),
 )
 
 texts = st.text(st.characters(exclude_categories=["Cs"]), max_size=80)

@@ -8,9 +8,9 @@ from contextlib import ExitStack
 import psutil
 
 from common import ids
-from scripts.launcher import processes
-from scripts.launcher.ports import free_addresses
-from scripts.launcher.processes import ROOT
+from scripts.launcher import background_processes
+from scripts.launcher.background_processes import ROOT
+from scripts.launcher.free_ports import free_addresses
 from tests.support.clusters import quiet
 from tests.support.commands import command, following, objects, run, url
 from tests.support.waiting import eventually
@@ -91,7 +91,7 @@ def test_following_continues_after_a_restart_of_the_facade(host):
 
         eventually(first)
         with event_stream(host) as stream:
-            processes.end([psutil.Process(facade.pid)], psutil.Process.terminate)
+            background_processes.end([psutil.Process(facade.pid)], psutil.Process.terminate)
             assert stream.chunked
             assert stream.read().startswith(b"retry:")  # raises IncompleteRead if the stream was cut off
         host.up(quiet)
@@ -103,7 +103,7 @@ def test_following_continues_after_a_restart_of_the_facade(host):
 def test_send_waits_for_a_facade_that_restarts(host):
     """Each line is stored once, although the facade is away at first."""
     facade = next(status for status in host.status() if status.spec.name == "facade")
-    processes.end([psutil.Process(facade.pid)], psutil.Process.kill)
+    background_processes.end([psutil.Process(facade.pid)], psutil.Process.kill)
     sending = command(host, "--url", f"http://{free_addresses(1)[0]}", "--url", url(host), "send", "--retry", "60s")
     with subprocess.Popen(sending, cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
         assert process.stdin

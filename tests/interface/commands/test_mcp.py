@@ -10,8 +10,8 @@ import pytest
 from anyio.from_thread import start_blocking_portal
 
 from scripts.client import Client
-from scripts.launcher.processes import ROOT
-from scripts.mcp_server.results import RESULT_BYTES
+from scripts.launcher.background_processes import ROOT
+from scripts.mcp_server.size_limited_results import RESULT_BYTES
 from tests.support import page_cases as cases
 from tests.support.commands import command, run, url
 from tests.support.host import running_host

@@ -10,7 +10,7 @@ import pytest
 
 from scripts.client import Client, HintWarning, RefusedError
 from scripts.client.search import arriving_context
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
 from tests.support.commands import command, objects, on_terminal, run, table, url
 from tests.support.incident import ERRORS, ERRORS_AFTER_EXCLUSIONS, EXCLUSIONS, store_incident, store_spread
 

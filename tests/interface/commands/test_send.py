@@ -8,7 +8,7 @@ import uuid
 
 import pytest
 
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
 from tests.support.commands import command, objects, run
 from tests.support.waiting import eventually
 

@@ -9,7 +9,7 @@ import psutil
 import pytest
 import urllib3
 
-from facade.content_coding import JSON, NDJSON, PROTOBUF
+from facade.compression_and_charsets import JSON, NDJSON, PROTOBUF
 from tests.support.ingest import field, otlp_record, otlp_request
 from tests.support.servers import facade_on
 

@@ -13,9 +13,9 @@ from playwright.sync_api import expect
 
 from facade.server.certificate import load
 from scripts.client import Client
-from scripts.launcher.cluster import Cluster
-from scripts.launcher.ports import free_addresses, write_config
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
+from scripts.launcher.free_ports import free_addresses, write_config
+from scripts.launcher.local_cluster import Cluster
 from scripts.shared.load_generator import Writers
 from tests.support.certificates import issue, pair_in, served_certificate
 from tests.support.manual import blocks

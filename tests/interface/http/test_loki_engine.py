@@ -4,7 +4,7 @@ import functools
 
 import pytest
 
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
 from tests.support.clusters import compact_all
 from tests.support.host import running_host
 from tests.tools.compare_loki.answers import Server, with_levels

@@ -10,7 +10,7 @@ import pytest
 import urllib3
 
 from facade.openapi import OPERATIONS
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
 from tests.support.host import running_host
 from tests.support.receiver import Receiver
 

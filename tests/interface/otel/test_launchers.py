@@ -17,8 +17,8 @@ from common.query.error_line_definition import ERRORS
 from common.security.tokens import Scope, Token, digest_of
 from scripts.client import Client
 from scripts.command_line.admin import tokens
-from scripts.installer.host.rules import RULES
-from scripts.launcher.processes import ROOT
+from scripts.installer.host.default_alert_rules import RULES
+from scripts.launcher.background_processes import ROOT
 from tests.support import commands, manual
 from tests.support.host import running_host
 from tests.support.receiver import Receiver

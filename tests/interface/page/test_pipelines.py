@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 from playwright.sync_api import expect
 
-from common.query import reference
+from common.query import language_reference
 from scripts.client import Client
 from tests.support.page import (
     CHROMIUM,
@@ -23,7 +23,12 @@ from tests.support.page import (
 
 pytestmark = pytest.mark.needs(CHROMIUM)
 START = datetime.now(UTC).replace(second=0, microsecond=0) - timedelta(minutes=30)
-ENTRIES = reference.row_stages() + reference.table_stages() + reference.aggregates() + reference.scalars()
+ENTRIES = (
+    language_reference.row_stages()
+    + language_reference.table_stages()
+    + language_reference.aggregates()
+    + language_reference.scalars()
+)
 
 
 @pytest.fixture(scope="module")
@@ -119,7 +124,9 @@ def test_the_example_of_every_stage_gives_a_result(strict_page, log):
     """The page treats all functions alike, and test_contracts.py runs their examples."""
     page = strict_page
     page.goto(url(log))
-    for example in dict.fromkeys(entry.example for entry in reference.row_stages() + reference.table_stages()):
+    for example in dict.fromkeys(
+        entry.example for entry in language_reference.row_stages() + language_reference.table_stages()
+    ):
         with page.expect_response(lambda response: "v1/table" in response.url and "limit+1001" in response.url):
             search(page, example)
         expect(page.locator(".grid, .numbers")).to_be_visible()
@@ -166,8 +173,8 @@ def test_completion_and_help_have_all_stages_and_functions(strict_page, log):
     page.goto(url(log, q="served"))
     options = page.get_by_role("listbox").get_by_role("option")
     for head, entries in (
-        ("served | ", reference.table_stages() + reference.row_stages()),
-        ("served | math ", reference.scalars()),
+        ("served | ", language_reference.table_stages() + language_reference.row_stages()),
+        ("served | math ", language_reference.scalars()),
     ):
         page.get_by_role("searchbox").fill(head)
         expect(options.locator("small")).to_have_text([entry.summary.replace("`", "") for entry in entries])

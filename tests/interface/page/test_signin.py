@@ -9,7 +9,7 @@ from playwright.sync_api import expect
 from common.hostport import split
 from common.security.tokens import Scope, Token, digest_of
 from scripts.command_line.admin import tokens
-from scripts.launcher.ports import free_addresses
+from scripts.launcher.free_ports import free_addresses
 from tests.interface.shippers.test_clients import daemon
 from tests.support.host import running_host
 from tests.support.page import CHROMIUM, assert_accessible_and_fits, texts, url

@@ -11,8 +11,8 @@ import pytest
 import urllib3
 
 from scripts.client import Client
-from scripts.launcher.ports import free_addresses
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
+from scripts.launcher.free_ports import free_addresses
 from tests.support.collector import collecting
 from tests.support.commands import url
 

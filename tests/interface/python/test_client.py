@@ -11,8 +11,8 @@ import psutil
 import pytest
 
 from scripts.client import Client, Handler, RefusedError, UnavailableError
-from scripts.launcher.ports import free_addresses
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
+from scripts.launcher.free_ports import free_addresses
 from tests.support.clusters import alive, quiet
 from tests.support.waiting import eventually
 

@@ -19,7 +19,7 @@ import pytest
 import urllib3
 
 from scripts.client import Client
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
 from tests.stack.examples import destination
 from tests.support import commands, manual
 from tests.support.host import running_host

@@ -13,8 +13,8 @@ import pytest
 
 from common.hostport import split
 from scripts.client import Client
-from scripts.launcher.ports import free_addresses
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
+from scripts.launcher.free_ports import free_addresses
 from tests.interface.shippers.test_clients import daemon
 from tests.support import commands
 from tests.support.collecting import FULL, collecting, command

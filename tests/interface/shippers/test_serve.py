@@ -11,8 +11,8 @@ from contextlib import closing, contextmanager
 import psutil
 import pytest
 
-from scripts.launcher.ports import free_addresses
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
+from scripts.launcher.free_ports import free_addresses
 from tests.support.pushes import PUSHES
 from tests.support.served import Foreground
 from tests.support.servers import facade_on

@@ -13,10 +13,10 @@ from unittest.mock import patch
 
 from structlog.testing import CapturingLogger, capture_logs
 
-from common.cluster.roster import Roster
-from common.protocol.diagnosis import HOST_DOWN
+from common.cluster.host_roster import Roster
 from common.protocol.log_message import Message
 from common.protocol.roster_exchange import HostEntry
+from common.protocol.status_diagnosis import HOST_DOWN
 from facade.status import host_down_warnings
 from tests.simulation.alerts.receivers import KINDS, PagerReceivers
 from tests.support.alert_world import AlertWorld, new_id, now_ms

@@ -12,8 +12,8 @@ from msgspec.structs import replace
 from common.alerts import minimum_duration
 from common.alerts.notifications import LabelSet
 from nodes.alerts.conditions import absence, base, sender_liveness
-from nodes.alerts.conditions.new_kinds import NewKinds
-from nodes.alerts.conditions.seen_kinds import KindMemory
+from nodes.alerts.conditions.new_message_kinds import NewKinds
+from nodes.alerts.conditions.seen_message_kinds import KindMemory
 from nodes.alerts.conditions.table_query_condition import Windows
 from nodes.alerts.conditions.wait_for_late_matches import Lateness
 from nodes.alerts.delivery_ledger import Ledger

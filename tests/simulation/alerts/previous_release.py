@@ -6,7 +6,7 @@ from collections import defaultdict
 from contextlib import contextmanager
 from unittest.mock import patch
 
-from common.query import value_masking
+from common.query import masking_for_patterns
 from nodes.alerts.conditions import base
 
 # The members that 0.4.0 stores. The state of a group is an array.
@@ -29,10 +29,10 @@ NOTIFICATION = {
 @contextmanager
 def earlier_version():
     """The product has another version, and spells patterns in capitals. Releases have changed their spelling before."""
-    spelled = value_masking.spelled
+    spelled = masking_for_patterns.spelled
     with (
         patch.object(base, "VERSION", "0.0.0"),
-        patch.object(value_masking, "spelled", lambda template: spelled(template).upper()),
+        patch.object(masking_for_patterns, "spelled", lambda template: spelled(template).upper()),
     ):
         yield
 

@@ -3,7 +3,7 @@
 import asyncio
 
 from common.alerts.destinations.catalog import services
-from common.alerts.destinations.content import Envelope
+from common.alerts.destinations.notification_content import Envelope
 from common.errors import DeliveryError
 from tests.support.alert_pagers import Alertmanager, PagerDuty, Webhook
 from tests.support.alert_world import Receivers, now_ms

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from common.alerts.rules import LATE_MS
-from common.query import value_masking
+from common.query import masking_for_patterns
 from tests.simulation.alerts.fleet import BEAT_MS, IGNORED_CRASHES
 from tests.simulation.alerts.receivers import KINDS
 from tests.support.alert_world import now_ms
@@ -82,7 +82,9 @@ class AbsenceRule(HostRule):
 
     def group(self, host):
         """The values by which the operator names a host."""
-        return (host.name if self.by == "host" else value_masking.spelled(value_masking.form_of(host.text)),)
+        return (
+            host.name if self.by == "host" else masking_for_patterns.spelled(masking_for_patterns.form_of(host.text)),
+        )
 
     def _incidents(self, host):
         """A gap is certain if both the records' own times and their arrivals have it."""

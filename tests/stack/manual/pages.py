@@ -5,7 +5,7 @@ import shlex
 import textwrap
 from dataclasses import dataclass
 
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
 
 FOLDERS = ("start", "use", "operate")
 SHOWN = ("text", "mermaid")  # Such a block is output, a log line or a diagram.

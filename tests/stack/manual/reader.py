@@ -16,7 +16,7 @@ from unittest import mock
 import urllib3
 
 import scripts.client
-from common.runtime.process import take_option
+from common.runtime.process_setup import take_option
 from tests.stack.manual import answers
 from tests.stack.manual.pages import LOGQL
 from tests.support import commands

@@ -25,7 +25,7 @@ from nodes.replication.core.effects import (
 )
 from nodes.replication.core.idempotency_keys import KeyedAppend
 from nodes.replication.core.state_machine import DEFAULT, Core
-from nodes.storage.values import Opened
+from nodes.storage.value_types import Opened
 
 A, B, C = ADDRESSES = ("a:1", "b:1", "c:1")
 INCARNATION = {A: 1, B: 2, C: 3}

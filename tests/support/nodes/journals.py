@@ -8,17 +8,17 @@ from pyarrow import parquet
 
 from common.ids import new_id
 from common.protocol.log_message import Message
-from common.protocol.messages import Read
 from common.protocol.packed_batch import Packed
 from common.protocol.replication import PackedRecords, Record
-from nodes.query.scanner import Scanner
+from common.protocol.requests_and_replies import Read
+from nodes.query.query_engine import Scanner
 from nodes.storage import recovery
-from nodes.storage.db.files import segments_of
-from nodes.storage.engine import SHORT_S
+from nodes.storage.db.locking_and_opening import segments_of
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.maintenance.size_limit_cutoff import ExcessSearch
 from nodes.storage.segments.catalog import is_intact
-from nodes.storage.values import Matches, Range
+from nodes.storage.transaction_runner import SHORT_S
+from nodes.storage.value_types import Matches, Range
 from tests.support.nodes.entries import bare
 
 ORIGIN = 11  # the incarnation of the records that tests commit

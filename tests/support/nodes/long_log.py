@@ -9,7 +9,7 @@ from nodes.storage.db.schema import INDEX_VERSION
 from nodes.storage.segments import catalog, writer
 from nodes.storage.segments.catalog import IN_SET, Segment, Span
 from nodes.storage.segments.parquet.columns import records_of
-from nodes.storage.values import DEFAULT_LIMITS, HOUR_MS, RECORD_COLUMNS, Range
+from nodes.storage.value_types import DEFAULT_LIMITS, HOUR_MS, RECORD_COLUMNS, Range
 
 ORIGIN = 77
 RUNS = 8  # of a large segment

@@ -5,12 +5,12 @@ from collections import Counter, defaultdict
 from msgspec import structs
 
 from common import ids
+from common.alerts.evaluator_protocol import Match, Watch
 from common.alerts.notifications import LINES
-from common.alerts.protocol import Match, Watch
-from common.protocol.messages import ReadSince
+from common.protocol.requests_and_replies import ReadSince
 from common.query.parser import parse
 from common.query.protocol.search import encoded_search
-from nodes.query.scanner import Scanner
+from nodes.query.query_engine import Scanner
 
 
 def watch_of(query="", position="", **more):

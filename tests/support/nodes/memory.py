@@ -18,8 +18,8 @@ from nodes.storage.db.writer_cache import Change
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.log.reader import Log
 from nodes.storage.log.writer import LogWriter
-from nodes.storage.segments.shared_file_state import Segments
-from nodes.storage.values import ABOVE_ALL, KEEP_ALL
+from nodes.storage.segments.file_state_across_threads import Segments
+from nodes.storage.value_types import ABOVE_ALL, KEEP_ALL
 from nodes.storage.write import duplicate_records
 
 
@@ -102,7 +102,7 @@ class MemoryFolder:
 
 
 class MemoryTables:
-    """A database that outlives its journals. It stands in for nodes.storage.db.files.Files and for their connections.
+    """A database that outlives its journals. It stands in for locking_and_opening.Files and for their connections.
 
     Attributes:
         changed: locks the database for one thread.

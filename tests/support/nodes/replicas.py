@@ -9,19 +9,19 @@ from dataclasses import dataclass
 
 from common import ids
 from common.config import Config
-from common.protocol.messages import Ping, State, Status
+from common.protocol.requests_and_replies import Ping, State, Status
 from common.rpc.client import PipelinedTransport
 from common.rpc.server import Server
 from nodes.logging_node.service import LoggingNode
 from nodes.replication.anti_entropy import AntiEntropy
 from nodes.replication.core.effects import Settings
 from nodes.replication.core.state_machine import Core
-from nodes.replication.runtime import Replicator
-from nodes.replication.sealing_permission import SealingGate
-from nodes.topics.agreed_settings import Agreement
+from nodes.replication.io_runtime import Replicator
+from nodes.replication.permission_to_write_segments import SealingGate
+from nodes.topics.agreed_retention_limits import Agreement
 from nodes.topics.retention import RetentionJob
-from registry.directory import Directory
-from registry.in_sync import FIRST_RENEWALS_S
+from registry.in_sync_replicas import FIRST_RENEWALS_S
+from registry.service_directory import Directory
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
 from tests.support.servers import serving
 from tests.support.waiting import becomes

@@ -9,7 +9,7 @@ import pyarrow.parquet as pq
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import SEALED
 from nodes.storage.segments.hourly_checksums import sums_of, total
-from nodes.storage.values import checksum
+from nodes.storage.value_types import checksum
 
 MOST_MERGE_STEPS = 1_000  # far more than any log of a test needs
 

@@ -11,8 +11,8 @@ from importlib.util import find_spec
 import pytest
 
 from common.errors import FatalError
-from nodes.hazelcast import java
-from scripts.launcher.processes import ROOT
+from nodes.hazelcast import java_and_jar_lookup
+from scripts.launcher.background_processes import ROOT
 from tests.support import cgroups
 
 ROOT_RIGHTS = "root"  # to make network namespaces
@@ -79,7 +79,7 @@ def is_missing(requirement):
 
 def _has_java():
     try:
-        java.find()
+        java_and_jar_lookup.find()
     except FatalError:
         return False
     return True

@@ -6,7 +6,7 @@ import subprocess
 import sys
 from datetime import UTC, datetime
 
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
 from tests.tools.compare_loki.streams import START_MS, Line, Stream, iso
 
 HOST = "web-1"

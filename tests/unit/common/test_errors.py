@@ -13,7 +13,7 @@ from common.errors import (
     TimedOutError,
     UnreachableError,
 )
-from common.protocol.messages import Code
+from common.protocol.requests_and_replies import Code
 from nodes.storage.db.connections import UnusableError
 from nodes.storage.log.writer import ChangedError
 from scripts.shared.legacy_client import ApiError

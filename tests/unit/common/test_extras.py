@@ -8,7 +8,7 @@ import pytest
 
 from common import extras
 from common.extras import PythonEnvironment, install_hint
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
 
 MCP = "'mcp>=2.4,<3'"
 PIPX = {"pipx_metadata.json": "{}"}

@@ -4,8 +4,8 @@ from contextlib import closing
 
 import pytest
 
-from facade.query.client.subscriptions import Subscriptions
-from facade.scheduler import Scheduler
+from facade.greenlet_scheduler import Scheduler
+from facade.query.client.live_subscriptions import Subscriptions
 from tests.support.facade import MemorySystem
 from tests.support.virtual_time import VirtualLoop
 

@@ -1,4 +1,4 @@
-"""Tests of facade.content_coding: bodies in other character sets."""
+"""Tests of facade.compression_and_charsets: bodies in other character sets."""
 
 import encodings
 import json
@@ -6,7 +6,7 @@ import json
 import pytest
 
 from common.errors import MediaTypeError, RequestError
-from facade import content_coding
+from facade import compression_and_charsets
 
 
 @pytest.mark.parametrize(
@@ -21,7 +21,7 @@ from facade import content_coding
 )
 def test_a_content_type_is_a_media_type_and_a_charset(content_type, expected):
     """Names are compared without regard to case, and a value may be quoted."""
-    assert expected == content_coding.type_and_charset(content_type)
+    assert expected == compression_and_charsets.type_and_charset(content_type)
 
 
 @pytest.mark.parametrize(
@@ -33,7 +33,7 @@ def test_text_is_converted_without_its_byte_order_mark(name, mark):
     mark = mark if name.lower().startswith("utf") or not name else ""
     sent = f"{mark}é".encode(name or "utf-8")
 
-    assert "é" == content_coding.text_of(sent, name)
+    assert "é" == compression_and_charsets.text_of(sent, name)
 
 
 @pytest.mark.parametrize(
@@ -42,15 +42,15 @@ def test_text_is_converted_without_its_byte_order_mark(name, mark):
 def test_other_names_are_refused(name):
     """What Python does not know is refused, and so are its codecs that are no character sets."""
     with pytest.raises(MediaTypeError, match="of Content-Type is not known; send UTF-8"):
-        content_coding.text_of(b"x", name)
+        compression_and_charsets.text_of(b"x", name)
 
 
 def test_a_body_that_is_not_valid_in_its_charset_is_refused():
     """The error names the charset and the place."""
     with pytest.raises(RequestError, match="the body is not valid UTF-8: invalid start byte at 1"):
-        content_coding.text_of(b"a\xff")
+        compression_and_charsets.text_of(b"a\xff")
     with pytest.raises(RequestError, match="the body is not valid UTF-16-LE: truncated data at 2"):
-        content_coding.text_of(b"a\0b", "utf-16le")
+        compression_and_charsets.text_of(b"a\0b", "utf-16le")
 
 
 @pytest.mark.parametrize(
@@ -84,7 +84,7 @@ def test_an_unknown_charset_is_415(http):
 @pytest.mark.parametrize("name", ["utf-8-sig", "koi8-u", "cp874", "Shift_JIS", "ISO_8859-1:1987", "gb18030"])
 def test_names_that_the_field_uses_are_known(name):
     """With hyphens, underscores or colons, in any case."""
-    assert content_coding.codec_of(name)
+    assert compression_and_charsets.codec_of(name)
 
 
 def test_unknown_names_take_no_memory():
@@ -92,6 +92,6 @@ def test_unknown_names_take_no_memory():
     before = len(encodings._cache)
     for number in range(50):
         with pytest.raises(MediaTypeError):
-            content_coding.codec_of(f"charset-{number}")
+            compression_and_charsets.codec_of(f"charset-{number}")
 
     assert before == len(encodings._cache)

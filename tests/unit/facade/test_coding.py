@@ -1,4 +1,4 @@
-"""Tests of facade.content_coding: compressed requests and responses."""
+"""Tests of facade.compression_and_charsets: compressed requests and responses."""
 
 import gzip
 import itertools
@@ -10,7 +10,7 @@ import cramjam
 import pytest
 
 from common.errors import MediaTypeError, RequestError, TooLargeError
-from facade import content_coding
+from facade import compression_and_charsets
 from tests.support.facade import NODES
 from tests.support.ingest import field, stored
 
@@ -64,7 +64,7 @@ BODIES = {
 )
 def test_the_weights_of_accept_encoding_decide(header, *, expected):
     """A weight of 0 refuses a coding, also where another one or `*` is named; a wrong weight counts as 0."""
-    assert expected is content_coding.accepts(header, content_coding.GZIP)
+    assert expected is compression_and_charsets.accepts(header, compression_and_charsets.GZIP)
 
 
 @pytest.mark.parametrize(
@@ -83,7 +83,7 @@ def test_the_weights_of_accept_encoding_decide(header, *, expected):
 )
 def test_a_body_is_decompressed(encoding, body):
     """Identity is no coding; gzip may have several members, and deflate has two forms in the field."""
-    assert b"text" == content_coding.decoded(body, encoding, LIMIT)
+    assert b"text" == compression_and_charsets.decoded(body, encoding, LIMIT)
 
 
 @pytest.mark.parametrize(
@@ -107,7 +107,7 @@ def test_a_body_is_decompressed(encoding, body):
 def test_a_wrong_coding_is_one_error(encoding, body, error, reason):
     """A coding that is unknown, a body that is not valid in it, and one that grows too large are told apart."""
     with pytest.raises(error, match=reason):
-        content_coding.decoded(body, encoding, LIMIT)
+        compression_and_charsets.decoded(body, encoding, LIMIT)
 
 
 @pytest.mark.parametrize(("name", "encode"), CODINGS)
@@ -115,12 +115,12 @@ def test_each_coding_has_the_same_limit_and_refuses_damage(name, encode):
     """No part of a damaged body counts as the whole."""
     body = bytes(encode(LINES))
 
-    assert content_coding.decoded(body, name, len(LINES)) == LINES
+    assert compression_and_charsets.decoded(body, name, len(LINES)) == LINES
     with pytest.raises(TooLargeError):
-        content_coding.decoded(body, name, len(LINES) - 1)
+        compression_and_charsets.decoded(body, name, len(LINES) - 1)
     for damaged in (body[:-1], body[: len(body) // 2], body + b"more text", b""):
         with pytest.raises(RequestError, match="is not valid"):
-            content_coding.decoded(damaged, name, 10 * LIMIT)
+            compression_and_charsets.decoded(damaged, name, 10 * LIMIT)
 
 
 @pytest.mark.slow
@@ -153,19 +153,21 @@ def test_a_bomb_is_not_decompressed_beyond_the_limit(before):
     """Its damaged end is never reached, so it takes no more memory than a valid body."""
     bomb = compress(bytes(10 * LIMIT))[:-8] + bytes(8)
     with pytest.raises(TooLargeError):
-        content_coding.decoded(before + bomb, "gzip", LIMIT)
+        compression_and_charsets.decoded(before + bomb, "gzip", LIMIT)
 
 
 @pytest.mark.parametrize("encoding", [None, "snappy", "gzip"])
 def test_a_format_that_is_itself_snappy_need_not_name_that_coding(encoding):
     body = bytes(cramjam.snappy.compress_raw(b"text"))
-    assert b"text" == content_coding.snappy_decoded(compress(body) if encoding == "gzip" else body, encoding, LIMIT)
+    assert b"text" == compression_and_charsets.snappy_decoded(
+        compress(body) if encoding == "gzip" else body, encoding, LIMIT
+    )
 
 
 def test_each_chunk_of_a_compressed_stream_can_be_read_when_it_arrives():
     """A follower sees an event at once, and not when the compressor's buffer is full."""
     decompressor = zlib.decompressobj(wbits=31)
-    chunks = content_coding.compressed(chunk for chunk in (b"one", b"two"))
+    chunks = compression_and_charsets.compressed(chunk for chunk in (b"one", b"two"))
 
     assert [b"one", b"two"] == [decompressor.decompress(chunk) for chunk in itertools.islice(chunks, 2)]
     assert b"" == decompressor.decompress(b"".join(chunks))
@@ -210,7 +212,7 @@ def test_a_stream_that_the_client_leaves_is_closed():
         finally:
             closed.append(True)
 
-    stream = content_coding.compressed(chunks())
+    stream = compression_and_charsets.compressed(chunks())
     next(stream)
     stream.close()
 
@@ -241,22 +243,22 @@ def test_an_error_before_a_compressed_stream_is_not_compressed(system):
     ],
 )
 def test_a_charset_needs_a_value_and_loses_only_a_pair_of_quotes(content_type, charset):
-    assert content_coding.type_and_charset(content_type) == ("a/b", charset)
+    assert compression_and_charsets.type_and_charset(content_type) == ("a/b", charset)
 
 
 def test_the_weight_of_a_coding_may_follow_another_parameter():
-    assert content_coding.accepts("gzip;level=1;q=0.5", "gzip")
-    assert not content_coding.accepts("gzip;level=1;q=0", "gzip")
+    assert compression_and_charsets.accepts("gzip;level=1;q=0.5", "gzip")
+    assert not compression_and_charsets.accepts("gzip;level=1;q=0", "gzip")
 
 
 def test_raw_deflate_is_understood_although_its_first_byte_looks_like_that_of_zlib():
     stored_block, last_block = b"\x08\x01\x00\xfe\xffa", b"\x03\x00"
-    assert content_coding.decoded(stored_block + last_block, "deflate", LIMIT) == b"a"
+    assert compression_and_charsets.decoded(stored_block + last_block, "deflate", LIMIT) == b"a"
 
 
 def test_a_compressed_stream_that_is_closed_closes_its_source():
     source = (chunk for chunk in (b"a", b"b"))
-    stream = content_coding.compressed(source)
+    stream = compression_and_charsets.compressed(source)
     next(stream)
     stream.close()
     assert list(source) == []

@@ -17,7 +17,7 @@ from facade.alerts.schema import AlertRequest
 from facade.api import query_string
 from facade.loki.logql import literals
 from facade.loki.parameters import Parameters, TimeRange
-from facade.query import counts, read_from_position, table
+from facade.query import counts, read_from_position, table_handler
 from scripts.command_line import program
 from tests.support.javascript import results_in_page
 from tests.support.selection.cases import quick_only
@@ -62,7 +62,7 @@ DAY_MS, YEAR_MS = 86_400_000, 31_536_000_000
 DOORS = {
     "from and to": (lambda text: NOW_MS - query_string.ms_of(text, "from", NOW_MS * 10**6), 0, YEAR_MS),
     "step of counts": (lambda text: counts.parse({"step": text}).request.step_ms, 1_000, YEAR_MS),
-    "step of a table": (lambda text: table.parse({"step": text}).table.plan.step_ms, 1, YEAR_MS),
+    "step of a table": (lambda text: table_handler.parse({"step": text}).table.plan.step_ms, 1, YEAR_MS),
     "wait": (lambda text: 1_000 * read_from_position.wait_s({"wait": text}), 0, 60_000),
     "cooldown": (rule_ms("cooldown"), 0, YEAR_MS),
     "window": (rule_ms("window", above=1), 1_000, DAY_MS),

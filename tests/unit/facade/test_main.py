@@ -12,8 +12,8 @@ import time
 import pytest
 
 from common.hostport import split
-from scripts.launcher.ports import free_addresses, write_config
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
+from scripts.launcher.free_ports import free_addresses, write_config
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.slow  # each test starts programs

@@ -7,7 +7,7 @@ import pytest
 
 from common import config
 from common.errors import ConfigError
-from common.runtime import idle_memory
+from common.runtime import idle_memory_release
 from facade import __main__ as program
 
 
@@ -88,14 +88,14 @@ def test_the_status_has_the_warnings_about_an_open_port_and_the_current_certific
 
 
 def test_the_facade_of_a_host_gets_its_tokens_and_the_keys_of_that_host(start, monkeypatch):
-    monkeypatch.setattr(program, "process", Mock(**{"connections_for_clients.return_value": 100}))
+    monkeypatch.setattr(program, "process_setup", Mock(**{"connections_for_clients.return_value": 100}))
     monkeypatch.setattr(program, "RosterFile", Mock())
     parts = start('[serve]\nhost = "logs.test:5000"\n[facade]\naddress = "0.0.0.0:5000"\n')
     given = parts.Assembly.call_args.kwargs
-    assert program.process.tokens_of.return_value is given["tokens"]
-    assert program.process.keyring_of.return_value is given["keys"]
+    assert program.process_setup.tokens_of.return_value is given["tokens"]
+    assert program.process_setup.keyring_of.return_value is given["keys"]
     assert program.RosterFile.of.return_value is given["hosts"]
-    assert "logs.test:5000" == program.process.keyring_of.call_args.args[2]
+    assert "logs.test:5000" == program.process_setup.keyring_of.call_args.args[2]
     assert 100 == parts.HttpServer.call_args.kwargs["limits"].connections
     parts.logs.set_shows_writes.assert_called_once_with(shown=False)
 
@@ -109,13 +109,13 @@ def test_sigterm_and_sigint_stop_a_facade_in_good_order(start):
 
 
 def test_a_facade_is_known_by_the_port_of_its_option(start, monkeypatch, tmp_path):
-    monkeypatch.setattr(program.process, "keyring_of", Mock())
+    monkeypatch.setattr(program.process_setup, "keyring_of", Mock())
     parts = start("[facade]\nworkers = 1\n", "--port", "6000")
     assert parts.Assembly.call_args.kwargs["own"] == "127.0.0.1:6000"
     assert parts.Assembly.call_args.kwargs["path"] == tmp_path / "config.toml"
-    assert program.process.keyring_of.call_args.args[2] == "127.0.0.1:6000"
+    assert program.process_setup.keyring_of.call_args.args[2] == "127.0.0.1:6000"
     assert parts.HttpServer.call_args.kwargs["on_lone_post"] is parts.Assembly.return_value.look_up_early
-    assert parts.Scheduler.return_value.repeat.call_args.args[0] == idle_memory.CHECK_S
+    assert parts.Scheduler.return_value.repeat.call_args.args[0] == idle_memory_release.CHECK_S
 
 
 def test_a_facade_with_tls_checks_its_files_at_once_and_keeps_a_copy_for_commands(start, tmp_path):

@@ -6,9 +6,9 @@ from contextlib import closing
 import pytest
 
 from common.errors import CostlyQueryError, UnavailableError
-from common.query.cost import INLINE_WORK
+from common.query.search_cost_limits import INLINE_WORK
 from facade import regex_thread
-from facade.scheduler import Scheduler
+from facade.greenlet_scheduler import Scheduler
 
 
 @pytest.fixture

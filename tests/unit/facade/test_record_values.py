@@ -6,13 +6,13 @@ import msgpack
 import pytest
 from msgspec.structs import replace
 
-from common.alerts import titles
-from common.alerts.protocol import Match, Watch
+from common.alerts import title_templates
+from common.alerts.evaluator_protocol import Match, Watch
 from common.protocol import codec
 from common.protocol.admin import Inspect
-from common.protocol.messages import BaseScan, Code, failure
+from common.protocol.requests_and_replies import BaseScan, Code, failure
 from common.protocol.search import NO_SEARCH
-from common.query.drop_queries import parse_drop
+from common.query.ingestion_drop_queries import parse_drop
 from common.query.message_matching import DecodedMessage
 from common.query.parser import parse, parse_table
 from common.query.protocol.search import encoded_search, uses_record_values
@@ -127,4 +127,4 @@ def test_a_negated_drop_without_spaces_spares_what_its_author_meant_to_keep(quer
 
 
 def test_a_title_names_a_missing_value():
-    assert titles.filled(f"{{{RELEASE}}} fails", {RELEASE: None}) == "(no release) fails"
+    assert title_templates.filled(f"{{{RELEASE}}} fails", {RELEASE: None}) == "(no release) fails"

@@ -4,11 +4,11 @@ import pytest
 import urllib3
 
 from common import config
-from common.cluster.roster import Roster, write_roster
+from common.cluster.host_roster import Roster, write_roster
 from common.config import data_folder_lookup
 from common.hostport import split
 from scripts.launcher import lock_and_config_files
-from scripts.launcher.ports import free_addresses, write_config
+from scripts.launcher.free_ports import free_addresses, write_config
 from tests.support.processes import run_program
 from tests.support.servers import facade_on
 from tests.support.waiting import eventually

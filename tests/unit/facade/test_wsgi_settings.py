@@ -6,7 +6,7 @@ from unittest.mock import MagicMock, Mock
 import pytest
 
 from common import config
-from common.cluster.roster import Roster, ports_of, write_roster
+from common.cluster.host_roster import Roster, ports_of, write_roster
 from common.config import data_folder_lookup
 from facade import wsgi
 
@@ -148,7 +148,9 @@ def test_a_facade_waits_for_the_settings_of_a_host_that_it_was_given(machine, mo
 
 
 def test_a_facade_takes_the_new_key_of_its_host(machine, monkeypatch):
-    monkeypatch.setattr(wsgi.process, "keyring_of", lambda _settings, folder, _own: Mock(secret=[*folder.glob("keys")]))
+    monkeypatch.setattr(
+        wsgi.process_setup, "keyring_of", lambda _settings, folder, _own: Mock(secret=[*folder.glob("keys")])
+    )
     host = machine.start_host("a", more='[security]\nkeys = "keys"\n')
     wsgi.create()
     machine.look_again()
@@ -231,21 +233,21 @@ def test_a_facade_stops_looking_for_hosts_once_a_cluster_that_is_configured_by_h
 
 
 def test_a_host_whose_registry_is_listed_is_followed_although_that_registry_answers(machine, monkeypatch):
-    monkeypatch.setattr(wsgi.process, "keyring_of", Mock(return_value=None))
+    monkeypatch.setattr(wsgi.process_setup, "keyring_of", Mock(return_value=None))
     machine.has_registry = True
     host = machine.start_host("a", more='[facade]\naddress = "0.0.0.0:5000"\n')
     wsgi.create()
     assert machine.used_paths == [host]
-    assert wsgi.process.keyring_of.call_args.args[2] == LISTED
+    assert wsgi.process_setup.keyring_of.call_args.args[2] == LISTED
     assert machine.bridge.call_args.kwargs["watch_client"] is wsgi.WaitressHost.return_value.watch_client
     wsgi.logs.configure.assert_called_once_with("facade")
 
 
 def test_a_host_in_another_container_is_not_followed(machine, monkeypatch):
-    monkeypatch.setattr(wsgi.process, "keyring_of", Mock(return_value=None))
+    monkeypatch.setattr(wsgi.process_setup, "keyring_of", Mock(return_value=None))
     monkeypatch.setattr(wsgi, "socket", MagicMock(**{"socket.return_value.__exit__.return_value": False}))
     wsgi.socket.socket.return_value.__enter__.return_value.bind.side_effect = OSError
     machine.start_host("a")
     wsgi.create()
     assert machine.used_paths == [machine.path]
-    assert wsgi.process.keyring_of.call_args.args[2] == config.Config().facade.address
+    assert wsgi.process_setup.keyring_of.call_args.args[2] == config.Config().facade.address

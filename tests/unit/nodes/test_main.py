@@ -12,7 +12,7 @@ import pytest
 from common import config, ids
 from common.errors import PeerError, RefusedError
 from common.protocol.log_message import Message
-from common.protocol.messages import (
+from common.protocol.requests_and_replies import (
     Append,
     Appended,
     Code,
@@ -26,8 +26,8 @@ from common.protocol.messages import (
     Status,
 )
 from common.rpc.client import SingleTransport, ask
-from scripts.launcher.ports import free_addresses, write_config
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
+from scripts.launcher.free_ports import free_addresses, write_config
 from tests.support.nodes.replicas import serving_registry
 from tests.support.processes import run_program, started, wait_for
 from tests.support.waiting import eventually

@@ -2,9 +2,9 @@
 
 import pytest
 
-from common.protocol.messages import Lookup, LookupResult, State
+from common.protocol.requests_and_replies import Lookup, LookupResult, State
 from common.rpc.client import ask
-from scripts.launcher.ports import free_addresses, write_config
+from scripts.launcher.free_ports import free_addresses, write_config
 from tests.support.processes import run_program, started, wait_for
 
 

@@ -63,6 +63,6 @@ def host(tmp_path, monkeypatch):
     monkeypatch.setattr("scripts.serve.membership.HostsClient", lambda *_: made.peers.client)
     monkeypatch.setattr("scripts.serve.command.Cluster.hosts_client", lambda *_: made.peers.client)
     monkeypatch.setattr("scripts.serve.command.Cluster.all_are_ready", lambda _: made.is_ready)
-    monkeypatch.setattr("scripts.launcher.processes.running", list)
-    monkeypatch.setattr("scripts.launcher.processes.why_taken", lambda _address: "")
+    monkeypatch.setattr("scripts.launcher.background_processes.running", list)
+    monkeypatch.setattr("scripts.launcher.background_processes.why_taken", lambda _address: "")
     return made

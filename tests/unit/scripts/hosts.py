@@ -9,14 +9,14 @@ from msgspec.structs import replace
 from structlog.testing import capture_logs
 
 from common import config
+from common.cluster.host_roster import Roster, ports_of
 from common.cluster.process_cluster_id import with_hosts
-from common.cluster.roster import Roster, ports_of
 from common.errors import FatalError, UnreachableError
 from common.protocol.admin import Report
 from common.protocol.cluster_identity import Certainty, Identified, Identify, Profile
-from common.protocol.messages import State
+from common.protocol.requests_and_replies import State
 from common.protocol.roster_exchange import HostEntry, HostsShared, ShareHosts
-from common.runtime import process
+from common.runtime import process_setup
 from scripts.command_line import program
 from scripts.launcher.host_membership import HostsClient
 from tests.support.waiting import ManualClock
@@ -142,7 +142,7 @@ class Host:
 
     def tokens(self):
         """What its facade would check; None if it is open."""
-        return process.tokens_of(config.load(self.data / "serve.toml"), self.data)
+        return process_setup.tokens_of(config.load(self.data / "serve.toml"), self.data)
 
     def has_on_disk(self, secret):
         return any(secret in file.read_text() for file in self.data.iterdir() if file.is_file())

@@ -9,8 +9,8 @@ import urllib3
 from common.security.tokens import digest_of
 from scripts.client import Client
 from scripts.client.client import connection_of
-from scripts.command_line.commands import kind_tables
-from scripts.mcp_server.results import RESULT_BYTES
+from scripts.command_line.commands import message_kind_tables
+from scripts.mcp_server.size_limited_results import RESULT_BYTES
 from scripts.mcp_server.tools import Tools
 from tests.support import commands
 from tests.support.dsn import Dsn
@@ -90,7 +90,7 @@ def test_the_command_of_each_row_opens_exactly_its_lines(client, threefold):
 
     assert [5, 2] == [row["messages"] for row in rows]
     for row in rows:
-        words = shlex.split(kind_tables.page_command(row))[1:]
+        words = shlex.split(message_kind_tables.page_command(row))[1:]
         assert row["messages"] == json.loads(threefold(*words, "-o", "json").stdout)["messages"]
 
 

@@ -7,7 +7,7 @@ import subprocess
 
 import pytest
 
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
 from tests.support.servers import respond
 
 pytestmark = pytest.mark.slow  # each test starts programs

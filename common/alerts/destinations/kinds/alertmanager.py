@@ -6,11 +6,11 @@ from urllib.parse import urlsplit
 import msgspec
 
 from common import ids
-from common.alerts.destinations.content import Contents, Envelope, NotificationContent, Post, combined
-from common.alerts.destinations.links import search_link
-from common.alerts.destinations.pagers import LIFETIME_MS, alert_labels
+from common.alerts.destinations.notification_content import Contents, Envelope, NotificationContent, Post, combined
+from common.alerts.destinations.pager_labels_and_expiry import LIFETIME_MS, alert_labels
 from common.alerts.destinations.rendering import Layout, headline, without_mentions
-from common.alerts.destinations.service import DeliveryLimits, Service
+from common.alerts.destinations.service_interface import DeliveryLimits, Service
+from common.alerts.destinations.web_ui_links import search_link
 from common.alerts.notifications import LabelSet
 
 ALERTS_PATH = "/api/v2/alerts"

@@ -6,10 +6,10 @@ from urllib.parse import parse_qsl, urlencode, urlsplit
 import msgspec
 
 from common.alerts.destinations.chat_and_mail_text import NoticeLayout, heading
-from common.alerts.destinations.content import Envelope, Post
-from common.alerts.destinations.links import links_for_people, row_links
+from common.alerts.destinations.notification_content import Envelope, Post
 from common.alerts.destinations.rendering import SEPARATOR, packed, plain
-from common.alerts.destinations.service import REVOKED, DeliveryLimits, Service
+from common.alerts.destinations.service_interface import REVOKED, DeliveryLimits, Service
+from common.alerts.destinations.web_ui_links import links_for_people, row_links
 from common.flow_control.backoff import Backoff
 
 LAYOUT = NoticeLayout(escapes={"`": "\N{MODIFIER LETTER GRAVE ACCENT}"})  # nothing can be escaped in a code block

@@ -14,13 +14,13 @@ from urllib.parse import urlsplit
 
 from msgspec import Meta, field
 
-from common.alerts.destinations.access import DestinationAccess
-from common.alerts.destinations.attempts import DeliveryAttempt
 from common.alerts.destinations.chat_and_mail_text import NoticeLayout, heading
-from common.alerts.destinations.content import Contents, combined
-from common.alerts.destinations.links import links_for_people, row_links
-from common.alerts.destinations.service import UNTIL_REPAIRED, DeliveryLimits, OwnKeys, Service
+from common.alerts.destinations.notification_content import Contents, combined
+from common.alerts.destinations.service_interface import UNTIL_REPAIRED, DeliveryLimits, OwnKeys, Service
 from common.alerts.destinations.settings import NotifySettings
+from common.alerts.destinations.threads_with_timeout import DeliveryAttempt
+from common.alerts.destinations.url_and_credentials import DestinationAccess
+from common.alerts.destinations.web_ui_links import links_for_people, row_links
 from common.errors import DeliveryError, FailureScope
 
 REPLY_LINES = 1_000  # limit on what a server says in one session; smtplib limits only the length of each line

@@ -6,9 +6,9 @@ from http import HTTPStatus
 import msgspec
 
 from common.alerts.destinations.chat_and_mail_text import NoticeLayout, heading
-from common.alerts.destinations.content import Envelope, Post, combined
-from common.alerts.destinations.links import links_for_people
-from common.alerts.destinations.service import DeliveryLimits, Service
+from common.alerts.destinations.notification_content import Envelope, Post, combined
+from common.alerts.destinations.service_interface import DeliveryLimits, Service
+from common.alerts.destinations.web_ui_links import links_for_people
 from common.flow_control.backoff import Backoff
 
 LAYOUT = NoticeLayout()

@@ -6,11 +6,11 @@ from urllib.parse import urlsplit
 import msgspec
 
 from common import ids
-from common.alerts.destinations.content import Contents, Envelope, Post, alert_key, combined
-from common.alerts.destinations.links import named_links
-from common.alerts.destinations.pagers import alert_labels
+from common.alerts.destinations.notification_content import Contents, Envelope, Post, alert_key, combined
+from common.alerts.destinations.pager_labels_and_expiry import alert_labels
 from common.alerts.destinations.rendering import Layout, headline, without_mentions
-from common.alerts.destinations.service import THROTTLED, DeliveryLimits, Service
+from common.alerts.destinations.service_interface import THROTTLED, DeliveryLimits, Service
+from common.alerts.destinations.web_ui_links import named_links
 
 LAYOUT = Layout(90_000)  # an event may have 512 KB
 

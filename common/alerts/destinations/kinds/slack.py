@@ -5,10 +5,10 @@ import html
 import msgspec
 
 from common.alerts.destinations.chat_and_mail_text import NoticeLayout, heading
-from common.alerts.destinations.content import Envelope, Post
-from common.alerts.destinations.links import links_for_people, row_links
+from common.alerts.destinations.notification_content import Envelope, Post
 from common.alerts.destinations.rendering import SEPARATOR, packed, plain, without_mentions
-from common.alerts.destinations.service import REVOKED, DeliveryLimits, Service
+from common.alerts.destinations.service_interface import REVOKED, DeliveryLimits, Service
+from common.alerts.destinations.web_ui_links import links_for_people, row_links
 
 LAYOUT = NoticeLayout(8_000, {"&": "&amp;", "<": "&lt;", ">": "&gt;"})
 HEADER_BYTES, BLOCK_BYTES = 150, 3_000

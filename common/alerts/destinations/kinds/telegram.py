@@ -7,10 +7,10 @@ import msgspec
 from msgspec import Meta
 
 from common.alerts.destinations.chat_and_mail_text import NoticeLayout, heading
-from common.alerts.destinations.content import Envelope, Post
-from common.alerts.destinations.links import links_for_people, row_links
+from common.alerts.destinations.notification_content import Envelope, Post
 from common.alerts.destinations.rendering import SEPARATOR
-from common.alerts.destinations.service import REVOKED, DeliveryLimits, OwnKeys, Service
+from common.alerts.destinations.service_interface import REVOKED, DeliveryLimits, OwnKeys, Service
+from common.alerts.destinations.web_ui_links import links_for_people, row_links
 
 LAYOUT = NoticeLayout()
 

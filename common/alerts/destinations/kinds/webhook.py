@@ -9,15 +9,15 @@ import msgspec
 from msgspec import Meta
 
 from common import ids
-from common.alerts import digests
+from common.alerts import daily_digest_rows
 from common.alerts.destinations import rendering
-from common.alerts.destinations.content import Contents, Envelope, NotificationContent, Post, combined
 from common.alerts.destinations.error_links import error_link
-from common.alerts.destinations.links import narrowed_query, row_link, search_link
-from common.alerts.destinations.service import DeliveryLimits, OwnKeys, Service
+from common.alerts.destinations.notification_content import Contents, Envelope, NotificationContent, Post, combined
+from common.alerts.destinations.service_interface import DeliveryLimits, OwnKeys, Service
+from common.alerts.destinations.web_ui_links import narrowed_query, row_link, search_link
 from common.alerts.notifications import LINES, TEMPLATE
 from common.protocol.log_message import Message
-from common.query.number_spellings import as_sent
+from common.query.original_number_spellings import as_sent
 from common.topics import shown_name
 
 LINE_BYTES = 4_000  # The limit on the text of a line in JSON, and on its fields.
@@ -66,7 +66,7 @@ def post(envelope: Envelope) -> Post:
         body |= {
             "values": {},
             "changes": _changes(envelope.page_url, content),
-            "notes": digests.notes_of(content.notification),
+            "notes": daily_digest_rows.notes_of(content.notification),
         }
     return Post(envelope.url, msgspec.json.encode(body))
 
@@ -109,7 +109,7 @@ def _changes(page_url: str, digest: NotificationContent) -> list[dict[str, objec
     entries = [
         msgspec.to_builtins(row)
         | {"query": narrowed_query(digest.rule.query, row.query), "link": row_link(page_url, digest, row)}
-        for row in digests.rows_of(digest.notification)
+        for row in daily_digest_rows.rows_of(digest.notification)
     ]
     return entries[: rendering.count_within(CHANGES_BYTES, (len(msgspec.json.encode(entry)) for entry in entries))]
 

@@ -6,7 +6,7 @@ web server logs everything that an application writes to stderr as an error.
 
 from common.analysis.changes.baseline_periods import HOUR_MS, MINUTE_MS, SECOND_MS, Timeline
 from common.analysis.changes.ranking.internet_noise import is_refusal
-from common.analysis.changes.ranking.kinds_behind_finding import is_due_to
+from common.analysis.changes.ranking.message_kinds_behind_finding import is_due_to
 from common.analysis.changes.ranking.routine_errors import is_routine
 from common.analysis.changes.service_series import ServiceSeries
 from common.analysis.changes.time_series import Deviation, LineSeries, Severity

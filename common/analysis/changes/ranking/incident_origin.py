@@ -8,9 +8,9 @@ import math
 from collections.abc import Mapping, Sequence
 
 from common.analysis.changes.baseline_periods import MINUTE_MS, SECOND_MS
-from common.analysis.changes.ranking.failed_calls import failed_calls
+from common.analysis.changes.ranking.failed_service_calls import failed_calls
 from common.analysis.changes.time_series import Deviation, Severity
-from common.query.kinds import kind_keys
+from common.query.message_kinds import classify_record
 from common.text.lazy_regex import lazy_regex
 
 # All weights are in points. Ten times as many lines give one more point.
@@ -151,7 +151,7 @@ def _is_symptom(finding: Deviation, calls: Mapping[Deviation, set[str]], rises: 
 
 
 def _is_request(finding: Deviation) -> bool:
-    return kind_keys.request_of(finding.series.key or "") is not None
+    return classify_record.request_of(finding.series.key or "") is not None
 
 
 def _is_stray(finding: Deviation) -> bool:

@@ -11,12 +11,12 @@ from contextlib import suppress
 from fnmatch import fnmatchcase
 
 from common.analysis.changes.baseline_periods import Timeline
-from common.analysis.changes.ranking.kinds_behind_finding import is_due_to
+from common.analysis.changes.ranking.message_kinds_behind_finding import is_due_to
 from common.analysis.changes.service_series import ServiceSeries
 from common.analysis.changes.time_series import Deviation, LineSeries, sum_steps
-from common.query.kinds import kind_keys, merging_url_paths
-from common.query.kinds.http_requests import Request
-from common.query.kinds.wildcard_matching import ANY
+from common.query.message_kinds import classify_record, merging_url_paths
+from common.query.message_kinds.http_requests import Request
+from common.query.message_kinds.wildcard_matching import ANY
 from common.text.lazy_regex import lazy_regex
 
 MIN_REQUESTS = 3  # Fewer show neither that a route worked, nor that it is refused.
@@ -91,7 +91,7 @@ def is_about_refused_outsiders(finding: Deviation, text: str, service: ServiceSe
     # A drop, or a total of the service (no key), is noise if it disappears without the refusals.
     if finding.is_fall or key is None:
         return is_due_to(is_refusal, finding, service, timeline)
-    if request := kind_keys.request_of(key):
+    if request := classify_record.request_of(key):
         return _is_scanner_request(request, finding, service, timeline)
 
     # A refusal because of a full disk or an expired certificate is the server's fault.
@@ -129,7 +129,7 @@ def is_refusal(kind: LineSeries) -> bool:
     the key, which is the text that all lines of the kind share.
     """
     key = kind.key or ""
-    if request := kind_keys.request_of(key):
+    if request := classify_record.request_of(key):
         # Of the 5xx statuses, only those that scanners typically provoke (501 and 505) are refusals.
         return request.status.startswith("4") or (
             request.status >= "5" and request.status in merging_url_paths.SCANNER_STATUSES
@@ -141,7 +141,11 @@ def is_refusal(kind: LineSeries) -> bool:
 
     # A failed login counts only in plain text ("pattern"), not in an exception, and not if this service was the client
     # whose login failed.
-    return kind_keys.category_of(key) == "pattern" and bool(_REFUSED_LOGIN.search(key)) and not _AS_CLIENT.search(key)
+    return (
+        classify_record.category_of(key) == "pattern"
+        and bool(_REFUSED_LOGIN.search(key))
+        and not _AS_CLIENT.search(key)
+    )
 
 
 def _says_client_was_rejected(kind: LineSeries, text: str) -> bool:
@@ -191,11 +195,11 @@ def _successes_of(failed: Request, service: ServiceSeries) -> LineSeries:
     route = failed.path.replace("[", "[[]").replace(ANY, "*")
     successful = []
     for kind in service.kinds:
-        request = kind_keys.request_of(kind.key or "")
+        request = classify_record.request_of(kind.key or "")
         if request and request.method == failed.method and request.status < "4":
             # A series may merge several similar paths, its `members`. Only those that fit the route count.
             for member in kind.members or [kind]:
-                visit = kind_keys.request_of(member.key or "")
+                visit = classify_record.request_of(member.key or "")
                 if visit and fnmatchcase(visit.path, route):
                     successful.append(member.steps)
     return LineSeries(service.total.service, sum_steps(successful))

@@ -11,8 +11,8 @@ from common.analysis.changes.ranking.harmless_warnings import is_harmless_warnin
 from common.analysis.changes.service_series import ServiceSeries
 from common.analysis.changes.time_series import Deviation
 from common.analysis.changes.volume_drops import LONG_STEP_MS, MIN_FACTOR, heartbeat_interval_ms
-from common.query.kinds import kind_keys
-from common.query.reducers.templates import names_trouble
+from common.query.message_kinds import classify_record
+from common.query.reducers.message_templates import names_trouble
 from common.text.lazy_regex import lazy_regex
 
 MAX_FALSE_JOBS = 0.01  # the chance that any kind of a service is as punctual
@@ -38,7 +38,7 @@ def is_job(missed: Deviation, service: ServiceSeries) -> bool:
     if internet_noise.is_refusal(series) or len(service.kinds) * math.exp(-missed.strength) > MAX_FALSE_JOBS:
         return False
     # Crawlers are punctual too, so a GET request counts only if its path sounds like a job, as "/cron" does.
-    if request := kind_keys.request_of(series.key or ""):
+    if request := classify_record.request_of(series.key or ""):
         return request.method not in ("GET", "HEAD") or bool(_JOB_PATH.search(request.path))
     # Lines about failures are not a job. But a healthy job may report "0 failed" or remove "expired" sessions, so those
     # words are dropped first.
@@ -61,7 +61,7 @@ def is_minor(finding: Deviation, text: str, service: ServiceSeries, timeline: Ti
         return any(0 < run_ms - finding.began_ms < CATCH_UP_MS for run_ms in series.within(timeline.range).firsts_ms)
     if finding.is_fall:
         return _is_ordinary_lull(finding, timeline)
-    if finding.slowdown or kind_keys.request_of(series.key or ""):
+    if finding.slowdown or classify_record.request_of(series.key or ""):
         return False
     return is_harmless_warning(finding, text, service, timeline)
 
@@ -96,7 +96,7 @@ def _is_ordinary_lull(fall: Deviation, timeline: Timeline) -> bool:
     # Short time buckets mean a short range, in which a drop is not explained by the time of day.
     if timeline.range.step_ms < LONG_STEP_MS:
         return False
-    request = kind_keys.request_of(series.key or "")
+    request = classify_record.request_of(series.key or "")
     if request and request.method in ("GET", "HEAD"):  # If a page failed, that would be a finding of its own.
         return True
     if heartbeat_interval_ms(series, timeline.before):

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Sequence
 from common.analysis.changes import rare_lines
 from common.analysis.changes.baseline_periods import Timeline
 from common.analysis.changes.time_series import Deviation, LineSeries
-from common.query.reducers.templates import Paced
+from common.query.reducers.message_templates import Paced
 
 MAX_CHANCE = 0.05  # that any line which is as rare comes as close to a finding
 MAX_PER_ROW = 3

@@ -9,19 +9,19 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
-from common.analysis.changes import report_rows as rows
+from common.analysis.changes import grouping_findings as rows
 from common.analysis.changes.baseline_periods import Timeline
-from common.analysis.changes.log_reader import LogReader, RequestGenerator
+from common.analysis.changes.log_queries import LogReader, RequestGenerator
+from common.analysis.changes.query_for_series import query_of
 from common.analysis.changes.ranking import internet_noise, minor_findings, postgresql_errors
-from common.analysis.changes.ranking.background_failures import is_background
+from common.analysis.changes.ranking.everyday_failures import is_background
 from common.analysis.changes.ranking.incident_origin import origin_of, seriousness
-from common.analysis.changes.ranking.kinds_behind_finding import is_due_to
+from common.analysis.changes.ranking.message_kinds_behind_finding import is_due_to
 from common.analysis.changes.ranking.preceding_events import attach_rare_lines
-from common.analysis.changes.series_search_text import query_of
 from common.analysis.changes.service_series import ServiceSeries
 from common.analysis.changes.time_series import Deviation, LineSeries
 from common.protocol.log_message import fields_of
-from common.query.reducers.templates import Paced
+from common.query.reducers.message_templates import Paced
 from common.text.lazy_regex import lazy_regex
 
 MAX_EXAMPLES = 40  # Each takes a request. Further findings are judged by their kinds alone.

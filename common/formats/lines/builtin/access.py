@@ -9,7 +9,7 @@ from functools import lru_cache
 from typing import Any
 
 from common.formats.key_value_pairs import LINE_CHARACTERS, QUOTED, pairs_among_words
-from common.formats.lines.description import BuiltinDescription, FormatExample
+from common.formats.lines.format_schema import BuiltinDescription, FormatExample
 from common.text import times
 from common.text.lazy_regex import lazy_regex
 

@@ -2,8 +2,8 @@
 
 from collections.abc import Iterator
 
-from common.formats.lines.description import BuiltinDescription, FormatExample
-from common.formats.lines.matching import CompiledFormat
+from common.formats.lines.compile_and_parse import CompiledFormat
+from common.formats.lines.format_schema import BuiltinDescription, FormatExample
 
 HEADER = "#Fields: "
 COLUMNS = 100  # limit on those of a header

@@ -7,7 +7,7 @@ import re
 from typing import Any
 
 from common.formats.key_value_pairs import LINE_CHARACTERS, NAME, PAIR, PAIRS, fields_of_pairs
-from common.formats.lines.description import BuiltinDescription, FormatExample
+from common.formats.lines.format_schema import BuiltinDescription, FormatExample
 from common.text.lazy_regex import lazy_regex
 
 MARKER = "="

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from common.errors import QuerySizeError, RequestError
 from common.query.result_warnings import Caveats
-from facade.loki.logql import syntax
+from facade.loki.logql import metric_syntax_tree
 from facade.loki.logql.metrics import vector_aggregations as vectors
 from facade.loki.logql.metrics.operators import Combiner
 from facade.loki.logql.metrics.range_functions import RangeFunction
@@ -36,7 +36,7 @@ class Series(NamedTuple):
     points: list[tuple[int, float]]
 
 
-def evaluate(query: syntax.MetricQuery, grid: Grid, source: LogSource) -> list[Series]:
+def evaluate(query: metric_syntax_tree.MetricQuery, grid: Grid, source: LogSource) -> list[Series]:
     """Evaluate a metric query at each point of the grid, and return its series. `source` collects any caveats.
 
     The series are ordered by their labels, unless the query sorts a single instant. If exact quantiles need too much
@@ -57,7 +57,7 @@ def evaluate(query: syntax.MetricQuery, grid: Grid, source: LogSource) -> list[S
     return _series(query, _Evaluation(grid, source, sketches=True))
 
 
-def _series(query: syntax.MetricQuery, evaluation: "_Evaluation") -> list[Series]:
+def _series(query: metric_syntax_tree.MetricQuery, evaluation: "_Evaluation") -> list[Series]:
     """Evaluate a metric query at each point in time, and return its series, each with its (time, value) points.
 
     The evaluation yields a *vector* for each point: the value of each series, by its labels. Raises RequestError if
@@ -110,28 +110,28 @@ class _Evaluation(NamedTuple):
     source: LogSource
     sketches: bool
 
-    def vectors(self, query: syntax.MetricQuery, named: set[str]) -> Iterator[Vector]:
+    def vectors(self, query: metric_syntax_tree.MetricQuery, named: set[str]) -> Iterator[Vector]:
         """Return an iterator over the query's vector at each point.
 
         `named` are the labels that an enclosing expression refers to, as in `by (host)`. Its series must carry these,
         even if they are ordinary fields and not stream labels.
         """
         match query:
-            case syntax.Scalar(value) | syntax.Vector(value):
+            case metric_syntax_tree.Scalar(value) | metric_syntax_tree.Vector(value):
                 return itertools.repeat({NO_LABELS: value}, len(self.grid.times_ms))
-            case syntax.RangeAggregation("absent_over_time"):
+            case metric_syntax_tree.RangeAggregation("absent_over_time"):
                 return self._absent(query)
-            case syntax.RangeAggregation():
+            case metric_syntax_tree.RangeAggregation():
                 function = RangeFunction(query, self.grid, self.source, sketches=self.sketches)
                 return function.vectors(named, query.grouping)
-            case syntax.VectorAggregation():
+            case metric_syntax_tree.VectorAggregation():
                 return self._aggregated(query, named)
-            case syntax.LabelReplacement():
+            case metric_syntax_tree.LabelReplacement():
                 return map(Relabeller(query, self.source).apply, self.vectors(query.operand, named | {query.source}))
-            case syntax.BinaryOperation():
+            case metric_syntax_tree.BinaryOperation():
                 return self._combined(query, named)
 
-    def _absent(self, query: syntax.RangeAggregation) -> Iterator[Vector]:
+    def _absent(self, query: metric_syntax_tree.RangeAggregation) -> Iterator[Vector]:
         """`absent_over_time`: 1 at each point whose window has no line, and no series at the others.
 
         The series has the labels to which the selector gives exactly one value.
@@ -146,20 +146,20 @@ class _Evaluation(NamedTuple):
 
         # Group by no labels, so that each vector has one series if its window has any line, and is otherwise empty.
         function = RangeFunction(query, self.grid, self.source)
-        ungrouped = function.vectors(set(), syntax.LabelGrouping(()))
+        ungrouped = function.vectors(set(), metric_syntax_tree.LabelGrouping(()))
         return ({} if vector else {labels: 1.0} for vector in ungrouped)
 
-    def _aggregated(self, query: syntax.VectorAggregation, named: set[str]) -> Iterator[Vector]:
+    def _aggregated(self, query: metric_syntax_tree.VectorAggregation, named: set[str]) -> Iterator[Vector]:
         """Evaluate an aggregation such as `sum by (host)`: on the nodes if possible, and otherwise in the facade.
 
         `named` are the labels that the enclosing expressions refer to, and that the series must therefore have.
         """
-        grouping = query.grouping or syntax.LabelGrouping(())
+        grouping = query.grouping or metric_syntax_tree.LabelGrouping(())
         operand = query.operand
         # Some aggregations can be left to the nodes. `sum by (host) (count_over_time(...))` is just the count of lines
         # by host, for which they return far fewer rows.
         if (
-            isinstance(operand, syntax.RangeAggregation)
+            isinstance(operand, metric_syntax_tree.RangeAggregation)
             and not operand.grouping
             and operand.function != "absent_over_time"
         ):
@@ -175,14 +175,14 @@ class _Evaluation(NamedTuple):
         aggregator = vectors.Aggregator(query, self.source.paced, self.source.caveats)
         return map(aggregator.apply, self.vectors(operand, operand_labels))
 
-    def _combined(self, query: syntax.BinaryOperation, named: set[str]) -> Iterator[Vector]:
+    def _combined(self, query: metric_syntax_tree.BinaryOperation, named: set[str]) -> Iterator[Vector]:
         """Evaluate both operands of a binary operation, and apply its operator at each point."""
         combiner = Combiner(query, self.source.paced)
         left = query.left
         right = query.right
-        if isinstance(left, syntax.Scalar):
+        if isinstance(left, metric_syntax_tree.Scalar):
             return (combiner.with_number(vector, left.value, is_left=True) for vector in self.vectors(right, named))
-        if isinstance(right, syntax.Scalar):
+        if isinstance(right, metric_syntax_tree.Scalar):
             return (combiner.with_number(vector, right.value, is_left=False) for vector in self.vectors(left, named))
         # A series carries an ordinary field only if the query names it. So add the labels in `group_left (...)` or
         # `group_right (...)`, which are `included`, and those in `on (...)`. `without` means `ignoring (...)`.
@@ -192,7 +192,7 @@ class _Evaluation(NamedTuple):
         return map(combiner.of_vectors, self.vectors(left, named), self.vectors(right, named))
 
 
-def _grouped(labels: set[str], grouping: syntax.LabelGrouping | None) -> set[str]:
+def _grouped(labels: set[str], grouping: metric_syntax_tree.LabelGrouping | None) -> set[str]:
     """The labels of series after a grouping."""
     if grouping is None:
         return labels
@@ -201,19 +201,19 @@ def _grouped(labels: set[str], grouping: syntax.LabelGrouping | None) -> set[str
     return set(grouping.labels)
 
 
-def _parts_of(query: syntax.MetricQuery) -> Iterator[syntax.MetricQuery]:
+def _parts_of(query: metric_syntax_tree.MetricQuery) -> Iterator[metric_syntax_tree.MetricQuery]:
     """Yield a query and all its subexpressions, recursively."""
     yield query
-    if isinstance(query, syntax.BinaryOperation):
+    if isinstance(query, metric_syntax_tree.BinaryOperation):
         yield from _parts_of(query.left)
         yield from _parts_of(query.right)
-    elif isinstance(query, syntax.VectorAggregation | syntax.LabelReplacement):
+    elif isinstance(query, metric_syntax_tree.VectorAggregation | metric_syntax_tree.LabelReplacement):
         yield from _parts_of(query.operand)
 
 
-def _is_quantile(query: syntax.MetricQuery) -> bool:
-    return isinstance(query, syntax.RangeAggregation) and query.quantile is not None
+def _is_quantile(query: metric_syntax_tree.MetricQuery) -> bool:
+    return isinstance(query, metric_syntax_tree.RangeAggregation) and query.quantile is not None
 
 
-def _is_sort(query: syntax.MetricQuery) -> bool:
-    return isinstance(query, syntax.VectorAggregation) and query.function in _SORTS
+def _is_sort(query: metric_syntax_tree.MetricQuery) -> bool:
+    return isinstance(query, metric_syntax_tree.VectorAggregation) and query.function in _SORTS

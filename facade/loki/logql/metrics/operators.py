@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator
 
 from common.errors import RequestError
 from common.query.loki.logql_syntax_tree import COMPARISONS
+from facade.loki.logql.metric_syntax_tree import BinaryOperation
 from facade.loki.logql.metrics.vector_aggregations import (
     Labels,
     PacedLoop,
@@ -19,7 +20,6 @@ from facade.loki.logql.metrics.vector_aggregations import (
     text_of,
     without_copy_number,
 )
-from facade.loki.logql.syntax import BinaryOperation
 
 
 class Combiner:

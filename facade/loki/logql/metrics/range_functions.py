@@ -1,8 +1,9 @@
 """Evaluates a LogQL range function, such as `rate({app="web"}[5m])`, at each point in time of a query.
 
-Usually the nodes aggregate the lines into a table of time buckets (see `table_plans`). If the function's windows do not
-overlap, each window is one bucket. Otherwise the facade slides a window over the buckets. The facade reads the lines
-themselves only if the query needs a *formatted* value, which only it can compute, such as the result of a template.
+Usually the nodes aggregate the lines into a table of time buckets (see `node_aggregation_plans`). If the function's
+windows do not overlap, each window is one bucket. Otherwise the facade slides a window over the buckets. The facade
+reads the lines themselves only if the query needs a *formatted* value, which only it can compute, such as the result of
+a template.
 
 A *sample* is a time, a series, a number and a weight. A *vector* has the value of each series at one point. A *pushed*
 record came through Loki's API, and all others came through *other routes*.
@@ -15,28 +16,28 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from common.errors import QuerySizeError, RequestError, TableLimitError
-from common.query import functions, quantities
+from common.query import functions, number_and_unit_parsing
 from common.query.expressions import Value
 from common.query.functions.base import StateAggregate, is_huge
-from common.query.loki import filters, label_value_parsing
-from common.query.loki.line_accessors import Asked, series_key
-from common.query.loki.line_pipeline import ERROR, LabelledLine
+from common.query.loki import filters_to_conditions, label_value_parsing
+from common.query.loki.host_pod_file_labels import Origin
 from common.query.loki.logql_syntax_tree import Drop, LabelFilter, LogQuery, names_in
-from common.query.loki.origin_labels import Origin
+from common.query.loki.pushed_line_expressions import Asked, series_key
+from common.query.loki.run_pipeline_on_line import ERROR, LabelledLine
 from common.query.loki_labels import DETECTED_LEVEL
-from common.query.plan import Plan
+from common.query.pipeline_plans import Plan
 from common.query.result_warnings import Caveats
 from facade.loki.logql import query_warnings
-from facade.loki.logql.line_scanner import LABEL_BYTES, LineScanner, check_formatted
-from facade.loki.logql.metrics import sliding_window, table_plans
+from facade.loki.logql.fetch_log_lines import LABEL_BYTES, LineScanner, check_formatted
+from facade.loki.logql.metric_syntax_tree import LabelGrouping, RangeAggregation
+from facade.loki.logql.metrics import node_aggregation_plans, sliding_window
 from facade.loki.logql.metrics.sliding_window import Sample
 from facade.loki.logql.metrics.time_grid import Grid, millisecond_of
 from facade.loki.logql.metrics.vector_aggregations import INNER_SERIES, Labels, Vector
 from facade.loki.logql.node_access import LogSource
 from facade.loki.logql.pipeline import StoredLine
-from facade.loki.logql.syntax import LabelGrouping, RangeAggregation
 from facade.loki.logql.translate_to_search import Derived
-from facade.memory import LogqlMemory
+from facade.memory_limits import LogqlMemory
 
 SERIES_LABELS = 60  # A series has at most this many labels. Its table needs four more columns.
 SERIES_BYTES = 600  # A series takes this much memory in all vectors and windows together, without its labels.
@@ -159,7 +160,7 @@ class RangeFunction:
         dropped: set[str] = set()
         for stage in log.stages:
             if isinstance(stage, LabelFilter):
-                tested.update(test.label for test in filters.tests_in(stage))
+                tested.update(test.label for test in filters_to_conditions.tests_in(stage))
             elif isinstance(stage, Drop):
                 dropped.update(names_in(stage.labels))
         handles_errors = ERROR in tested or ERROR in dropped
@@ -167,7 +168,9 @@ class RangeFunction:
             return
 
         # Translate the query again, with strict filters.
-        stages = (filters.strict(stage) if isinstance(stage, LabelFilter) else stage for stage in log.stages)
+        stages = (
+            filters_to_conditions.strict(stage) if isinstance(stage, LabelFilter) else stage for stage in log.stages
+        )
         self._pipeline = self._source.pipeline(LogQuery(log.selector, tuple(stages)))
         self._translation = self._pipeline.translation
 
@@ -191,15 +194,15 @@ class RangeFunction:
 
         # If the windows do not overlap, the nodes' table has the final results.
         if not self._windows.overlap:
-            plan = table_plans.results(self._windows, keys, measured, self._function, self._parameter)
+            plan = node_aggregation_plans.results(self._windows, keys, measured, self._function, self._parameter)
             return self._by_window(self._samples_of_table(series, plan))
 
         # Otherwise it has partial results, which the facade merges for each window.
         if self._sketches and self._query.quantile is not None:
             self._note_approximate()
-            plan = table_plans.sketches(self._windows, keys, measured)
+            plan = node_aggregation_plans.sketches(self._windows, keys, measured)
         else:
-            plan = table_plans.partials(self._windows, keys, measured, self._aggregate)
+            plan = node_aggregation_plans.partials(self._windows, keys, measured, self._aggregate)
         return self._slide(self._samples_of_table(series, plan))
 
     def _grouping_subjects(self, identity: "_Identity") -> list[str | None]:
@@ -303,7 +306,7 @@ class RangeFunction:
         The nodes count them first, so that too many are refused before any is read.
         """
         after, before = self._windows.bounds()
-        [[matches]] = self._source.rows(self._translation.search, after, before, table_plans.LINE_COUNT)
+        [[matches]] = self._source.rows(self._translation.search, after, before, node_aggregation_plans.LINE_COUNT)
         check_formatted(matches)
         for message_id, line in LineScanner(self._source, self._pipeline).scan(after, before):
             number = self._number_of(line)
@@ -322,7 +325,7 @@ class RangeFunction:
         quantity = _QUANTITY_BY_UNIT[self._query.unwrap.unit]
         if not isinstance(line, StoredLine):
             text = label_value_parsing.respelled(quantity, text) or ""
-        number = quantities.READERS[quantity](text)
+        number = number_and_unit_parsing.READERS[quantity](text)
         if number is None or not math.isfinite(number):
             if text:  # in LogQL, an empty label is absent
                 self._source.caveats.skip(self._label, 1, text)

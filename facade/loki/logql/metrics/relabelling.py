@@ -9,13 +9,13 @@ import sys
 from collections import Counter
 
 from common.errors import RequestError
-from common.query import tree
-from common.query.cost import cost_of
+from common.query import condition_tree
+from common.query.search_cost_limits import cost_of
+from facade.greenlet_scheduler import connection_closed
+from facade.loki.logql.metric_syntax_tree import LabelReplacement
 from facade.loki.logql.metrics.vector_aggregations import COPY_NUMBER, Labels, Vector, without_copy_number
 from facade.loki.logql.node_access import LogSource
-from facade.loki.logql.syntax import LabelReplacement
 from facade.regex_thread import offloaded
-from facade.scheduler import connection_closed
 
 VALUE_CHARACTERS = 65_536  # A new value has at most this length, because each nested call could multiply it.
 LABEL_BYTES = 100  # Each label of a changed series takes this much memory.
@@ -32,8 +32,8 @@ class Relabeller:
         self._source = source
         whole = f"^(?:{query.expression})$"
         try:
-            self._cost = cost_of(tree.Regex(query.source, whole))
-            self._expression = tree.compiled(whole, captures=True)
+            self._cost = cost_of(condition_tree.Regex(query.source, whole))
+            self._expression = condition_tree.compiled(whole, captures=True)
         except ValueError as error:
             raise RequestError(
                 f"the regular expression {query.expression[:100]!r} of label_replace is not valid: {error}. "

@@ -1,9 +1,9 @@
 """Rewrites a mistyped query, or one in another tool's syntax, into the query that was probably meant.
 
 For example, `level:error | head 5` becomes a query with `level=error` and `limit 5`. Start with `corrected`, which
-applies the regular-expression rules in `rewrites`. A `Draft` collects the explanations and the *ambiguities*: reasons
-why the result may differ from what the user wanted. Quoted text is masked meanwhile, so that no rule changes it (see
-`quote_masking`).
+applies the regular-expression rules in `rewrite_rules`. A `Draft` collects the explanations and the *ambiguities*:
+reasons why the result may differ from what the user wanted. Quoted text is masked meanwhile, so that no rule changes it
+(see `quote_masking`).
 
 The result is only ever a suggestion. What a query matches never depends on this package.
 """
@@ -18,10 +18,10 @@ from typing import NamedTuple
 from common.errors import QueryError
 from common.query import parser, stages
 from common.query.editor_outline import PIPELINE_PREFIX, outline
-from common.query.query_splitting import read_pipeline
-from facade.query.advisor.rewriting import ambiguities, quote_masking, rewrites
-from facade.query.advisor.rewriting.draft import Draft, LogFacts, RewriteAmbiguity
-from facade.query.advisor.rewriting.rewrites import Rewrite
+from common.query.split_query_text import read_pipeline
+from facade.query.advisor.rewriting import ambiguities, quote_masking, rewrite_rules
+from facade.query.advisor.rewriting.draft_query import Draft, LogFacts, RewriteAmbiguity
+from facade.query.advisor.rewriting.rewrite_rules import Rewrite
 
 MAX_CHARACTERS = 1_000  # A longer query is not corrected, because some patterns take quadratic time.
 MAX_PASSES = 4  # One rewrite may enable an earlier one, so a condition is rewritten up to this many times.
@@ -57,7 +57,10 @@ def may_need_rewrite(text: str) -> bool:
     query = _normalised(text)
     if "|" in query:
         return True
-    for rules, subject in ((rewrites.WHOLE_QUERY, query), (rewrites.CONDITIONS, _without_spaced_operators(query))):
+    for rules, subject in (
+        (rewrite_rules.WHOLE_QUERY, query),
+        (rewrite_rules.CONDITIONS, _without_spaced_operators(query)),
+    ):
         for rule in rules:
             if not rule.needs_log and _compiled(rule.pattern).search(subject):
                 return True
@@ -96,13 +99,13 @@ def corrected(
     has_prefix = parser.is_pipeline(text)
     draft = Draft(log or LogFacts(), frozenset(re.findall(_DEFINED_NAME, " ".join([text, *other_queries]))))
     query = _normalised(text)
-    if any(_compiled(pattern).search(query) for pattern in rewrites.UNTRANSLATABLE):
+    if any(_compiled(pattern).search(query) for pattern in rewrite_rules.UNTRANSLATABLE):
         return None
 
     # Recognise the languages that the query resembles, then rewrite it: first as a whole, then stage by stage.
-    draft.dialects = {dialect for dialect, sign in rewrites.DIALECTS.items() if _compiled(sign).search(query)}
+    draft.dialects = {dialect for dialect, sign in rewrite_rules.DIALECTS.items() if _compiled(sign).search(query)}
     ambiguities.check_typed(query, draft)
-    query = _apply_rules(query, rewrites.WHOLE_QUERY, draft)
+    query = _apply_rules(query, rewrite_rules.WHOLE_QUERY, draft)
     query = _correct_pipeline(query, draft, has_topics=has_topics, is_plain=not (reads_stages or has_prefix))
 
     # Correct the field names in other parameters. They refer to the messages, not to the result of a stage.
@@ -131,7 +134,7 @@ def _normalised(text: str) -> str:
 
 def _without_spaced_operators(condition: str) -> str:
     """Spaces around an operator are valid. They are removed so that the patterns need not allow for them."""
-    return quote_masking.hidden(_compiled(rewrites.SPACED_OPERATOR).sub(r"\1\2\3\4", condition))
+    return quote_masking.hidden(_compiled(rewrite_rules.SPACED_OPERATOR).sub(r"\1\2\3\4", condition))
 
 
 def _with_groups(table: CorrectedQuery, columns: Mapping[str, str], *, has_topics: bool) -> CorrectedQuery:
@@ -187,11 +190,11 @@ def _to_suggestion(query: str, draft: Draft, *, has_topics: bool, reads_stages: 
     if not draft.explanations:  # The query is in our own language, and lacks at most the pipeline prefix.
         draft.ambiguities.clear()
     if is_table and not reads_stages:
-        draft.explanations.append(rewrites.NEEDS_TABLE)
+        draft.explanations.append(rewrite_rules.NEEDS_TABLE)
     elif not is_table and _needs_prefix(query, outlined.stored, has_topics=has_topics):
         query = outlined.stored
         if not reads_stages:
-            draft.explanations.append(rewrites.NEEDS_PREFIX)
+            draft.explanations.append(rewrite_rules.NEEDS_PREFIX)
     if not draft.explanations:
         return None
 
@@ -212,7 +215,8 @@ def _correct_pipeline(query: str, draft: Draft, *, has_topics: bool, is_plain: b
     # Translate the stages of other tools. One of them may become several of ours, or none.
     if is_invalid:
         respelled = (
-            part if _keyword(part) == "where" else _apply_rules(part, rewrites.STAGES, draft) for part in raw_stages
+            part if _keyword(part) == "where" else _apply_rules(part, rewrite_rules.STAGES, draft)
+            for part in raw_stages
         )
         raw_stages = [stage for part in respelled for stage in part.split(" | ") if stage]
     draft.defined_names |= frozenset(re.findall(_DEFINED_NAME, " ".join(raw_stages)))
@@ -272,7 +276,7 @@ def _correct_condition(text: str, draft: Draft) -> str:
     """Rewrite a condition until it is stable, at most MAX_PASSES times, and note the ambiguities of the result."""
     for _ in range(MAX_PASSES):
         before = _without_spaced_operators(text)
-        text = _apply_rules(before, rewrites.CONDITIONS, draft)
+        text = _apply_rules(before, rewrite_rules.CONDITIONS, draft)
         if text == before:
             break
         # A rule may have removed a term, such as a time range, and left its AND dangling.
@@ -288,7 +292,7 @@ def _correct_stage(text: str, draft: Draft) -> str:
     columns. Conditions are left alone after a stage such as `stats`, where they no longer test stored messages.
     """
     pieces = re.split(_CONDITION_OF_FUNCTION, text)  # The conditions are at the odd indices.
-    pieces[::2] = [_apply_rules(piece, rewrites.COLUMNS, draft) for piece in pieces[::2]]
+    pieces[::2] = [_apply_rules(piece, rewrite_rules.COLUMNS, draft) for piece in pieces[::2]]
     if draft.reads_messages:
         start = draft.parameters.get("from")
         pieces[1::2] = [_correct_condition(piece, draft) for piece in pieces[1::2]]
@@ -307,7 +311,7 @@ def _correct_columns(names: str, draft: Draft) -> str:
     """
     meant = []
     for typed in names.split(","):
-        name = _apply_rules(typed, rewrites.COLUMNS, draft) if re.fullmatch(r"[\w.@()]+", typed) else typed
+        name = _apply_rules(typed, rewrite_rules.COLUMNS, draft) if re.fullmatch(r"[\w.@()]+", typed) else typed
 
         # This search finds a message that has a level, but no stored field called "level".
         if name == "level" and name not in draft.defined_names and draft.finds('level=* -"level"=*'):

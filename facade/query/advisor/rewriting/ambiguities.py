@@ -15,11 +15,11 @@ from contextlib import suppress
 
 from common.errors import QueryError
 from common.query import parser
+from common.query.condition_tree import Builtin, Contains, terms
 from common.query.editor_outline import PIPELINE_PREFIX
-from common.query.plan import StagedQuery
-from common.query.tree import Builtin, Contains, terms
+from common.query.pipeline_plans import StagedQuery
 from facade.query.advisor.rewriting import quote_masking
-from facade.query.advisor.rewriting.draft import Dialect, Draft, LogFacts, RewriteAmbiguity
+from facade.query.advisor.rewriting.draft_query import Dialect, Draft, LogFacts, RewriteAmbiguity
 
 WARNING = "The suggestion may differ in meaning from what you typed."
 

@@ -51,7 +51,7 @@ SHORTEST_TYPO = 4  # Shorter names that differ in one letter, such as pid and ui
 
 
 class NamedUnit(NamedTuple):
-    """A unit: its key in `quantities.READERS`, its seconds or bytes, and the names that state it, split into words."""
+    """A unit: its key in `READERS`, its seconds or bytes, and the names that state it, split into words."""
 
     kind: str
     size: float

@@ -3,7 +3,7 @@
     @service=nginx status=500   becomes   @service=nginx | format nginx | where status=500
 
 The query's first filter is split into *conjuncts*, the conditions that are joined by AND. Those that read an extracted
-field move behind the new stage. `format_suggestions` decides when to suggest this.
+field move behind the new stage. `format_stage_suggestions` decides when to suggest this.
 """
 
 import functools
@@ -14,13 +14,13 @@ from typing import NamedTuple
 from common.errors import QueryError
 from common.query import parser
 from common.query.column_types import is_internal
-from common.query.dimensions import LEVEL, shape_field
+from common.query.condition_tree import And, Builtin, Condition, Equals, Subject, subjects, terms
 from common.query.editor_outline import PIPELINE_PREFIX
-from common.query.plan import StagedQuery, on_messages, required_conditions, stored_subjects
-from common.query.query_splitting import read_pipeline
+from common.query.group_by_dimensions import LEVEL, shape_field
+from common.query.pipeline_plans import StagedQuery, on_messages, required_conditions, stored_subjects
+from common.query.split_query_text import read_pipeline
 from common.query.stages.format import ApplyFormat, format_stage
-from common.query.text import folded
-from common.query.tree import And, Builtin, Condition, Equals, Subject, subjects, terms
+from common.query.text_normalisation import folded
 from facade.query.advisor.rewriting import MAX_CHARACTERS, quote_masking
 
 LEVEL_NAME = "level"  # stands for the level among the names of fields

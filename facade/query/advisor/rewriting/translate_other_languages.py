@@ -1,4 +1,4 @@
-"""Translates SQL, LogQL, grep and the stages of other tools into our query language, for the rules in `rewrites`.
+"""Translates SQL, LogQL, grep and the stages of other tools into our query language, for the rules in `rewrite_rules`.
 
 Each public function receives the match of a rule's regular expression and the `Draft`, and returns the replacement
 text, or None to leave the match unchanged. They translate only the structure; later rules correct conditions and names.
@@ -11,10 +11,10 @@ from re import Match
 import re2
 
 from common.query import functions, stages
-from common.query.time_steps import HOUR_MS
+from common.query.time_buckets import HOUR_MS
 from common.text import durations
 from facade.query.advisor.rewriting import field_name_guessing, quote_masking
-from facade.query.advisor.rewriting.draft import Dialect, Draft
+from facade.query.advisor.rewriting.draft_query import Dialect, Draft
 
 SELECT = (
     r"(?is)\Aselect (?P<distinct>distinct )?(?P<columns>.+?)(?= from | where | group by )(?: from (?P<table>\S+?))?"

@@ -1,4 +1,4 @@
-"""Translates single terms and field names of a query, for the rules in `rewrites` that need more than a template.
+"""Translates single terms and field names of a query, for the rules in `rewrite_rules` that need more than a template.
 
 Each public function receives the match of a rule's regular expression and the `Draft`, and returns the replacement
 text, or None to leave the match unchanged. `draft.finds` runs a brief search of the log, and returns None if it cannot
@@ -8,12 +8,12 @@ tell. `draft.flag_…` notes that the correction may change the meaning, so that
 import re
 from re import Match
 
-from common.formats.lines.description import FORMAT_FIELD
-from common.query import quantities
+from common.formats.lines.format_schema import FORMAT_FIELD
+from common.query import number_and_unit_parsing
 from common.query.service_and_host import SUBJECTS
 from common.text import durations
 from facade.query.advisor.rewriting import ambiguities, field_name_guessing, quote_masking
-from facade.query.advisor.rewriting.draft import Draft
+from facade.query.advisor.rewriting.draft_query import Draft
 
 _ADDRESS_OR_LINE = (
     r"(?:localhost|node:[\w/]+|\S+\.(?:com|net|org|io|local|internal|c|cc|cpp|cs|go|java|js|php|py|rb|rs|ts)):[\d:]+"
@@ -460,8 +460,8 @@ def in_other_duration(match: Match[str], draft: Draft) -> str | None:
     # Find a field with a similar name, and express the quantity in seconds. A bare number has the typed field's unit.
     other = draft.similar_field(field_name_guessing.without_unit(name))
     other_unit = field_name_guessing.unit_in(other)
-    number = quantities.number(quantity)
-    seconds = quantities.seconds(quantity) if number is None else number * unit.size
+    number = number_and_unit_parsing.number(quantity)
+    seconds = number_and_unit_parsing.seconds(quantity) if number is None else number * unit.size
     if not other_unit or other_unit.kind != "duration" or seconds is None:
         return None
 
@@ -475,7 +475,7 @@ def in_unit_of_field(match: Match[str], draft: Draft) -> str | None:
     """Convert a quantity to the unit in the field's name: `took_ms>1s` becomes `took_ms>1000`."""
     name, operator, quantity = match.groups()
     unit = field_name_guessing.unit_in(name)
-    amount = quantities.READERS[unit.kind](quantity) if unit else None
+    amount = number_and_unit_parsing.READERS[unit.kind](quantity) if unit else None
 
     # Convert only if the field has plain numbers, which `>=0` tests. Values such as "12ms" are compared with their
     # units.

@@ -9,15 +9,15 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.query.arrow import columns
-from common.query.cost import TimeBudget
-from common.query.loki.line_accessors import Asked, decode_reading
+from common.query.loki.pushed_line_expressions import Asked, decode_reading
 from common.query.loki_labels import Label
-from common.query.text import LAYOUT
-from nodes.query.evaluation import json_lines, logql_labels
-from nodes.query.evaluation.loki_lines import pipeline
+from common.query.search_cost_limits import TimeBudget
+from common.query.text_normalisation import LAYOUT
+from nodes.query.evaluation import logql_labels, rebuild_json_lines
+from nodes.query.evaluation.batch_after_stages import StagedBatch, spread
+from nodes.query.evaluation.loki_lines import logql_pipeline
 from nodes.query.evaluation.loki_lines.restore_lines_and_labels import PushedRecords, StoredSearch
-from nodes.query.evaluation.staged_batch import StagedBatch, spread
-from nodes.storage.batch import Batch
+from nodes.storage.arrow_batch_exports import Batch
 
 
 def column(
@@ -36,9 +36,9 @@ def column(
         """Return the label's values as they are defined for records that were not pushed."""
         # Two special labels stand for the original JSON line, and for the `__error__` that `| json` would give it.
         if label.or_text == "rebuilt":
-            return json_lines.rebuilt(stored, wanted, budget)
+            return rebuild_json_lines.rebuilt(stored, wanted, budget)
         if label.or_text == "error":
-            return json_lines.errors(stored, wanted, budget)
+            return rebuild_json_lines.errors(stored, wanted, budget)
         return batch.field(plain.subject) if isinstance(batch, StagedBatch) else logql_labels.column(batch, plain)
 
     # Only pushed records have a layout. If no wanted record has one, the ordinary definition is enough.
@@ -64,6 +64,6 @@ def _of_pushed(batch: Batch, label: Label, mask: pa.Array, budget: TimeBudget, s
         return pa.nulls(len(batch), pa.string())
 
     # There is usually one slice. Records with more layouts than their cache can hold are processed in several.
-    pieces = [pipeline.read(records, reading) for records in PushedRecords(batch, mask, budget, search).slices()]
+    pieces = [logql_pipeline.read(records, reading) for records in PushedRecords(batch, mask, budget, search).slices()]
     values = pa.concat_arrays(list(map(columns.plain, pieces))) if len(pieces) > 1 else pieces[0]
     return spread(columns.widened(values), mask)

@@ -19,15 +19,15 @@ import pyarrow.compute as pc
 
 from common.protocol.log_message import fields_of
 from common.query.arrow import columns, strings
-from common.query.cost import TimeBudget
+from common.query.condition_tree import Condition
 from common.query.loki import restoring_pushed_lines
-from common.query.loki.line_timestamps import MOST_DIGITS, Clock
+from common.query.loki.rebuild_line_timestamps import MOST_DIGITS, Clock
 from common.query.loki.restoring_pushed_lines import Hole, HoleSource, LabelLayout, LineLayout, Part, PushedEntry
 from common.query.loki_labels import DEFAULTS, DETECTED_LEVEL
-from common.query.text import LAYOUT, REMAINDER
-from common.query.tree import Condition
+from common.query.search_cost_limits import TimeBudget
+from common.query.text_normalisation import LAYOUT, REMAINDER
 from nodes.query.evaluation.loki_lines import timestamp_texts
-from nodes.storage.batch import Batch
+from nodes.storage.arrow_batch_exports import Batch
 
 FEW_LAYOUTS, ROWS_PER_LAYOUT = 64, 8  # with more layouts than both allow, lines are restored faster one by one
 

@@ -1,13 +1,13 @@
 """Rebuilds the timestamp texts of lines that were pushed through Loki's API, from the times of their records.
 
-A `Clock` describes how a line wrote its time. This is `common.query.loki.line_timestamps.Clock.spelled` for whole
-columns.
+A `Clock` describes how a line wrote its time. This is `common.query.loki.rebuild_line_timestamps.Clock.spelled` for
+whole columns.
 """
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from common.query.loki.line_timestamps import DIGITS, EPOCH, ISO, TICK_NS, Clock
+from common.query.loki.rebuild_line_timestamps import DIGITS, EPOCH, ISO, TICK_NS, Clock
 
 _FRACTIONS = 4_096  # of a millisecond, in the three digits of an id that follow its version
 

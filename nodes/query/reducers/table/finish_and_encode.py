@@ -11,7 +11,7 @@ import pyarrow.compute as pc
 
 from common import ids
 from common.errors import TableLimitError
-from common.protocol.messages import PAGE_BYTES, REPLY_BYTES
+from common.protocol.requests_and_replies import PAGE_BYTES, REPLY_BYTES
 from common.query.arrow import columns
 from common.query.column_types import Kind
 from common.query.protocol.tables import Tabulated, packed_rows

@@ -12,19 +12,19 @@ from typing import NamedTuple, TypeGuard
 import pyarrow as pa
 
 from common import ids
-from common.query import tree
+from common.query import condition_tree
 from common.query.column_types import TIME, Kind, SortKey, Timeframe
-from common.query.cost import FORM_COST, cost_of
-from common.query.dimensions import LEVEL, is_field
-from common.query.plan import Plan, schema_after
+from common.query.condition_tree import ERROR_DIMENSIONS, And, Builtin, Condition, Pattern, Subject
+from common.query.group_by_dimensions import LEVEL, is_field
+from common.query.pipeline_plans import Plan, schema_after
 from common.query.protocol.tables import Tabulate, decoded_plan
 from common.query.result_warnings import Caveats
+from common.query.search_cost_limits import FORM_COST, cost_of
 from common.query.stages.base import RowStage, Stage
 from common.query.stages.stats import Stats
-from common.query.tree import ERROR_DIMENSIONS, And, Builtin, Condition, Pattern, Subject
-from nodes.query.evaluation import dimensions, searching
+from nodes.query.evaluation import apply_search_to_batch, group_by_dimensions
 from nodes.query.evaluation.arrow_rows_for_stages import BatchRows
-from nodes.query.evaluation.time_steps import PhasedSteps, Steps
+from nodes.query.evaluation.time_buckets import PhasedSteps, Steps
 from nodes.query.reducers.base import ParallelReducer
 from nodes.query.reducers.table.aggregation import Aggregation, Partials
 from nodes.query.reducers.table.post_scan_stages import ResultTable, TableContext
@@ -32,7 +32,7 @@ from nodes.query.reducers.table.ungrouped_rows import MessageList
 from nodes.query.resources.scan_time_limits import ScanLimits
 from nodes.query.resources.spill import Workspace
 from nodes.query.shortcut_hooks import hook
-from nodes.storage.batch import Batch
+from nodes.storage.arrow_batch_exports import Batch
 
 
 class ReducedBatch(NamedTuple):
@@ -89,13 +89,13 @@ class TableReducer(ParallelReducer[Tabulate, ReducedBatch]):
         self._texts = [
             {name for name, column in schema.columns.items() if column.kind is Kind.TEXT} for schema in schemas
         ]
-        self.tests_time = any(TIME in tree.subjects(condition) for condition in self._conditions())
+        self.tests_time = any(TIME in condition_tree.subjects(condition) for condition in self._conditions())
         self._estimate_costs()
 
     @hook
     def prepare(self, batch: Batch, limits: ScanLimits) -> ReducedBatch:
         """Reduce a batch, in any thread, to its partials or its rows."""
-        mask = searching.matching(batch, self.request.search, limits)
+        mask = apply_search_to_batch.matching(batch, self.request.search, limits)
         rows = BatchRows(batch, mask, limits.budget, now_ms=self.context.timeframe.now_ms)
         reduced = ReducedBatch(len(rows), rows.caveats)
         # A condition looks TIME up like a field, and would find only a stored field of that name. So write the
@@ -186,8 +186,8 @@ class TableReducer(ParallelReducer[Tabulate, ReducedBatch]):
         # or column.
         aggregates = len(self.stats.aggregates) if self.stats else len(subjects)
         computed = [name for name in names if not is_field(name) and name != LEVEL]
-        self.cost = dimensions.cost_of(computed) + aggregates // 8
-        self.reads_texts = dimensions.reads_texts(names) or not subjects.isdisjoint(
+        self.cost = group_by_dimensions.cost_of(computed) + aggregates // 8
+        self.reads_texts = group_by_dimensions.reads_texts(names) or not subjects.isdisjoint(
             (Builtin.TEXT, Builtin.ANY_TEXT, *ERROR_DIMENSIONS)
         )
 

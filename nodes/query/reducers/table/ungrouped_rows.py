@@ -12,13 +12,13 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.errors import TableLimitError
-from common.query import tree
+from common.query import condition_tree
 from common.query.arrow import columns
 from common.query.column_types import ID, NOW, Schema, SortKey, column_name, is_internal
-from common.query.dimensions import TEXT, shape_field
+from common.query.condition_tree import Builtin, Condition, Subject
+from common.query.group_by_dimensions import TEXT, shape_field
 from common.query.result_warnings import Caveats
 from common.query.stages.base import Stage, TableStage
-from common.query.tree import Builtin, Condition, Subject
 from nodes.query.evaluation.arrow_rows_for_stages import BatchRows, results_column
 from nodes.query.reducers.table.post_scan_stages import ResultTable, TableContext
 from nodes.query.resources.scan_time_limits import ScanLimits
@@ -59,7 +59,7 @@ class MessageList:
     @property
     def subjects(self) -> list[Subject]:
         """What it reads of each message."""
-        return [*self._subjects, *(subject for term in self.terms for subject in tree.subjects(term))]
+        return [*self._subjects, *(subject for term in self.terms for subject in condition_tree.subjects(term))]
 
     def part_of(self, rows: BatchRows, limits: ScanLimits) -> pa.Table:
         """Extract the needed columns from a non-empty batch, without the rows that the limit rules out.
@@ -171,7 +171,7 @@ def _needed(schema: Schema, later: Sequence[Stage]) -> tuple[list[Subject], list
     terms: list[Condition] = []
     schema = schema.copy()
     for stage in later:
-        tested = [term for condition in stage.conditions() for term, _ in tree.terms(condition)]
+        tested = [term for condition in stage.conditions() for term, _ in condition_tree.terms(condition)]
         terms += [cast("Condition", term) for term in tested if isinstance(term.subject, Builtin)]
         subjects += [subject for subject in stage.reads() if isinstance(subject, str) or subject is Builtin.TEXT]
         stage.advance(schema)

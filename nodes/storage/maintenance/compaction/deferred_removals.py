@@ -20,7 +20,7 @@ from nodes.storage.segments import catalog, sealed_idempotency_keys
 from nodes.storage.segments.catalog import Segment
 from nodes.storage.segments.hourly_checksums import Sums
 from nodes.storage.segments.sealed_idempotency_keys import ClaimPage
-from nodes.storage.values import ABOVE_ALL, Unresolved
+from nodes.storage.value_types import ABOVE_ALL, Unresolved
 from nodes.storage.write import idempotency_keys, resolving_duplicates, retention
 from nodes.storage.write.resolving_duplicates import SealedCopy
 

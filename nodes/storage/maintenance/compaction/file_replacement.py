@@ -18,7 +18,7 @@ from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import Segment
 
 if TYPE_CHECKING:
-    from nodes.storage.maintenance.compaction.encode_visible_rows import NewSegment
+    from nodes.storage.maintenance.compaction.write_surviving_rows import NewSegment
 
 RETRY_LARGE_S = 60.0  # pause before the next large merge after one has failed, as on a full disk
 
@@ -46,10 +46,10 @@ class Replacement:
         if not (inputs := [segment for segment in merge.inputs if segment.messages]):
             return cls(journal, merge.inputs, iter(()))
         await sealer.load_pyarrow()
-        from nodes.storage.maintenance.compaction import encode_visible_rows  # noqa: PLC0415
+        from nodes.storage.maintenance.compaction import write_surviving_rows  # noqa: PLC0415
 
         readers = await journal.in_background(lambda log: list(map(log.file_reader, inputs)))
-        return cls(journal, merge.inputs, encode_visible_rows.encode_merge(merge, readers, journal.sizes, rest))
+        return cls(journal, merge.inputs, write_surviving_rows.encode_merge(merge, readers, journal.sizes, rest))
 
     async def is_outdated(self) -> bool:
         """Return True if another job has changed an input."""

@@ -20,7 +20,7 @@ from nodes.storage.maintenance.compaction.merge_policy import LONGEST_SERIES, NO
 from nodes.storage.maintenance.job_interface import JobHost
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import Segment, Tier
-from nodes.storage.values import ABOVE_ALL, ALL_IDS, IdRange, SegmentLimits
+from nodes.storage.value_types import ABOVE_ALL, ALL_IDS, IdRange, SegmentLimits
 
 PAGE_SEGMENTS = 512  # About this many segments of a changed range are compared at once.
 MOST_NEAR = 2_000  # At most this many catalog entries are read to complete the sets in a page.

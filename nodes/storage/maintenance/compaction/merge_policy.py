@@ -18,7 +18,7 @@ from typing import NamedTuple
 
 from common.ids import time_ms
 from nodes.storage.segments.catalog import Segment, hash_of
-from nodes.storage.values import ABOVE_ALL, HOUR_MS, IdRange, SegmentLimits
+from nodes.storage.value_types import ABOVE_ALL, HOUR_MS, IdRange, SegmentLimits
 
 FAN_IN = 16  # One merge takes at most this many full segments, and then lasts some seconds.
 BUSY_OVERLAP = 8  # While more such segments are arriving, this many similar ones must overlap for a merge.

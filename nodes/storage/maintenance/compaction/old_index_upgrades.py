@@ -11,7 +11,7 @@ from nodes.storage.maintenance.compaction.merge_policy import is_large
 from nodes.storage.maintenance.job_interface import JobHost
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import SEALED, Segment, Tier
-from nodes.storage.values import ABOVE_ALL
+from nodes.storage.value_types import ABOVE_ALL
 
 STEP = 50  # One step looks at this many segments.
 RETRY_S = 600.0

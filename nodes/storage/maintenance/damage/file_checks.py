@@ -12,11 +12,11 @@ from functools import partial
 from common.errors import StoreError
 from nodes.storage.db.segment_folder import Folder
 from nodes.storage.log.reader import Log
-from nodes.storage.maintenance import deletion_proof
+from nodes.storage.maintenance import safe_to_delete_check
 from nodes.storage.maintenance.job_interface import JobHost
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import HISTORY, Segment
-from nodes.storage.values import Stored
+from nodes.storage.value_types import Stored
 
 STEP_FILES = 100  # One step looks for this many files, in about 2 ms.
 STEP_S = 15.0  # A round pauses this long between two steps.
@@ -74,7 +74,7 @@ def newer_file(log: Log) -> str:
     Such a file proves that the SQLite file is older than the folder of segments.
     """
     folder = log.segments.folder
-    return deletion_proof.newer_file(
+    return safe_to_delete_check.newer_file(
         folder, (name for name in _names(folder) if not catalog.find(log.sql, name)), log.vector
     )
 
@@ -117,10 +117,10 @@ async def _judge_stray(journal: JobHost, name: str, location: str) -> None:
             data = journal.segments.folder.read_if_exists(name)
         except OSError:  # It is kept like a damaged one.
             data = b""
-        return deletion_proof.messages_in(name, data)
+        return safe_to_delete_check.messages_in(name, data)
 
     with contextlib.suppress(StoreError):  # The bucket may be away. The next round tries again.
-        if await deletion_proof.may_delete_stray(journal, location, partial(journal.in_thread, read)):
+        if await safe_to_delete_check.may_delete_stray(journal, location, partial(journal.in_thread, read)):
             journal.segments.queue_for_sweep([name])
             journal.changes.note()
 

@@ -15,12 +15,12 @@ from common.errors import DamagedError, StoreError
 from common.flow_control.batches import batched
 from common.ids import time_text
 from common.protocol.log_message import content_bytes
-from common.protocol.messages import Read
 from common.protocol.replication import Record
+from common.protocol.requests_and_replies import Read
 from common.topics import shown_name
 from nodes.storage.db.metadata_tables import meta_number
 from nodes.storage.db.schema import HAS_TOPICS
-from nodes.storage.log import pending_removals, sqlite_messages, tombstones
+from nodes.storage.log import messages_still_in_sqlite, pending_removals, tombstones
 from nodes.storage.log.reader import Log
 from nodes.storage.log.writer import LogWriter
 from nodes.storage.maintenance.compaction.compactor import Compactor
@@ -30,11 +30,11 @@ from nodes.storage.maintenance.job_interface import JobHost
 from nodes.storage.read import lookups
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import SEALED, Segment, Span, Tier
-from nodes.storage.values import ABOVE_ALL, ALL_IDS, RECORD_COLUMNS, IdRange, Matches, Range, SegmentLimits
+from nodes.storage.value_types import ABOVE_ALL, ALL_IDS, RECORD_COLUMNS, IdRange, Matches, Range, SegmentLimits
 from nodes.storage.write import duplicate_records, retention
 
 if TYPE_CHECKING:
-    from nodes.storage.maintenance.compaction.encode_visible_rows import NewSegment
+    from nodes.storage.maintenance.compaction.write_surviving_rows import NewSegment
 
 
 class Repairs:
@@ -146,7 +146,7 @@ def _write_replacement(log: Log, old: Segment, ranges: Sequence[Range], limits: 
     """
     import pyarrow as pa  # noqa: PLC0415 (takes 0.3 s and 50 MB)
 
-    from nodes.storage.maintenance.compaction import encode_visible_rows  # noqa: PLC0415
+    from nodes.storage.maintenance.compaction import write_surviving_rows  # noqa: PLC0415
     from nodes.storage.segments.parquet.columns import records_of  # noqa: PLC0415
 
     count = 0  # the number of records so far
@@ -188,7 +188,7 @@ def _write_replacement(log: Log, old: Segment, ranges: Sequence[Range], limits: 
             max_items=limits.segment_rows,
         )
         readers = []
-        for piece in encode_visible_rows.encode(
+        for piece in write_surviving_rows.encode(
             itertools.chain.from_iterable(map(numbered, pieces)), limits, lambda: None
         ):
             log.segments.write(piece.segment.name, piece.data)
@@ -197,9 +197,9 @@ def _write_replacement(log: Log, old: Segment, ranges: Sequence[Range], limits: 
             # Normally the new file stays a run of the old set. If it also has the records of other damaged runs, the
             # empty `run_set` makes the merge divide them by source again, into a new set.
             merge = Merge([old], is_large=True, run_set="" if _has_damaged_sibling(log, old) else old.run_set)
-            written += filter(None, encode_visible_rows.encode_merge(merge, readers, limits, lambda: None, renumbered))
+            written += filter(None, write_surviving_rows.encode_merge(merge, readers, limits, lambda: None, renumbered))
     else:
-        written += encode_visible_rows.encode(map(renumbered, numbered(lost_records)), limits, lambda: None)
+        written += write_surviving_rows.encode(map(renumbered, numbered(lost_records)), limits, lambda: None)
     for new in written:
         log.segments.folder.write(new.segment.name, new.data)
     return written
@@ -275,7 +275,7 @@ def _select_lost(log: Log, old: Segment, origin: int, records: list[Record]) -> 
 
     # A row that has yet to be checked for duplicates (it is unresolved) may be just a retry of a message in the damaged
     # segment, so it does not count.
-    in_sqlite = set(sqlite_messages.ids_between(log, first_id, last_id))
+    in_sqlite = set(messages_still_in_sqlite.ids_between(log, first_id, last_id))
     in_sqlite -= pending_removals.unresolved_among(log.sql, message_ids)
 
     # Leave out what is stored elsewhere, was erased, or was merged into another message.

@@ -1,7 +1,7 @@
 """The background job that seals messages: it moves them from SQLite's rows and blocks into segment files.
 
-`backlog` says when a topic is due, and `sqlite_to_segment_steps` has the steps. This module schedules them beside the
-commits, and slows the senders down if sealing falls behind.
+`unsealed_backlog` says when a topic is due, and `sqlite_to_segment_steps` has the steps. This module schedules them
+beside the commits, and slows the senders down if sealing falls behind.
 """
 
 import asyncio
@@ -21,12 +21,12 @@ from common.errors import StoreError
 from common.flow_control.batches import batched
 from nodes.storage.db.metadata_tables import RECENT_AFTER, meta_number, raise_meta_number
 from nodes.storage.db.schema import HAS_TOPICS
-from nodes.storage.log import sqlite_messages
+from nodes.storage.log import messages_still_in_sqlite
 from nodes.storage.log.reader import Log
 from nodes.storage.log.writer import LogWriter
 from nodes.storage.maintenance.job_interface import JobHost
-from nodes.storage.maintenance.seal import backlog
-from nodes.storage.maintenance.seal.backlog import MANY, PAUSE_S, SealingSchedule
+from nodes.storage.maintenance.seal import unsealed_backlog
+from nodes.storage.maintenance.seal.unsealed_backlog import MANY, PAUSE_S, SealingSchedule
 from nodes.storage.maintenance.throttling import Pace
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import Segment, Tier
@@ -143,7 +143,7 @@ class Sealer:
         """Seal the rows and blocks that are present now, of some topics or of all, if `sealing` is set."""
         journal, upto = self._journal, self._journal.last_arrival()
         if topics is None:
-            topics = await journal.in_background(partial(backlog.measure, limits=journal.sizes))
+            topics = await journal.in_background(partial(unsealed_backlog.measure, limits=journal.sizes))
         async with self._awaited():
             for topic in sorted(topics):
                 has_unsealed = partial(_has_unsealed, topic=topic, upto=upto)
@@ -163,7 +163,11 @@ class Sealer:
             from nodes.storage.maintenance.seal import sqlite_to_segment_steps  # noqa: PLC0415
 
             def read(log: Log) -> "list[SealInput]":
-                chosen = backlog.largest(backlog.measure(log, self._journal.sizes)) if topic is None else topic
+                chosen = (
+                    unsealed_backlog.largest(unsealed_backlog.measure(log, self._journal.sizes))
+                    if topic is None
+                    else topic
+                )
                 return sqlite_to_segment_steps.read_oldest(log, chosen, self._journal.sizes, self._rest)
 
             return await self._seal(read)
@@ -214,7 +218,11 @@ class Sealer:
         """Import the modules that need pyarrow, outside the event loop."""
         if self._has_pyarrow:
             return
-        for module in ("storage.maintenance.seal.sealing", "storage.log.read_ahead", "query.scan"):
+        for module in (
+            "storage.maintenance.seal.sqlite_to_segment_steps",
+            "storage.log.bucket_read_ahead",
+            "query.scan",
+        ):
             await self._journal.in_thread(partial(importlib.import_module, f"nodes.{module}"))
         await self._journal.in_thread(partial(importlib.import_module, "pyarrow.acero"))  # or the first count would
         self._has_pyarrow = True
@@ -294,11 +302,11 @@ class Sealer:
         """Seal the topic that is due, if any; returns the seconds until the next one may be due, or 0 if it sealed."""
         clock, limits = asyncio.get_running_loop().time, self._journal.sizes
         backlogs, has_topics = await self._journal.in_background(
-            lambda log: (backlog.measure(log, limits), bool(meta_number(log.sql, HAS_TOPICS)))
+            lambda log: (unsealed_backlog.measure(log, limits), bool(meta_number(log.sql, HAS_TOPICS)))
         )
 
         # Incoming batches wait for `_keeps_up`, so clearing it slows the senders down while sealing is behind.
-        if backlog.is_behind(backlogs):
+        if unsealed_backlog.is_behind(backlogs):
             self._keeps_up.clear()
         else:
             self._keeps_up.set()
@@ -315,7 +323,7 @@ class Sealer:
 
 def _has_unsealed(log: Log, topic: str, upto: int) -> bool:
     has_block = any(block.first_arrival <= upto for block in catalog.blocks_of(log.sql, topic))
-    return has_block or bool(sqlite_messages.arrivals(log, topic, upto, 1))
+    return has_block or bool(messages_still_in_sqlite.arrivals(log, topic, upto, 1))
 
 
 def _wasteful_blocks(log: Log, waste: float) -> list[Segment]:

@@ -18,21 +18,21 @@ import pyarrow.compute as pc
 from common.flow_control.batches import batched
 from nodes.storage.db import checksums
 from nodes.storage.db.connections import suspecting_damage
-from nodes.storage.log import sqlite_messages
+from nodes.storage.log import messages_still_in_sqlite
+from nodes.storage.log.messages_still_in_sqlite import RowStep
 from nodes.storage.log.reader import Log
-from nodes.storage.log.sqlite_messages import RowStep
 from nodes.storage.log.writer import LogWriter
 from nodes.storage.segments import catalog, writer
 from nodes.storage.segments import sealed_idempotency_keys as claims
-from nodes.storage.segments.arrow import ordering
-from nodes.storage.segments.batch import times_of
-from nodes.storage.segments.blocks import BlockReader, joined_records
+from nodes.storage.segments.arrow import sorting_and_splitting
+from nodes.storage.segments.arrow_batch import times_of
 from nodes.storage.segments.catalog import Segment, Span
+from nodes.storage.segments.compressed_sqlite_blocks import BlockReader, joined_records
+from nodes.storage.segments.file_state_across_threads import Segments
 from nodes.storage.segments.hourly_checksums import Sums, sums_of
 from nodes.storage.segments.parquet import columns
 from nodes.storage.segments.sealed_idempotency_keys import ClaimPage
-from nodes.storage.segments.shared_file_state import Segments
-from nodes.storage.values import ABOVE_ALL, AFTER_ARRIVALS, BEFORE_ARRIVALS, SegmentLimits, fingerprint_of
+from nodes.storage.value_types import ABOVE_ALL, AFTER_ARRIVALS, BEFORE_ARRIVALS, SegmentLimits, fingerprint_of
 
 STEP_BYTES = 1_000_000  # One transaction deletes at most this much.
 STEP_BLOCKS = 16  # One transaction deletes at most this many blocks. Short ones count a quarter.
@@ -79,7 +79,9 @@ def read_oldest(log: Log, topic: str, limits: SegmentLimits, rest: Callable[[], 
     after = BEFORE_ARRIVALS
     step_rows = limits.step_rows
     while room_rows > 0 and room_bytes > 0:
-        count, size_bytes, step_end = sqlite_messages.extent(log, topic, after, last_arrival, min(step_rows, room_rows))
+        count, size_bytes, step_end = messages_still_in_sqlite.extent(
+            log, topic, after, last_arrival, min(step_rows, room_rows)
+        )
         if not count:
             break
 
@@ -88,7 +90,7 @@ def read_oldest(log: Log, topic: str, limits: SegmentLimits, rest: Callable[[], 
         step_rows = min(max(1, fitting_rows), limits.step_rows)
         if size_bytes > STEP_BYTES and count > 1:  # The step is too large, and is tried again with fewer rows.
             continue
-        lists, step = sqlite_messages.read(log, topic, after, step_end)
+        lists, step = messages_still_in_sqlite.read(log, topic, after, step_end)
         with suspecting_damage():
             sources.append(SealInput(step, columns.records_of(lists), step.sums))
         after = step_end
@@ -141,7 +143,7 @@ def write(segments: Segments, sources: list[SealInput], limits: SegmentLimits, r
     records, order = _sorted_by_id(records)
 
     # A position is an index into the sorted records. File number n gets the positions from cuts[n] up to cuts[n + 1].
-    cuts = ordering.straggler_cuts(records)
+    cuts = sorting_and_splitting.straggler_cuts(records)
     written = []
     for start, stop in itertools.pairwise(cuts):
         encoded = writer.encode(records[start:stop], limits, rest)
@@ -218,8 +220,10 @@ def _oldest_blocks(log: Log, topic: str, limits: SegmentLimits) -> tuple[list[Se
 
     Returns: those blocks, and the arrival number just before the first block that is left out.
     """
-    has_rows = sqlite_messages.oldest_id(log, topic) < ABOVE_ALL
-    row_arrivals = sqlite_messages.arrivals(log, topic, AFTER_ARRIVALS, limits.segment_rows) if has_rows else []
+    has_rows = messages_still_in_sqlite.oldest_id(log, topic) < ABOVE_ALL
+    row_arrivals = (
+        messages_still_in_sqlite.arrivals(log, topic, AFTER_ARRIVALS, limits.segment_rows) if has_rows else []
+    )
     blocks: list[Segment] = []
     block_messages = 0
     block_bytes = 0

@@ -12,16 +12,16 @@ from typing import NamedTuple
 
 from common.errors import DamagedError, StoreError
 from common.protocol.replication import ERASURE, Record
-from nodes.storage.archive import local_copies, manifest, manifest_state
+from nodes.storage.archive import local_segment_copies, manifest, manifest_state
 from nodes.storage.archive.bucket import Bucket
 from nodes.storage.archive.manifest import ArchiveManifest, Head
 from nodes.storage.db import metadata_tables
-from nodes.storage.db.files import segments_of
-from nodes.storage.engine import StorageEngine
+from nodes.storage.db.locking_and_opening import segments_of
 from nodes.storage.journal import SqliteJournal
-from nodes.storage.recovery import database_inspection, from_bucket, wiping
+from nodes.storage.recovery import database_inspection, restore_from_bucket, wiping
 from nodes.storage.recovery.backups import open_copied_database
-from nodes.storage.values import covers
+from nodes.storage.transaction_runner import StorageEngine
+from nodes.storage.value_types import covers
 
 ATTEMPTS = 4  # Each downloads only the objects that are new, so it is less likely to meet another change.
 
@@ -110,7 +110,7 @@ async def _join_once(draft: Path, bucket: Bucket, verified: set[str], *, tolerat
 
 async def _sum_of(engine: StorageEngine, bucket: Bucket) -> ArchiveManifest | None:
     numbers = manifest.numbers(bucket)
-    return await local_copies.read_sum(engine, bucket, numbers[-1]) if numbers else None
+    return await local_segment_copies.read_sum(engine, bucket, numbers[-1]) if numbers else None
 
 
 async def _has_moved_on(
@@ -136,7 +136,7 @@ async def _continue(saved: SqliteJournal, bucket: Bucket, path: Path) -> Head:
     """Make a journal from the bucket, and add the records that only the backup has, as a peer would."""
     meta = saved.engine.meta_at_opening
     with contextlib.closing(SqliteJournal(path, meta["cluster"], meta["address"], remote=bucket)) as journal:
-        head = await from_bucket.fill(journal, bucket, allows_missing=True)
+        head = await restore_from_bucket.fill(journal, bucket, allows_missing=True)
         journal.maintenance.sealing = True
         await _copy_records_beyond(head, saved, journal)
         with contextlib.suppress(DamagedError):  # The check of the objects reports it.
@@ -181,6 +181,6 @@ async def _unreadable(
             reasons[name] = f"the object {error}"
 
     checks = [partial(check, name) for name in names if name not in verified]
-    for start in range(0, len(checks), local_copies.AT_ONCE):
-        await local_copies.all_of(engine, checks[start : start + local_copies.AT_ONCE])
+    for start in range(0, len(checks), local_segment_copies.AT_ONCE):
+        await local_segment_copies.all_of(engine, checks[start : start + local_segment_copies.AT_ONCE])
     return reasons

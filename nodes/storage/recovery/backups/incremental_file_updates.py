@@ -15,12 +15,20 @@ import msgspec
 from common.cluster.cluster_ids import are_of_different_families
 from common.errors import DamagedError, StoreError
 from common.runtime.memory_budget import ROOMY, MemoryShares
-from nodes.storage.db import metadata_tables, raw_pages
-from nodes.storage.db.files import STAGING, segments_of
+from nodes.storage.db import metadata_tables, raw_sqlite_file_parser
+from nodes.storage.db.locking_and_opening import STAGING, segments_of
 from nodes.storage.db.segment_folder import Folder
-from nodes.storage.maintenance import deletion_proof
+from nodes.storage.maintenance import safe_to_delete_check
 from nodes.storage.recovery import database_inspection, wiping
 from nodes.storage.recovery.backups import loss_check
+from nodes.storage.recovery.copying_journal_files import (
+    copy_state,
+    drafted,
+    has_segment,
+    put_in_place,
+    read_segment,
+    require_room,
+)
 from nodes.storage.recovery.database_inspection import (
     DATABASE,
     LABEL,
@@ -32,7 +40,6 @@ from nodes.storage.recovery.database_inspection import (
     connected,
     manifest_of,
 )
-from nodes.storage.recovery.snapshots import copy_state, drafted, has_segment, put_in_place, read_segment, require_room
 from nodes.storage.segments import catalog
 from nodes.storage.segments.bucket_range_reads import Remote
 
@@ -201,7 +208,9 @@ def _check_is_no_journal(folder: Path, journal: Path) -> None:
     target, journal = (folder / DATABASE).resolve(), journal.resolve()
     if any(target.is_relative_to(f"{journal}{suffix}") for suffix in (*wiping.SUFFIXES, STAGING)):
         raise OccupiedError(f"{target} belongs to the files of this journal, so use another folder")
-    if raw_pages.has_commits(target):  # A backup has no such log, and SQLite would apply it to the new database.
+    if raw_sqlite_file_parser.has_commits(
+        target
+    ):  # A backup has no such log, and SQLite would apply it to the new database.
         raise OccupiedError(f"{target} has a write-ahead log, as the journal of a node has, so use another folder")
 
 
@@ -210,7 +219,7 @@ def _check_is_not_outdated(journal: Path) -> None:
     folder = Folder(segments_of(journal))
     names = set(folder.names())  # before the snapshot, because a running node goes on sealing
     held = manifest_of(journal)
-    if name := deletion_proof.newer_file(folder, sorted(names.difference(held.segments)), held.vector):
+    if name := safe_to_delete_check.newer_file(folder, sorted(names.difference(held.segments)), held.vector):
         raise DamagedError(f"it is older than its segments, such as {folder.path / name}")
 
 

@@ -2,8 +2,8 @@
 
 An update replaces a database, which has the unsealed messages, by a new one, the *draft*. It also deletes the files
 that the draft does not list. That needs proof that each old message is still stored, or was erased or has expired (see
-`maintenance.deletion_proof`). A higher version vector is no proof, because a repair gives messages up and keeps the
-vector.
+`maintenance.safe_to_delete_check`). A higher version vector is no proof, because a repair gives messages up and keeps
+the vector.
 
 Most of the proof is cheap: an hour with the same sums in both databases has the same messages, and the catalog shows
 which segments have expired. Only the rest is looked up by id, which is usually the last hour of the previous backup.
@@ -26,19 +26,19 @@ from common.errors import DamagedError, StoreError
 from common.runtime.memory_budget import MemoryShares
 from nodes.storage.db import checksums, schema
 from nodes.storage.db.connections import UnusableError
-from nodes.storage.db.files import STAGING, segments_of
+from nodes.storage.db.locking_and_opening import STAGING, segments_of
 from nodes.storage.db.segment_folder import Folder
-from nodes.storage.engine import StorageEngine
-from nodes.storage.log import pending_removals, tombstones, totals
+from nodes.storage.log import message_totals, pending_removals, tombstones
 from nodes.storage.log.reader import Log
-from nodes.storage.maintenance import deletion_proof
+from nodes.storage.maintenance import safe_to_delete_check
 from nodes.storage.recovery import database_inspection
 from nodes.storage.recovery.backups import open_copied_database
 from nodes.storage.segments import catalog
 from nodes.storage.segments.bucket_range_reads import Remote
 from nodes.storage.segments.catalog import Segment, Span, Tier
-from nodes.storage.segments.shared_file_state import Segments
-from nodes.storage.values import HOUR_MS, Stored, hour_of, last_id_of
+from nodes.storage.segments.file_state_across_threads import Segments
+from nodes.storage.transaction_runner import StorageEngine
+from nodes.storage.value_types import HOUR_MS, Stored, hour_of, last_id_of
 
 T = TypeVar("T")
 
@@ -93,7 +93,7 @@ def redundant_files(
         for name in sorted(set(unlisted) - redundant):
             with contextlib.suppress(StoreError):  # Without the bucket, the file stays until a later update.
                 data = Folder(segments).read_if_exists(name)
-                if await deletion_proof.is_redundant(new, deletion_proof.messages_in(name, data)):
+                if await safe_to_delete_check.is_redundant(new, safe_to_delete_check.messages_in(name, data)):
                     redundant.add(name)
         return redundant.intersection(unlisted)
 
@@ -151,8 +151,8 @@ class _Comparison:
 
         It also notes in `_missing` how many fewer messages the new state has in each hour.
         """
-        old_sums = totals.stored_hours(self._old)
-        new_sums = await self._new.in_background(totals.stored_hours)
+        old_sums = message_totals.stored_hours(self._old)
+        new_sums = await self._new.in_background(message_totals.stored_hours)
         lost_sums = await self._new.in_background(lambda log: catalog.total_hours(log.sql, lost))
         changed = {hour for hour, _, _ in set(old_sums) - set(new_sums)}
         changed.update(hour for hour, _, _ in lost_sums)
@@ -211,7 +211,9 @@ class _Comparison:
 
     async def _require_removed(self, messages: Sequence[Stored]) -> None:
         """Raise LackingError unless all these messages, which the new state lacks, are erased or expired."""
-        if messages and (lacking := await self._new.in_background(partial(deletion_proof.lacking, messages=messages))):
+        if messages and (
+            lacking := await self._new.in_background(partial(safe_to_delete_check.lacking, messages=messages))
+        ):
             raise LackingError(
                 f"the backup has messages that this journal lacks, such as one of {ids.time_text(lacking[0].record.id)}"
                 ". A `threefold repair` without this backup may have given them up. The backup is kept"
@@ -228,7 +230,7 @@ def _has_expired(log: Log, segment: Segment, spans: Collection[Span]) -> bool:
 
 def _batches(items: Iterable[T]) -> Iterator[list[T]]:
     remaining = iter(items)
-    while batch := list(itertools.islice(remaining, deletion_proof.BATCH_MESSAGES)):
+    while batch := list(itertools.islice(remaining, safe_to_delete_check.BATCH_MESSAGES)):
         yield batch
 
 

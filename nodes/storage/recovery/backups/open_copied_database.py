@@ -6,7 +6,7 @@ from pathlib import Path
 
 from common.errors import FatalError, StoreError
 from common.runtime.memory_budget import ROOMY, MemoryShares
-from nodes.storage.db.files import Files
+from nodes.storage.db.locking_and_opening import Files
 from nodes.storage.db.segment_folder import Folder
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.recovery import database_inspection

@@ -16,23 +16,23 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
-from common.data_folder import set_aside
+from common.data_folder import set_aside_old_data
 from common.errors import DamagedError, StoreError
-from common.files import flush_folder
+from common.file_helpers import flush_folder
 from common.protocol.replication import Record
 from common.topics import is_internal
 from nodes.storage.archive.bucket import Bucket
 from nodes.storage.db import disk_reserve, metadata_tables
 from nodes.storage.db.connections import exclusive
-from nodes.storage.db.files import STAGING, segments_of
+from nodes.storage.db.locking_and_opening import STAGING, segments_of
 from nodes.storage.db.segment_folder import Folder
-from nodes.storage.engine import StorageEngine
 from nodes.storage.log.reader import Log
-from nodes.storage.recovery import database_inspection, kept_erasures, snapshots, wiping
+from nodes.storage.recovery import copying_journal_files, database_inspection, preserving_erasures, wiping
 from nodes.storage.recovery.backups import combine_backup_and_bucket, open_copied_database
 from nodes.storage.recovery.database_inspection import Gap, Manifest
-from nodes.storage.recovery.from_bucket import restore_journal
+from nodes.storage.recovery.restore_from_bucket import restore_journal
 from nodes.storage.segments.catalog import HISTORY
+from nodes.storage.transaction_runner import StorageEngine
 
 
 class RestoreOptions(NamedTuple):
@@ -112,8 +112,8 @@ def restore_unchecked(source: Path, journal: Path) -> None:
     saved = Folder(segments_of(source.with_name(database_inspection.DATABASE)))
     sizes = saved.sizes() | saved.sizes(f"{HISTORY}/")
     with exclusive(target), disk_reserve.borrowed(target):
-        snapshots.require_room(target.parent, source.stat().st_size + sum(sizes.values()))
-        kept_erasures.save(journal)
+        copying_journal_files.require_room(target.parent, source.stat().st_size + sum(sizes.values()))
+        preserving_erasures.save(journal)
         _set_aside(target)
         target.touch(mode=0o600)
         shutil.copyfile(source, target)
@@ -158,11 +158,11 @@ def _prepare(source: Path | str, journal: Path, staging: Path, options: RestoreO
 
     # Save the erasures of the journal that is being replaced. They are complete only if all kept files are intact.
     if options.replace:
-        outcome.knows_erasures = kept_erasures.save(journal)
-    outcome.knows_erasures &= all(map(kept_erasures.is_intact, kept_erasures.files(data_folder)))
+        outcome.knows_erasures = preserving_erasures.save(journal)
+    outcome.knows_erasures &= all(map(preserving_erasures.is_intact, preserving_erasures.files(data_folder)))
 
     # Count or apply the erasures that are later than the source.
-    if checked.erasures or kept_erasures.files(data_folder):
+    if checked.erasures or preserving_erasures.files(data_folder):
         bucket = Bucket(url) if url else None
         with open_copied_database.opened(checked.draft, segments_of(checked.draft), bucket) as opened:
             outcome.erased = asyncio.run(_later_erasures(opened.engine, data_folder, checked.erasures, options))
@@ -172,7 +172,7 @@ def _prepare(source: Path | str, journal: Path, staging: Path, options: RestoreO
 
 def _copy_database(source: Path, draft: Path) -> None:
     """Copy a backup's database to `draft` as a single file, and check the copy for damage."""
-    snapshots.require_room(draft.parent, source.stat().st_size)
+    copying_journal_files.require_room(draft.parent, source.stat().st_size)
     draft.touch(mode=0o600)
     with database_inspection.connected(source) as original, database_inspection.connected(draft, "rw") as copy:
         original.backup(copy)
@@ -193,15 +193,15 @@ def _copy_segments(source: Path, draft: Path, journal: Path) -> dict[str, str]:
     # Link what the present journal has. If that fails, the file is copied below.
     for name in draft_manifest.segments:
         with contextlib.suppress(OSError):
-            if snapshots.has_segment(segments_of(journal), name):
+            if copying_journal_files.has_segment(segments_of(journal), name):
                 os.link(segments_of(journal) / name, staged.path / name)
 
     # Copy the rest from the backup, after checking that there is room for it.
     wanted = [name for name in draft_manifest.segments if not staged.has(name)]
     # A backup has a copy of an archived object only if the bucket had lost it.
-    wanted += [name for name in draft_manifest.objects if snapshots.has_segment(backup_folder, name)]
+    wanted += [name for name in draft_manifest.objects if copying_journal_files.has_segment(backup_folder, name)]
     sizes = database_inspection.sizes_of(draft)
-    snapshots.require_room(staged.path, sum(sizes[name] for name in wanted))
+    copying_journal_files.require_room(staged.path, sum(sizes[name] for name in wanted))
     unreadable: dict[str, str] = {}
     for name in wanted:
         if data := _read(backup_folder, name, unreadable):
@@ -212,7 +212,7 @@ def _copy_segments(source: Path, draft: Path, journal: Path) -> dict[str, str]:
 def _read(segments: Path, name: str, unreadable: dict[str, str]) -> bytes | None:
     """Return the content of a segment, or None if it cannot be read, for which it notes the reason."""
     try:
-        return snapshots.read_segment(segments, name)
+        return copying_journal_files.read_segment(segments, name)
     except FileNotFoundError:
         unreadable[name] = f"the segment {segments / name} is missing"
     except DamagedError as error:
@@ -274,14 +274,14 @@ async def _later_erasures(
     """
     # A wipe or a restore saves the old journal's erasures in files in the data folder. UNDONE names those files whose
     # messages an earlier restore has brought back on purpose, so they are ignored.
-    undone = engine.meta_at_opening.get(kept_erasures.UNDONE, "").split()
+    undone = engine.meta_at_opening.get(preserving_erasures.UNDONE, "").split()
 
     def all_erasures() -> Iterator[Record]:
-        return itertools.chain(kept_erasures.read(data, ignoring=undone), archived)
+        return itertools.chain(preserving_erasures.read(data, ignoring=undone), archived)
 
     # Of the erasures that the draft lacks, count only those whose messages it has.
     topic_by_id: dict[str, str] = {}
-    for page in kept_erasures.lacking(engine, all_erasures()):
+    for page in preserving_erasures.lacking(engine, all_erasures()):
         erased_ids = [erasure.id for erasure in page]
         unknown = set[str]()
         # If the look-up fails, all count, because a repair may bring their messages back.
@@ -290,12 +290,12 @@ async def _later_erasures(
         topic_by_id |= {erasure.id: erasure.topic for erasure in page if erasure.id not in unknown}
 
     if options.replace:
-        await kept_erasures.apply(engine, all_erasures())
+        await preserving_erasures.apply(engine, all_erasures())
         with contextlib.suppress(StoreError):  # Reads hide the messages nevertheless.
             await engine.compactor.settle()
     else:
-        names = " ".join(file.name for file in kept_erasures.files(data))
-        await engine.update(partial(metadata_tables.set_meta, values={kept_erasures.UNDONE: names}))
+        names = " ".join(file.name for file in preserving_erasures.files(data))
+        await engine.update(partial(metadata_tables.set_meta, values={preserving_erasures.UNDONE: names}))
     return Counter(topic for topic in topic_by_id.values() if not is_internal(topic))
 
 
@@ -304,8 +304,8 @@ def _set_aside(journal: Path) -> Path | None:
     paths = [Path(f"{journal}{suffix}") for suffix in wiping.SUFFIXES if suffix != ".lock"]
     if not any(map(os.path.lexists, paths)):
         return None
-    folder = set_aside.make(journal.parent, "restore")
-    set_aside.move(paths, folder)
+    folder = set_aside_old_data.make(journal.parent, "restore")
+    set_aside_old_data.move(paths, folder)
     return folder
 
 
@@ -323,4 +323,4 @@ def _install(draft: Path, journal: Path) -> None:
     # Leaving WAL mode merges the write-ahead log, so that the database is a single file that can be renamed.
     with database_inspection.connected(draft, "rw") as connection:
         connection.execute("PRAGMA journal_mode = DELETE").fetchone()
-    snapshots.install(draft, journal)
+    copying_journal_files.install(draft, journal)

@@ -16,7 +16,7 @@ from common.errors import StoreError
 from common.runtime.memory_budget import ROOMY, MemoryShares
 from nodes.storage.archive import manifest, manifest_state
 from nodes.storage.archive.bucket import LONG_S, Bucket
-from nodes.storage.db.files import segments_of
+from nodes.storage.db.locking_and_opening import segments_of
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.log.writer import LogWriter
 from nodes.storage.recovery import database_inspection

@@ -17,19 +17,26 @@ from msgspec.structs import replace
 
 from common.errors import DamagedError, StoreError
 from common.text.plurals import counted
-from nodes.storage.archive import checkpoints, local_copies, manifest, manifest_state, unlisted_objects, upload_plans
+from nodes.storage.archive import (
+    local_segment_copies,
+    manifest,
+    manifest_checkpoints,
+    manifest_state,
+    unlisted_objects,
+    upload_plans,
+)
 from nodes.storage.archive.bucket import LONG_S, Bucket
 from nodes.storage.archive.manifest import CHECKPOINTS, MANIFESTS, SPOOL, TOPICS_FORMAT, ArchiveManifest, Head, Slot
 from nodes.storage.db.segment_folder import Folder
 from nodes.storage.log.reader import Log
-from nodes.storage.maintenance import deletion_proof
+from nodes.storage.maintenance import safe_to_delete_check
 from nodes.storage.recovery.repair import segments
-from nodes.storage.recovery.repair.draft_journal import DraftJournal
+from nodes.storage.recovery.repair.replacement_journal import DraftJournal
 from nodes.storage.recovery.repair.report import RepairReport
 from nodes.storage.recovery.repair.salvage import Salvage
-from nodes.storage.segments import catalog, standalone_files
+from nodes.storage.segments import catalog, read_without_catalog
 from nodes.storage.segments.catalog import HISTORY, Segment
-from nodes.storage.values import IdRange, covers
+from nodes.storage.value_types import IdRange, covers
 
 
 def is_ahead(bucket: Bucket, cluster: str, known: Head, vector: Mapping[int, int]) -> bool:
@@ -119,9 +126,11 @@ class ArchiveRepair:
             return not downloads or catalog.is_intact(name, self.download(name))
 
         gone = []
-        for start in range(0, len(self._archive.slots), local_copies.AT_ONCE):
-            batch = self._archive.slots[start : start + local_copies.AT_ONCE]
-            verdicts = await local_copies.all_of(draft.engine, [partial(is_intact, slot.name) for slot in batch])
+        for start in range(0, len(self._archive.slots), local_segment_copies.AT_ONCE):
+            batch = self._archive.slots[start : start + local_segment_copies.AT_ONCE]
+            verdicts = await local_segment_copies.all_of(
+                draft.engine, [partial(is_intact, slot.name) for slot in batch]
+            )
             suspects = [slot for slot, verdict in zip(batch, verdicts, strict=True) if not verdict]
             for slot in await self._still_listed(suspects):
                 state = "damaged" if slot.name in present else "missing"
@@ -163,7 +172,7 @@ class ArchiveRepair:
         count = 0
         try:
             for batch in draft.in_batches(unlisted_objects.download(bucket, name)):
-                lacking = await draft.engine.in_background(partial(deletion_proof.lacking, messages=batch))
+                lacking = await draft.engine.in_background(partial(safe_to_delete_check.lacking, messages=batch))
                 if lacking:
                     # `append` gives them a new origin. Under their own, they would leave holes in the version vector.
                     count += await draft.append(stored.record for stored in lacking)
@@ -210,7 +219,7 @@ class ArchiveRepair:
     def _replace_lost_manifests(self, rebuilt: ArchiveManifest) -> None:
         """Write one checkpoint in place of the lost manifests, and the first and the last one if they are lost."""
         kept = [self._unmasked(slot) for slot in rebuilt.slots if slot.number not in self.emptied]
-        whole = checkpoints.combined([replace(rebuilt, slots=kept)])
+        whole = manifest_checkpoints.combined([replace(rebuilt, slots=kept)])
         self._overwrite(whole, CHECKPOINTS)
         if whole.head.number > 1 and self._is_lost(1):  # A new node reads it before it looks for a checkpoint.
             first_head = replace(whole.head, number=1)
@@ -235,7 +244,7 @@ class ArchiveRepair:
         has_newer_manifest = not self._is_lost(self._latest.head.number + 1)
         if has_newer_manifest:
             last_number = manifest.numbers(self._bucket)[-1]
-            self._latest = await local_copies.read_sum(self._draft.engine, self._bucket, last_number)
+            self._latest = await local_segment_copies.read_sum(self._draft.engine, self._bucket, last_number)
         listed = {slot.name for slot in self._latest.slots}
         return [slot for slot in suspects if slot.name in listed]
 
@@ -257,7 +266,7 @@ class ArchiveRepair:
         # If the first manifest and the journal's last one both exist, try to read the archive in the usual way.
         if not (self._is_lost(1) or self._is_lost(number)):
             try:
-                self._archive = await local_copies.read_sum(self._draft.engine, bucket, last)
+                self._archive = await local_segment_copies.read_sum(self._draft.engine, bucket, last)
             except StoreError:
                 if bucket.failure:  # An outage is no damage.
                     raise
@@ -267,7 +276,7 @@ class ArchiveRepair:
         # Some manifests are lost. The journal's copy stands in for all up to its own, and the later ones are added.
         later = [manifest.require(bucket, self._cluster, following) for following in range(number + 1, last + 1)]
         self._rebuilt = known
-        self._archive = checkpoints.combined([known, *later])
+        self._archive = manifest_checkpoints.combined([known, *later])
         self._report.damage.append(
             f"{bucket.url} has lost manifests. If it is not mounted, or [archive] url is wrong, correct that instead"
         )
@@ -299,7 +308,7 @@ class ArchiveRepair:
         from the object itself. Otherwise only `urgent`, this node's note that a rewrite is due, is cleared.
         """
         if slot.segment and slot.segment.mask and catalog.is_intact(slot.name, data := self.download(slot.name)):
-            segment, _, sums = standalone_files.entry_of(slot.name, data)
+            segment, _, sums = read_without_catalog.entry_of(slot.name, data)
             return replace(slot, segment=segment, hours=list(sums))
         return replace(slot, segment=slot.segment and slot.segment._replace(urgent=False))
 

@@ -19,16 +19,16 @@ from common.topics import is_internal, shown_name
 from nodes.storage.archive import manifest
 from nodes.storage.archive.bucket import Bucket
 from nodes.storage.db import metadata_tables
-from nodes.storage.log import totals
+from nodes.storage.log import message_totals
 from nodes.storage.log.reader import Log
-from nodes.storage.recovery import from_bucket, kept_erasures
+from nodes.storage.recovery import preserving_erasures, restore_from_bucket
 from nodes.storage.recovery.repair import external_segment_files
-from nodes.storage.recovery.repair.draft_journal import DraftJournal
+from nodes.storage.recovery.repair.replacement_journal import DraftJournal
 from nodes.storage.recovery.repair.report import Loss, RepairReport
 from nodes.storage.recovery.repair.salvage import Salvage
-from nodes.storage.segments import catalog, standalone_files
+from nodes.storage.segments import catalog, read_without_catalog
 from nodes.storage.segments.catalog import HISTORY, Entry, Segment
-from nodes.storage.values import ABOVE_ALL, HOUR_MS, Stored, covers, hour_of
+from nodes.storage.value_types import ABOVE_ALL, HOUR_MS, Stored, covers, hour_of
 from nodes.storage.write import erasures, retention
 
 PeerHas = Callable[[int, int], bool]  # takes an origin and a sequence number
@@ -40,7 +40,7 @@ _KEPT_META = (
     metadata_tables.CERTAINTY,
     metadata_tables.HOLDER,
     metadata_tables.PEER_TOPICS,
-    kept_erasures.UNDONE,
+    preserving_erasures.UNDONE,
 )
 
 
@@ -98,7 +98,7 @@ class DatabaseRebuild:
             for segment, spans, _ in entries:
                 if any(span.upto > peer_upto(span.origin) for span in spans):
                     data = external_segment_files.content_of(draft.original, segment.name)
-                    yield from standalone_files.messages_of(segment, data)
+                    yield from read_without_catalog.messages_of(segment, data)
 
         # Keep the erasures that the peer lacks.
         await self._keep_identity()
@@ -128,7 +128,7 @@ class DatabaseRebuild:
         entries = self._remains.catalog() or []
         await self._keep_identity()
         if bucket and manifest.numbers(bucket):
-            await from_bucket.fill(draft.journal, bucket, allows_missing=True)
+            await restore_from_bucket.fill(draft.journal, bucket, allows_missing=True)
             self._report.remedies.append(f"the archived messages come from {bucket.url}")
         elif not bucket and any(entry.segment.is_archived for entry in entries):
             raise StoreError("it has archived messages: set [archive] url as it was, and repeat this command")
@@ -205,11 +205,11 @@ class DatabaseRebuild:
         added = await draft.absorb(remains.messages())
         intact_unlisted = sorted(set(self._intact).difference(listed))
         for entry, data in external_segment_files.intact_files(draft.original, intact_unlisted):
-            added += await draft.absorb(standalone_files.messages_of(entry.segment, data))
+            added += await draft.absorb(read_without_catalog.messages_of(entry.segment, data))
         for segment, _, _ in remains.catalog() or ():
             if segment.name not in listed and segment.name not in self._intact:
                 data = external_segment_files.content_of(draft.original, segment.name)
-                added += await draft.absorb(standalone_files.messages_of(segment, data))
+                added += await draft.absorb(read_without_catalog.messages_of(segment, data))
         return added.total()
 
     def _has_lost_files(self, entries: Sequence[Entry]) -> bool:
@@ -239,8 +239,8 @@ class DatabaseRebuild:
         """
         if self._knows_removals:
             return lambda _stored: False
-        undone = self._remains.meta().get(kept_erasures.UNDONE, "").split()
-        erased = {record.id for record in kept_erasures.read(self._draft.original.parent, ignoring=undone)}
+        undone = self._remains.meta().get(preserving_erasures.UNDONE, "").split()
+        erased = {record.id for record in preserving_erasures.read(self._draft.original.parent, ignoring=undone)}
         sealed_upto: dict[tuple[str, int], int] = {}  # by topic and origin
 
         # Each topic is sealed in order. So if no segment is lost, a message that the segments lack, although they have
@@ -308,8 +308,8 @@ class DatabaseRebuild:
         missing_by_hour, missing_by_topic = counts  # All messages count as missing until the draft's are subtracted.
         sums, sizes, vector = await self._draft.engine.in_background(
             lambda log: (
-                totals.hours(log, 0, hour_of(ids.last_id(ids.HIGHEST_MS))),
-                totals.topic_sizes(log),
+                message_totals.hours(log, 0, hour_of(ids.last_id(ids.HIGHEST_MS))),
+                message_totals.topic_sizes(log),
                 log.vector,
             )
         )
@@ -343,7 +343,7 @@ def _highest_sequences(log: Log, segments: Iterable[Segment]) -> dict[tuple[str,
 
 def _shares_messages(log: Log, segment: Segment, data: bytes) -> bool:
     """Return True if the log has any message of a file."""
-    messages = standalone_files.messages_of(segment, data)
+    messages = read_without_catalog.messages_of(segment, data)
     while message_ids := [stored.record.id for stored in itertools.islice(messages, COMPARED_IDS)]:
         if len(log.unknown(message_ids)) < len(message_ids):
             return True

@@ -3,14 +3,14 @@
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 
-from nodes.storage.db.files import segments_of
+from nodes.storage.db.locking_and_opening import segments_of
 from nodes.storage.db.segment_folder import Folder
 from nodes.storage.recovery.database_inspection import DATABASE
 from nodes.storage.recovery.repair.salvage import Salvage
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import HISTORY, Entry, Segment
-from nodes.storage.segments.standalone_files import entry_of, messages_of
-from nodes.storage.values import Stored
+from nodes.storage.segments.read_without_catalog import entry_of, messages_of
+from nodes.storage.value_types import Stored
 
 
 def content_of(database: Path, name: str) -> bytes:

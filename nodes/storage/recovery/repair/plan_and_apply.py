@@ -16,23 +16,23 @@ from common.runtime.memory_budget import ROOMY, MemoryShares
 from common.text.plurals import counted
 from nodes.storage.archive import manifest_state
 from nodes.storage.archive.bucket import Bucket
-from nodes.storage.db import disk_reserve, raw_pages, schema, stale_wal
+from nodes.storage.db import disk_reserve, raw_sqlite_file_parser, schema, stale_wal
 from nodes.storage.db.connections import exclusive, is_damage, is_full, reason_of
-from nodes.storage.db.files import approval_of, segments_of
+from nodes.storage.db.locking_and_opening import approval_of, segments_of
 from nodes.storage.db.segment_folder import DAMAGED, Folder
 from nodes.storage.journal import SqliteJournal
-from nodes.storage.maintenance import deletion_proof
-from nodes.storage.recovery.repair import draft_journal as drafts
+from nodes.storage.maintenance import safe_to_delete_check
 from nodes.storage.recovery.repair import external_segment_files, segments
+from nodes.storage.recovery.repair import replacement_journal as drafts
 from nodes.storage.recovery.repair.archive import ArchiveRepair, is_ahead
 from nodes.storage.recovery.repair.database import LOST_ERASURES, DatabaseRebuild, PeerHas
-from nodes.storage.recovery.repair.draft_journal import DraftJournal
 from nodes.storage.recovery.repair.records_from_newer_backup import CatchUp
+from nodes.storage.recovery.repair.replacement_journal import DraftJournal
 from nodes.storage.recovery.repair.report import RepairReport
 from nodes.storage.recovery.repair.salvage import Salvage
-from nodes.storage.segments import catalog, standalone_files
+from nodes.storage.segments import catalog, read_without_catalog
 from nodes.storage.segments.catalog import HISTORY
-from nodes.storage.values import covers
+from nodes.storage.value_types import covers
 
 
 class RepairSources(NamedTuple):
@@ -228,7 +228,7 @@ class RepairPlan:
         """Take the messages that only unlisted files have."""
         strays = sorted(intact - (await draft.listed()).keys())
         for entry, data in external_segment_files.intact_files(self._journal, strays):
-            if count := (await draft.absorb(standalone_files.messages_of(entry.segment, data))).total():
+            if count := (await draft.absorb(read_without_catalog.messages_of(entry.segment, data))).total():
                 file = segments_of(self._journal) / entry.segment.name
                 self.report.damage.append(
                     f"{file} is not listed, and has {counted(count, 'record')} that the log lacks"
@@ -272,7 +272,7 @@ class RepairPlan:
         self._clear()
         if not self._journal.exists() or not self._journal.stat().st_size:
             return "the file is missing or empty"
-        if raw_pages.is_log_damaged(self._journal):
+        if raw_sqlite_file_parser.is_log_damaged(self._journal):
             return "its write-ahead log is damaged"
         _copy_readable(self._journal, self._path)
         for suffix in ("-wal", "-journal"):  # A crash during `db.page_size_upgrade` leaves the latter.
@@ -322,7 +322,7 @@ class RepairPlan:
 
         # An unlisted file or an archive with records beyond the vector shows that an old database was put back. A node
         # with peers may simply be behind the archive, and will catch up.
-        if deletion_proof.newer_file(Folder(segments_of(self._journal)), intact - listed.keys(), vector):
+        if safe_to_delete_check.newer_file(Folder(segments_of(self._journal)), intact - listed.keys(), vector):
             newer = "segments"
         elif bucket and not self._available.find_peer and is_ahead(bucket, self._cluster, head, vector):
             newer = "archive"
@@ -337,8 +337,8 @@ class RepairPlan:
         copy = self._path.with_name("damaged.sqlite")
         _copy_readable(self._journal, copy)
         if not self._is_log_stale:
-            raw_pages.apply_log(self._journal, copy)
-        raw_pages.reset_header(copy)
+            raw_sqlite_file_parser.apply_log(self._journal, copy)
+        raw_sqlite_file_parser.reset_header(copy)
         return Salvage(copy)
 
     def _of_this_log(self, backups: Sequence[Salvage], remains: Salvage, intact: set[str]) -> list[Salvage]:
@@ -377,12 +377,12 @@ def _copy_readable(source: Path, target: Path) -> None:
     """Copy a file, with zeros for the pages that the disk cannot read. The copy of a missing file is empty."""
     target.touch(mode=0o600)
     with contextlib.suppress(FileNotFoundError), source.open("rb", buffering=0) as file, target.open("wb") as copy:
-        for start in range(0, source.stat().st_size, raw_pages.SECTOR_BYTES):
+        for start in range(0, source.stat().st_size, raw_sqlite_file_parser.SECTOR_BYTES):
             try:
                 file.seek(start)
-                page = file.read(raw_pages.SECTOR_BYTES)
+                page = file.read(raw_sqlite_file_parser.SECTOR_BYTES)
             except OSError as error:
                 if error.errno != errno.EIO:
                     raise
-                page = bytes(raw_pages.SECTOR_BYTES)
+                page = bytes(raw_sqlite_file_parser.SECTOR_BYTES)
             copy.write(page)

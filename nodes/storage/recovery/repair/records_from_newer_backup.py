@@ -27,16 +27,16 @@ from nodes.storage.archive import upload_plans
 from nodes.storage.archive.bucket import Bucket
 from nodes.storage.db import metadata_tables
 from nodes.storage.db.connections import is_full
-from nodes.storage.db.files import segments_of
+from nodes.storage.db.locking_and_opening import segments_of
 from nodes.storage.journal import SqliteJournal
-from nodes.storage.maintenance import deletion_proof
-from nodes.storage.recovery import database_inspection, kept_erasures
+from nodes.storage.maintenance import safe_to_delete_check
+from nodes.storage.recovery import database_inspection, preserving_erasures
 from nodes.storage.recovery.backups import open_copied_database
 from nodes.storage.recovery.repair import external_segment_files
-from nodes.storage.recovery.repair.draft_journal import DraftJournal
+from nodes.storage.recovery.repair.replacement_journal import DraftJournal
 from nodes.storage.recovery.repair.report import RepairReport
 from nodes.storage.recovery.repair.salvage import Salvage
-from nodes.storage.values import covers
+from nodes.storage.value_types import covers
 from nodes.storage.write import erasures, retention
 
 IMPORT_ADVICE = "To get the messages, restore that backup into another data folder, export them there, and import them"
@@ -191,7 +191,7 @@ class CatchUp:
         skipped_count = 0
         backed_up = external_segment_files.backed_up(self._backup, lambda segment: segment.name not in listed)
         for batch in draft.in_batches(backed_up):
-            lacking = await draft.engine.in_background(partial(deletion_proof.lacking, messages=batch))
+            lacking = await draft.engine.in_background(partial(safe_to_delete_check.lacking, messages=batch))
 
             # The origin 0 means that a message's numbering is damaged, so it cannot be shown to be newer.
             newer = [record for record, origin, _ in lacking if origin and record.sequence > vector.get(origin, 0)]
@@ -230,10 +230,10 @@ class CatchUp:
 
         # Old erasures are kept in files in the data folder, and UNDONE names the files that a restore has overridden.
         # Take the names that this journal has and the backup does not, and read only those files.
-        names = set((await self._meta()).get(kept_erasures.UNDONE, "").split())
-        names.difference_update(self._backup.meta().get(kept_erasures.UNDONE, "").split())
-        others = [file.name for file in kept_erasures.files(data) if file.name not in names]
-        return {record.id for record in kept_erasures.read(data, ignoring=others)}
+        names = set((await self._meta()).get(preserving_erasures.UNDONE, "").split())
+        names.difference_update(self._backup.meta().get(preserving_erasures.UNDONE, "").split())
+        others = [file.name for file in preserving_erasures.files(data) if file.name not in names]
+        return {record.id for record in preserving_erasures.read(data, ignoring=others)}
 
     async def _meta(self) -> dict[str, str]:
         return await self._draft.engine.in_background(lambda log: metadata_tables.meta(log.sql))

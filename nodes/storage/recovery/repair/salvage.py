@@ -14,12 +14,12 @@ from typing import Any
 
 from common.protocol.replication import Record
 from common.topics import STORED_NAME
-from nodes.storage.db import checksums, packed_erasure_records, raw_pages, schema
+from nodes.storage.db import checksums, packed_erasure_records, raw_sqlite_file_parser, schema
 from nodes.storage.db.packed_erasure_records import Tombstone
-from nodes.storage.segments import blocks
+from nodes.storage.segments import compressed_sqlite_blocks
 from nodes.storage.segments.catalog import STORED_FIELDS, Entry, Segment, Span
 from nodes.storage.segments.hourly_checksums import Sums
-from nodes.storage.values import Cutoff, Stored, checksum
+from nodes.storage.value_types import Cutoff, Stored, checksum
 
 Erased = tuple[int, int, Tombstone]  # with the origin and the sequence number of the erasure; the origin may be 0
 
@@ -37,7 +37,7 @@ class Salvage:
         self.vector: dict[int, int] = {}
         self.addresses: dict[int, str] = {}
         self._origins: dict[int, int] = {}  # by their numbers in this file
-        for number, values in raw_pages.rows(path):
+        for number, values in raw_sqlite_file_parser.rows(path):
             match values:
                 # The rowid column is stored as NULL. Later releases add a check column with `origin - upto`.
                 case [None, int(origin), str(address), int(upto), *guard] if guard in ([], [origin - upto]):
@@ -54,11 +54,11 @@ class Salvage:
         """
         numbered = set[tuple[int, int]]()
         topics = self._indexed_topics()
-        for arrival, values in raw_pages.rows(self.path):
+        for arrival, values in raw_sqlite_file_parser.rows(self.path):
             match values:
                 case [str(name), bytes(header), bytes(packed)]:
                     # A row of the table `blocks`.
-                    yield from blocks.salvage(name, header, packed)
+                    yield from compressed_sqlite_blocks.salvage(name, header, packed)
                 case [None, str(message_id), str(text), str() | None as key, number, sequence, int(crc), *further]:
                     # A row of the table `messages`. Its first column is the rowid, which SQLite stores as NULL.
                     # `further` has the term, the fields, `arrived_ms` and the topic, as far as that release stored
@@ -90,7 +90,7 @@ class Salvage:
         """
         # If there are pages of packed erasures, the rows are in a table of another name.
         packed = {}
-        for page_number, values in raw_pages.rows(self.path):
+        for page_number, values in raw_sqlite_file_parser.rows(self.path):
             page = packed_erasure_records.salvage(page_number, values)
             if page:
                 packed[page_number] = page

@@ -12,12 +12,12 @@ from nodes.storage.log.writer import LogWriter
 from nodes.storage.recovery import database_inspection
 from nodes.storage.recovery.database_inspection import DATABASE
 from nodes.storage.recovery.repair import external_segment_files
-from nodes.storage.recovery.repair.draft_journal import DraftJournal, TopicHours
+from nodes.storage.recovery.repair.replacement_journal import DraftJournal, TopicHours
 from nodes.storage.recovery.repair.report import Loss, RepairReport
 from nodes.storage.recovery.repair.salvage import Salvage
-from nodes.storage.segments import catalog, standalone_files
+from nodes.storage.segments import catalog, read_without_catalog
 from nodes.storage.segments.catalog import Entry, Segment
-from nodes.storage.values import HOUR_MS, IdRange, Stored, hour_of
+from nodes.storage.value_types import HOUR_MS, IdRange, Stored, hour_of
 
 
 def copy_from_backup(draft: DraftJournal, name: str, backups: Sequence[Salvage], report: RepairReport) -> bool:
@@ -77,10 +77,10 @@ async def replace(
     def on_this_host() -> Iterator[Stored]:
         """Yield the readable messages of the damaged segments, and then those of all intact unlisted files."""
         for segment in damaged:
-            yield from standalone_files.messages_of(segment, content_of(segment.name))
+            yield from read_without_catalog.messages_of(segment, content_of(segment.name))
         unlisted = [name for name in external_segment_files.names_in(draft.original) if name not in listed]
         for entry, data in external_segment_files.intact_files(draft.original, unlisted):
-            yield from standalone_files.messages_of(entry.segment, data)
+            yield from read_without_catalog.messages_of(entry.segment, data)
 
     # Try one source after another while messages are missing. Each is read only when its turn comes.
     candidates = [("the intact parts of this host's files", on_this_host())]

@@ -15,18 +15,18 @@ from common.errors import StoreError
 from common.flow_control.batches import batched
 from common.protocol.log_message import Message
 from common.query.arrow.columns import without_unused
-from common.query.level_versions import RULES
+from common.query.log_level_rule_versions import RULES
 from nodes.storage.segments import writer
-from nodes.storage.segments.arrow import ordering
-from nodes.storage.segments.arrow.fields import FieldArrays
-from nodes.storage.segments.arrow.file_batch import overflow_of
-from nodes.storage.segments.arrow.ordering import OrderedSource
-from nodes.storage.segments.batch import Batch, shown_names
+from nodes.storage.segments.arrow import sorting_and_splitting
+from nodes.storage.segments.arrow.json_field_conversion import FieldArrays
+from nodes.storage.segments.arrow.segment_file_batch import overflow_of
+from nodes.storage.segments.arrow.sorting_and_splitting import OrderedSource
+from nodes.storage.segments.arrow_batch import Batch, shown_names
 from nodes.storage.segments.file_reader import FileReader
 from nodes.storage.segments.hourly_checksums import Sums
 from nodes.storage.segments.parquet import columns, field_columns
 from nodes.storage.segments.parquet.columns import CHECKSUM, FIELD, FIELD_COLUMNS, KIND, SIZE, UNCHANGED
-from nodes.storage.values import HOUR_MS, KindIndexer, SegmentLimits
+from nodes.storage.value_types import HOUR_MS, KindIndexer, SegmentLimits
 
 # Limits on what is processed at once: a share of the bytes of a full segment, and a number of row groups.
 BATCH_SHARE = 0.3
@@ -91,11 +91,13 @@ def merged_rows(readers: Sequence[FileReader], limits: SegmentLimits) -> Iterato
             kinds = kinds[len(rows) :]
             yield pa.record_batch({name: _typed(column, name in dictionaries) for name, column in merged.items()})
 
-    ascending = ordering.ascending(OrderedSource(reader.segment.first_id, rows_of(reader)) for reader in readers)
+    ascending = sorting_and_splitting.ascending(
+        OrderedSource(reader.segment.first_id, rows_of(reader)) for reader in readers
+    )
     # Small batches are joined, because each later step has a fixed cost for each column of a batch.
     most_bytes = int(BATCH_SHARE * limits.segment_bytes)
     for some in batched(ascending, _memory_of, max_bytes=most_bytes, max_items=MOST_BATCHES):
-        yield _with_sizes_and_checksums(ordering.joined(some))
+        yield _with_sizes_and_checksums(sorting_and_splitting.joined(some))
 
 
 def sums_of_rows(rows: pa.RecordBatch) -> list[Sums]:
@@ -168,7 +170,7 @@ def _with_sizes_and_checksums(rows: pa.RecordBatch) -> pa.RecordBatch:
     if has_no_fields.true_count:
         fields = pc.if_else(has_no_fields, None, fields)
     # The checksum covers "id text fields", or "id text" without fields, which is why empty ones were made null for the
-    # join to skip. This must give the same numbers as `values.checksum_of`.
+    # join to skip. This must give the same numbers as `value_types.checksum_of`.
     messages = pc.binary_join_element_wise(rows["id"], rows["msg"], fields, _SPACE, null_handling="skip")
     return rows.append_column(SIZE, sizes).append_column(CHECKSUM, columns.hashes(messages))
 

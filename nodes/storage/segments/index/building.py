@@ -12,19 +12,19 @@ import msgspec
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from common.query import quantities
+from common.query import number_and_unit_parsing
 from common.query.arrow import strings
 from common.query.arrow.columns import spelled_numbers
-from common.query.dimensions import VALUE_CHARACTERS
-from common.query.level_versions import RULES
+from common.query.group_by_dimensions import VALUE_CHARACTERS
+from common.query.log_level_rule_versions import RULES
 from common.query.protocol.partial_count_encoding import SENT_VALUES
-from nodes.storage.segments.index import id_filter, layout, normalised_texts, precomputed_count_cubes
+from nodes.storage.segments.index import id_bloom_filter, normalised_texts, precomputed_count_cubes, stored_format
 from nodes.storage.segments.index.character_class_masks import ByteMasks
-from nodes.storage.segments.index.kind_counts_hook import NewPart
-from nodes.storage.segments.index.layout import OVERFLOW_COLUMN, TEXT_COLUMN, BuiltPart, PartEntry, Values
-from nodes.storage.segments.index.number_and_address_filters import SharedFilters
+from nodes.storage.segments.index.message_kind_counts_hook import NewPart
+from nodes.storage.segments.index.number_and_address_builder import SharedFilters
+from nodes.storage.segments.index.stored_format import OVERFLOW_COLUMN, TEXT_COLUMN, BuiltPart, PartEntry, Values
 from nodes.storage.segments.parquet.columns import FIELD, KIND
-from nodes.storage.values import KindIndexer
+from nodes.storage.value_types import KindIndexer
 
 # The normalised texts of random text would be as large as the text, so the index has none for such a column.
 FEW_NORMALISED_BYTES = 16_000  # Normalised texts of up to this size are kept, however small their column is.
@@ -82,7 +82,7 @@ def build(
             rest()
     overflow_names, overflow_values, _ = pc.list_flatten(table[OVERFLOW_COLUMN]).combine_chunks().flatten()
     overflow_names = overflow_names.unique()
-    sections = {layout.VALUES + name: msgspec.msgpack.encode(_values(column)) for name, column in fields.items()}
+    sections = {stored_format.VALUES + name: msgspec.msgpack.encode(_values(column)) for name, column in fields.items()}
 
     # Collect the values that a search for a word looks at. Of a field, only the distinct ones are needed.
     # `text_columns` are the columns that have strings, as opposed to only numbers and booleans.
@@ -117,7 +117,7 @@ def build(
     for number, (field_names, cube) in enumerate(
         precomputed_count_cubes.build(table["id"], times, levels, fields, rest)
     ):
-        sections[f"{layout.CUBE}{number}"] = msgspec.msgpack.encode(cube)
+        sections[f"{stored_format.CUBE}{number}"] = msgspec.msgpack.encode(cube)
         cube_fields.append(field_names)
     if kinds:
         sections |= NewPart(table, fields, levels, words[TEXT_COLUMN].all_normalised).kind_sections(kinds, rest)
@@ -140,7 +140,7 @@ def build(
         longest_values={name: words[name].longest for name in hashed_columns},
         number_bounds=_number_bounds(fields),
     )
-    return layout.pack(entry, sections)
+    return stored_format.pack(entry, sections)
 
 
 def _columns_with_strings(table: pa.Table, names: Sequence[str]) -> set[str]:
@@ -154,7 +154,9 @@ def _number_bounds(fields: Mapping[str, pa.Array]) -> dict[str, tuple[float, flo
     """Return (lowest, highest) by column name, for each field in which every value is a number."""
     bounds = {}
     for name, column in fields.items():
-        if quantities.number(column.dictionary[0].as_py()) is None:  # This spares reading the texts of most fields.
+        if (
+            number_and_unit_parsing.number(column.dictionary[0].as_py()) is None
+        ):  # This spares reading the texts of most fields.
             continue
         numbers = spelled_numbers(column.dictionary)
         if not numbers.null_count:
@@ -255,9 +257,9 @@ def _index_words(
 
         # Collect the keys for the filter of ids, and give that filter up if they become too many.
         if has_filter:
-            grams.append(id_filter.grams_in(masks))
-            hashes.append(id_filter.hashes_in(searched) if is_hashed else id_filter.NO_KEYS)
-            has_filter = sum(map(len, grams + hashes)) <= id_filter.MOST_KEYS
+            grams.append(id_bloom_filter.grams_in(masks))
+            hashes.append(id_bloom_filter.hashes_in(searched) if is_hashed else id_bloom_filter.NO_KEYS)
+            has_filter = sum(map(len, grams + hashes)) <= id_bloom_filter.MOST_KEYS
         rest()
 
     # The normalised texts are stored in the index only if the distinct ones are small.
@@ -272,10 +274,12 @@ def _index_words(
     keys = pa.concat_arrays(grams + hashes)
     value_count = sum(map(len, chunks))
     gram_count = sum(map(len, grams))
-    if id_filter.has_whole_ids(value_count, longest, gram_count):
+    if id_bloom_filter.has_whole_ids(value_count, longest, gram_count):
         # Each value is one id, such as a UUID. Those share few grams, so removing duplicates is not worth its time.
-        return _Words(stored_normalised, all_normalised, keys, id_filter.WHOLE_ID_BITS_PER_KEY, longest, has_colours)
-    return _Words(stored_normalised, all_normalised, keys.unique(), id_filter.BITS_PER_KEY, longest, has_colours)
+        return _Words(
+            stored_normalised, all_normalised, keys, id_bloom_filter.WHOLE_ID_BITS_PER_KEY, longest, has_colours
+        )
+    return _Words(stored_normalised, all_normalised, keys.unique(), id_bloom_filter.BITS_PER_KEY, longest, has_colours)
 
 
 def _filter_sections(words: Mapping[str, _Words], shared: SharedFilters) -> dict[str, bytes]:
@@ -285,11 +289,13 @@ def _filter_sections(words: Mapping[str, _Words], shared: SharedFilters) -> dict
     """
     keys = {name: column.keys for name, column in words.items()}
     text_keys = keys[TEXT_COLUMN]
-    if text_keys is not None and shared.is_full_of_numbers((is_decimal := id_filter.is_decimal(text_keys)).true_count):
+    if text_keys is not None and shared.is_full_of_numbers(
+        (is_decimal := id_bloom_filter.is_decimal(text_keys)).true_count
+    ):
         # The texts have so many long decimal numbers that these get a filter of their own among the shared ones. Only
         # the keys with hexadecimal letters remain, and go into the section HEX_IDS.
         sections = shared.sections(is_decimal.true_count)
-        sections[layout.HEX_IDS] = id_filter.build(text_keys.filter(pc.invert(is_decimal)))
+        sections[stored_format.HEX_IDS] = id_bloom_filter.build(text_keys.filter(pc.invert(is_decimal)))
         keys[TEXT_COLUMN] = None  # Earlier releases know only the usual filter, which must then match everything.
     else:
         sections = shared.sections()
@@ -297,9 +303,9 @@ def _filter_sections(words: Mapping[str, _Words], shared: SharedFilters) -> dict
     # None means that a column has no usable filter, so it gets one that matches everything. One without keys gets none.
     for name, column_keys in keys.items():
         if column_keys is None:
-            sections[layout.IDS + name] = id_filter.EVERYTHING
+            sections[stored_format.IDS + name] = id_bloom_filter.EVERYTHING
         elif len(column_keys):
-            sections[layout.IDS + name] = id_filter.build(column_keys, words[name].bits_per_key)
+            sections[stored_format.IDS + name] = id_bloom_filter.build(column_keys, words[name].bits_per_key)
     return sections
 
 
@@ -311,10 +317,10 @@ def _normalised_sections(words: Mapping[str, _Words]) -> dict[str, bytes]:
     """
     sections = {}
     if (normalised_per_row := words[TEXT_COLUMN].normalised) is not None:
-        sections[layout.NORMALISED_CODES] = normalised_per_row.indices.cast(pa.int16()).buffers()[1].to_pybytes()
+        sections[stored_format.NORMALISED_CODES] = normalised_per_row.indices.cast(pa.int16()).buffers()[1].to_pybytes()
     known = {name: column.normalised for name, column in words.items() if column.normalised is not None}
     joined = {name: normalised_texts.joined(encoded.dictionary) for name, encoded in known.items()}
-    return sections | {layout.NORMALISED_TEXTS: msgspec.msgpack.encode(joined)}
+    return sections | {stored_format.NORMALISED_TEXTS: msgspec.msgpack.encode(joined)}
 
 
 def _are_small(distinct_normalised: pa.Array, chunks: Sequence[pa.Array]) -> bool:

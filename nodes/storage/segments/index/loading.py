@@ -10,9 +10,9 @@ from typing import NamedTuple
 import msgspec
 
 from nodes.storage.segments.catalog import Segment
-from nodes.storage.segments.index.layout import MAGIC, TRAILER, PartEntry
-from nodes.storage.segments.index.part_index import ENTRY_BYTES, OBJECT_GROWTH, IndexSource, PartIndex, ReadAt
-from nodes.storage.segments.shared_file_state import Segments
+from nodes.storage.segments.file_state_across_threads import Segments
+from nodes.storage.segments.index.part_index_reader import ENTRY_BYTES, OBJECT_GROWTH, IndexSource, PartIndex, ReadAt
+from nodes.storage.segments.index.stored_format import MAGIC, TRAILER, PartEntry
 
 _PARQUET_END_BYTES = 8  # A Parquet file ends with the length of its footer in 4 bytes, and "PAR1".
 _DIRECTORY = msgspec.msgpack.Decoder(list[PartEntry]).decode

@@ -15,7 +15,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import re2
 
-from common.formats import colours
+from common.formats import ansi_colours
 from common.query.arrow import strings
 from nodes.storage.segments.index.character_class_masks import GAP, ByteMasks, array_of, bytes_of
 
@@ -23,7 +23,7 @@ SEPARATOR = b"\xff"  # between the normalised texts of a list; UTF-8 does not ha
 
 _REPLACED = "[a-f]*[0-9][0-9a-f]*"
 _LETTERS = "abcdef"
-_GAP = f"(?:[0a-f]|{colours.CODE_IN_NORMALISED_TEXT})*"
+_GAP = f"(?:[0a-f]|{ansi_colours.CODE_IN_NORMALISED_TEXT})*"
 _GAPPED_CHARACTERS = 24  # `among_colours` looks for so many characters of a word. More would rule out little more.
 _BLANK = b"\xff"  # In a blanked text, this stands for each byte that a normalised text replaces.
 

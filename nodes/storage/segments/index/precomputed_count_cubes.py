@@ -17,7 +17,7 @@ from typing import NamedTuple
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from nodes.storage.segments.index.layout import Cube
+from nodes.storage.segments.index.stored_format import Cube
 
 MINUTE_MS = 60_000
 GRAINS_MS = (MINUTE_MS, 300_000, 900_000, 3_600_000, 86_400_000, 2**62)  # usual steps are multiples of these

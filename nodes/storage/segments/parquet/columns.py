@@ -14,7 +14,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.protocol.replication import Record
-from nodes.storage.values import RECORD_COLUMNS, Stored, checksums_of
+from nodes.storage.value_types import RECORD_COLUMNS, Stored, checksums_of
 
 FIELD = "field."  # begins the name of a field's column
 FIELD_COLUMNS = 100  # limit on those columns; below OVERFLOW
@@ -31,7 +31,7 @@ RECORDS = pa.schema(
 UNCHANGED = [name for name in RECORDS.names if name != "fields"]  # stored as they are
 # Rows on their way into a file have further columns, which are not stored.
 SIZE = "size"  # the bytes of a record's text and of its fields as JSON
-CHECKSUM = "checksum"  # `values.checksum` of a record; only in a merge
+CHECKSUM = "checksum"  # `value_types.checksum` of a record; only in a merge
 KIND = "kind"  # the kind that the index of its previous file has stored, or null; only in a merge
 
 
@@ -61,7 +61,7 @@ class Footer(msgspec.Struct, omit_defaults=True):
         parts, offsets: only in a large file. The second is the result of `footers.row_group_offsets`.
         checksums, has_index: the result of `chunk_checksums.checksums_of`, and whether an index precedes the footer.
             Files of 0.3.0 and earlier have neither entry.
-        level_rules: the `common.query.level_versions.RULES` of the column `level`.
+        level_rules: the `common.query.log_level_rule_versions.RULES` of the column `level`.
     """
 
     fields: list[str]

@@ -18,8 +18,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.protocol.log_message import canonical
-from nodes.storage.segments.arrow import fields as field_arrays
-from nodes.storage.segments.arrow.fields import FieldArrays
+from nodes.storage.segments.arrow import json_field_conversion as field_arrays
+from nodes.storage.segments.arrow.json_field_conversion import FieldArrays
 from nodes.storage.segments.parquet.columns import FIELD, FIELD_COLUMNS, OVERFLOW, OVERFLOW_TYPE, RECORDS
 
 FEW_LAYOUTS = 8  # Up to this many, JSON is joined layout by layout, which has a lower fixed cost than the long form.
@@ -65,7 +65,7 @@ def encode(texts: pa.Array, parsed: FieldArrays, inexact: list[int], names: Sequ
 
     Args:
         texts: the fields of each message as JSON.
-        parsed: the same fields from `fields.split`, as arrays with one element for each field.
+        parsed: the same fields from `json_field_conversion.split`, as arrays with one element for each field.
         inexact: the indices of the texts that cannot be rebuilt from `parsed`.
         names: the fields that get a column of their own.
     """

@@ -7,9 +7,9 @@ from unittest.mock import ANY
 
 import pytest
 
-from common.analysis.changes import log_reader
+from common.analysis.changes import log_queries
 from common.analysis.changes import slowdowns as durations
-from facade.analysis import changes as route
+from facade.analysis import changes_handler as route
 from tests.support.changes import DAY, HOUR, MINUTE, START, lines, moment, ndjson, requests, scattered
 
 BEFORE, END = -20 * MINUTE, 10 * MINUTE  # The usual range is from 0 to END.
@@ -264,7 +264,7 @@ def test_a_young_log_is_compared_with_its_own_beginning(http):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("module", "limit", "value"), [(route, "HISTORY_S", -1), (log_reader, "MAX_GROUPS", 1)])
+@pytest.mark.parametrize(("module", "limit", "value"), [(route, "HISTORY_S", -1), (log_queries, "MAX_GROUPS", 1)])
 def test_an_answer_says_when_a_limit_has_cut_it(http, monkeypatch, module, limit, value):
     store(http, WIKI, lines("old", "installed", [-DAY, 1]))
     monkeypatch.setattr(module, limit, value)

@@ -3,7 +3,7 @@
 import msgspec
 import pytest
 
-from common.alerts import digests
+from common.alerts import daily_digest_rows
 from common.analysis.changes.ranking import ranked_rows
 from common.analysis.changes.report_schema import ChangeReport
 from tests.support.changes import DAY, HOUR, lines, requests, scattered
@@ -160,7 +160,7 @@ def test_a_rare_line_goes_with_its_finding_unless_many_are_as_rare(http):
     report = msgspec.convert(answer(http, ranked="true"), ChangeReport)
 
     assert [[line.title for line in row.preceded_by] for row in report.changes] == [["deployed v2"], []]
-    assert [row.title for row in digests.chosen_rows(report)] == ["no such table", "deployed v2"]
+    assert [row.title for row in daily_digest_rows.chosen_rows(report)] == ["no such table", "deployed v2"]
 
 
 def test_one_lull_is_one_row(http):

@@ -1,7 +1,7 @@
 """Tests of common.client.query_quarantine: which queries are held back."""
 
 from common.client.query_quarantine import Quarantine
-from common.protocol.messages import Ping, Read
+from common.protocol.requests_and_replies import Ping, Read
 from common.protocol.search import Search
 from common.query.protocol.summary_requests import Count
 from tests.support.waiting import ManualClock

@@ -4,7 +4,7 @@ import pytest
 
 from common.client.read_your_writes import RESET_AFTER_S, SESSION_ORIGINS, Session
 from common.errors import RefusedError
-from common.protocol.messages import Code
+from common.protocol.requests_and_replies import Code
 from tests.support.waiting import ManualClock
 
 

@@ -8,9 +8,9 @@ import pytest
 from msgspec.structs import replace
 
 from common import ids
+from common.alerts.current_rules import RuleTable
 from common.alerts.group_mutes import GroupTable
 from common.alerts.rule_encoding import RULES
-from common.alerts.rule_table import RuleTable
 from common.alerts.rules import GroupMute, Rule, RuleEntry
 from common.client import token_cache_file
 from common.client.replicated_objects import (
@@ -26,8 +26,8 @@ from common.client.replicated_objects import (
 from common.client.token_cache_file import TOKENS
 from common.errors import UnavailableError
 from common.protocol.log_message import Message
-from common.protocol.messages import Append, Forget, ReadSince
 from common.protocol.read_position import Position
+from common.protocol.requests_and_replies import Append, Forget, ReadSince
 from common.protocol.search import Search
 from common.security.tokens import TokenEntry
 from tests.unit.common.security.test_tokens import token_named

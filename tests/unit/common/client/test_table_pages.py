@@ -1,9 +1,9 @@
-"""Tests of common.query.protocol.table_pages: a table from the replies of nodes that may fail."""
+"""Tests of common.query.protocol.collecting_table_pages: a table from the replies of nodes that may fail."""
 
 import pytest
 
 from common.errors import TableLimitError, UnavailableError
-from common.query.protocol.table_pages import MOST_STARTS, TablePages
+from common.query.protocol.collecting_table_pages import MOST_STARTS, TablePages
 from common.query.protocol.tables import Tabulate, Tabulated
 
 

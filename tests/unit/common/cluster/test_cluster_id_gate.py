@@ -14,8 +14,8 @@ from common.errors import ForeignError, OutdatedError, UnreachableError
 from common.protocol import codec
 from common.protocol.admin import Inspect, Report
 from common.protocol.cluster_identity import Certainty, Identify
-from common.protocol.messages import UPGRADE_ADVICE, Code, Failure, LookupResult, Ping, Register, State
 from common.protocol.replication import NO_SET, Join
+from common.protocol.requests_and_replies import UPGRADE_ADVICE, Code, Failure, LookupResult, Ping, Register, State
 from common.rpc.server import DirectHandler
 from tests.support.virtual_time import in_virtual_time
 from tests.support.waiting import ManualClock

@@ -7,8 +7,8 @@ from msgspec.structs import replace
 
 from common import config
 from common.cluster.cluster_ids import ClusterId
+from common.cluster.host_roster import Roster
 from common.cluster.process_cluster_id import LASTING_S, QUIET_S, REMEMBERED, REVIEW_S, IdFollower, Mismatch, with_hosts
-from common.cluster.roster import Roster
 from common.protocol.cluster_identity import Certainty, Profile
 from common.protocol.roster_exchange import HostEntry
 from tests.support.waiting import ManualClock

@@ -14,11 +14,20 @@ from common.cluster.registry_client import (
     Registration,
 )
 from common.errors import TimedOutError, UnreachableError
-from common.protocol.messages import LEASE_S, RENEWAL_S, Code, Deregister, Lookup, LookupResult, Register, failure
 from common.protocol.replication import NO_SET, Fence, Identity, InSyncSet, Member, Renew, Renewed, Standing
+from common.protocol.requests_and_replies import (
+    LEASE_S,
+    RENEWAL_S,
+    Code,
+    Deregister,
+    Lookup,
+    LookupResult,
+    Register,
+    failure,
+)
 from common.rpc.client import PipelinedTransport
-from registry.directory import Directory
-from scripts.launcher.ports import free_addresses
+from registry.service_directory import Directory
+from scripts.launcher.free_ports import free_addresses
 from tests.support.servers import serving, until_connected
 from tests.support.virtual_time import in_virtual_time
 from tests.support.waiting import becomes

@@ -9,11 +9,11 @@ import pytest
 from click.testing import CliRunner
 
 from common import config
-from common.config.reloading import IGNORED_EDIT, DestinationKinds, LiveConfig
+from common.config.notify_reloading import IGNORED_EDIT, DestinationKinds, LiveConfig
 from common.config.schema import is_secret
 from common.errors import ConfigError
 from common.topics import FilterSettings, TopicSettings
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
 from tests.support.virtual_time import in_virtual_time
 
 EMAIL = {"kind": "email", "url_env": "SMTP", "from": "logs@example.org", "to": ["ops@example.org"]}

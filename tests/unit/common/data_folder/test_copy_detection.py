@@ -10,7 +10,7 @@ from unittest.mock import Mock
 import pytest
 
 from common import config
-from common.cluster.roster import write_roster
+from common.cluster.host_roster import write_roster
 from common.data_folder import copy_detection
 from common.data_folder.file_identity import FileIdentity, identity_of
 from common.errors import FatalError

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from common.cluster.roster import write_roster
+from common.cluster.host_roster import write_roster
 from common.data_folder import copy_detection
 from common.errors import FatalError
 from tests.unit.common.data_folder import test_copy_detection

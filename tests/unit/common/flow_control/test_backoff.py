@@ -4,7 +4,7 @@ import itertools
 import random
 
 from common.flow_control.backoff import Backoff
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
 
 
 def first_pauses(backoff, count):

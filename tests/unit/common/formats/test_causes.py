@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from common.formats.root_cause import CAUSE_CHARACTERS, cause_of, root_cause
+from common.formats.root_cause_exception import CAUSE_CHARACTERS, cause_of, root_cause
 from tests.support.exceptions import EXCEPTIONS, node, python
 
 PYTHON = """Request failed

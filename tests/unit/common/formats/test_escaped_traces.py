@@ -2,8 +2,8 @@
 
 import pytest
 
-from common.formats.languages.catalog import LANGUAGES
-from common.formats.root_cause import root_cause
+from common.formats.root_cause_exception import root_cause
+from common.formats.stack_trace_languages.catalog import LANGUAGES
 
 
 def as_apache(text):

@@ -2,10 +2,10 @@
 
 import pytest
 
-from common.formats.exceptions import codes, stable_message_parts
+from common.formats.exceptions import error_codes, stable_message_parts
 from common.formats.exceptions.from_text import Raised
-from common.formats.exceptions.identifying_frame import Frame, innermost_among
-from common.formats.root_cause import is_clue, root_cause
+from common.formats.exceptions.identifying_stack_frame import Frame, innermost_among
+from common.formats.root_cause_exception import is_clue, root_cause
 
 
 def test_each_client_words_its_code_differently():
@@ -59,7 +59,7 @@ def test_each_client_words_its_code_differently():
         "EPERM EEXIST EISDIR EMFILE EAGAIN EINVAL EROFS EXDEV SQLITE_BUSY ER_DUP_ENTRY UND_ERR_SOCKET TNS-12541"
     )
     lines |= {f"Error: {code}: failed": code for code in system.split()}
-    assert {line: codes.in_line(line) for line in lines} == lines
+    assert {line: error_codes.in_line(line) for line in lines} == lines
 
 
 def test_a_printed_status_precedes_a_code_and_only_those_of_the_root_cause_count():
@@ -73,7 +73,7 @@ def test_a_printed_status_precedes_a_code_and_only_those_of_the_root_cause_count
         "Error: y\n    at f\n  status: 500,\n  [cause]: Error: x\n    code: 'EIO',\n      status: 7": "EIO",
         "Error: x\n  status: 500,\n  [cause]: Error: x\n    code: 'EIO'": "EIO",
     }
-    assert {trace: codes.in_properties(trace, "Error: x") for trace in traces} == traces
+    assert {trace: error_codes.in_properties(trace, "Error: x") for trace in traces} == traces
 
 
 @pytest.mark.parametrize(
@@ -90,7 +90,7 @@ def test_a_printed_status_precedes_a_code_and_only_those_of_the_root_cause_count
     ],
 )
 def test_the_field_of_the_innermost_exception_counts_and_then_a_status(fields, code):
-    assert codes.in_fields(fields) == code
+    assert error_codes.in_fields(fields) == code
 
 
 def frame_among(language, *frames):

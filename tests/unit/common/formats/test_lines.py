@@ -9,8 +9,8 @@ from common.formats.lines.builtin.access import access_line
 from common.formats.lines.builtin.iis import HeaderFormat
 from common.formats.lines.builtin.logfmt import logfmt_line
 from common.formats.lines.catalog import FormatCatalog, builtins, has_member_marker, is_new_marker
-from common.formats.lines.description import FormatDescription
-from common.formats.lines.matching import CompiledFormat, LineFit
+from common.formats.lines.compile_and_parse import CompiledFormat, LineFit
+from common.formats.lines.format_schema import FormatDescription
 from common.formats.lines.program_name_candidates import names_of
 from common.formats.timestamps import Timestamps
 from common.text import times

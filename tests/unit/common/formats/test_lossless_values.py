@@ -2,7 +2,7 @@
 
 import pytest
 
-from common.formats.colours import locator, mentions_colours
+from common.formats.ansi_colours import locator, mentions_colours
 from common.formats.lossless_values import AS_WINDOWS_1252, merged, number, unique
 
 

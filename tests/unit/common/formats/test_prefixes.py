@@ -13,10 +13,10 @@ from common.formats.line_prefixes import (
     is_unmistakable,
     split_prefix,
 )
-from common.formats.unwrapping import MAY_WRAP, unwrapped
+from common.formats.unwrap_inner_message import MAY_WRAP, unwrapped
 from common.query.service_and_host import SUBJECTS, source_of
-from facade.ingest.parsing.line_reader import LineReader
-from facade.ingest.records import LogRecord
+from facade.ingest.parsing.record_text_parser import LineReader
+from facade.ingest.record_types import LogRecord
 from nodes.storage.segments.index.normalised_texts import normalise
 
 BSD, ISO, RSYSLOG = "Nov  4 08:00:01", "2025-11-04T08:00:01Z", "2025-11-04T08:00:01.000123+01:00"

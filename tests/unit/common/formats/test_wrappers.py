@@ -1,10 +1,10 @@
-"""Tests of common.formats.unwrapping, and of how the command line shows what they find."""
+"""Tests of common.formats.unwrap_inner_message, and of how the command line shows what they find."""
 
 import json
 
 import pytest
 
-from common.formats.unwrapping import Layer, Syntax, layers, unwrapped
+from common.formats.unwrap_inner_message import Layer, Syntax, layers, unwrapped
 from scripts.shared import output
 
 TIME = "2025-11-24T08:00:00.000Z"

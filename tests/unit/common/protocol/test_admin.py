@@ -8,7 +8,7 @@ from common import VERSION
 from common.errors import InvalidMessageError
 from common.protocol import codec
 from common.protocol.admin import ConfirmedLimit, ConfirmLimits, Feature, Health, LeaseInfo, Leases, Report, report
-from common.protocol.messages import LookupResult, State
+from common.protocol.requests_and_replies import LookupResult, State
 
 
 def test_a_report_has_the_start_and_the_version_of_this_process():

@@ -7,31 +7,9 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from common.errors import Cause, InvalidMessageError
-from common.protocol import codec, messages
+from common.protocol import codec, requests_and_replies
 from common.protocol.admin import HazelcastMember, Inspect, LeaseInfo, Leases, ListLeases, Report
 from common.protocol.log_message import Message, VectorEntry, canonical
-from common.protocol.messages import (
-    Append,
-    Appended,
-    Arrived,
-    Code,
-    Deregister,
-    Describe,
-    Description,
-    Failure,
-    LeaseGranted,
-    Lookup,
-    LookupResult,
-    Page,
-    Ping,
-    Read,
-    ReadSince,
-    Register,
-    State,
-    Status,
-    Tail,
-    Tailed,
-)
 from common.protocol.replication import (
     MEMBERS,
     Admit,
@@ -57,6 +35,28 @@ from common.protocol.replication import (
     Verify,
 )
 from common.protocol.replication import Member as Replica
+from common.protocol.requests_and_replies import (
+    Append,
+    Appended,
+    Arrived,
+    Code,
+    Deregister,
+    Describe,
+    Description,
+    Failure,
+    LeaseGranted,
+    Lookup,
+    LookupResult,
+    Page,
+    Ping,
+    Read,
+    ReadSince,
+    Register,
+    State,
+    Status,
+    Tail,
+    Tailed,
+)
 from common.protocol.roster_exchange import HostsShared, ShareHosts
 from common.protocol.search import Search
 from common.telemetry.request_context import RequestContext
@@ -95,11 +95,11 @@ sender = {"node": names, "incarnation": numbers}
 state = {**sender, "in_sync": in_sync, "vector": version_vectors, "pending": version_vectors, "watermark": numbers}
 requests = st.one_of(
     st.just(Ping()),
-    st.just(Inspect(wire=messages.WIRE)),
+    st.just(Inspect(wire=requests_and_replies.WIRE)),
     st.just(ListLeases()),
     st.just(Describe()),
     st.builds(Lookup, name=names),
-    st.builds(Register, name=names, address=names, wire=st.just(messages.WIRE)),
+    st.builds(Register, name=names, address=names, wire=st.just(requests_and_replies.WIRE)),
     st.builds(Deregister, name=names, address=names),
     st.builds(
         Append,
@@ -110,12 +110,12 @@ requests = st.one_of(
     st.builds(
         Read,
         after=ids | st.just(""),
-        limit=st.integers(1, messages.PAGE_MESSAGES),
+        limit=st.integers(1, requests_and_replies.PAGE_MESSAGES),
         search=searches,
         session=version_vectors,
         topics=st.none() | st.lists(topics, max_size=3).map(tuple),
     ),
-    st.builds(Tail, journal=names, after=numbers, wire=st.just(messages.WIRE)),
+    st.builds(Tail, journal=names, after=numbers, wire=st.just(requests_and_replies.WIRE)),
     st.builds(
         Join, **sender, in_sync=in_sync, vector=version_vectors, wants_records=st.booleans(), can_serve=st.booleans()
     ),
@@ -130,7 +130,9 @@ requests = st.one_of(
         records=records,
         watermark=numbers,
     ),
-    st.builds(Renew, **sender, registry=numbers, in_sync=in_sync, ready=st.booleans(), wire=st.just(messages.WIRE)),
+    st.builds(
+        Renew, **sender, registry=numbers, in_sync=in_sync, ready=st.booleans(), wire=st.just(requests_and_replies.WIRE)
+    ),
     st.builds(Fence, **sender, targets=st.lists(identities, max_size=3).map(tuple)),
     st.builds(Admit, **sender, joiner=identities),
     st.builds(Bootstrap, **sender, term=numbers, members=st.lists(identities, min_size=1, max_size=3).map(tuple)),
@@ -259,7 +261,7 @@ def test_msgpack_of_something_else_raises_one_error(value):
         (b"\x81" * 2_000, "not msgpack"),
         (b"\x82\xa1v\x04\xa4type" + b"\x91" * 1_000 + b"\x90", "list is no type of message"),
         (b"\x81\xa1v" + b"\x91" * 1_000 + b"\x90", "protocol version list is not 4"),
-        (bytes(messages.REQUEST_BYTES + 1), "over the limit of 1048576"),
+        (bytes(requests_and_replies.REQUEST_BYTES + 1), "over the limit of 1048576"),
         (
             msgpack.packb({"v": 4, "type": "renew", **RENEW, "in_sync": [1, [["a:1", 1, 1, True]] * (MEMBERS + 1)]}),
             "Renew: Expected `array` of length <= 100",
@@ -301,7 +303,7 @@ def test_an_unknown_field_is_ignored_in_a_reply_and_refused_in_a_request(value):
 def test_only_a_sender_that_tolerates_added_fields_gets_them(sign):
     """A program that was written for version 5 may reject any other reply."""
     request, _ = codec.decode_request(msgpack.packb({"v": 4, "type": "readsince", "position": "", "limit": 1} | sign))
-    refusal = messages.failure(Code.INVALID, "too slow", Cause.COSTLY_SEARCH)
+    refusal = requests_and_replies.failure(Code.INVALID, "too slow", Cause.COSTLY_SEARCH)
 
     assert bool(sign) == ("truncated" in frame_of(codec.for_sender(request, ARRIVED)))
     assert bool(sign) == ("cause" in frame_of(codec.for_sender(request, refusal)))

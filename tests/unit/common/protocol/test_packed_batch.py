@@ -12,11 +12,11 @@ from common.errors import InvalidMessageError
 from common.ids import new_id, time_ms
 from common.protocol import codec
 from common.protocol.log_message import FIELDS_BYTES, KEY_CHARACTERS, MESSAGE_BYTES, Message, canonical, check_fields
-from common.protocol.messages import Append
 from common.protocol.packed_batch import PACKED_BYTES, PACKED_MESSAGES, Packed
 from common.protocol.replication import Record, Replicate
+from common.protocol.requests_and_replies import Append
 from common.topics import key_prefix
-from nodes.storage.values import key_time_bounds
+from nodes.storage.value_types import key_time_bounds
 from tests.support.nodes.journals import packed_of
 
 ID = "01900000-0000-7000-8000-00000000000a"

@@ -1,8 +1,7 @@
 """Tests of common.protocol.replication: who is a member of an in-sync set, and what fits a frame."""
 
 from common import ids
-from common.protocol import codec, messages
-from common.protocol.messages import PAGE_MESSAGES
+from common.protocol import codec, requests_and_replies
 from common.protocol.packed_batch import Packed
 from common.protocol.replication import (
     MEMBERS,
@@ -15,6 +14,7 @@ from common.protocol.replication import (
     PackedRecords,
     Renew,
 )
+from common.protocol.requests_and_replies import PAGE_MESSAGES
 
 LARGEST = 2**63 - 1
 LISTED = Member("a:1", incarnation=7, since=1, listed=True)
@@ -40,10 +40,17 @@ def test_the_largest_in_sync_set_fits_a_frame():
     """A set of MEMBERS replicas with the longest addresses and numbers is far below REQUEST_BYTES."""
     member = Member("a" * 64, incarnation=LARGEST, since=LARGEST, listed=True)
     in_sync = InSyncSet(LARGEST, (member,) * MEMBERS)
-    renew = Renew(node="a" * 64, incarnation=LARGEST, registry=LARGEST, in_sync=in_sync, ready=True, wire=messages.WIRE)
+    renew = Renew(
+        node="a" * 64,
+        incarnation=LARGEST,
+        registry=LARGEST,
+        in_sync=in_sync,
+        ready=True,
+        wire=requests_and_replies.WIRE,
+    )
 
     frame = codec.encode(renew)
-    assert len(frame) < messages.REQUEST_BYTES / 4
+    assert len(frame) < requests_and_replies.REQUEST_BYTES / 4
     assert (renew, None) == codec.decode_request(frame)
 
 
@@ -52,7 +59,7 @@ def test_the_digests_of_a_page_of_hours_fit_a_frame():
     digested = Digested(hours=(HourDigest(LARGEST, LARGEST, LARGEST),) * PAGE_MESSAGES)
 
     frame = codec.encode(digested)
-    assert len(frame) < messages.REPLY_BYTES / 4
+    assert len(frame) < requests_and_replies.REPLY_BYTES / 4
     assert digested == codec.decode_reply(frame)
 
 

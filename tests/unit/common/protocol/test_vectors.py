@@ -3,10 +3,10 @@
 import pytest
 
 from common.errors import InvalidMessageError
-from common.protocol import codec, messages
+from common.protocol import codec, requests_and_replies
 from common.protocol.log_message import VECTOR_ENTRIES, VectorEntry
-from common.protocol.messages import Read
 from common.protocol.replication import NO_SET, Join
+from common.protocol.requests_and_replies import Read
 
 
 def test_a_vector_at_its_limit_fits_a_frame():
@@ -15,7 +15,7 @@ def test_a_vector_at_its_limit_fits_a_frame():
     join = Join(node="a:1", incarnation=1, in_sync=NO_SET, vector=vector, wants_records=True, can_serve=True)
 
     frame = codec.encode(join)
-    assert len(frame) < messages.REQUEST_BYTES / 4
+    assert len(frame) < requests_and_replies.REQUEST_BYTES / 4
     assert (join, None) == codec.decode_request(frame)
 
 

@@ -5,7 +5,7 @@ import math
 import pyarrow as pa
 import pytest
 
-from common.query import functions, percentile_sketch, time_steps
+from common.query import functions, percentile_sketch, time_buckets
 from common.query.column_types import Timeframe
 from common.query.functions.base import Finishing, Groups
 from common.query.functions.percentile import Percentile, Points, SlidingPoints
@@ -113,7 +113,7 @@ def test_a_column_counts_its_long_numbers():
     ],
 )
 def test_a_rate_divides_by_the_part_of_its_step_that_is_asked_for_and_has_passed(from_ms, to_ms, start_ms, rate):
-    timeframe = Timeframe(from_ms, to_ms, now_ms=25_000, step_at=lambda time_ms: time_steps.step_at(time_ms, 10_000))
+    timeframe = Timeframe(from_ms, to_ms, now_ms=25_000, step_at=lambda time_ms: time_buckets.step_at(time_ms, 10_000))
     starts = None if start_ms is None else pa.array([float(start_ms)])
     assert Rate().finish(sum_state(whole=[60.0]), Finishing(1, starts, timeframe, pytest.fail)).to_pylist() == [rate]
 

@@ -5,8 +5,8 @@ from collections import Counter
 import pytest
 
 from common.query.column_types import INTERNAL
+from common.query.condition_tree import Unreadable
 from common.query.result_warnings import EXAMPLE_CHARACTERS, Caveats, UnreadableValue
-from common.query.tree import Unreadable
 
 FAST = UnreadableValue(Unreadable("took", "number"), "fast")
 SLOW = UnreadableValue(Unreadable("took", "number"), "slow")

@@ -4,22 +4,22 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pytest
 
-from common.query.arrow import columns, quantities, strings
+from common.query.arrow import columns, number_and_unit_parsing, strings
 from common.query.column_types import SortKey, as_shown
 
 
 @pytest.mark.parametrize(
     ("read", "texts", "numbers"),
     [
-        (quantities.numbers, ["1.2.3", "4", "", "."], [None, 4, None, None]),
-        (quantities.numbers, ["inf", "nan", "4"], [None, None, 4]),
-        (quantities.numbers, ["\x1b[31m4\x1b[0m", None], [4, None]),
-        (quantities.seconds, ["0", "-1m30s", "5", "1h2m3S"], [0, -90, None, 3_723]),
-        (quantities.sizes, ["1,024", "7"], [1_024, 7]),
-        (quantities.sizes, ["1.5 KiB", "2mb", "1,2"], [1_536, 2e6, None]),
-        (quantities.lengths, ["é", ""], [2, 0]),
-        (quantities.sizes, [None], [None]),
-        (quantities.numbers, [], []),
+        (number_and_unit_parsing.numbers, ["1.2.3", "4", "", "."], [None, 4, None, None]),
+        (number_and_unit_parsing.numbers, ["inf", "nan", "4"], [None, None, 4]),
+        (number_and_unit_parsing.numbers, ["\x1b[31m4\x1b[0m", None], [4, None]),
+        (number_and_unit_parsing.seconds, ["0", "-1m30s", "5", "1h2m3S"], [0, -90, None, 3_723]),
+        (number_and_unit_parsing.sizes, ["1,024", "7"], [1_024, 7]),
+        (number_and_unit_parsing.sizes, ["1.5 KiB", "2mb", "1,2"], [1_536, 2e6, None]),
+        (number_and_unit_parsing.lengths, ["é", ""], [2, 0]),
+        (number_and_unit_parsing.sizes, [None], [None]),
+        (number_and_unit_parsing.numbers, [], []),
     ],
 )
 def test_quantities_are_read_from_any_encoding(read, texts, numbers):

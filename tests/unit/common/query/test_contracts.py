@@ -11,26 +11,31 @@ import pytest
 from common import ids
 from common.errors import QueryError
 from common.protocol.log_message import Message, canonical
-from common.query import functions, reference
+from common.query import functions, language_reference
 from common.query.arrow import columns
 from common.query.column_types import NOW
 from common.query.column_types import NUMBERS as NUMBER_TYPE
-from common.query.cost import TimeBudget
 from common.query.functions.base import CUSTOM, Accumulator, Finishing, Input, ListAggregate
 from common.query.message_matching import DecodedMessage
 from common.query.parser import parse, parse_table
-from common.query.plan import StagedQuery
+from common.query.pipeline_plans import StagedQuery
 from common.query.protocol.tables import decoded_plan, encoded_plan
+from common.query.search_cost_limits import TimeBudget
 from common.query.single_message_stages import MessageRow
 from common.query.stages.base import RowStage
 from common.query.syntax.stage_arguments import FunctionWithSyntax
 from nodes.query.evaluation.arrow_rows_for_stages import BatchRows
 from nodes.query.reducers.grouping import CustomMerge, partial_of
-from nodes.storage.batch import MessageBatch
+from nodes.storage.arrow_batch_exports import MessageBatch
 from tests.support.samples import SAMPLE_RECORDS
 from tests.support.selection.cases import quick_only
 
-ENTRIES = [*reference.row_stages(), *reference.table_stages(), *reference.aggregates(), *reference.scalars()]
+ENTRIES = [
+    *language_reference.row_stages(),
+    *language_reference.table_stages(),
+    *language_reference.aggregates(),
+    *language_reference.scalars(),
+]
 NUMBERS = [0.0, 1.0, -1.0, 0.5, -2.5, 0.49999999999999994, 7.0, 1e15, -1e308, None]
 TEXTS = ["", " 3 ", "Web-1", "ÉİΣ ß", "1e400", "250ms", "1.5 KiB", "😀\0", None]
 NAMES = ["took", "user", "host", "version", "status", "x"]

@@ -1,8 +1,8 @@
-"""Tests of common.query.value_masking: the form of a text has none of its values."""
+"""Tests of common.query.masking_for_patterns: the form of a text has none of its values."""
 
 import pytest
 
-from common.query import value_masking
+from common.query import masking_for_patterns
 
 
 @pytest.mark.parametrize(
@@ -25,31 +25,31 @@ from common.query import value_masking
     ],
 )
 def test_values_are_masked(text, form):
-    assert value_masking.form_of(text) == form
+    assert masking_for_patterns.form_of(text) == form
 
 
 def test_the_first_field_with_an_error_counts():
-    assert value_masking.error_of({"exception.message": "third", "err": "second", "error": "first"}) == "first"
+    assert masking_for_patterns.error_of({"exception.message": "third", "err": "second", "error": "first"}) == "first"
 
 
 @pytest.mark.parametrize(
     ("error", "form"), [("timeout", "call failed: timeout"), ("failed", "call failed"), ("<nil>", "call failed")]
 )
 def test_an_error_is_added_to_a_form_only_if_it_says_more(error, form):
-    assert value_masking.with_error("call failed", error) == form
+    assert masking_for_patterns.with_error("call failed", error) == form
 
 
 def test_a_mark_for_a_word_fits_exactly_one_word():
-    template = value_masking.parsed("User <*> took <#>")
-    assert value_masking.fits("user ann took 0", template)
-    assert not value_masking.fits("user ann lee took 0", template)
-    assert not value_masking.fits("user ann took 0 more", template)
-    assert value_masking.spelled(template) == "user <*> took <#>"
+    template = masking_for_patterns.parsed("User <*> took <#>")
+    assert masking_for_patterns.fits("user ann took 0", template)
+    assert not masking_for_patterns.fits("user ann lee took 0", template)
+    assert not masking_for_patterns.fits("user ann took 0 more", template)
+    assert masking_for_patterns.spelled(template) == "user <*> took <#>"
 
 
 def test_a_pattern_is_shown_with_the_spelling_of_its_example():
     text = "Got Http2Error after 12 MS"
-    assert value_masking.shown(value_masking.form_of(text), text) == "Got Http2Error after <*> MS"
+    assert masking_for_patterns.shown(masking_for_patterns.form_of(text), text) == "Got Http2Error after <*> MS"
 
 
 @pytest.mark.parametrize(
@@ -57,4 +57,4 @@ def test_a_pattern_is_shown_with_the_spelling_of_its_example():
     [("user 1 left", "İİ User ann LEFT", "user <*> left"), ("up 0 up", "Up 1 UP 0 x", "Up <*> UP")],
 )
 def test_the_words_of_a_pattern_are_never_taken_from_a_wrong_place_of_its_example(template, example, shown):
-    assert value_masking.shown(template, example) == shown
+    assert masking_for_patterns.shown(template, example) == shown

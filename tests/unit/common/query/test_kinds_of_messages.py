@@ -2,11 +2,11 @@
 
 import pytest
 
-from common.query import value_masking
-from common.query.levels import LEVELS
-from common.query.reducers import known_kinds, templates
-from common.query.reducers.known_kinds import GroupForm, KnownKinds
-from common.query.reducers.templates import Seen
+from common.query import masking_for_patterns
+from common.query.log_levels import LEVELS
+from common.query.reducers import message_templates, seen_message_kinds
+from common.query.reducers.message_templates import Seen
+from common.query.reducers.seen_message_kinds import GroupForm, KnownKinds
 
 NAMES = ["ann", "bob", "cy", "di", "ed", "flo", "gus", "hal", "ida", "jo"]
 INFO, WARN = LEVELS.index("info"), LEVELS.index("warn")
@@ -30,8 +30,8 @@ def left(name, group=()):
     ],
 )
 def test_forms_merge_if_a_word_varies_like_a_name_among_enough_fixed_words(form, words, merges):
-    merged = [template for template, _ in templates.merged(map(form.format, words))]
-    assert (merged == [form.format(value_masking.ANY_WORD)]) == merges
+    merged = [template for template, _ in message_templates.merged(map(form.format, words))]
+    assert (merged == [form.format(masking_for_patterns.ANY_WORD)]) == merges
 
 
 @pytest.mark.parametrize(
@@ -49,7 +49,7 @@ def test_forms_merge_if_a_word_varies_like_a_name_among_enough_fixed_words(form,
 )
 def test_a_further_word_is_expected_only_among_many_and_if_it_is_like_them(earlier, form, recent, is_new):
     known = {left(name).form: seen for name, seen in zip(NAMES, earlier, strict=False)}
-    assert bool(list(templates.new_among({form: recent}, known))) == is_new
+    assert bool(list(message_templates.new_among({form: recent}, known))) == is_new
 
 
 def test_a_form_is_known_for_the_duration_after_its_latest_message():
@@ -85,13 +85,14 @@ def test_new_kinds_and_their_forms_begin_with_the_earliest():
 
 def test_each_class_of_a_cause_is_a_kind_of_its_own():
     forms = [
-        GroupForm((), value_masking.with_cause("the call has failed", f"{name}: gone"), name) for name in NAMES[:4]
+        GroupForm((), masking_for_patterns.with_cause("the call has failed", f"{name}: gone"), name)
+        for name in NAMES[:4]
     ]
     assert len(KnownKinds(100).new_kinds(dict.fromkeys(forms, 0))) == 4
 
 
 def test_a_full_memory_drops_the_forms_that_were_silent_longest_and_notes_until_when(monkeypatch):
-    monkeypatch.setattr(known_kinds, "MOST_FORMS", 3)
+    monkeypatch.setattr(seen_message_kinds, "MOST_FORMS", 3)
     known = KnownKinds(100)
     for name, time_ms in [("ann", 1), ("bob", 2), ("cy", 3), ("ann", 4), ("di", 5)]:
         known.add(left(name), time_ms)
@@ -100,8 +101,8 @@ def test_a_full_memory_drops_the_forms_that_were_silent_longest_and_notes_until_
 
 
 def test_a_template_keeps_only_its_latest_forms_and_those_with_a_trouble(monkeypatch):
-    monkeypatch.setattr(known_kinds, "THINNING_FORMS", 11)
-    monkeypatch.setattr(known_kinds, "TEMPLATE_FORMS", 2)
+    monkeypatch.setattr(seen_message_kinds, "THINNING_FORMS", 11)
+    monkeypatch.setattr(seen_message_kinds, "TEMPLATE_FORMS", 2)
     known = KnownKinds(100)
     for time_ms, name in enumerate(["failed", *NAMES]):
         known.add(left(name), time_ms)
@@ -111,7 +112,8 @@ def test_a_template_keeps_only_its_latest_forms_and_those_with_a_trouble(monkeyp
 
 def test_causes_without_a_class_merge_like_other_words():
     forms = [
-        GroupForm((), value_masking.with_cause("the call has failed", f"user {name} is gone")) for name in NAMES[:4]
+        GroupForm((), masking_for_patterns.with_cause("the call has failed", f"user {name} is gone"))
+        for name in NAMES[:4]
     ]
     assert len(KnownKinds(100).new_kinds(dict.fromkeys(forms, 0))) == 1
 
@@ -124,8 +126,8 @@ def test_a_known_form_is_not_reported_beside_a_new_one_although_it_names_a_troub
 
 
 def test_a_template_keeps_the_forms_with_the_latest_messages_and_is_thinned_only_now_and_then(monkeypatch):
-    monkeypatch.setattr(known_kinds, "THINNING_FORMS", 5)
-    monkeypatch.setattr(known_kinds, "TEMPLATE_FORMS", 2)
+    monkeypatch.setattr(seen_message_kinds, "THINNING_FORMS", 5)
+    monkeypatch.setattr(seen_message_kinds, "TEMPLATE_FORMS", 2)
     known = KnownKinds(100)
     for name, time_ms in zip(NAMES, [1, 9, 2, 8, 3, 4, 4, 4], strict=False):
         known.add(left(name), time_ms)

@@ -2,12 +2,12 @@
 
 import pytest
 
-from common.query import error_kinds, value_masking
-from common.query.kinds import kind_keys, merging_kinds, merging_url_paths, new_http_request_kinds
-from common.query.kinds.http_requests import METHOD, PATH, STATUS, Request, says_more
-from common.query.kinds.new_http_request_kinds import RECENT_MS, NewRequests
-from common.query.reducers.known_kinds import FormRow, GroupForm, KnownKinds
-from common.query.reducers.templates import Seen
+from common.query import exception_dimensions, masking_for_patterns
+from common.query.message_kinds import classify_record, merging_similar_kinds, merging_url_paths, new_http_request_kinds
+from common.query.message_kinds.http_requests import METHOD, PATH, STATUS, Request, says_more
+from common.query.message_kinds.new_http_request_kinds import RECENT_MS, NewRequests
+from common.query.reducers.message_templates import Seen
+from common.query.reducers.seen_message_kinds import FormRow, GroupForm, KnownKinds
 
 WORDS = [first + second for first in "bcd" for second in "abcdefghij"]
 REQUEST = {"method": "get", "path": "/cart/7?a=b", "status": 500}
@@ -16,7 +16,7 @@ FRAME = "\n    at pay (/a.js:1:2)"
 
 
 def key(path, status=500, method="GET"):
-    return kind_keys.exact(f"{method} {path} {status}")
+    return classify_record.exact(f"{method} {path} {status}")
 
 
 def spread(status, counts, path="/{}"):
@@ -25,7 +25,9 @@ def spread(status, counts, path="/{}"):
 
 
 def rows(counts):
-    return {kind_keys.spelled(template): len(members) for template, members in merging_kinds.merged(counts)}
+    return {
+        classify_record.spelled(template): len(members) for template, members in merging_similar_kinds.merged(counts)
+    }
 
 
 @pytest.mark.parametrize(
@@ -66,7 +68,7 @@ def rows(counts):
     ],
 )
 def test_the_kind_of_a_record(text, fields, kind):
-    assert kind_keys.spelled(kind_keys.key_of(text, fields)) == kind
+    assert classify_record.spelled(classify_record.key_of(text, fields)) == kind
 
 
 @pytest.mark.parametrize(
@@ -88,7 +90,7 @@ def test_the_most_specific_field_of_a_request_comes_first(role, best_first, othe
 def test_a_text_says_more_than_its_request_only_outside_of_data():
     usual = ['handled user=ann agent="a b"', "[main] shop.web: finished in 7 ms", 'served "curl"', "404 Not Found"]
     telling = ["GET /cart/7 connection refused", 'failed: "no disk"', "GET /cart/7: sold", "ошибка"]
-    assert [text for text in usual + telling if says_more(value_masking.form_of(text))] == telling
+    assert [text for text in usual + telling if says_more(masking_for_patterns.form_of(text))] == telling
 
 
 @pytest.mark.parametrize(
@@ -118,7 +120,10 @@ def test_a_text_says_more_than_its_request_only_outside_of_data():
     ],
 )
 def test_values_in_an_error_make_no_further_kind(text, values, kinds):
-    assert len({kind_keys.listed(kind_keys.key_of(text.format(value), {})) for value in values.split()}) == kinds
+    assert (
+        len({classify_record.listed(classify_record.key_of(text.format(value), {})) for value in values.split()})
+        == kinds
+    )
 
 
 @pytest.mark.parametrize(
@@ -136,9 +141,9 @@ def test_values_in_an_error_make_no_further_kind(text, values, kinds):
 )
 def test_what_a_rule_tells_apart(text, kinds, kinds_per_frame):
     def kind(word, per_frame):
-        marks = error_kinds.features_of(text.format(word), {}, per_frame=per_frame)
-        forms = map(value_masking.form_of, (text.format(word), marks.cause))
-        return error_kinds.kind_text(*forms, marks, per_frame=per_frame)
+        marks = exception_dimensions.features_of(text.format(word), {}, per_frame=per_frame)
+        forms = map(masking_for_patterns.form_of, (text.format(word), marks.cause))
+        return exception_dimensions.kind_text(*forms, marks, per_frame=per_frame)
 
     assert len({kind(word, False) for word in ("vat", "net")}) == kinds
     assert len({kind(word, True) for word in ("vat", "net")}) == kinds_per_frame
@@ -155,15 +160,17 @@ def test_what_a_rule_tells_apart(text, kinds, kinds_per_frame):
     ],
 )
 def test_a_name_that_a_user_may_have_chosen_is_doubtful(text, by_text, by_kind):
-    doubtful = f"vat{error_kinds.AFTER_DOUBTFUL_NAME}"
-    assert error_kinds.features_of(text, {}, per_frame=False).signature.endswith(doubtful if by_text else "vat")
-    assert kind_keys.key_of(text, {}).endswith(doubtful) == by_kind
+    doubtful = f"vat{exception_dimensions.AFTER_DOUBTFUL_NAME}"
+    assert exception_dimensions.features_of(text, {}, per_frame=False).signature.endswith(
+        doubtful if by_text else "vat"
+    )
+    assert classify_record.key_of(text, {}).endswith(doubtful) == by_kind
 
 
 def test_a_line_shows_its_code_once():
-    assert kind_keys.with_code("Error: x", kind_keys.exact("Error (EIO)")) == "Error: x (EIO)"
-    assert kind_keys.with_code("Error: x", kind_keys.exact("Error")) == "Error: x"
-    assert kind_keys.with_code("Error: EIO", kind_keys.exact("Error (EIO)")) == "Error: EIO"
+    assert classify_record.with_code("Error: x", classify_record.exact("Error (EIO)")) == "Error: x (EIO)"
+    assert classify_record.with_code("Error: x", classify_record.exact("Error")) == "Error: x"
+    assert classify_record.with_code("Error: EIO", classify_record.exact("Error (EIO)")) == "Error: EIO"
 
 
 @pytest.mark.parametrize(
@@ -220,7 +227,7 @@ def test_a_line_shows_its_code_once():
 def test_paths_share_a_row_only_if_they_differ_in_a_value(path, segments, status, merges):
     counts = {key(path.format(segment), status): 1 for segment in segments.split(" ")}
     merged = {f"GET {path.format('<*>')} {status}": len(counts)}
-    assert rows(counts) == (merged if merges else dict.fromkeys(map(kind_keys.spelled, counts), 1))
+    assert rows(counts) == (merged if merges else dict.fromkeys(map(classify_record.spelled, counts), 1))
 
 
 @pytest.mark.parametrize(
@@ -260,7 +267,7 @@ def test_noise_is_refused_and_either_rare_or_a_probe():
 
 @pytest.mark.parametrize(("limit", "value"), [("ROWS_BESIDE_FLOOD", 1), ("CHARACTERS_BESIDE_FLOOD", len("GET /y 404"))])
 def test_only_the_busiest_rows_stay_beside_a_flood(monkeypatch, limit, value):
-    monkeypatch.setattr(merging_kinds, limit, value)
+    monkeypatch.setattr(merging_similar_kinds, limit, value)
     counts = spread(404, [1] * 6) | {key("/x", 404, "PUT"): 8, key("/y", 404): 9}
     assert rows(counts) == {"<*> /<*> 404": 7, "GET /y 404": 1}
 
@@ -268,17 +275,17 @@ def test_only_the_busiest_rows_stay_beside_a_flood(monkeypatch, limit, value):
 def test_the_query_of_a_row_excludes_what_fits_it_but_belongs_elsewhere():
     users, search = key("/users/<*>"), key("/users/search")
     counts = spread(500, [1] * 12) | spread(500, [2, 2], "/users/{}") | {search: 1, key("/x", 404): 1}
-    merged = dict(merging_kinds.merged(counts))
-    assert merging_kinds.excluded_from(users, merged, counts) == [search]
-    assert merging_kinds.excluded_from(key("/<*>"), merged, [*counts, key("/x")]) == [users, search, key("/x")]
-    assert not merging_kinds.fits(key("/users/a/b"), users)
-    assert merging_kinds.fits(key("-", method="-"), key("/<*>", method="<*>"))
+    merged = dict(merging_similar_kinds.merged(counts))
+    assert merging_similar_kinds.excluded_from(users, merged, counts) == [search]
+    assert merging_similar_kinds.excluded_from(key("/<*>"), merged, [*counts, key("/x")]) == [users, search, key("/x")]
+    assert not merging_similar_kinds.fits(key("/users/a/b"), users)
+    assert merging_similar_kinds.fits(key("-", method="-"), key("/<*>", method="<*>"))
 
 
 def test_a_flood_begins_with_its_sixth_path():
     oldest_first = list(spread(502, [1] * 7, "/users/{}"))
-    assert merging_kinds.first_of(key("/<*>", 502), oldest_first) == oldest_first[5]
-    assert merging_kinds.first_of(key("/users/<*>", 502), [key("/x"), *oldest_first]) == oldest_first[0]
+    assert merging_similar_kinds.first_of(key("/<*>", 502), oldest_first) == oldest_first[5]
+    assert merging_similar_kinds.first_of(key("/users/<*>", 502), [key("/x"), *oldest_first]) == oldest_first[0]
 
 
 @pytest.mark.parametrize(
@@ -286,7 +293,7 @@ def test_a_flood_begins_with_its_sixth_path():
     [
         ([key("/users/ann")], [key("/users/bob")], False),
         ([key("/users/ann", 502)], [key("/users/bob")], True),
-        ([kind_keys.exact("Error")], [kind_keys.exact("Error")], False),
+        ([classify_record.exact("Error")], [classify_record.exact("Error")], False),
         (spread(404, [1] * 5, "/old{}"), spread(404, [1] * 6), True),
         (spread(404, [1] * 6, "/old{}"), spread(404, [1] * 6), False),
         (spread(404, [1] * 6), [key("/x", 404)], True),
@@ -294,7 +301,7 @@ def test_a_flood_begins_with_its_sixth_path():
     ],
 )
 def test_a_further_name_or_scanner_is_no_change(earlier, recent, is_new):
-    new = merging_kinds.new_among(dict.fromkeys(recent, Seen(1, 0)), dict.fromkeys(earlier, Seen(1, 0)))
+    new = merging_similar_kinds.new_among(dict.fromkeys(recent, Seen(1, 0)), dict.fromkeys(earlier, Seen(1, 0)))
     assert bool(list(new)) == is_new
 
 
@@ -304,13 +311,13 @@ def reported():
     rule = NewRequests(KnownKinds(10 * RECENT_MS))
 
     def report(counts, time_ms=0, group=()):
-        forms = {GroupForm(group, "", kind_keys.spelled(kind)): count for kind, count in counts.items()}
+        forms = {GroupForm(group, "", classify_record.spelled(kind)): count for kind, count in counts.items()}
         for form, count in forms.items():
             rule.count(form, count, time_ms)
         kinds = rule.new_kinds(dict.fromkeys(forms, time_ms))
         for form in forms:
             rule.make_known(form, time_ms)
-        return [kind_keys.spelled(kind.template) for kind in kinds]
+        return [classify_record.spelled(kind.template) for kind in kinds]
 
     return report
 
@@ -373,34 +380,38 @@ def test_new_requests_and_other_kinds_begin_with_the_earliest():
 
 
 def test_a_stored_field_precedes_the_part_of_an_error_and_an_empty_part_is_missing():
-    assert error_kinds.part_of("@error(type)", "OSError: x", {"@error(type)": 7}) == "7"
-    assert error_kinds.part_of("@error(type)", f"no disk{FRAME}", {}) is None
+    assert exception_dimensions.part_of("@error(type)", "OSError: x", {"@error(type)": 7}) == "7"
+    assert exception_dimensions.part_of("@error(type)", f"no disk{FRAME}", {}) is None
 
 
 @pytest.mark.parametrize(("per_frame", "kinds"), [(False, 1), (True, 2)])
 def test_the_place_of_an_error_without_a_type_counts_only_per_frame(per_frame, kinds):
     records = [{"stack": f"main.{function}()\n\t/a.go:1"} for function in ("pay", "ship")]
-    assert len({error_kinds.features_of("failed", fields, per_frame=per_frame) for fields in records}) == kinds
-    assert len({kind_keys.key_of("failed", fields) for fields in records}) == 1
+    assert len({exception_dimensions.features_of("failed", fields, per_frame=per_frame) for fields in records}) == kinds
+    assert len({classify_record.key_of("failed", fields) for fields in records}) == 1
 
 
 def test_the_template_of_a_flood_covers_the_root():
-    assert merging_kinds.fits(kind_keys.exact("GET / 502"), kind_keys.exact("GET /<*> 502"))
+    assert merging_similar_kinds.fits(classify_record.exact("GET / 502"), classify_record.exact("GET /<*> 502"))
 
 
 def test_exceptions_never_share_a_row_and_fit_no_pattern():
-    exceptions = [kind_keys.exact(f"Error at pay: no {word} left") for word in WORDS[:10]]
+    exceptions = [classify_record.exact(f"Error at pay: no {word} left") for word in WORDS[:10]]
     assert len(rows(dict.fromkeys(exceptions, 1))) == 10
-    assert list(map(kind_keys.category_of, [exceptions[0], key("/a"), "up"])) == ["exception", "request", "pattern"]
-
-    candidates = ["ann has left", "ann has come", kind_keys.exact("Error has left")]
-    assert [kind for kind in candidates if merging_kinds.fits(kind, f"{value_masking.ANY_WORD} has left")] == [
-        "ann has left"
+    assert list(map(classify_record.category_of, [exceptions[0], key("/a"), "up"])) == [
+        "exception",
+        "request",
+        "pattern",
     ]
+
+    candidates = ["ann has left", "ann has come", classify_record.exact("Error has left")]
+    assert [
+        kind for kind in candidates if merging_similar_kinds.fits(kind, f"{masking_for_patterns.ANY_WORD} has left")
+    ] == ["ann has left"]
 
 
 def test_a_new_pattern_has_one_row():
-    assert list(merging_kinds.new_among({"no disk": Seen(1, 0)}, {})) == [("no disk", ["no disk"])]
+    assert list(merging_similar_kinds.new_among({"no disk": Seen(1, 0)}, {})) == [("no disk", ["no disk"])]
 
 
 def test_a_flood_keeps_a_path_that_only_begins_like_another_row():
@@ -411,6 +422,6 @@ def test_a_flood_keeps_a_path_that_only_begins_like_another_row():
 def test_the_kind_of_an_error_of_postgresql_includes_its_statement_as_stored_filters_expect():
     text = "08:00:00 [7] ERROR:  division by zero\n08:00:00 [7] STATEMENT:  SELECT a"
     assert (
-        kind_keys.spelled(kind_keys.key_of(text, {}))
+        classify_record.spelled(classify_record.key_of(text, {}))
         == "<#> [<#>] error: division by zero <#> [<#>] statement: select a"
     )

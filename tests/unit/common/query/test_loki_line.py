@@ -4,8 +4,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from common.query.loki import filters
-from common.query.loki.line_pipeline import ERROR, ERROR_DETAILS, LabelledLine
+from common.query.loki import filters_to_conditions
+from common.query.loki.run_pipeline_on_line import ERROR, ERROR_DETAILS, LabelledLine
 from facade.loki.logql.parser import parse_log
 
 
@@ -93,7 +93,7 @@ def test_a_line_has_the_details_of_its_first_error():
 def test_a_strict_filter_rejects_a_value_that_it_cannot_convert_without_an_error():
     line = LabelledLine("text", {}, {"a": "many", "b": "1"})
 
-    assert not line.apply(filters.strict(*parse_log('{} | b="2" or a > 1').stages))
+    assert not line.apply(filters_to_conditions.strict(*parse_log('{} | b="2" or a > 1').stages))
     assert line.get(ERROR) is None
 
 

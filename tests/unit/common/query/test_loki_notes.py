@@ -3,8 +3,8 @@
 import pytest
 
 from common import ids
-from common.query.loki import line_timestamps, restoring_pushed_lines
-from common.query.text import LAYOUT, REMAINDER
+from common.query.loki import rebuild_line_timestamps, restoring_pushed_lines
+from common.query.text_normalisation import LAYOUT, REMAINDER
 
 TIME_NS = 1_763_971_200_123_456_000  # 2025-11-24T08:00:00.123456Z
 
@@ -51,20 +51,20 @@ def test_the_service_is_named_by_the_first_label_in_the_order_of_loki():
     ],
 )
 def test_a_clock_spells_the_time_of_its_record_and_leaves_only_the_rest(value, rest):
-    clock, found_rest = line_timestamps.find(value, TIME_NS)
+    clock, found_rest = rebuild_line_timestamps.find(value, TIME_NS)
 
     assert found_rest == rest
     assert clock.spelled(TIME_NS, rest) == value
 
 
 def test_a_value_that_is_another_time_has_no_clock():
-    assert line_timestamps.find("2025-11-24T08:00:01Z", TIME_NS) is None
+    assert rebuild_line_timestamps.find("2025-11-24T08:00:01Z", TIME_NS) is None
 
 
 def test_each_of_many_values_gets_the_longest_clock_that_agrees_with_it():
     values = ["1763971200.123456", "1763971200.123999", "1763971200.999999", "1763971299.123456"]
 
-    found, rests = line_timestamps.find_alike(values, [TIME_NS] * len(values))
+    found, rests = rebuild_line_timestamps.find_alike(values, [TIME_NS] * len(values))
 
     assert [clock and clock.digits for clock in found] == [6, 3, 0, None]
     assert rests == ["", "999", ".999999", values[3]]
@@ -83,7 +83,7 @@ def test_each_of_many_values_gets_the_longest_clock_that_agrees_with_it():
     ],
 )
 def test_a_search_looks_into_a_clock_only_for_words_that_it_can_spell(clock, word, may_contain):
-    assert line_timestamps.Clock.parse(clock).may_contain(word) == may_contain
+    assert rebuild_line_timestamps.Clock.parse(clock).may_contain(word) == may_contain
 
 
 @pytest.mark.parametrize(
@@ -140,7 +140,7 @@ def test_a_layout_has_members_only_if_it_is_json_and_each_hole_is_a_whole_value(
     ],
 )
 def test_a_known_clock_is_reused_only_for_a_value_that_would_get_it_anyway(clock, value, rest):
-    assert line_timestamps.Clock.parse(clock).rest_of(value, TIME_NS) == rest
+    assert rebuild_line_timestamps.Clock.parse(clock).rest_of(value, TIME_NS) == rest
 
 
 @pytest.mark.parametrize(
@@ -154,11 +154,11 @@ def test_a_known_clock_is_reused_only_for_a_value_that_would_get_it_anyway(clock
     ],
 )
 def test_many_values_get_the_clocks_that_each_would_get_alone(values):
-    found, rests = line_timestamps.find_alike(values, [TIME_NS] * len(values))
+    found, rests = rebuild_line_timestamps.find_alike(values, [TIME_NS] * len(values))
 
-    assert list(zip(found, rests, strict=True)) == [line_timestamps.find(value, TIME_NS) for value in values]
+    assert list(zip(found, rests, strict=True)) == [rebuild_line_timestamps.find(value, TIME_NS) for value in values]
 
 
 def test_a_value_that_only_begins_with_the_time_has_no_clock():
-    assert line_timestamps.find("1763971200 s", TIME_NS) is None
-    assert line_timestamps.find_alike(["1763971200 s"], [TIME_NS])[0] == [None]
+    assert rebuild_line_timestamps.find("1763971200 s", TIME_NS) is None
+    assert rebuild_line_timestamps.find_alike(["1763971200 s"], [TIME_NS])[0] == [None]

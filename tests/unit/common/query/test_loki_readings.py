@@ -2,13 +2,13 @@
 
 import pytest
 
-from common.query import tree
+from common.query import condition_tree
+from common.query.condition_tree import EVERYTHING, Builtin, Contains, OneOf
 from common.query.loki import prefilters
-from common.query.loki.line_accessors import YES, Asked, PushReading
 from common.query.loki.logql_syntax_tree import LineFilter
+from common.query.loki.pushed_line_expressions import YES, Asked, PushReading
 from common.query.loki.restoring_pushed_lines import PushedEntry
 from common.query.loki_labels import Label
-from common.query.tree import EVERYTHING, Builtin, Contains, OneOf
 from facade.loki.logql.parser import parse_log
 
 ENTRY = PushedEntry("took=2ms size=1KiB n=many empty=", {"job": "web", "app": "shop"}, {"trace": "t"})
@@ -20,7 +20,9 @@ def stages_of(text):
 
 def is_candidate(condition, stored, *, in_clock=False):
     """Whether a record with one stored value meets a condition."""
-    return tree.holds(condition, lambda term: term.accepts(stored) if term.subject is Builtin.ANY_VALUE else in_clock)
+    return condition_tree.holds(
+        condition, lambda term: term.accepts(stored) if term.subject is Builtin.ANY_VALUE else in_clock
+    )
 
 
 def condition_for(reading, *values):

@@ -5,14 +5,14 @@ import re
 import pytest
 
 from common.errors import QueryError
-from common.query import functions, reference
-from common.query.completion import complete
+from common.query import functions, language_reference
+from common.query.autocompletion import complete
 from common.query.editor_outline import is_stored_table, outline
 from common.query.parser import parse, parse_table
-from common.query.plan import SEARCH_STAGES
+from common.query.pipeline_plans import SEARCH_STAGES
 
-STAGES = reference.row_stages() + reference.table_stages()
-ENTRIES = STAGES + reference.aggregates() + reference.scalars()
+STAGES = language_reference.row_stages() + language_reference.table_stages()
+ENTRIES = STAGES + language_reference.aggregates() + language_reference.scalars()
 
 
 def on(entries):
@@ -51,13 +51,13 @@ def test_every_stage_is_outlined_and_suggested(entry):
     assert entry.summary in [suggestion.summary for suggestion in complete(f"x | {entry.name[:2]}").suggestions]
 
 
-@on(reference.aggregates())
+@on(language_reference.aggregates())
 def test_every_aggregate_is_suggested(entry):
     for name in functions.aggregates()[entry.name].spellings():
         assert any(text.startswith(f"{name}(") for text in suggested(f"| stats count(), {name[:1]}"))
 
 
-@on(reference.scalars())
+@on(language_reference.scalars())
 @pytest.mark.parametrize("head", ["| math 1 + ", "| stats count() by ", "| stats count() as n | where "])
 def test_every_scalar_function_is_suggested(entry, head):
     assert any(text.startswith(f"{entry.name}(") for text in suggested(head + entry.name[:1]))
@@ -365,7 +365,7 @@ def test_the_words_of_earlier_places_are_not_suggested(query):
 
 
 def test_the_overview_shows_how_each_stage_and_function_is_written():
-    overview = reference.overview()
+    overview = language_reference.overview()
     assert [entry.name for entry in ENTRIES if entry.usage not in overview] == []
 
 

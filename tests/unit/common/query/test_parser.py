@@ -4,9 +4,9 @@ import pytest
 
 from common.errors import QueryError
 from common.query.array_element_terms import widened
+from common.query.condition_tree import EVERYTHING, Builtin, Contains, Equals, Not, Regex
 from common.query.parser import parse
-from common.query.plan import SEARCH_STAGES
-from common.query.tree import EVERYTHING, Builtin, Contains, Equals, Not, Regex
+from common.query.pipeline_plans import SEARCH_STAGES
 from tests.fuzz import queries
 
 

@@ -2,18 +2,18 @@
 
 import pytest
 
-from common.query import plan
+from common.query import pipeline_plans
 from common.query.column_types import ID, INTERNAL, Kind, Schema, Unit
+from common.query.condition_tree import And, Builtin, Unreadable
 from common.query.expressions import Aggregate, Arithmetic, Constant, Value
 from common.query.parser import parse, parse_table
-from common.query.plan import Plan, StagedQuery
+from common.query.pipeline_plans import Plan, StagedQuery
 from common.query.stages.extract import Extract
 from common.query.stages.fields import SelectFields
 from common.query.stages.fill import Fill
 from common.query.stages.limit import Limit
 from common.query.stages.math import Math
 from common.query.stages.where import Where
-from common.query.tree import And, Builtin, Unreadable
 
 PER_STEP = "| stats count() as n, max(a) as m by @time, host"
 
@@ -81,7 +81,7 @@ def test_the_type_of_an_aggregate_follows_from_its_values(aggregate, kind, unit,
 def test_a_stage_warns_only_if_it_probably_does_not_do_what_its_author_expects(query, advice):
     stages = plan_of(f"{query} | limit 1").stages
     *earlier, stage = stages[: stages.index(Limit(1))]
-    hint = stage.hint(plan.schema_after(earlier), earlier)
+    hint = stage.hint(pipeline_plans.schema_after(earlier), earlier)
     assert advice in hint
     assert bool(hint) == bool(advice)
 
@@ -131,17 +131,17 @@ def test_dimensions_keep_their_order_and_an_overwritten_column_is_no_dimension()
 
 def test_the_first_stages_work_on_messages_until_one_names_the_columns():
     stages = plan_of("| sort a | fields a | limit 1").stages
-    assert tuple(plan.on_messages(stages)) == stages[:2]
+    assert tuple(pipeline_plans.on_messages(stages)) == stages[:2]
 
 
 def test_a_scan_reads_only_what_no_earlier_stage_has_made():
     stages = plan_of("| math a + b as a | rename c as d | stats sum(a) by c, d, e | sort e").stages
-    assert list(plan.stored_subjects(stages)) == ["a", "b", "c", "e"]
+    assert list(pipeline_plans.stored_subjects(stages)) == ["a", "b", "c", "e"]
 
 
 def test_combined_queries_test_early_what_no_stage_changes_and_the_rest_after_the_stages():
     staged = parse("> a>1 | math a as b | where (b>1 OR c>1) d>1")
-    combined = plan.combined([parse("b<9 e>1"), staged])
+    combined = pipeline_plans.combined([parse("b<9 e>1"), staged])
     assert combined.condition == parse("a>1 d>1 e>1")
     assert combined.stages == (staged.stages[0], Where(parse("(b>1 OR c>1) b<9")))
 
@@ -161,7 +161,7 @@ def test_a_copy_of_a_schema_is_independent():
 
 def test_the_id_and_internal_columns_survive_fields_but_not_stats():
     hidden = Math(f"{INTERNAL}x", Constant(1))
-    schema = plan.schema_after([hidden, SelectFields((("b", "a"),))])
+    schema = pipeline_plans.schema_after([hidden, SelectFields((("b", "a"),))])
     assert list(schema.columns) == ["b", hidden.name]
     assert schema.columns["b"].source == "a"
     assert schema.type_of(ID).kind is Kind.TEXT
@@ -170,7 +170,7 @@ def test_the_id_and_internal_columns_survive_fields_but_not_stats():
 
 
 def test_messages_may_get_more_fields_than_a_table_has_columns():
-    assert len(plan.schema_after(Math(f"f{number}", Constant(1)) for number in range(70)).columns) > 70
+    assert len(pipeline_plans.schema_after(Math(f"f{number}", Constant(1)) for number in range(70)).columns) > 70
 
 
 ONLY_A = SelectFields((("a", "a"),))

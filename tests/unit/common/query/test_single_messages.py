@@ -4,12 +4,12 @@ import pytest
 
 from common import ids
 from common.protocol.log_message import canonical
-from common.query import tree
+from common.query import condition_tree
 from common.query.column_types import ID, INTERNAL, NUMBERS, TIME
+from common.query.condition_tree import Builtin
 from common.query.message_matching import SPANS, DecodedMessage, merged
 from common.query.parser import parse
 from common.query.single_message_stages import MessageRow, is_found, matched_subjects
-from common.query.tree import Builtin
 
 FIELDS = {"n": 5, "user": "Ann", "error": "timeout"}
 
@@ -20,7 +20,7 @@ def stored():
 
 def highlighted(query, text):
     """The parts of a text that a query marks."""
-    terms = [term for term, _ in tree.terms(parse(query))]
+    terms = [term for term, _ in condition_tree.terms(parse(query))]
     spans = [span for step in DecodedMessage(text, "").matches(terms) for span in step.get(Builtin.TEXT, ())]
     return [text[start:end] for start, end in merged(spans)]
 
@@ -104,7 +104,7 @@ def test_a_highlight_covers_the_match_as_it_is_stored(query, text, parts):
 
 def marked(query, text="text", **fields):
     """The spans that a query marks, by where they lie."""
-    steps = DecodedMessage(text, canonical(fields)).matches(term for term, _ in tree.terms(parse(query)))
+    steps = DecodedMessage(text, canonical(fields)).matches(term for term, _ in condition_tree.terms(parse(query)))
     return {subject: spans for step in steps for subject, spans in step.items() if spans}
 
 

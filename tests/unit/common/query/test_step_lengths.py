@@ -1,12 +1,12 @@
-"""Tests of common.query.time_steps."""
+"""Tests of common.query.time_buckets."""
 
 from datetime import datetime
 from zoneinfo import ZoneInfo
 
 import pytest
 
-from common.query import time_steps
-from common.query.time_steps import HOUR_MS
+from common.query import time_buckets
+from common.query.time_buckets import HOUR_MS
 
 BERLIN = ZoneInfo("Europe/Berlin")
 DAY_MS = 24 * HOUR_MS
@@ -29,44 +29,44 @@ def ms(text):
     ],
 )
 def test_a_step_follows_the_clocks_of_its_zone(time, step, zone, start, end):
-    start_ms, end_ms = time_steps.step_at(ms(time), step, zone)
+    start_ms, end_ms = time_buckets.step_at(ms(time), step, zone)
     assert start_ms == ms(start)
     assert end_ms == ms(end)
 
 
 @pytest.mark.parametrize("step", [DAY_MS, "week", "month"])
 def test_no_step_starts_before_1970(step):
-    start_ms, _ = time_steps.step_at(0, step, BERLIN)
+    start_ms, _ = time_buckets.step_at(0, step, BERLIN)
     assert start_ms == 0
 
 
 def test_only_steps_of_up_to_an_hour_are_even_in_a_time_zone():
-    assert time_steps.even_ms(HOUR_MS, BERLIN) == HOUR_MS
-    assert time_steps.even_ms(2 * HOUR_MS, BERLIN) is None
-    assert time_steps.even_ms(DAY_MS) == DAY_MS
-    assert time_steps.even_ms("week") is None
+    assert time_buckets.even_ms(HOUR_MS, BERLIN) == HOUR_MS
+    assert time_buckets.even_ms(2 * HOUR_MS, BERLIN) is None
+    assert time_buckets.even_ms(DAY_MS) == DAY_MS
+    assert time_buckets.even_ms("week") is None
 
 
 def test_a_trend_takes_the_shortest_step_of_which_60_suffice():
-    assert time_steps.trend_step_ms(0, 59_999) == 1_000
-    assert time_steps.trend_step_ms(0, 60_000) == 5_000
+    assert time_buckets.trend_step_ms(0, 59_999) == 1_000
+    assert time_buckets.trend_step_ms(0, 60_000) == 5_000
 
 
 def test_a_step_may_be_as_short_and_as_long_as_its_limits():
-    assert time_steps.parse_step("1s", 1_000) == 1_000
-    assert time_steps.parse_step("999999d") == time_steps.LONGEST_MS
+    assert time_buckets.parse_step("1s", 1_000) == 1_000
+    assert time_buckets.parse_step("999999d") == time_buckets.LONGEST_MS
     for text in ("999ms", "1000000d"):
         with pytest.raises(ValueError, match="step must be"):
-            time_steps.parse_step(text, 1_000)
+            time_buckets.parse_step(text, 1_000)
 
 
 @pytest.mark.parametrize("zone", [None, BERLIN, ZoneInfo("America/New_York")], ids=str)
 def test_the_step_for_the_whole_log_is_the_same_in_every_zone(zone):
-    assert time_steps.step_at(1_000, time_steps.ALL_MS, zone) == (0, time_steps.ALL_MS)
+    assert time_buckets.step_at(1_000, time_buckets.ALL_MS, zone) == (0, time_buckets.ALL_MS)
 
 
 def test_the_calendar_goes_on_after_the_year_9999():
     later_ms = 20 * 146_097 * DAY_MS  # 8,000 years
-    start_ms, end_ms = time_steps.step_at(ms("2028-02-10T00:00Z") + later_ms, "month")
+    start_ms, end_ms = time_buckets.step_at(ms("2028-02-10T00:00Z") + later_ms, "month")
     assert start_ms == ms("2028-02-01T00:00Z") + later_ms
     assert end_ms - start_ms == 29 * DAY_MS

@@ -10,7 +10,7 @@ from common.query.column_types import COLUMNS, NAME_CHARACTERS
 from common.query.functions.total import AddTotal
 from common.query.message_matching import DecodedMessage
 from common.query.parser import parse_table
-from common.query.plan import SEARCH_STAGES, STAGES
+from common.query.pipeline_plans import SEARCH_STAGES, STAGES
 from common.query.protocol.tables import decoded_plan, encoded_plan
 from common.query.single_message_stages import MessageRow
 from common.query.stages.stats import DIMENSIONS

@@ -3,11 +3,11 @@
 import pytest
 
 from common.protocol.log_message import canonical, fields_of
-from common.query import array_element_terms, arrays, ip_networks, tree, unreadable_values
+from common.query import array_element_terms, condition_tree, ip_networks, json_array_search, unparsable_values
+from common.query.condition_tree import Builtin, Contains, HasElement, InNetwork, IsNumber, Pattern, Unreadable
 from common.query.loki_labels import Label
 from common.query.message_matching import DecodedMessage
 from common.query.parser import parse
-from common.query.tree import Builtin, Contains, HasElement, InNetwork, IsNumber, Pattern, Unreadable
 from tests.support.versions import with_regexes
 
 
@@ -63,12 +63,12 @@ def test_a_term_finds_these_values_and_not_their_near_misses(query, found, misse
 
 
 def test_the_elements_of_an_array_are_its_strings_numbers_and_booleans():
-    assert arrays.elements('["Aß", 1.50, 7, true, null, ["x"], {"a": "b"}]') == ["ass", "1.50", "7", "true"]
+    assert json_array_search.elements('["Aß", 1.50, 7, true, null, ["x"], {"a": "b"}]') == ["ass", "1.50", "7", "true"]
 
 
 @pytest.mark.parametrize("value", ['"ab"', '{"a":1}', "[broken", "[" * 5_000], ids=lambda value: value[:8])
 def test_a_value_that_is_no_array_has_no_elements(value):
-    assert arrays.elements(value) == []
+    assert json_array_search.elements(value) == []
 
 
 @pytest.mark.parametrize("fields", ["", "[1]", "{broken", "[" * 5_000], ids=lambda fields: fields[:8])
@@ -76,7 +76,7 @@ def test_a_message_with_invalid_json_has_no_fields(fields):
     assert fields_of(fields) == {}
 
 
-@pytest.mark.parametrize("stars", [arrays.WILDCARDS, arrays.WILDCARDS + 1])
+@pytest.mark.parametrize("stars", [json_array_search.WILDCARDS, json_array_search.WILDCARDS + 1])
 def test_an_element_is_found_with_any_number_of_wildcards(stars):
     term = HasElement("a", ("x",) * (stars + 1))
     assert term.accepts(f'["{"x" * (stars + 1)}"]')
@@ -100,12 +100,12 @@ def test_a_term_refuses_a_subject_that_it_cannot_test():
 def test_elements_and_networks_that_were_stored_as_regular_expressions_are_restored():
     condition = parse("a=x -(b=y* OR c=10.0.0.0/8) d~z")
     stored = with_regexes(condition)
-    assert not [term for term, _ in tree.terms(stored) if isinstance(term, HasElement | InNetwork)]
+    assert not [term for term, _ in condition_tree.terms(stored) if isinstance(term, HasElement | InNetwork)]
     assert array_element_terms.from_regexes(stored) == condition
 
 
 def test_each_term_is_listed_with_whether_it_is_negated():
-    terms = tree.terms(parse("a>1 -(b>1 OR -c>1)"))
+    terms = condition_tree.terms(parse("a>1 -(b>1 OR -c>1)"))
     assert {term.subject: is_positive for term, is_positive in terms} == {"a": True, "b": False, "c": True}
 
 
@@ -113,29 +113,29 @@ def test_each_term_is_listed_with_whether_it_is_negated():
     ("value", "is_unreadable"), [("fast", True), ("late", True), ("none", False), (7, False), ("7s", False)]
 )
 def test_a_value_is_unreadable_unless_a_comparison_reads_it_or_the_query_names_it(value, is_unreadable):
-    tests = unreadable_values.unreadable_tests(parse("took>5 OR took>1s OR took=none OR took~fast OR state=late"))
+    tests = unparsable_values.unreadable_tests(parse("took>5 OR took>1s OR took=none OR took~fast OR state=late"))
     assert message(took=value, state="late").satisfies(tests[Unreadable("took", "number")]) == is_unreadable
 
 
 @pytest.mark.parametrize("query", ["a>5", "a>1s", "a=10.0.0.0/8", "-a>5", "-(a>5 text)", "-(-a>5 OR absent)"])
 def test_no_message_fails_a_lenient_condition_because_of_an_unreadable_value(query):
-    assert message(a="fast").satisfies(unreadable_values.lenient(parse(query)))
+    assert message(a="fast").satisfies(unparsable_values.lenient(parse(query)))
 
 
 def test_a_lenient_condition_still_rejects_a_readable_value():
-    assert not message(a=4).satisfies(unreadable_values.lenient(parse("a>5")))
+    assert not message(a=4).satisfies(unparsable_values.lenient(parse("a>5")))
 
 
 def test_a_number_among_addresses_gets_no_advice_on_units():
-    hint = unreadable_values.explained(Unreadable(Builtin.HOST, "address"), "5")
+    hint = unparsable_values.explained(Unreadable(Builtin.HOST, "address"), "5")
     assert "@host" in hint
     assert "unit" not in hint
 
 
 def test_an_unreadable_value_is_quoted_in_part_and_without_control_characters():
     term = Unreadable("a", "number")
-    assert unreadable_values.described(term, "é" * 99).endswith(f'"{"é" * unreadable_values.SHOWN_CHARACTERS}"')
-    assert unreadable_values.described(term, "\u202e").isascii()
+    assert unparsable_values.described(term, "é" * 99).endswith(f'"{"é" * unparsable_values.SHOWN_CHARACTERS}"')
+    assert unparsable_values.described(term, "\u202e").isascii()
 
 
 def test_an_element_whose_letters_are_escaped_is_not_found_because_no_index_could_find_it():

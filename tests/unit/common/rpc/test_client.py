@@ -6,15 +6,24 @@ import contextlib
 import pytest
 
 from common.errors import DisconnectedError, FailedError, RefusedError, TimedOutError, UnreachableError
-from common.protocol import codec, messages
-from common.protocol.messages import Code, Describe, Description, Failure, Lookup, LookupResult, Ping, Status
+from common.protocol import codec, requests_and_replies
+from common.protocol.requests_and_replies import (
+    Code,
+    Describe,
+    Description,
+    Failure,
+    Lookup,
+    LookupResult,
+    Ping,
+    Status,
+)
 from common.rpc.client import PipelinedTransport, PooledTransport, SingleTransport, ask
 from common.rpc.sockets import PEER_IN_FLIGHT
-from common.security.keyring import Keyring
+from common.security.curve_keyring import Keyring
 from common.telemetry import request_context
 from common.telemetry.request_context import RequestContext
 from scripts.command_line.admin import keys
-from scripts.launcher.ports import free_addresses
+from scripts.launcher.free_ports import free_addresses
 from tests.support.memory_transport import AsyncMemoryTransport, MemoryTransport
 from tests.support.servers import (
     READY,
@@ -227,7 +236,10 @@ async def test_an_invalid_reply_is_a_failure_of_the_peer():
     async with raw_server(address) as server:
         with pipelined() as transport:
             await connect(transport, address)
-            for reply, error in [(b"\xc1", FailedError), (bytes(messages.REPLY_BYTES + 1), DisconnectedError)]:
+            for reply, error in [
+                (b"\xc1", FailedError),
+                (bytes(requests_and_replies.REPLY_BYTES + 1), DisconnectedError),
+            ]:
                 calling = asyncio.create_task(transport.call(address, Ping(), timeout_s=5.0))
                 await server.send_multipart([*(await server.recv_multipart())[:3], reply])
                 with pytest.raises(error, match=r"answered with an invalid frame|the connection broke"):
@@ -343,7 +355,7 @@ async def test_a_peer_is_reached_again_after_another_program_answered_at_its_por
 @pytest.mark.parametrize("kind", [PipelinedTransport, PooledTransport])
 async def test_a_server_with_a_new_key_is_reached_again(kind, tmp_path, monkeypatch):
     """The next request uses the new public key, on a new connection."""
-    monkeypatch.setattr("common.files.CHECK_INTERVAL_S", 0.05)
+    monkeypatch.setattr("common.file_helpers.CHECK_INTERVAL_S", 0.05)
     (address,) = free_addresses(1)
     keys.write_pair(tmp_path, CLIENT)
     with contextlib.closing(kind(Keyring(tmp_path, CLIENT))) as transport:

@@ -7,9 +7,9 @@ from unittest.mock import Mock
 import pytest
 
 from common.errors import DisconnectedError, TimedOutError, UnreachableError
-from common.rpc import pipeline, pool
-from common.rpc.channel import CONNECT_WAIT_S, Dialer
-from common.rpc.pool import GROW_PAUSE_S, LANE_SOCKETS, SHRINK_S, Lane
+from common.rpc import pipelined_requests, socket_pool
+from common.rpc.client_socket import CONNECT_WAIT_S, Dialer
+from common.rpc.socket_pool import GROW_PAUSE_S, LANE_SOCKETS, SHRINK_S, Lane
 from tests.support.virtual_time import in_virtual_time
 
 ADDRESS = "node.test:5002"
@@ -53,19 +53,19 @@ def channels(monkeypatch):
         opened.append(FakeChannel(on_reply, on_change))
         return opened[-1]
 
-    monkeypatch.setattr(pool, "Channel", open_channel)
-    monkeypatch.setattr(pipeline, "Channel", open_channel)
-    monkeypatch.setattr(pool, "time", SimpleNamespace(monotonic=lambda: asyncio.get_running_loop().time()))
+    monkeypatch.setattr(socket_pool, "Channel", open_channel)
+    monkeypatch.setattr(pipelined_requests, "Channel", open_channel)
+    monkeypatch.setattr(socket_pool, "time", SimpleNamespace(monotonic=lambda: asyncio.get_running_loop().time()))
     return opened
 
 
 def new_pool():
-    return pool.RequestPool(asyncio.get_running_loop(), Dialer(None), ADDRESS)
+    return socket_pool.RequestPool(asyncio.get_running_loop(), Dialer(None), ADDRESS)
 
 
 def new_pipeline():
     loop = asyncio.get_running_loop()
-    return pipeline.Pipeline(loop, Dialer(None), ADDRESS, watch=lambda *_: None, replace=lambda _: None)
+    return pipelined_requests.Pipeline(loop, Dialer(None), ADDRESS, watch=lambda *_: None, replace=lambda _: None)
 
 
 async def connect_all(channels):
@@ -279,7 +279,7 @@ async def test_a_pool_out_of_descriptors_grows_again_after_a_pause(channels, mon
     for _ in range(2):
         sockets.send(b"ping", 60.0, Lane.CONTROL)
     with monkeypatch.context() as patched:
-        patched.setattr(pool, "Channel", Mock(side_effect=channels[0].unreachable))
+        patched.setattr(socket_pool, "Channel", Mock(side_effect=channels[0].unreachable))
         await asyncio.sleep(GROW_PAUSE_S / 2)
     sockets.send(b"ping", 60.0, Lane.CONTROL)
     await asyncio.sleep(GROW_PAUSE_S / 4)

@@ -11,14 +11,14 @@ import zmq
 
 from common.errors import DisconnectedError, FatalError, InvalidMessageError, PeerError, StoreError
 from common.hostport import split
-from common.protocol import codec, messages
-from common.protocol.messages import Code, Deregister, Describe, Failure, LeaseGranted, Ping, Register
+from common.protocol import codec, requests_and_replies
 from common.protocol.replication import NO_SET, Admit, Bootstrap, Fence, Heartbeat, Identity, Join, Renew, Replicate
+from common.protocol.requests_and_replies import Code, Deregister, Describe, Failure, LeaseGranted, Ping, Register
 from common.rpc.client import PipelinedTransport, SingleTransport
 from common.rpc.server import LAST_REPLIES_S, SURPLUS, DirectHandler, Server, answer_request, shut_down
-from common.security.keyring import Keyring
+from common.security.curve_keyring import Keyring
 from scripts.command_line.admin import keys
-from scripts.launcher.ports import free_addresses
+from scripts.launcher.free_ports import free_addresses
 from tests.support.servers import (
     READY,
     handle,
@@ -206,10 +206,10 @@ def test_a_frame_over_the_limit_closes_only_its_connection(transport):
         assert READY == eventually(lambda: reply_or_none(transport, address))
 
 
-class OversizedMessage(messages.WireMessage, frozen=True, kw_only=True):
+class OversizedMessage(requests_and_replies.WireMessage, frozen=True, kw_only=True):
     """A message that is larger than any server accepts."""
 
-    filling: str = "x" * (messages.REQUEST_BYTES + 1)
+    filling: str = "x" * (requests_and_replies.REQUEST_BYTES + 1)
 
 
 def test_a_taken_port_is_an_error_of_one_sentence():

@@ -8,7 +8,7 @@ import pytest
 import zmq
 
 from common.protocol import codec
-from common.protocol.messages import Ping, State, Status
+from common.protocol.requests_and_replies import Ping, State, Status
 from common.rpc import server
 from common.rpc.server import GARBAGE, GATHER_REFUSED_S, RECEIVE_FRAMES, REFUSED_LOG_S, SURPLUS, Server
 from tests.support.virtual_time import in_virtual_time

@@ -5,7 +5,7 @@ from unittest.mock import Mock
 import pytest
 import zmq
 
-from common.protocol.messages import REPLY_BYTES, REQUEST_BYTES
+from common.protocol.requests_and_replies import REPLY_BYTES, REQUEST_BYTES
 from common.rpc import sockets
 
 

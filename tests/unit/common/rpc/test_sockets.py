@@ -7,12 +7,12 @@ import zmq
 
 from common.errors import PeerError, RefusedError, UnreachableError
 from common.protocol import codec
-from common.protocol.messages import Code, Ping, Status
+from common.protocol.requests_and_replies import Code, Ping, Status
 from common.rpc.client import ask
 from common.rpc.server import Server
-from common.security.keyring import Keyring
+from common.security.curve_keyring import Keyring
 from scripts.command_line.admin import keys
-from scripts.launcher.ports import free_addresses
+from scripts.launcher.free_ports import free_addresses
 from tests.support.servers import READY, piped, reply_or_none, running_in_thread, serving, single
 from tests.support.waiting import eventually
 
@@ -53,7 +53,7 @@ class EncryptedServer:
 @pytest.fixture
 def encrypted(tmp_path, monkeypatch):
     """A running server that knows CLIENT and OTHER. It soon notices changed keys, and soon logs a refusal."""
-    monkeypatch.setattr("common.files.CHECK_INTERVAL_S", 0.05)
+    monkeypatch.setattr("common.file_helpers.CHECK_INTERVAL_S", 0.05)
     monkeypatch.setattr("common.rpc.server.GATHER_REFUSED_S", 0.05)
     made = EncryptedServer(tmp_path)
     with running_in_thread(made.server):

@@ -4,7 +4,7 @@ import tomllib
 
 import pytest
 
-from common.cluster.token_digest import UNREADABLE, TokenDigest
+from common.cluster.token_file_digest import UNREADABLE, TokenDigest
 from common.errors import ConfigError
 from common.security import tokens as token_files
 from common.security.tokens import Scope, Token, TokenEntry, Tokens, digest_of

@@ -18,7 +18,7 @@ import pytest
 import structlog
 
 from common.telemetry import logs, request_context
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
 from tests.support.waiting import eventually
 
 LOGGING = """

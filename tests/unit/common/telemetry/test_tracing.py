@@ -17,20 +17,20 @@ from opentelemetry import trace
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 from opentelemetry.proto.trace.v1.trace_pb2 import Span
 
-from common.client.log import RetryPolicy
+from common.client.log_client import RetryPolicy
 from common.errors import FatalError
 from common.rpc.client import PipelinedTransport, WaitingTransport
 from common.telemetry import request_context, tracing
 from facade.api.responses import StreamSemaphore
-from facade.app import create_app
 from facade.client.client import Client
-from facade.query.client.subscriptions import Subscriptions
-from facade.scheduler import Scheduler
+from facade.greenlet_scheduler import Scheduler
+from facade.legacy_create_app import create_app
+from facade.query.client.live_subscriptions import Subscriptions
 from facade.status.metrics import FacadeMetrics
 from facade.status.status_collection import StatusCollector
-from registry.directory import Directory
-from scripts.launcher.ports import free_addresses
-from scripts.launcher.processes import ROOT
+from registry.service_directory import Directory
+from scripts.launcher.background_processes import ROOT
+from scripts.launcher.free_ports import free_addresses
 from tests.support.memory_node import MemoryNode, register_nodes
 from tests.support.servers import serving
 

@@ -10,8 +10,8 @@ import pytest
 from msgspec.structs import replace
 
 from common import ids
+from common.alerts.evaluator_protocol import Delivery, FiringGroup, Notified, RuleCaveats, RuleReport
 from common.alerts.notifications import Notification, Occasion
-from common.alerts.protocol import Delivery, FiringGroup, Notified, RuleCaveats, RuleReport
 from common.alerts.rule_encoding import RULES
 from common.alerts.rules import Retirement, RuleEntry, RuleKind
 from common.client.replicated_objects import next_version
@@ -21,15 +21,15 @@ from common.protocol.search import NO_SEARCH, Search
 from common.query.protocol.search import staged_of
 from common.security.tokens import Scope, Token, Tokens, digest_of
 from common.telemetry.metrics import Timing
-from facade.alerts import absence_senders, handlers, new_kinds_preview, preview, preview_query_budget
 from facade.alerts import evaluator_client as alerts
+from facade.alerts import handlers, new_message_kinds_preview, preview, preview_query_budget, senders_of_absence_rule
 from facade.alerts import query_advice as advisor
-from facade.alerts.absence_senders import WatchFacts
+from facade.alerts.senders_of_absence_rule import WatchFacts
 from facade.auth.access import Access
 from facade.auth.cross_site_protection import Origins
 from facade.client import hosts_upgraded_check, replicated_objects
 from scripts.command_line.admin import tokens
-from scripts.installer.host.rules import CLUSTER_RULES
+from scripts.installer.host.default_alert_rules import CLUSTER_RULES
 from tests.support.alert_api import DESTINATIONS, ScriptedEvaluator
 from tests.support.facade import MESSAGES, MemorySystem
 
@@ -566,8 +566,8 @@ def test_the_preview_of_an_absence_names_what_it_watches_and_what_has_stopped(ap
     assert ["quarterly"] == hosts_in(survey(absent="100d")["unwatched"])
     assert 0 == survey(topic="audit")["stopped"]["count"]
 
-    monkeypatch.setattr(absence_senders, "LISTED_GROUPS", 1)
-    monkeypatch.setattr(absence_senders, "MOST_ROWS", 2)
+    monkeypatch.setattr(senders_of_absence_rule, "LISTED_GROUPS", 1)
+    monkeypatch.setattr(senders_of_absence_rule, "MOST_ROWS", 2)
     cut_short = survey()
     assert not cut_short["complete"]
     assert 2 == cut_short["watched"]["count"]
@@ -597,7 +597,7 @@ def test_a_group_that_had_stopped_is_a_warning_until_it_returns_or_is_retired(ap
 def test_a_search_that_is_cut_short_calls_no_healthy_group_stopped(api, monkeypatch):
     beat(api, a=72)
     beat(api, a=2, b=2.1, c=2.2)
-    monkeypatch.setattr(absence_senders, "MOST_ROWS", 2)
+    monkeypatch.setattr(senders_of_absence_rule, "MOST_ROWS", 2)
 
     assert api("PUT", "/a", ABSENCE).json["warning"].startswith("The search for stopped groups was cut short")
 
@@ -804,7 +804,7 @@ def test_a_dry_run_says_what_would_change_and_stores_nothing(api):
 
 @pytest.mark.slow
 def test_a_preview_reports_a_flood_of_new_kinds_once(api, monkeypatch):
-    monkeypatch.setattr(new_kinds_preview, "FLOOD_KINDS", 1)
+    monkeypatch.setattr(new_message_kinds_preview, "FLOOD_KINDS", 1)
     time_ms = ids.now_ms() - HOUR_MS
     message_ids = ids.first_id(time_ms), ids.last_id(time_ms)
     api.system.store([*map(Message, message_ids, ("ERROR disk full", "ERROR the fan has stopped turning"))])
@@ -917,7 +917,7 @@ def test_a_rule_warns_only_of_the_values_in_its_topics(api):
 @pytest.mark.slow
 def test_a_preview_that_has_no_time_says_that_it_is_incomplete(api, monkeypatch):
     api.system.store([Message(ids.first_id(ids.now_ms() - HOUR_MS), "ERROR disk full")])
-    monkeypatch.setattr(new_kinds_preview, "COMPARING_S", -1)
+    monkeypatch.setattr(new_message_kinds_preview, "COMPARING_S", -1)
     assert "had no time" in api("POST", "/a/preview", RULE | {"new": "1d"}).json["warning"]
 
     monkeypatch.setattr(preview, "PREVIEW_S", -1)
@@ -1018,7 +1018,7 @@ def test_a_rule_is_shown_although_the_search_for_its_warnings_fails(api, monkeyp
     ],
 )
 def test_a_mistaken_rule_has_a_warning_everywhere_until_it_matches(api, monkeypatch, typed, meant):
-    monkeypatch.setattr("facade.query.advisor.log_lookups.CHECK_S", float("inf"))
+    monkeypatch.setattr("facade.query.advisor.field_and_value_lookups.CHECK_S", float("inf"))
 
     def shown():
         rule = RULE | {"query": typed}

@@ -12,9 +12,9 @@ from common.errors import UnavailableError
 from common.protocol.log_message import Message
 from common.query.protocol.tables import decoded_plan
 from common.telemetry.metrics import Timing
-from facade.alerts import absence_senders, new_kinds_preview, preview
-from facade.alerts.absence_senders import Senders, WatchFacts
+from facade.alerts import new_message_kinds_preview, preview, senders_of_absence_rule
 from facade.alerts.preview_query_budget import BoundedTables, ExhaustedError
+from facade.alerts.senders_of_absence_rule import Senders, WatchFacts
 from tests.support.facade import NODES
 from tests.unit.facade.alerts.test_validation import rule
 
@@ -169,7 +169,7 @@ def test_a_table_fires_for_windows_without_matches(system):
 def replayed(system, **members):
     """The new kinds of the last 230 minutes."""
     watched = rule(query="", new="1h", **members)
-    return new_kinds_preview.replay(tables_of(system, watched), watched, NOW - 230 * MINUTE, NOW)
+    return new_message_kinds_preview.replay(tables_of(system, watched), watched, NOW - 230 * MINUTE, NOW)
 
 
 @pytest.mark.slow
@@ -204,7 +204,7 @@ def test_kinds_that_arrive_together_in_one_group_are_merged_only_by_a_cooldown(s
 
 
 def test_a_replay_without_time_stops_and_says_so_once(system, monkeypatch):
-    monkeypatch.setattr(new_kinds_preview, "COMPARING_S", -1)
+    monkeypatch.setattr(new_message_kinds_preview, "COMPARING_S", -1)
     system.store([match(2 * MINUTE), match(MINUTE, "disk full")])
 
     replay = replayed(system)
@@ -247,7 +247,7 @@ def test_a_group_that_is_not_watched_has_stopped_only_when_it_is_overdue(system)
     ("others_age_ms", "caveat"), [(100 * HOUR, "searched for a return"), (280 * HOUR, "cut short")]
 )
 def test_a_search_that_ends_early_names_the_groups_that_it_has_found(system, monkeypatch, others_age_ms, caveat):
-    monkeypatch.setattr(absence_senders, "MOST_ROWS", 2)
+    monkeypatch.setattr(senders_of_absence_rule, "MOST_ROWS", 2)
     system.store([match(127 * HOUR, host="dead"), *(match(others_age_ms + n, host=str(n)) for n in range(3))])
 
     stopped = senders_of(system, watch_age_ms=100 * HOUR).stopped()

@@ -3,7 +3,7 @@
 import pytest
 
 from common import ids
-from facade.client.declined_counts import DAY_MS, OTHERS, DeclinedCounts
+from facade.client.declined_item_counts import DAY_MS, OTHERS, DeclinedCounts
 from scripts.client import Client
 from tests.support.commands import threefold
 from tests.support.facade import NODES

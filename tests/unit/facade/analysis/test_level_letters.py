@@ -2,7 +2,7 @@
 
 import pytest
 
-from facade.analysis.sources.format_drafts import drafts
+from facade.analysis.log_sources.line_format_guessing import drafts
 
 
 @pytest.mark.parametrize(("letters", "is_level"), [("NNNN", False), ("NNWE", True), ("IIII", True)])

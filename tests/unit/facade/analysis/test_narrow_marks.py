@@ -6,13 +6,13 @@ from types import SimpleNamespace
 import pytest
 
 from common import ids
-from common.analysis.marks.error_states import Occurrences, state_and_marks
-from common.analysis.marks.kind_hashes import hash_of
-from common.analysis.marks.mark_storage import MARKS, NARROW_TOPIC, TOPIC, MarkScope, StoredMark
+from common.analysis.error_marks.error_states import Occurrences, state_and_marks
+from common.analysis.error_marks.mark_storage import MARKS, NARROW_TOPIC, TOPIC, MarkScope, StoredMark
+from common.analysis.error_marks.message_kind_hashes import hash_of
 from common.errors import NotUpgradedError
 from common.protocol.log_message import Message, canonical
 from common.telemetry.metrics import Timing
-from facade.analysis.marks import handlers, kind_listing, lookup, marks_from_request
+from facade.analysis.error_marks import handlers, lookup, marks_from_request, message_kind_listing
 from facade.client import replicated_objects
 
 PAGES = [
@@ -314,7 +314,7 @@ def test_the_query_of_a_row_excludes_a_hidden_environment_with_a_long_name(http,
 
 @pytest.mark.parametrize("place", ["service", "environment"])
 def test_a_note_says_when_the_query_of_a_row_cannot_exclude_all_hidden_places(http, log, monkeypatch, place):
-    monkeypatch.setattr(kind_listing, "NAMED_PLACES", 1)
+    monkeypatch.setattr(message_kind_listing, "NAMED_PLACES", 1)
 
     def hide(number):
         log(**{place: f"preview-{number}"})

@@ -10,7 +10,7 @@ import pytest
 
 from common.formats.lines.catalog import builtins
 from common.text.times import zone_of
-from facade.analysis.sources.parsing_remedies import SETTING
+from facade.analysis.log_sources.parsing_remedies import SETTING
 from tests.support.sources import collect, listed, restarted, write_live
 
 LAYOUTS = [

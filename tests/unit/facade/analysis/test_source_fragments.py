@@ -7,7 +7,7 @@ import tomllib
 import pytest
 
 from common.formats.lines.catalog import builtins
-from facade.analysis.sources.parsing_remedies import SETTING
+from facade.analysis.log_sources.parsing_remedies import SETTING
 from tests.support.sources import collect, listed, restarted
 from tests.unit.facade.ingest.doors.test_continuations import ERRORS
 

@@ -7,7 +7,7 @@ import falcon.testing
 import pytest
 
 from common import config
-from common.protocol.messages import PAGE_MESSAGES
+from common.protocol.requests_and_replies import PAGE_MESSAGES
 from facade.api.health_and_status import client_limits, get_document
 from facade.api.responses import Document
 from tests.support.facade import NODES, OTHER_REGISTRY, REGISTRY

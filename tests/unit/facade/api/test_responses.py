@@ -13,17 +13,17 @@ import pytest
 from common import ids
 from common.errors import CostlyQueryError, UnavailableError
 from common.protocol.log_message import Message
-from common.protocol.messages import PAGE_BYTES, PAGE_MESSAGES, Page
+from common.protocol.requests_and_replies import PAGE_BYTES, PAGE_MESSAGES, Page
 from common.protocol.search import NO_SEARCH, Search
 from common.telemetry.metrics import Timing
 from facade.api import responses
 from facade.api.responses import Stream, StreamSemaphore
+from facade.greenlet_scheduler import connection_closed
 from facade.query import paging, server_sent_events
 from facade.query.client.parallel_scans import DividedScan
-from facade.query.message_bodies import Presenter, message_body
+from facade.query.messages_to_json import Presenter, message_body
 from facade.query.read_from_position import Feed
 from facade.query.search_params import Query
-from facade.scheduler import connection_closed
 from tests.support.facade import MemorySystem
 from tests.support.memory_node import MemoryNode
 

@@ -5,8 +5,8 @@ from urllib.parse import urlencode
 import pytest
 
 from facade.api import running_queries
-from facade.memory import MemoryPool
-from facade.query.client.tables import fetch_table
+from facade.memory_limits import MemoryPool
+from facade.query.client.table_queries import fetch_table
 
 TABLE, LOGQL = "timeout | stats count()", 'sum(count_over_time({app="web"}[1m]))'
 FORM = {"Content-Type": "application/x-www-form-urlencoded"}
@@ -24,7 +24,7 @@ def test_the_status_lists_a_query_only_while_it_runs_long(system, monkeypatch, m
             seen.append(http.simulate_get("/v1/cluster").json.get("queries"))
         return fetch_table(*arguments, **options)
 
-    for module in ("facade.query.client.tables", "facade.loki.logql.node_access"):
+    for module in ("facade.query.client.table_queries", "facade.loki.logql.node_access"):
         monkeypatch.setattr(f"{module}.fetch_table", watched)
     given = {"body" if method == "POST" else "query_string": urlencode({name: text})}
     assert http.simulate_request(method, route, headers=FORM, **given).status_code == 200

@@ -10,15 +10,15 @@ import pytest
 
 from common import ids
 from common.protocol.log_message import Message
-from common.protocol.messages import Code, Failure
 from common.protocol.read_position import Position
+from common.protocol.requests_and_replies import Code, Failure
 from common.protocol.search import NO_SEARCH
 from common.security.tokens import Scope, Token, Tokens, digest_of
 from common.settings import RoleSettings, SsoSettings
 from common.telemetry.metrics import Timing
 from facade.auth.access import Access
 from facade.auth.sso import SingleSignOn
-from facade.query.client.subscriptions import Subscriptions
+from facade.query.client.live_subscriptions import Subscriptions
 from facade.query.read_from_position import Feed
 from scripts.command_line.admin import tokens
 from tests.support import route_walk

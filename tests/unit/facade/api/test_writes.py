@@ -7,8 +7,8 @@ import pytest
 from common.errors import UnavailableError
 from common.topics import FilterSettings
 from facade.client_disconnects import PEER
-from facade.ingest.api.messages import FAILURES, RESULTS_THAT_FIT
-from facade.ingest.filters.topic_filters import Filters
+from facade.ingest.api.post_messages_handler import FAILURES, RESULTS_THAT_FIT
+from facade.ingest.filters.per_topic_masks_and_drops import Filters
 from tests.support.facade import NODES
 from tests.support.filtering import JSON, collect_body, encoded
 from tests.support.ingest import stored

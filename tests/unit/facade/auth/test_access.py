@@ -13,7 +13,7 @@ from facade.auth.access import SIGNED_IN_STREAM_S, Access, has_credentials
 from facade.auth.cross_site_protection import Origins
 from facade.auth.principal import Principal
 from facade.auth.sso import SingleSignOn
-from facade.features import ROUTES
+from facade.feature_wiring import ROUTES
 from scripts.command_line.admin import tokens
 from tests.support.waiting import ManualClock
 

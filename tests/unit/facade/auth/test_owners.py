@@ -8,12 +8,12 @@ import pytest
 from common import ids
 from common.errors import UnavailableError
 from common.protocol.log_message import Message
-from common.protocol.messages import Append
+from common.protocol.requests_and_replies import Append
 from common.query.saved_searches import TOPIC
 from common.security.tokens import Scope, Token, Tokens, digest_of
 from facade.auth.access import Access
-from facade.auth.cluster_tokens import ClusterTokens
-from facade.query.saved.owners import OwnerBinder
+from facade.auth.cluster_token_sync import ClusterTokens
+from facade.query.saved_searches.owners import OwnerBinder
 from scripts.command_line.admin import tokens
 
 
@@ -131,7 +131,7 @@ def test_searches_of_0_4_0_are_bound_at_the_next_poll_after_an_outage(server, mo
     server.ask("first", "DELETE", "/v1/searches/removed")
     with monkeypatch.context() as patched:
         patched.setattr(
-            "facade.query.saved.owners.replicated_objects.read",
+            "facade.query.saved_searches.owners.replicated_objects.read",
             Mock(side_effect=UnavailableError("logging-service", "down")),
         )
         server.binder.poll()

@@ -1,4 +1,4 @@
-"""Tests of facade.auth.cluster_tokens: when it reads the log, and what it concludes from failures and gaps."""
+"""Tests of facade.auth.cluster_token_sync: when it reads the log, and what it concludes from failures and gaps."""
 
 from types import SimpleNamespace
 from unittest.mock import Mock
@@ -8,9 +8,9 @@ import pytest
 from common.client.token_cache_file import TOKENS
 from common.errors import UnavailableError
 from common.protocol.log_message import Message
-from common.protocol.messages import State
+from common.protocol.requests_and_replies import State
 from common.security.tokens import Scope, Token, TokenEntry, Tokens, digest_of
-from facade.auth.cluster_tokens import MAX_AGE_S, OUTAGE_S, POLL_S, ClusterTokens
+from facade.auth.cluster_token_sync import MAX_AGE_S, OUTAGE_S, POLL_S, ClusterTokens
 from tests.support.disks import unreadable
 from tests.support.facade import InstantScheduler
 from tests.support.waiting import ManualClock
@@ -65,7 +65,7 @@ class TokenLog:
 
 @pytest.fixture
 def log(tmp_path, monkeypatch):
-    monkeypatch.setattr("facade.auth.cluster_tokens.ReadSince", SimpleNamespace)  # Positions here are only numbers.
+    monkeypatch.setattr("facade.auth.cluster_token_sync.ReadSince", SimpleNamespace)  # Positions here are only numbers.
     made = TokenLog(tmp_path)
     yield made
     made.scheduler.close()

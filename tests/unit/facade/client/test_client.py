@@ -8,19 +8,19 @@ from unittest.mock import Mock
 import pytest
 
 from common import ids
-from common.alerts.protocol import AlertReport, RuleReport, SentTest
-from common.client.log import RetryPolicy
+from common.alerts.evaluator_protocol import AlertReport, RuleReport, SentTest
+from common.client.log_client import RetryPolicy
 from common.client.read_your_writes import RESET_AFTER_S
 from common.errors import DisconnectedError, PeerError, UnavailableError
 from common.protocol.log_message import Message, VectorEntry
-from common.protocol.messages import Append, Code, Failure, Lookup, LookupResult, Page, Read
+from common.protocol.requests_and_replies import Append, Code, Failure, Lookup, LookupResult, Page, Read
 from common.protocol.search import Search
 from common.query.protocol.summary_requests import Count, Counted
 from common.telemetry.metrics import Timing
 from facade.alerts import evaluator_client as alerts
 from facade.client.client import Client
-from facade.client.connection import EARLY_S, LATE_S
-from facade.scheduler import Scheduler
+from facade.client.cluster_connection import EARLY_S, LATE_S
+from facade.greenlet_scheduler import Scheduler
 from tests.support.facade import MESSAGES, NODES, OTHER_REGISTRY, REGISTRY, MemorySystem
 from tests.support.memory_node import MemoryNode, incarnation_of
 from tests.support.memory_transport import MemoryTransport

@@ -9,10 +9,10 @@ from common import ids
 from common.client.replicated_objects import KEEP_MS, ObjectKind, new_version
 from common.errors import TooLargeError
 from common.protocol.log_message import MESSAGE_BYTES, Message
-from common.protocol.messages import Code, Erased, Forget, Page, failure
+from common.protocol.requests_and_replies import Code, Erased, Forget, Page, failure
 from common.telemetry.metrics import Timing
 from facade.client import replicated_objects
-from nodes.storage.values import Range
+from nodes.storage.value_types import Range
 from tests.support.facade import MemorySystem
 from tests.support.memory_node import MemoryNode
 

@@ -7,7 +7,7 @@ import pytest
 from common import ids
 from common.errors import OutcomeUnknownError
 from common.protocol.log_message import Message
-from common.protocol.messages import PENDING_S, Append, Code, Failure, Read, ReadSince
+from common.protocol.requests_and_replies import PENDING_S, Append, Code, Failure, Read, ReadSince
 from common.query.protocol.summary_requests import Classify, Count, Survey
 from tests.support.facade import NODES, MemorySystem
 from tests.support.memory_node import MemoryNode

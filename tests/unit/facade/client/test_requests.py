@@ -8,7 +8,7 @@ import pytest
 from common import ids
 from common.errors import OverloadError, UnavailableError, UnreachableError
 from common.protocol.log_message import Message, VectorEntry
-from common.protocol.messages import (
+from common.protocol.requests_and_replies import (
     TAIL_S,
     Appended,
     Arrived,
@@ -28,10 +28,10 @@ from common.query.protocol.summary_requests import Count, Counted
 from common.query.protocol.tables import Tabulate, Tabulated
 from common.telemetry.metrics import Timing
 from facade.alerts import evaluator_client as alerts
-from facade.client import connection, replicated_objects
-from facade.client.batches import BATCH_SHARE
+from facade.client import cluster_connection, replicated_objects
+from facade.client.batch_writes import BATCH_SHARE
 from facade.client.client import COMPARISONS, FEED_READS, WAITING_COMPARISONS, Client
-from facade.query.client.tables import fetch_table
+from facade.query.client.table_queries import fetch_table
 from tests.support.facade import MESSAGES, NODES, REGISTRY
 from tests.unit.facade.client.test_client import POLICY
 
@@ -176,7 +176,7 @@ def test_only_a_limited_number_of_comparisons_wait(nodes):
 
 
 @pytest.mark.parametrize(
-    ("listed", "timeout_s"), [(1, connection.ONLY_NODE_TIMEOUT_S), (2, connection.STATE_TIMEOUT_S)]
+    ("listed", "timeout_s"), [(1, cluster_connection.ONLY_NODE_TIMEOUT_S), (2, cluster_connection.STATE_TIMEOUT_S)]
 )
 def test_a_readiness_check_waits_longer_for_the_only_node(nodes, listed, timeout_s):
     nodes.listed = NODES[:listed]
@@ -262,7 +262,7 @@ def test_a_test_notification_says_that_no_node_evaluates_without_waiting_for_dea
 
 def test_a_coroutine_that_suspends_is_a_defect():
     with pytest.raises(RuntimeError, match="scheduler"):
-        connection.run(asyncio.sleep(0))
+        cluster_connection.run(asyncio.sleep(0))
 
 
 def test_writes_to_the_only_node_replace_the_probe_of_the_session_until_it_has_restarted(nodes, monkeypatch):

@@ -1,4 +1,4 @@
-"""Tests of facade.client.batches: which small batches travel together, and what each client learns."""
+"""Tests of facade.client.batch_writes: which small batches travel together, and what each client learns."""
 
 from contextlib import closing
 from functools import partial
@@ -6,14 +6,14 @@ from functools import partial
 import pytest
 
 from common import ids
-from common.client.log import AheadError, RetryPolicy
+from common.client.log_client import AheadError, RetryPolicy
 from common.errors import AttemptUnknownError, OutcomeUnknownError, UnavailableError
-from common.protocol.messages import LIST_BYTES, PAGE_MESSAGES, Appended
 from common.protocol.packed_batch import Packed
+from common.protocol.requests_and_replies import LIST_BYTES, PAGE_MESSAGES, Appended
 from common.telemetry.metrics import Timing
-from facade.client import throttle
-from facade.client.batches import SMALL_BATCHES, Batches
-from facade.client.posts import Posts
+from facade.client import batch_backpressure
+from facade.client.batch_writes import SMALL_BATCHES, Batches
+from facade.client.single_message_writes import Posts
 from facade.client.write_outcomes import Acknowledgement, KeyTakenError
 from tests.support.facade import ManualScheduler
 from tests.support.virtual_time import VirtualLoop
@@ -92,7 +92,7 @@ def test_a_lone_batch_leaves_at_once_and_the_next_ones_together(scheduler):
 
 def test_a_group_leaves_when_it_is_full_or_has_waited_for_a_hung_node(scheduler, monkeypatch):
     """It has limits on messages and on bytes."""
-    monkeypatch.setattr(throttle, "LARGEST_WINDOW", 100.0)
+    monkeypatch.setattr(batch_backpressure, "LARGEST_WINDOW", 100.0)
     node = Node(scheduler)
     node.post(batch(1))
     node.post(*map(batch, (1_000, 1_000, 500, 1_000, 1_000, 501)))

@@ -7,15 +7,15 @@ from types import SimpleNamespace
 
 import pytest
 
-from common.cluster.roster import Roster, ports_of
+from common.cluster.host_roster import Roster, ports_of
 from common.errors import ForbiddenError
 from common.protocol.roster_exchange import HostEntry
-from common.security.invitations import FOLDER, LONGEST_S, Invitation, InvitationStore
+from common.security.join_codes import FOLDER, LONGEST_S, Invitation, InvitationStore
 from common.security.tokens import Scope, Token, Tokens, digest_of
 from common.security.tokens import write as write_tokens
-from facade.api.services import ClusterHttps
+from facade.api.handler_dependencies import ClusterHttps
 from facade.auth.access import Access
-from facade.auth.cluster_tokens import ClusterTokens
+from facade.auth.cluster_token_sync import ClusterTokens
 
 ADDRESS = "10.0.0.1:5000"
 

@@ -12,13 +12,13 @@ import pytest
 from common import ids
 from common.protocol.log_message import Message
 from facade import regex_thread
-from facade.api import websocket
+from facade.api import websocket_handshake
+from facade.greenlet_scheduler import connection_closed
 from facade.loki import request_context
-from facade.loki.logql import label_lists, volumes
-from facade.loki.logql import line_scanner as lines
+from facade.loki.logql import byte_volumes, label_lists
+from facade.loki.logql import fetch_log_lines as lines
 from facade.loki.parameters import CATEGORIZE, FLAGS_HEADER, FORM_BYTES
-from facade.memory import LogqlMemory, MemoryPool, ServerMemory
-from facade.scheduler import connection_closed
+from facade.memory_limits import LogqlMemory, MemoryPool, ServerMemory
 from tests.support.facade import NODES
 
 BEGIN_S = 1_700_000_000
@@ -153,7 +153,7 @@ def test_an_answer_spans_pages(system, http):
     [
         (lines, "ANSWER_CHARACTERS", "query_range", WEB),
         (lines, "FORMATTED_LINES", "query_range", WEB + ' | line_format "on {{.host}}" |= "on a"'),
-        (volumes, "SERIES_LABELS", "index/volume", "{}"),
+        (byte_volumes, "SERIES_LABELS", "index/volume", "{}"),
         (label_lists, "COMBINATIONS", "label/host/values", WEB),
     ],
 )
@@ -345,7 +345,7 @@ def test_values_that_are_no_numbers_are_a_warning_and_absent_ones_are_not(filled
 
 
 def test_the_last_step_of_a_volume_is_stamped_with_the_end_of_its_range():
-    periods = volumes.Periods(start_ms=0, end_ms=20, step_ms=10)
+    periods = byte_volumes.Periods(start_ms=0, end_ms=20, step_ms=10)
 
     assert [periods.time_ms(start_ms) for start_ms in (0, 10)] == [9, 20]
 
@@ -363,7 +363,7 @@ def test_the_values_of_a_detected_field_are_those_of_the_newest_lines_up_to_the_
 
 @pytest.mark.slow
 def test_the_size_of_many_lines_is_extrapolated_from_a_sample(filled, monkeypatch):
-    monkeypatch.setattr(volumes, "SAMPLED_LINES", 1)
+    monkeypatch.setattr(byte_volumes, "SAMPLED_LINES", 1)
 
     assert get(filled, "index/stats").json["bytes"] == 3 * len("first")
 
@@ -417,7 +417,7 @@ def test_a_volume_is_a_matrix_if_any_series_has_several_points_and_omits_empty_l
 
 @pytest.mark.slow
 def test_the_size_of_lines_is_sampled_from_the_oldest_and_the_newest(filled, monkeypatch):
-    monkeypatch.setattr(volumes, "SAMPLED_LINES", 1)
+    monkeypatch.setattr(byte_volumes, "SAMPLED_LINES", 1)
 
     assert get(filled, "index/stats", query=WEB).json["bytes"] == len("first") + len("second")
 
@@ -437,7 +437,7 @@ def test_a_tail_begins_with_the_newest_lines_in_the_order_of_time(filled, monkey
         with closing(messages):
             response.data = next(messages)
 
-    monkeypatch.setattr(websocket, "accept", answer_with_first_message)
+    monkeypatch.setattr(websocket_handshake, "accept", answer_with_first_message)
 
     first = get(filled, "tail", {FLAGS_HEADER: flags}, query='{job=~".+"}', limit=2).json
 

@@ -8,12 +8,12 @@ from falcon.testing import create_req
 
 from common import ids
 from common.errors import RequestError
-from common.query.loki.line_pipeline import LabelledLine
+from common.query.loki.run_pipeline_on_line import LabelledLine
 from facade.loki import response_encoding
-from facade.loki.logql.line_scanner import StreamEntry
+from facade.loki.logql.fetch_log_lines import StreamEntry
 from facade.loki.logql.metrics.evaluation import Series
 from facade.loki.parameters import FLAGS_HEADER, FORM_BYTES, Parameters, TimeRange, wants_categories
-from facade.query.table import FORM
+from facade.query.table_handler import FORM
 
 NOW_S = 1_700_000_000
 SECOND_NS = 10**9

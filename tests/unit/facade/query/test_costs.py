@@ -5,11 +5,11 @@ import itertools
 import pytest
 
 from common.errors import CostlyQueryError
-from common.protocol.messages import Code, failure
+from common.protocol.requests_and_replies import Code, failure
+from common.query.condition_tree import compiled
 from common.query.parser import parse
-from common.query.tree import compiled
+from facade.greenlet_scheduler import CONNECTION_CLOSED
 from facade.query import search_params
-from facade.scheduler import CONNECTION_CLOSED
 from tests.support.costly import COSTLY_QUERY, long_text
 from tests.support.facade import MemorySystem
 from tests.support.memory_node import MemoryNode

@@ -11,7 +11,7 @@ from common.errors import RequestError
 from common.query.protocol.partial_count_encoding import SentSummary
 from common.query.protocol.summary_requests import Counted, StepCount, Surveyed
 from common.telemetry.metrics import Timing
-from facade.query import counts, fields
+from facade.query import counts, field_listing
 from tests.unit.facade.query.conftest import BEGIN_MS
 from tests.unit.facade.query.scripted import ScriptedNode
 
@@ -98,8 +98,10 @@ def test_partial_answers_add_up_and_say_what_they_lack(system, store):
         steps = itertools.chain(*answers(system, seconds, step="1s", of="n"))
         assert [1_000] * 3 == [step.stats["count"] for step in steps]
 
-    _, request, top = fields.parse({})
-    listed = fields.survey(system.client, request, top, Timing(), lambda: False, clock=itertools.count(0, 3).__next__)
+    _, request, top = field_listing.parse({})
+    listed = field_listing.survey(
+        system.client, request, top, Timing(), lambda: False, clock=itertools.count(0, 3).__next__
+    )
     assert listed.approximate is listed.fields[0].approximate is True
 
 
@@ -193,9 +195,9 @@ def test_a_field_is_approximate_if_a_reply_that_left_names_out_lacks_it(virtual_
     node = ScriptedNode(
         virtual_scheduler, reply("a", has_more=True, next=ids.first_id(9)), reply("a", "b", has_more=False, next=None)
     )
-    _, request, top = fields.parse({})
+    _, request, top = field_listing.parse({})
 
-    answer = fields.survey(node, request, top, Timing(), bool, clock=float)
+    answer = field_listing.survey(node, request, top, Timing(), bool, clock=float)
 
     assert {field.name: field.approximate for field in answer.fields} == {"a": False, "b": True}
     assert answer.messages == 2

@@ -2,8 +2,8 @@
 
 import pytest
 
-from common.alerts.destinations.links import group_query
-from common.query import number_terms, tree
+from common.alerts.destinations.web_ui_links import group_query
+from common.query import condition_tree, numeric_search_terms
 from common.query.protocol.search import upgraded_search
 from facade.query import search_params
 
@@ -58,8 +58,10 @@ def test_a_rule_of_0_3_0_finds_numbers(q, monkeypatch):
     """It need not be saved again."""
     current = search_params.search({"q": q})
     with monkeypatch.context() as patch:
-        patch.setattr(number_terms, "word", lambda text: tree.Contains(tree.Builtin.ANY_TEXT, text))
-        patch.setattr(number_terms, "equality", tree.Equals)
+        patch.setattr(
+            numeric_search_terms, "word", lambda text: condition_tree.Contains(condition_tree.Builtin.ANY_TEXT, text)
+        )
+        patch.setattr(numeric_search_terms, "equality", condition_tree.Equals)
         patch.setattr("common.query.array_element_terms.widened", lambda equality: equality)
         stored = search_params.search({"q": q})
 

@@ -15,15 +15,15 @@ from msgspec.structs import replace
 from common import ids
 from common.errors import DisconnectedError, RefusedError
 from common.protocol.log_message import Message, canonical
-from common.protocol.messages import Code, Page, Read
+from common.protocol.requests_and_replies import Code, Page, Read
 from common.protocol.search import Search
 from common.query.protocol.summary_requests import Count, Counted, ScanRequest
 from common.telemetry.metrics import Timing
-from facade.query import counts, patterns
+from facade.query import counts, message_patterns
 from facade.query.client import parallel_scans
 from facade.query.client.parallel_scans import DividedScan
 from nodes.query.resources.memory import DEFAULT_MEMORY, QueryMemory
-from nodes.storage.values import SegmentLimits
+from nodes.storage.value_types import SegmentLimits
 from tests.support.facade import NODES
 from tests.support.nodes.journals import commit_own, expire, opened, range_of
 from tests.unit.facade.query.conftest import BEGIN_MS
@@ -76,7 +76,7 @@ class Network:
 @pytest.fixture(autouse=True)
 def _without_deadline(monkeypatch):
     """No answer depends on the speed of the machine."""
-    for module in ("paging", "counts", "fields"):
+    for module in ("paging", "counts", "field_listing"):
         monkeypatch.setattr(f"facade.query.{module}.SEARCH_S", math.inf)
 
 
@@ -281,9 +281,9 @@ def test_an_abandoned_split_is_not_resumed(system, network, journal_of):
 def test_patterns_wait_for_no_split_after_their_time_limit(system, network, journal_of):
     """Their limits add up to almost the time after which proxies close the connection."""
     journal_of(ordered_batches(20, 20))
-    times_s = itertools.chain([0.0, 0.0], itertools.repeat(patterns.RANGE_S))  # late at the second reply
-    search = patterns.PatternSearch(system.client, Timing(), bool, clock=times_s.__next__)
-    answer = search.answer(patterns.parse({}))
+    times_s = itertools.chain([0.0, 0.0], itertools.repeat(message_patterns.RANGE_S))  # late at the second reply
+    search = message_patterns.PatternSearch(system.client, Timing(), bool, clock=times_s.__next__)
+    answer = search.answer(message_patterns.parse({}))
 
     assert 20 == answer.messages
     assert answer.approximate is True
@@ -316,7 +316,7 @@ def test_steps_that_are_cut_anywhere_are_listed_once_and_whole(get, network, jou
     """Segments overlap, some seconds are empty, and replies and responses are full after seven steps."""
     for module in ("nodes.query.reducers", "facade.query"):
         monkeypatch.setattr(f"{module}.counts.PAGE_MESSAGES", 7)
-    monkeypatch.setattr("nodes.storage.log.scan_portions.MOST_GROUPS", 1)
+    monkeypatch.setattr("nodes.storage.log.dividing_scans.MOST_GROUPS", 1)
     rng, messages, expected = random.Random(1), [], defaultdict(Counter)
     for number, second in enumerate(sorted(rng.choices(rng.sample(range(32), 25), k=240))):
         begin_ms, user = BEGIN_MS + 1_000 * second, rng.choice("aabcd")
@@ -361,7 +361,7 @@ def test_a_node_finishes_a_step_of_many_values_in_overtime(system, network, jour
     monkeypatch.setattr("nodes.query.reducers.counts.SENT_VALUES", 1)
     monkeypatch.setattr("nodes.query.scan.loop.THREAD_ROWS", 1)
     monkeypatch.setattr(QueryMemory, "of", lambda _: DEFAULT_MEMORY._replace(small_bytes=1))
-    monkeypatch.setattr("nodes.query.scanner.OVERTIME", 1e12)
+    monkeypatch.setattr("nodes.query.query_engine.OVERTIME", 1e12)
     journal.scan_s = 1e-9
     question = counts.parse({"step": "all", "by": "client", "top": "2"})
     (step,) = counts.count(system.client, question, Timing(), bool, clock=lambda: 0.0)[0].counts

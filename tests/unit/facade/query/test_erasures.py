@@ -12,15 +12,15 @@ from structlog.testing import capture_logs
 from common import ids
 from common.errors import Cause, UnavailableError
 from common.protocol.log_message import Message, canonical
-from common.protocol.messages import NOT_ERASABLE, Code, Failure, failure
+from common.protocol.requests_and_replies import NOT_ERASABLE, Code, Failure, failure
 from common.security.tokens import Scope, Token, TokenEntry, Tokens, digest_of
 from facade.api import json_body
 from facade.api.responses import StreamSemaphore
 from facade.auth.access import Access
 from facade.client.client import Client
+from facade.greenlet_scheduler import CONNECTION_CLOSED
 from facade.query.erasure import handlers as erasures
-from facade.query.erasure import matched_fields
-from facade.scheduler import CONNECTION_CLOSED
+from facade.query.erasure import preview_matched_fields
 from scripts.command_line.admin import tokens
 from tests.support.facade import MemorySystem
 from tests.support.memory_node import MemoryNode
@@ -301,7 +301,7 @@ def test_a_preview_says_in_which_fields_the_query_matches(shop, query, expected)
 
 
 def test_a_preview_says_if_it_has_examined_only_some_matches(shop, monkeypatch):
-    monkeypatch.setattr(matched_fields, "MOST_EXAMINED", 6)
+    monkeypatch.setattr(preview_matched_fields, "MOST_EXAMINED", 6)
     preview = shop.post(query="4711").json
 
     assert preview["fields"] == [{"name": "order", "messages": 6}]
@@ -613,7 +613,7 @@ def test_a_refusal_suggests_no_topic_if_all_matches_are_protected(log):
 
 
 def test_a_preview_examines_matches_only_up_to_a_number_of_fields(shop, monkeypatch):
-    monkeypatch.setattr(matched_fields, "MOST_FIELDS", 2)
+    monkeypatch.setattr(preview_matched_fields, "MOST_FIELDS", 2)
     assert shop.post(query="4711").json["examined"] == 7
 
 

@@ -9,13 +9,13 @@ import pytest
 from common.errors import RequestError
 from common.protocol import codec
 from common.protocol.log_message import Message, canonical
-from common.query.dimensions import KIND, KIND_PER_FRAME
-from common.query.drop_queries import parse_drop
+from common.query.group_by_dimensions import KIND, KIND_PER_FRAME
+from common.query.ingestion_drop_queries import parse_drop
 from common.query.protocol.search import Matcher
 from common.query.protocol.summary_requests import Count
-from facade.ingest.filters.dropping import Dropper
+from facade.ingest.filters.dropping_records import Dropper
 from facade.query import search_params
-from nodes.storage.values import SegmentLimits
+from nodes.storage.value_types import SegmentLimits
 from tests.support.exceptions import EXCEPTIONS, python
 
 RECORDS = [{"_msg": text, **fields} for text, fields, _ in EXCEPTIONS]

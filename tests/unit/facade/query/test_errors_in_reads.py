@@ -3,7 +3,7 @@
 import pytest
 
 from common import ids
-from common.query import value_masking
+from common.query import masking_for_patterns
 from facade.query.pattern_titles import title_of
 from tests.unit.facade.query.conftest import BEGIN_MS
 
@@ -24,7 +24,7 @@ DURING = "\n\nDuring handling of the above exception, another exception occurred
     ],
 )
 def test_a_title_names_the_exception_and_still_masks_values(text, error, title):
-    form = value_masking.with_error(value_masking.form_of(text), value_masking.form_of(error))
+    form = masking_for_patterns.with_error(masking_for_patterns.form_of(text), masking_for_patterns.form_of(error))
     assert title_of(form, text, error) == title
 
 

@@ -8,14 +8,14 @@ import pytest
 
 from common import ids
 from common.protocol.log_message import Message
-from common.query.cost import TimeBudget
 from common.query.parser import parse
 from common.query.protocol.search import Matcher, encoded_search
+from common.query.search_cost_limits import TimeBudget
 from facade.query.advisor import missed_match_warnings
+from nodes.query.alert_searches.matching import matches_of
 from nodes.query.shortcuts.prefilter import SharedFilter, prefilter_of
-from nodes.query.watches.matching import matches_of
-from nodes.storage.batch import MessageBatch
-from nodes.storage.values import SegmentLimits
+from nodes.storage.arrow_batch_exports import MessageBatch
+from nodes.storage.value_types import SegmentLimits
 from tests.support.selection.cases import quick_only
 
 RED, RESET = "\x1b[31m", "\x1b[0m"

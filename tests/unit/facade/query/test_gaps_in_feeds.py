@@ -9,11 +9,11 @@ import pytest
 from common import ids
 from common.errors import RequestError, UnavailableError
 from common.protocol.log_message import Message
-from common.protocol.messages import Arrived
+from common.protocol.requests_and_replies import Arrived
 from common.protocol.search import NO_SEARCH, Search
 from common.telemetry.metrics import Timing
 from facade.query import read_from_position, server_sent_events
-from facade.query.client.subscriptions import FeedDelivery
+from facade.query.client.live_subscriptions import FeedDelivery
 from facade.query.read_from_position import Feed
 
 

@@ -10,14 +10,20 @@ from common import ids
 from common.errors import CostlyQueryError, UnavailableError
 from common.formats.lines.catalog import FormatCatalog
 from common.protocol.log_message import Message, canonical
-from common.protocol.messages import Page
+from common.protocol.requests_and_replies import Page
 from common.query.protocol.partial_count_encoding import SentSummary
 from common.query.protocol.summary_requests import Surveyed
-from facade.query import search_params, table
-from facade.query.advisor import log_lookups, missed_match_warnings, query_checks, query_text_checks, unreadable_values
+from facade.query import search_params, table_handler
+from facade.query.advisor import (
+    field_and_value_lookups,
+    missed_match_warnings,
+    query_checks,
+    query_text_checks,
+    unparsable_value_warnings,
+)
 from facade.query.advisor.findings import FieldUse, hint_of
-from facade.query.advisor.missing_names import field as missing_field
-from facade.query.advisor.missing_names import field_of_groups, field_of_plan
+from facade.query.advisor.unknown_fields_and_topics import field as missing_field
+from facade.query.advisor.unknown_fields_and_topics import field_of_groups, field_of_plan
 from tests.unit.facade.query.conftest import BEGIN_MS
 from tests.unit.facade.query.scripted import ScriptedNode
 
@@ -31,9 +37,9 @@ FAILURE = UnavailableError("logging-service", "no node answers")
 @pytest.fixture(autouse=True)
 def _without_deadlines(monkeypatch):
     """No search runs out of time."""
-    monkeypatch.setattr(log_lookups, "CHECK_S", math.inf)
+    monkeypatch.setattr(field_and_value_lookups, "CHECK_S", math.inf)
     monkeypatch.setattr(missed_match_warnings, "SEARCH_S", math.inf)
-    monkeypatch.setattr(unreadable_values, "SEARCH_S", math.inf)
+    monkeypatch.setattr(unparsable_value_warnings, "SEARCH_S", math.inf)
 
 
 @pytest.fixture
@@ -130,7 +136,7 @@ def test_a_field_that_was_seen_within_a_range_costs_no_further_request(facade, b
 
 
 def test_a_facade_remembers_a_limited_number_of_fields(facade, monkeypatch):
-    monkeypatch.setattr(log_lookups, "SEEN_FIELDS", 2)
+    monkeypatch.setattr(field_and_value_lookups, "SEEN_FIELDS", 2)
     services = facade(found(), found(), found())
 
     missing(services, "a", "b")
@@ -159,8 +165,8 @@ def test_the_search_for_fields_ends_when_the_client_has_left(facade):
 
 @pytest.mark.parametrize("times_s", [[0, 9], [0, 0, 9]])
 def test_the_search_for_fields_ends_at_its_deadline(facade, monkeypatch, times_s):
-    monkeypatch.setattr(log_lookups, "CHECK_S", 2)
-    monkeypatch.setattr(log_lookups, "time", SimpleNamespace(monotonic=Mock(side_effect=times_s)))
+    monkeypatch.setattr(field_and_value_lookups, "CHECK_S", 2)
+    monkeypatch.setattr(field_and_value_lookups, "time", SimpleNamespace(monotonic=Mock(side_effect=times_s)))
 
     assert missing(facade(NOTHING_YET, NOTHING), "a") == ""
 
@@ -226,7 +232,7 @@ def test_a_missing_field_is_named_without_a_search_of_the_texts(facade):
     [("| stats count() by ts", "@time"), ("| stats count() by a/b", "math"), ("| stats count() by a", "field a.")],
 )
 def test_a_table_explains_why_its_field_may_be_missing(facade, q, advice):
-    question = table.parse({"q": q})
+    question = table_handler.parse({"q": q})
 
     assert advice in hint_of(field_of_plan(facade(NOTHING), question.messages, question.table.plan, bool))
 
@@ -304,15 +310,15 @@ def test_the_search_for_omissions_ends_when_the_client_has_left(facade):
 @pytest.mark.parametrize("error", [FAILURE, CostlyQueryError("too costly")])
 def test_a_hint_whose_search_fails_is_left_out(facade, error):
     assert omitted(facade(error), "level=error") == ""
-    assert unreadable_values.for_comparisons(facade(error).client, asked("v>1"), bool) == []
+    assert unparsable_value_warnings.for_comparisons(facade(error).client, asked("v>1"), bool) == []
 
 
 def test_a_hint_whose_search_would_be_too_long_is_left_out(facade, monkeypatch):
     monkeypatch.setattr(missed_match_warnings, "TREE_CHARACTERS", 1)
-    monkeypatch.setattr(unreadable_values, "TREE_CHARACTERS", 1)
+    monkeypatch.setattr(unparsable_value_warnings, "TREE_CHARACTERS", 1)
 
     assert omitted(facade(found(status=500)), "level=error") == ""
-    assert unreadable_values.for_comparisons(facade(found(v="fast")).client, asked("v>1"), bool) == []
+    assert unparsable_value_warnings.for_comparisons(facade(found(v="fast")).client, asked("v>1"), bool) == []
 
 
 def test_a_comparison_of_ranges_warns_of_unreadable_values_and_of_omissions(facade):
@@ -326,36 +332,36 @@ def test_a_comparison_of_ranges_warns_of_unreadable_values_and_of_omissions(faca
 def test_the_newest_unreadable_value_is_named_however_many_replies_that_takes(facade):
     services = facade(NOTHING_YET, found(v="fast"))
 
-    assert "fast" in hint_of(unreadable_values.for_comparisons(services.client, asked("v>1"), bool))
+    assert "fast" in hint_of(unparsable_value_warnings.for_comparisons(services.client, asked("v>1"), bool))
     assert services.client.requests[0].newest_first
 
 
 def test_a_search_that_runs_out_of_time_says_what_it_has_not_checked(facade, monkeypatch):
-    monkeypatch.setattr(unreadable_values, "SEARCH_S", 0)
+    monkeypatch.setattr(unparsable_value_warnings, "SEARCH_S", 0)
 
     assert ids.time_text(NOW_ID) in hint_of(
-        unreadable_values.for_comparisons(facade(NOTHING_YET).client, asked("v>1"), bool)
+        unparsable_value_warnings.for_comparisons(facade(NOTHING_YET).client, asked("v>1"), bool)
     )
-    assert unreadable_values.for_comparisons(facade(NOTHING).client, asked("v>1"), bool) == []
+    assert unparsable_value_warnings.for_comparisons(facade(NOTHING).client, asked("v>1"), bool) == []
 
 
 def test_the_search_for_unreadable_values_ends_when_the_client_has_left(facade):
     services = facade(NOTHING_YET, NOTHING)
 
     for _ in range(2):
-        unreadable_values.for_comparisons(services.client, asked("v>1"), leaves_after_one_request(services))
+        unparsable_value_warnings.for_comparisons(services.client, asked("v>1"), leaves_after_one_request(services))
 
     assert len(services.client.requests) == 1
 
 
 def test_an_example_that_the_facade_can_read_gives_no_hint(facade):
-    assert unreadable_values.for_comparisons(facade(found(v=5)).client, asked("v>1"), bool) == []
+    assert unparsable_value_warnings.for_comparisons(facade(found(v=5)).client, asked("v>1"), bool) == []
 
 
 def test_a_query_without_comparisons_needs_no_search_for_unreadable_values(facade):
     node = facade().client
 
-    assert unreadable_values.for_comparisons(node, asked('disk | extract "<a>" | a=1'), bool) == []
+    assert unparsable_value_warnings.for_comparisons(node, asked('disk | extract "<a>" | a=1'), bool) == []
     assert node.requests == []
 
 
@@ -363,7 +369,7 @@ def test_only_the_range_that_a_response_has_covered_is_checked(facade):
     services = facade(NOTHING, NOTHING)
 
     for order in ("asc", "desc"):
-        unreadable_values.for_comparisons(services.client, asked("v>1", order=order, **RANGE), bool, NOW_ID)
+        unparsable_value_warnings.for_comparisons(services.client, asked("v>1", order=order, **RANGE), bool, NOW_ID)
 
     ascending, descending = services.client.requests
     assert ascending.before == ids.following(NOW_ID)
@@ -372,7 +378,7 @@ def test_only_the_range_that_a_response_has_covered_is_checked(facade):
 
 @pytest.mark.parametrize(("value", "advice"), [("250ms", "sum(seconds(v))"), ("2KB", "sum(bytes(v))"), ("n/a", "")])
 def test_statistics_that_skip_a_value_name_the_function_that_reads_its_unit(facade, value, advice):
-    hint = hint_of(unreadable_values.for_statistics(facade(found(v=value)).client, asked(""), "v", bool, None))
+    hint = hint_of(unparsable_value_warnings.for_statistics(facade(found(v=value)).client, asked(""), "v", bool, None))
 
     assert value in hint
     assert advice in hint if advice else "sum(" not in hint

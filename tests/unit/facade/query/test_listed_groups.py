@@ -4,11 +4,11 @@ import pytest
 from msgspec import UNSET
 
 from common.errors import RequestError
-from common.query.dimensions import VALUE_CHARACTERS, key_of
+from common.query.group_by_dimensions import VALUE_CHARACTERS, key_of
 from common.query.protocol.partial_count_encoding import SentSummary
 from common.query.reducers.counts_by_value import Summary
 from facade.query import counts
-from facade.query.count_step_response import Listing, merge_similar, plain_step_of, step_of
+from facade.query.count_bucket_response import Listing, merge_similar, plain_step_of, step_of
 
 
 def step(values, *, messages, top=2, is_partial=False):

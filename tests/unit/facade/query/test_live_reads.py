@@ -9,14 +9,14 @@ import pytest
 from common import ids
 from common.errors import CostlyQueryError
 from common.protocol.log_message import Message
-from common.protocol.messages import PAGE_MESSAGES
-from facade.api import websocket
+from common.protocol.requests_and_replies import PAGE_MESSAGES
+from facade.api import websocket_handshake
 from facade.api.responses import StreamSemaphore, aborting
 from facade.auth.access import Access
 from facade.query import server_sent_events
-from facade.query.client.subscriptions import FeedDelivery
+from facade.query.client.live_subscriptions import FeedDelivery
 from facade.query.read_from_position import Feed
-from tests.unit.facade.api.test_websocket import HEADERS
+from tests.unit.facade.api.test_websocket_handshake import HEADERS
 
 EVENTS = {"Accept": "text/event-stream"}
 
@@ -167,7 +167,7 @@ def tailed(system, *batches, headers=None, **params):
         "/loki/api/v1/tail",
         params={"query": '{job="web"}', **params},
         headers=HEADERS | (headers or {}),
-        extras={websocket.UPGRADE: upgraded.append},
+        extras={websocket_handshake.UPGRADE: upgraded.append},
     )
     with closing(upgraded[0]) as frames:
         streams = [stream for frame in frames if frame for stream in json.loads(frame)["streams"]]

@@ -9,13 +9,13 @@ from msgspec import UNSET
 from common import ids
 from common.errors import RequestError, UnavailableError
 from common.protocol.log_message import Message
-from common.query.dimensions import key_of
-from common.query.levels import LEVELS
+from common.query.group_by_dimensions import key_of
+from common.query.log_levels import LEVELS
 from common.query.protocol.partial_count_encoding import FormCount, SentCaveats, SentNumbers, SentSummary
 from common.query.protocol.summary_requests import Classified, Counted, StepCount
-from common.query.text import NOTES
+from common.query.text_normalisation import NOTES
 from common.telemetry.metrics import Timing
-from facade.query import counts, fields, patterns, search_params
+from facade.query import counts, field_listing, message_patterns, search_params
 from tests.unit.facade.query.conftest import BEGIN_MS
 from tests.unit.facade.query.scripted import ScriptedNode, surveyed, values
 
@@ -206,8 +206,8 @@ def test_a_count_asks_the_nodes_for_no_more_than_it_lists():
 
 
 def survey(node, **parameters):
-    _, request, top = fields.parse(parameters)
-    return fields.survey(node, request, top, Timing(), bool, clock=float)
+    _, request, top = field_listing.parse(parameters)
+    return field_listing.survey(node, request, top, Timing(), bool, clock=float)
 
 
 def test_an_internal_note_is_listed_only_by_its_name(scripted):
@@ -242,13 +242,13 @@ def test_a_field_is_approximate_if_it_lacks_wanted_values_or_exact_counts(script
 def test_a_field_list_is_approximate_if_its_replies_together_have_too_many_names(
     scripted, monkeypatch, most, is_approximate
 ):
-    monkeypatch.setattr(fields, "FIELD_NAMES", most)
+    monkeypatch.setattr(field_listing, "FIELD_NAMES", most)
     node = scripted(surveyed({"a": values(x=1)}, WITHIN), surveyed({"b": values(x=1)}))
 
     assert survey(node).approximate is is_approximate
 
 
-@pytest.mark.parametrize("module", [fields, patterns])
+@pytest.mark.parametrize("module", [field_listing, message_patterns])
 def test_a_summary_refuses_the_parameters_of_a_page(module):
     with pytest.raises(RequestError, match="limit"):
         module.parse({"limit": "5"})
@@ -269,8 +269,8 @@ def classified(*forms, cursor=None, **rest):
 
 
 def patterns_of(node, must_end=bool, *, has_topics=False, **parameters):
-    question = patterns.parse(parameters, has_topics=has_topics)
-    return patterns.PatternSearch(node, Timing(), must_end, clock=float).answer(question)
+    question = message_patterns.parse(parameters, has_topics=has_topics)
+    return message_patterns.PatternSearch(node, Timing(), must_end, clock=float).answer(question)
 
 
 def test_a_pattern_adds_up_its_replies_and_its_trend_spans_them(scripted):
@@ -317,7 +317,7 @@ def test_a_trend_without_bounds_lasts_from_the_oldest_to_the_newest_pattern(scri
 
 @pytest.mark.parametrize(("limit", "value"), [("MOST_FORMS", 2), ("MOST_CHARACTERS", len("diskcpu"))])
 def test_a_scan_for_patterns_ends_when_it_has_too_many_texts(scripted, monkeypatch, limit, value):
-    monkeypatch.setattr(patterns, limit, value)
+    monkeypatch.setattr(message_patterns, limit, value)
     node = scripted(*(classified(form(text, 0), cursor=WITHIN) for text in ("disk", "disk", "cpu")))
 
     answer = patterns_of(node)
@@ -350,7 +350,7 @@ def test_the_history_is_read_only_until_every_recent_form_has_occurred(scripted)
 
 
 def test_a_history_of_too_many_characters_says_that_it_lacks_texts(scripted, monkeypatch):
-    monkeypatch.setattr(patterns, "MOST_CHARACTERS", 10)
+    monkeypatch.setattr(message_patterns, "MOST_CHARACTERS", 10)
     node = scripted(classified(form("disk", 3_600)), classified(form("a long old text", 9), form("cpu", 9)))
 
     assert "may resemble old ones" in patterns_of(node, new_since=LATER).note
@@ -382,7 +382,7 @@ def test_patterns_report_the_messages_that_fit_no_stage(scripted):
 def test_the_groups_of_a_count_are_named_from_its_whole_range_whatever_its_cursor(scripted):
     node = scripted(classified())
     whole = {"q": "disk", "from": ids.text_of_ms(BEGIN_MS), "to": LATER}
-    search = patterns.PatternSearch(node, Timing(), bool, clock=itertools.count().__next__)
+    search = message_patterns.PatternSearch(node, Timing(), bool, clock=itertools.count().__next__)
 
     assert search.names(search_params.parse(whole | {"after": WITHIN}), 1, {"disk"}) == {"disk": "disk"}
     [request] = node.requests
@@ -411,7 +411,7 @@ def test_the_query_of_a_pattern_begins_with_the_search_if_that_is_one_query(scri
 @pytest.mark.parametrize("excess", [0, 1])
 def test_the_query_of_a_pattern_is_never_longer_than_a_query_may_be(scripted, monkeypatch, excess):
     whole = 'host=a @pattern="disk"'
-    monkeypatch.setattr(patterns, "QUERY_CHARACTERS", len(whole) - excess)
+    monkeypatch.setattr(message_patterns, "QUERY_CHARACTERS", len(whole) - excess)
 
     [pattern] = patterns_of(scripted(classified(form("disk", 0))), q="host=a").patterns
 

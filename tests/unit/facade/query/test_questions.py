@@ -5,7 +5,7 @@ import random
 import pytest
 
 from common import ids
-from facade.query import table
+from facade.query import table_handler
 from nodes.query.reducers.table.ungrouped_rows import MessageList
 from tests.unit.facade.query.conftest import BEGIN_MS
 
@@ -361,8 +361,8 @@ def test_the_mean_of_equal_numbers_is_that_number(get, rows, store, value):
 
 def test_a_request_carries_the_time_if_its_query_reads_it():
     """A node of 0.4.0 would take the time for a missing field; it refuses a request with `now_ms`."""
-    assert table.parse({"q": "| math now() as t | stats count(t)"}, has_topics=False).request.now_ms
-    assert not table.parse({"q": "| stats count()"}, has_topics=False).request.now_ms
+    assert table_handler.parse({"q": "| math now() as t | stats count(t)"}, has_topics=False).request.now_ms
+    assert not table_handler.parse({"q": "| stats count()"}, has_topics=False).request.now_ms
 
 
 @pytest.mark.slow

@@ -11,13 +11,13 @@ import pytest
 from common.errors import RequestError
 from common.protocol import codec
 from common.protocol.log_message import Message, canonical
-from common.query.drop_queries import parse_drop
-from common.query.kinds import kind_keys, merging_kinds
+from common.query.ingestion_drop_queries import parse_drop
+from common.query.message_kinds import classify_record, merging_similar_kinds
 from common.query.protocol.search import Matcher
 from common.query.protocol.summary_requests import Classify, Count
-from common.query.reducers.templates import Seen
+from common.query.reducers.message_templates import Seen
 from facade.query import search_params
-from nodes.storage.values import SegmentLimits
+from nodes.storage.value_types import SegmentLimits
 
 CART = {"method": "POST", "path": "/cart/17", "status": 500}
 FAILED = "POST /cart/* 500"
@@ -108,7 +108,9 @@ def test_many_different_paths_get_the_same_kinds_by_column_as_one_by_one(store, 
 
     rows = get("table", q="| stats count() by @record(kind)")["rows"]
 
-    assert Counter(kind_keys.spelled(kind_keys.key_of("request", fields)) for fields in records) == dict(rows)
+    assert Counter(classify_record.spelled(classify_record.key_of("request", fields)) for fields in records) == dict(
+        rows
+    )
 
 
 def test_a_follower_finds_each_record_by_its_kind():
@@ -159,34 +161,36 @@ def test_many_paths_bury_no_failure_and_each_query_finds_its_row(store, get):
     ],
 )
 def test_values_in_paths_are_merged_but_routes_are_not(status, counts, expected):
-    rows = merging_kinds.merged({kind_keys.exact(f"GET {path} {status}"): count for path, count in counts.items()})
+    rows = merging_similar_kinds.merged(
+        {classify_record.exact(f"GET {path} {status}"): count for path, count in counts.items()}
+    )
 
-    assert expected == sorted(kind_keys.request_of(template).path for template, _ in rows)
+    assert expected == sorted(classify_record.request_of(template).path for template, _ in rows)
 
 
 def test_a_further_status_is_new_but_a_further_name_is_not():
     def seen(*kinds):
-        return {kind_keys.exact(kind): Seen(1, -1) for kind in kinds}
+        return {classify_record.exact(kind): Seen(1, -1) for kind in kinds}
 
     earlier = seen("GET /pay 500", "GET /products/red-shoe 500", "Error at a.js:f (EPIPE)")
     recent = earlier | seen("GET /pay 504", "GET /products/blue-hat 500", "Error at a.js:f (EIO)")
 
     assert {"GET /pay 504", "Error at a.js:f (EIO)"} == {
-        kind_keys.spelled(key) for key, _ in merging_kinds.new_among(recent, earlier)
+        classify_record.spelled(key) for key, _ in merging_similar_kinds.new_among(recent, earlier)
     }
 
 
 def test_one_old_failure_does_not_make_an_outage_known_but_a_further_scanner_is():
     def kinds(words, status):
-        return {kind_keys.exact(f"GET /{word} {status}"): Seen(1, -1) for word in words}
+        return {classify_record.exact(f"GET /{word} {status}"): Seen(1, -1) for word in words}
 
-    outage = kind_keys.exact("GET /<*> 502")
-    new = merging_kinds.new_among(
+    outage = classify_record.exact("GET /<*> 502")
+    new = merging_similar_kinds.new_among(
         kinds(WORDS[9:18], 404) | kinds(WORDS[:9], 502), kinds(WORDS[:9], 404) | kinds("x", 502)
     )
 
-    assert merging_kinds.first_of(outage, kinds("x", 502)) is None
-    assert merging_kinds.first_of(outage, kinds(WORDS[:9], 502))
+    assert merging_similar_kinds.first_of(outage, kinds("x", 502)) is None
+    assert merging_similar_kinds.first_of(outage, kinds(WORDS[:9], 502))
     assert [outage] == [template for template, _ in new]
 
 

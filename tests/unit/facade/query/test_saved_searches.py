@@ -4,7 +4,7 @@ from urllib.parse import quote
 
 import pytest
 
-from facade.query.saved import handlers as searches
+from facade.query.saved_searches import handlers as searches
 from tests.support.facade import MemorySystem
 
 

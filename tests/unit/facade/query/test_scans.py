@@ -8,14 +8,14 @@ from msgspec.structs import replace
 from common import ids
 from common.errors import UnavailableError
 from common.protocol.log_message import Message
-from common.protocol.messages import Page, Read
+from common.protocol.requests_and_replies import Page, Read
 from common.query.protocol.tables import Tabulate, Tabulated
 from common.telemetry.metrics import Timing
 from facade.client.client import ScanLoad
 from facade.query import search_params
 from facade.query.client import parallel_scans
 from facade.query.client.parallel_scans import DividedScan, Merger, rest_of
-from facade.query.client.tables import fetch_table
+from facade.query.client.table_queries import fetch_table
 
 IDS = [ids.first_id(time_ms) for time_ms in range(1, 10)]
 

@@ -9,11 +9,11 @@ import pytest
 from common import ids
 from common.protocol.log_message import Message
 from common.telemetry.metrics import Timing
-from facade.query import message_bodies, search_params, server_sent_events
-from facade.query.client.subscriptions import Subscriptions
+from facade.greenlet_scheduler import CONNECTION_CLOSED
+from facade.query import messages_to_json, search_params, server_sent_events
+from facade.query.client.live_subscriptions import Subscriptions
 from facade.query.read_from_position import Feed
-from facade.scheduler import CONNECTION_CLOSED
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
 from tests.support.facade import MemorySystem
 from tests.support.memory_node import MemoryNode
 
@@ -214,14 +214,14 @@ def test_the_hint_about_a_topic_names_none_that_the_request_does_not_cover(syste
 def test_highlights_that_take_too_long_are_marked_as_incomplete(store, get, monkeypatch):
     """A long message is searched in a thread, with the same result."""
     store([{"_msg": "tape torn"}])
-    monkeypatch.setattr(message_bodies, "INLINE_WORK", 0)
-    monkeypatch.setattr(message_bodies, "HIGHLIGHTS_WAIT_S", 600.0)
+    monkeypatch.setattr(messages_to_json, "INLINE_WORK", 0)
+    monkeypatch.setattr(messages_to_json, "HIGHLIGHTS_WAIT_S", 600.0)
 
     def matches():
         return get("messages", q="torn", **{"with": "matches"})["messages"][0]["matches"]
 
     assert matches()["msg"] == [[5, 9]]
-    monkeypatch.setattr(message_bodies, "HIGHLIGHTS_S", -1.0)
+    monkeypatch.setattr(messages_to_json, "HIGHLIGHTS_S", -1.0)
     assert matches()["incomplete"] is True
 
 

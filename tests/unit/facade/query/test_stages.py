@@ -7,7 +7,7 @@ import pytest
 
 from common.telemetry.metrics import Timing
 from facade.query import search_params, server_sent_events
-from facade.query.client.subscriptions import Subscriptions
+from facade.query.client.live_subscriptions import Subscriptions
 from facade.query.read_from_position import Feed
 from tests.support.facade import MemorySystem
 from tests.support.memory_node import MemoryNode

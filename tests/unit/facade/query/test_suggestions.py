@@ -5,9 +5,9 @@ import re
 
 import pytest
 
-from facade.query.advisor import log_lookups, suggestions
-from facade.query.advisor.rewriting import ambiguities, field_name_guessing, rewrites
-from scripts.launcher.processes import ROOT
+from facade.query.advisor import field_and_value_lookups, suggestions
+from facade.query.advisor.rewriting import ambiguities, field_name_guessing, rewrite_rules
+from scripts.launcher.background_processes import ROOT
 
 RECORDS = [
     {"_msg": "GET /a", "app": "nginx", "hostname": "web-1", "path": "/a", "status": 502, "request_time": 1.5},
@@ -24,7 +24,7 @@ RECORDS = [
     {"_msg": "ERROR disk full, timeout", "app": "api", "user": "bob", "collector.service": "nextcloud"},
     {"_msg": "connection not found at db:5432 for rhost=10.0.0.7 (user:ann, exit code -9", "app": "shop"},
 ]
-ROWS = [*rewrites.WHOLE_QUERY, *rewrites.STAGES, *rewrites.CONDITIONS, *rewrites.COLUMNS]
+ROWS = [*rewrite_rules.WHOLE_QUERY, *rewrite_rules.STAGES, *rewrite_rules.CONDITIONS, *rewrite_rules.COLUMNS]
 # A suggestion after ⇒ is run, and one after ≈ is only offered.
 GUESSES = r"""
 service:nginx @http.status_code:>=500 ⇒ @service=nginx status>=500
@@ -138,8 +138,8 @@ source:shop ≈ @service=shop
 
 @pytest.fixture
 def get(shared_get, monkeypatch):
-    monkeypatch.setattr(log_lookups, "CHECK_S", math.inf)
-    monkeypatch.setattr(log_lookups, "PROBE_S", math.inf)
+    monkeypatch.setattr(field_and_value_lookups, "CHECK_S", math.inf)
+    monkeypatch.setattr(field_and_value_lookups, "PROBE_S", math.inf)
     return shared_get(RECORDS)
 
 
@@ -198,7 +198,7 @@ def test_the_suggested_range_meets_all_typed_times(get, q):
 
 def test_an_ambiguity_remains_if_its_search_runs_out_of_time(get, monkeypatch):
     assert get("messages", q="message:disk")["run_suggestion"]
-    monkeypatch.setattr(log_lookups, "PROBE_S", 0)
+    monkeypatch.setattr(field_and_value_lookups, "PROBE_S", 0)
     assert "run_suggestion" not in get("messages", q="message:disk")
 
 

@@ -6,7 +6,7 @@ from common import ids
 from common.protocol.log_message import Message
 from common.query.parser import parse
 from common.query.protocol.search import encoded_search
-from facade.query.client.subscriptions import FeedDelivery
+from facade.query.client.live_subscriptions import FeedDelivery
 from tests.support.facade import MemorySystem
 
 PLAIN = Message(ids.first_id(1_000), "plain")

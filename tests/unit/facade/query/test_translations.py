@@ -6,7 +6,7 @@ import pytest
 
 from facade.query.advisor import rewriting
 from facade.query.advisor.rewriting import ambiguities
-from facade.query.advisor.rewriting.draft import LogFacts
+from facade.query.advisor.rewriting.draft_query import LogFacts
 
 # A translation after ⇒ surely keeps the meaning, and one after ≈ may not.
 TRANSLATIONS = r"""

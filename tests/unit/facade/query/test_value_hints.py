@@ -5,7 +5,7 @@ import random
 
 import pytest
 
-from nodes.storage.values import SegmentLimits
+from nodes.storage.value_types import SegmentLimits
 from tests.unit.facade.query.conftest import BEGIN_MS
 
 

@@ -8,7 +8,7 @@ from unittest.mock import Mock
 import pytest
 
 from common.config import Limits
-from facade.features import ROUTES
+from facade.feature_wiring import ROUTES
 from facade.server import server as server_module
 from facade.server.parser import Parser
 from tests.support.waiting import ManualClock

@@ -13,7 +13,7 @@ import pytest
 
 from common.config import Limits
 from common.hostport import split
-from facade.scheduler import CONNECTION_CLOSED, Scheduler
+from facade.greenlet_scheduler import CONNECTION_CLOSED, Scheduler
 from facade.server.connection import IDLE_S
 from tests.support.facade import ManualScheduler
 from tests.support.servers import hello, respond, serving_http

@@ -7,10 +7,10 @@ from unittest.mock import Mock
 import pytest
 
 from common.config import Limits
-from facade.api.websocket import UPGRADE
+from facade.api.websocket_handshake import UPGRADE
 from facade.client_disconnects import PEER
-from facade.features import ROUTES
-from facade.scheduler import Scheduler
+from facade.feature_wiring import ROUTES
+from facade.greenlet_scheduler import Scheduler
 from facade.server import websocket
 from facade.server.connection import IDLE_S, READ_BYTES, SPARE_S, Connection
 from facade.server.parser import BODY_BYTES

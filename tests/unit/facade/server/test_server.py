@@ -11,7 +11,7 @@ import pytest
 from common.config import Limits
 from common.errors import FatalError
 from common.hostport import split
-from facade.scheduler import Scheduler
+from facade.greenlet_scheduler import Scheduler
 from facade.server import waitress_server
 from tests.support.facade import ManualScheduler
 from tests.support.servers import get, hello, raw_response, respond, serving_http

@@ -14,7 +14,7 @@ import pytest
 
 from common.config import Limits
 from common.hostport import split
-from facade.scheduler import CONNECTION_CLOSED, PACE_S, Scheduler
+from facade.greenlet_scheduler import CONNECTION_CLOSED, PACE_S, Scheduler
 from facade.server.certificate import load
 from facade.server.tls import HandshakeQueue
 from scripts.client import Client, RefusedError

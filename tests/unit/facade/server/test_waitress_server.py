@@ -9,8 +9,8 @@ from contextlib import ExitStack
 import pytest
 
 from common.settings import Limits
-from facade.features import ROUTES
-from facade.scheduler import Scheduler
+from facade.feature_wiring import ROUTES
+from facade.greenlet_scheduler import Scheduler
 from facade.server.waitress_server import WaitressServer
 from tests.support.waiting import eventually
 

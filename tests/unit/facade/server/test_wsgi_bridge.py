@@ -8,8 +8,8 @@ import pytest
 from falcon import testing
 
 from common.config import Limits
-from facade.features import ROUTES
-from facade.scheduler import CONNECTION_CLOSED, Scheduler
+from facade.feature_wiring import ROUTES
+from facade.greenlet_scheduler import CONNECTION_CLOSED, Scheduler
 from facade.server.wsgi_bridge import Bridge
 from tests.support.servers import hello
 from tests.support.waiting import eventually

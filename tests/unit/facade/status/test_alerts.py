@@ -1,4 +1,4 @@
-"""Tests of facade.alerts.status: the warnings and metrics about alert rules."""
+"""Tests of facade.alerts.cluster_status_section: the warnings and metrics about alert rules."""
 
 from unittest.mock import Mock
 
@@ -6,14 +6,14 @@ import msgspec
 import pytest
 
 from common import ids
-from common.alerts.protocol import AlertReport, InspectAlerts, RuleReport
+from common.alerts.evaluator_protocol import AlertReport, InspectAlerts, RuleReport
 from common.alerts.rule_encoding import RULES
 from common.alerts.rules import TOPIC, Rule, RuleEntry
 from common.errors import UnavailableError
 from common.protocol.log_message import Message
-from common.protocol.messages import LookupResult, Page, Read
+from common.protocol.requests_and_replies import LookupResult, Page, Read
 from common.protocol.search import NO_SEARCH
-from facade.alerts.status import (
+from facade.alerts.cluster_status_section import (
     LAG_S,
     MISSED_MS,
     RECOUNT_S,
@@ -299,7 +299,8 @@ def test_a_late_evaluator_that_is_listed_still_counts(cluster):
 
 def test_known_rules_are_counted_again_in_the_background_only_now_and_then_and_a_failure_changes_nothing(monkeypatch):
     monkeypatch.setattr(
-        "facade.alerts.status.replicated_objects.read", Mock(side_effect=UnavailableError("logging-service", ""))
+        "facade.alerts.cluster_status_section.replicated_objects.read",
+        Mock(side_effect=UnavailableError("logging-service", "")),
     )
     clock, scheduler, asking = Mock(return_value=0.0), Mock(), Mock()
     inquiry = AlertInquiry(Mock(scheduler=scheduler), asking, answer_s=0.2, clock=clock)

@@ -3,9 +3,9 @@
 import msgspec
 import pytest
 
-from common.data_folder import last_backup, set_aside
+from common.data_folder import last_backup_record, set_aside_old_data
 from common.protocol.admin import Report, TopicReport
-from common.protocol.messages import State
+from common.protocol.requests_and_replies import State
 from facade.status.backup_status import log_status, set_aside_warnings, stray_warnings, unreadable_warnings
 from nodes.logging_node import backup_status
 from scripts.shared import output
@@ -38,10 +38,10 @@ def test_unlisted_files_are_named_with_the_repair_that_takes_them_in():
     assert "`threefold repair --data '/my data'`" in warning
 
 
-@pytest.mark.parametrize("name", [set_aside.FOLDER, last_backup.FILE])
+@pytest.mark.parametrize("name", [set_aside_old_data.FOLDER, last_backup_record.FILE])
 def test_an_unreadable_file_of_the_data_folder_is_named_with_the_command_that_mends_it(tmp_path, name):
-    set_aside.make(tmp_path, "restore")
-    last_backup.write(tmp_path, last_backup.LastBackup("/backups", 5))
+    set_aside_old_data.make(tmp_path, "restore")
+    last_backup_record.write(tmp_path, last_backup_record.LastBackup("/backups", 5))
     assert [] == list(unreadable_warnings({"a:1": report(**backup_status.read(tmp_path)._asdict())}))
 
     with unreadable(tmp_path / name):

@@ -9,7 +9,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from common import VERSION, ids
-from common.client.log import RetryPolicy
+from common.client.log_client import RetryPolicy
 from common.cluster.settings_comparison import DROP
 from common.config import TopicSettings
 from common.errors import ForeignError, InvalidMessageError
@@ -26,12 +26,12 @@ from common.protocol.admin import (
     TopicReport,
 )
 from common.protocol.cluster_identity import Profile
-from common.protocol.messages import Lookup, State
+from common.protocol.requests_and_replies import Lookup, State
 from common.rpc.client import PooledTransport, WaitingTransport
 from common.security.tokens import digest_of
-from facade.alerts.status import AlertStatusPart
+from facade.alerts.cluster_status_section import AlertStatusPart
 from facade.client.client import Client
-from facade.scheduler import Scheduler
+from facade.greenlet_scheduler import Scheduler
 from facade.status.status_collection import (
     LATENCIES,
     QUIET_S,

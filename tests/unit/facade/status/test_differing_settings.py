@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from common import config
 from common.cluster.process_cluster_id import profile_of
-from common.config.shared_values import SecretSources, compared_values
+from common.config.settings_shared_by_hosts import SecretSources, compared_values
 from facade.status.differing_settings import MOST_WARNINGS, setting_warnings
 
 SERVED = 'serve.host = "10.0.0.1:5000"\nsecurity.keys = "keys"\n'

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 from structlog.testing import capture_logs
 
-from common.cluster.roster import Roster
+from common.cluster.host_roster import Roster
 from common.protocol.roster_exchange import HostEntry
 from facade.status.host_down_warnings import PeerWatch
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from common.cluster.token_digest import TokenDigest
+from common.cluster.token_file_digest import TokenDigest
 from common.protocol.cluster_identity import Profile
 from common.security.tokens import Token
 from facade.status.config_agreement import listed_elsewhere, token_warnings

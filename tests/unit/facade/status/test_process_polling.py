@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from common.protocol.admin import Inspect, Report
-from common.protocol.messages import State
+from common.protocol.requests_and_replies import State
 from facade.status.process_polling import Inquiry
 
 ANSWER_S, SILENCE_S, SLOW_S = 0.25, 2.0, 1.0

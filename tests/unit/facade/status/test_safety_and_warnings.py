@@ -6,7 +6,7 @@ import pytest
 from common import config
 from common.protocol.admin import ArchiveReport, HazelcastMember, MapReport, Report, Sealing
 from common.protocol.cluster_identity import Profile
-from common.protocol.messages import State
+from common.protocol.requests_and_replies import State
 from common.text.durations import rough_duration
 from facade.status.safety_and_warnings import (
     BURST,

@@ -11,7 +11,7 @@ from common.cluster.settings_comparison import UNDECLARED, settings_in_force
 from common.cluster.topic_metrics import topic_metrics
 from common.config import TopicSettings
 from common.protocol.admin import AbsentHost, Report, TopicReport
-from common.protocol.messages import State
+from common.protocol.requests_and_replies import State
 from facade.status.metrics import FacadeMetrics
 from facade.status.safety_and_warnings import full_disk_advice
 from facade.status.topics import at_risk_until_ms, cluster_command, combined, plain_command, statuses, topic_warnings

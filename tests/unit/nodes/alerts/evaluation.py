@@ -4,11 +4,11 @@ import json
 
 import msgspec
 
-from common.alerts.protocol import Match, Matched
+from common.alerts.evaluator_protocol import Match, Matched
 from common.client.discovery import Discovery
-from common.client.log import LogClient
+from common.client.log_client import LogClient
 from common.protocol.log_message import Message
-from common.protocol.messages import LookupResult
+from common.protocol.requests_and_replies import LookupResult
 from common.query.protocol.tables import Tabulate
 from facade.alerts import validation
 from facade.alerts.schema import AlertRequest

@@ -8,7 +8,7 @@ import pytest
 from common.alerts.notifications import Occasion
 from common.alerts.rule_encoding import RULES
 from common.client import replicated_objects
-from common.protocol.messages import Forget
+from common.protocol.requests_and_replies import Forget
 from nodes.alerts import store
 from tests.support.alert_log import BROKEN, ModelLog
 from tests.support.alert_world import HOSTS, AlertWorld, now_ms

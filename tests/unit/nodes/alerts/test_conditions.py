@@ -8,7 +8,7 @@ import pytest
 
 from common.query.protocol.tables import Tabulate
 from nodes.alerts.conditions import absence, log_queries, table_query_condition
-from scripts.installer.host.rules import RULES
+from scripts.installer.host.default_alert_rules import RULES
 from tests.support.alert_world import HOSTS, AlertWorld, now_ms
 from tests.support.selection.cases import quick_only
 from tests.support.virtual_time import in_virtual_time

@@ -5,11 +5,11 @@ from asyncio import sleep
 import pytest
 from msgspec.structs import replace
 
-from nodes.alerts.conditions.new_kinds import NewKinds
+from nodes.alerts.conditions.new_message_kinds import NewKinds
 from nodes.alerts.conditions.state import StoredKinds
 from tests.support.alert_world import AlertWorld, now_ms
 from tests.support.virtual_time import in_virtual_time
-from tests.unit.nodes.alerts.test_new_kinds import HOUR_MS, restart, told
+from tests.unit.nodes.alerts.test_new_message_kinds import HOUR_MS, restart, told
 
 
 def ruby(function):

@@ -3,8 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
+from common.alerts.evaluator_protocol import Delivery, RuleReport
 from common.alerts.notifications import LabelSet, Notification, Occasion
-from common.alerts.protocol import Delivery, RuleReport
 from common.alerts.rules import RuleKind
 from common.errors import DeliveryError, FailureScope
 from common.flow_control.backoff import Backoff

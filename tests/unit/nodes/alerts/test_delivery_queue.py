@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from common.alerts.destinations.catalog import services
 from common.alerts.notifications import LabelSet, Occasion
 from common.alerts.rules import RuleKind
-from common.client.log import loop_time
+from common.client.log_client import loop_time
 from common.errors import DeliveryError, FailureScope
 from nodes.alerts import delivery_queue
 from nodes.alerts.delivery_ledger import Ledger

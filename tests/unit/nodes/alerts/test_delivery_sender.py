@@ -6,9 +6,9 @@ import pytest
 from msgspec.structs import replace
 
 from common.alerts.destinations.chat_and_mail_text import NoticeLayout
-from common.client.log import loop_time
+from common.client.log_client import loop_time
 from common.errors import DeliveryError, FailureScope
-from common.protocol.messages import Code, Failure
+from common.protocol.requests_and_replies import Code, Failure
 from nodes.alerts.delivery_ledger import Ledger
 from nodes.alerts.delivery_sender import LINES_TIMEOUT_S, DeliverySender
 from tests.support.alert_world import AlertWorld, now_ms

@@ -11,10 +11,10 @@ import pytest
 from msgspec.structs import replace
 
 from common import ids
+from common.alerts.daily_digest_rows import DigestRow, notes_of, rows_of, with_rows
 from common.alerts.destinations.catalog import services, settings_type
-from common.alerts.destinations.content import Envelope
-from common.alerts.destinations.links import named_links
-from common.alerts.digests import DigestRow, notes_of, rows_of, with_rows
+from common.alerts.destinations.notification_content import Envelope
+from common.alerts.destinations.web_ui_links import named_links
 from common.alerts.notifications import Occasion
 from common.alerts.rule_encoding import RULES
 from common.alerts.rules import RuleEntry, RuleKind

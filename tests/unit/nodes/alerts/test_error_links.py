@@ -11,11 +11,11 @@ from common import ids
 from common.alerts.destinations import error_links
 from common.alerts.destinations.chat_and_mail_text import NoticeLayout, heading
 from common.alerts.destinations.kinds import discord, ntfy, pagerduty, slack, teams, telegram, webhook
-from common.alerts.destinations.links import links_for_people, row_links
+from common.alerts.destinations.web_ui_links import links_for_people, row_links
 from common.alerts.notifications import Occasion
 from common.protocol.log_message import Message
-from common.query.dimensions import ENVIRONMENT
-from scripts.installer.host.rules import PREVIOUS_RULES, RULES, TITLES
+from common.query.group_by_dimensions import ENVIRONMENT
+from scripts.installer.host.default_alert_rules import PREVIOUS_RULES, RULES, TITLES
 from tests.support.alert_world import AlertWorld
 from tests.support.notifications import PAGE, changed, content_of, envelope
 from tests.support.virtual_time import in_virtual_time

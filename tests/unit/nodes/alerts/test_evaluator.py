@@ -6,15 +6,15 @@ from asyncio import sleep
 import pytest
 
 from common.alerts.destinations.catalog import services
-from common.alerts.protocol import Match
-from common.client.log import LogClient, loop_time
+from common.alerts.evaluator_protocol import Match
+from common.client.log_client import LogClient, loop_time
 from common.errors import UnavailableError
-from common.protocol.messages import Code, Failure, FindErased
+from common.protocol.requests_and_replies import Code, Failure, FindErased
 from common.query.protocol.tables import Tabulate, Tabulated
-from nodes.alerts.active_rule import CHANGE_ATTEMPTS
 from nodes.alerts.conditions.log_queries import Tables
 from nodes.alerts.delivery_sender import DEFECT
 from nodes.alerts.evaluator import RuleEvaluator
+from nodes.alerts.rule_runtime_state import CHANGE_ATTEMPTS
 from nodes.alerts.service import POLICY
 from tests.support.alert_log import BROKEN
 from tests.support.alert_world import START_MS, AlertWorld

@@ -9,10 +9,10 @@ from common import ids
 from common.alerts.destinations import unit_failure_text
 from common.alerts.destinations.chat_and_mail_text import NoticeLayout, heading
 from common.protocol.log_message import Message
-from common.query.text import FAILED_UNIT
+from common.query.text_normalisation import FAILED_UNIT
 from tests.support.alert_world import AlertWorld
 from tests.support.virtual_time import in_virtual_time
-from tests.unit.nodes.alerts.test_new_kinds import told
+from tests.unit.nodes.alerts.test_new_message_kinds import told
 
 FAILED = ("Failed with result 'exit-code'.", {FAILED_UNIT: "shop.service", "result": "exit-code"})
 EXITED = ("Main process exited, code=exited, status=3/NOTIMPLEMENTED", {})

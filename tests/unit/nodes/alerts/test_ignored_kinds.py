@@ -8,7 +8,7 @@ import pytest
 from common.alerts.rule_encoding import RULES
 from common.alerts.rules import RuleEntry
 from common.errors import RequestError
-from common.query.text import FAILED_UNIT
+from common.query.text_normalisation import FAILED_UNIT
 from facade.alerts import validation
 from facade.alerts.schema import AlertRequest
 from tests.support.alert_world import AlertWorld

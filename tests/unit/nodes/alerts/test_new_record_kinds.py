@@ -6,7 +6,7 @@ from urllib.parse import parse_qs, urlsplit
 
 import pytest
 
-from common.alerts.destinations.links import search_link
+from common.alerts.destinations.web_ui_links import search_link
 from tests.support.alert_world import AlertWorld
 from tests.support.virtual_time import in_virtual_time
 

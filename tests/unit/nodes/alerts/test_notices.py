@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from common import ids
-from common.alerts import digests, titles
+from common.alerts import daily_digest_rows, title_templates
 from common.alerts.destinations.chat_and_mail_text import NoticeLayout, heading
 from common.alerts.destinations.kinds import alertmanager, discord, ntfy, pagerduty, slack, teams, telegram, webhook
 from common.alerts.notifications import Occasion
@@ -17,7 +17,7 @@ from common.protocol.log_message import Message
 from facade.alerts import validation
 from facade.alerts.schema import AlertRequest
 from scripts.command_line.commands.alerts import add
-from scripts.installer.host.rules import CLUSTER_RULES, PREVIOUS_RULES, RULES, TITLES
+from scripts.installer.host.default_alert_rules import CLUSTER_RULES, PREVIOUS_RULES, RULES, TITLES
 from tests.support.notifications import NOW_MS, changed, content_of, envelope
 
 VALUES = (("requests", 549), ("failed", 29), ("threefold.example", "500"), ("rate", 29 / 549))
@@ -106,7 +106,7 @@ def test_the_subject_of_a_mail_begins_with_the_rule_for_filters():
 
 
 def test_another_rule_with_such_a_name_gets_no_title():
-    assert "" == titles.template_of(rule_of("collectors", query="debt", absent="3m", by="@host"))
+    assert "" == title_templates.template_of(rule_of("collectors", query="debt", absent="3m", by="@host"))
 
 
 def test_a_failed_unit_is_named_also_by_a_line_of_the_kernel():
@@ -201,7 +201,7 @@ def test_a_title_gives_way_when_its_value_was_erased():
     [(1, "1 100%"), (0, "0 0%"), (0.9996, "0.9996 99.96%"), (0.0002, "0.0002 0.02%"), (None, "(no x) (no x)")],
 )
 def test_a_share_is_not_rounded_to_all_or_nothing(value, text):
-    assert f"{{{text}}}" == titles.filled("{{{x} {x:%}}}", {"x": value})
+    assert f"{{{text}}}" == title_templates.filled("{{{x} {x:%}}}", {"x": value})
 
 
 @pytest.mark.parametrize(
@@ -236,11 +236,11 @@ def test_each_rule_of_setup_for_kinds_reports_those_that_are_back(name):
 @pytest.mark.parametrize(("ranked", "caption"), [(True, "shortly before"), (False, "rare")])
 def test_a_rare_line_of_a_ranked_digest_is_no_finding_of_its_own(ranked, caption):
     times = dict.fromkeys(("began", "since", "until"), ids.text_of_ms(NOW_MS))
-    row = digests.DigestRow(
+    row = daily_digest_rows.DigestRow(
         title="deployed", service="ci", host=None, finding="rare", summary="", important=False, query="", id="", **times
     )
     content = of_setup("digest")
-    notification = digests.with_rows(content.notification, [replace(row, finding="new"), row], [])
+    notification = daily_digest_rows.with_rows(content.notification, [replace(row, finding="new"), row], [])
 
     body = NoticeLayout().body([content._replace(notification=notification, rule=replace(content.rule, ranked=ranked))])
 

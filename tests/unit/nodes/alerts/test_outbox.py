@@ -8,9 +8,9 @@ import pytest
 from msgspec.structs import replace
 
 from common.alerts.destinations.catalog import limits_of, services, settings_type
+from common.alerts.evaluator_protocol import RuleReport
 from common.alerts.notifications import Notification, Occasion
-from common.alerts.protocol import RuleReport
-from common.client.log import loop_time
+from common.client.log_client import loop_time
 from common.config import NotifySettings
 from common.errors import DeliveryError, FailureScope
 from common.protocol.log_message import Message

@@ -6,8 +6,8 @@ from datetime import datetime
 import pytest
 from msgspec.structs import replace
 
-from common.alerts.destinations.content import Envelope, combined
 from common.alerts.destinations.kinds import alertmanager, pagerduty
+from common.alerts.destinations.notification_content import Envelope, combined
 from common.alerts.notifications import LabelSet, Occasion
 from tests.support.notifications import NOW_MS, content_of, silent_hosts
 

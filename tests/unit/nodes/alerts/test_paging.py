@@ -7,7 +7,7 @@ import pytest
 
 from common import ids
 from common.alerts.destinations.catalog import services
-from common.alerts.destinations.content import Envelope
+from common.alerts.destinations.notification_content import Envelope
 from common.errors import DeliveryError, FailureScope
 from nodes.alerts import delivery_queue
 from tests.support.alert_world import AlertWorld, now_ms

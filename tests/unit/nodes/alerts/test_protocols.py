@@ -7,9 +7,9 @@ import ssl
 
 import pytest
 
-from common.alerts.destinations.access import DestinationAccess
 from common.alerts.destinations.catalog import settings_type
 from common.alerts.destinations.kinds import email as mail
+from common.alerts.destinations.url_and_credentials import DestinationAccess
 from common.errors import DeliveryError, FailureScope
 from nodes.alerts.destinations import http_request
 from tests.support.notifications import MAIL, content_of, destinations_of

@@ -13,8 +13,8 @@ import urllib3
 from common import config, ids
 from common.alerts.notifications import Occasion
 from nodes.alerts.destinations import Destinations, FailureScope
-from scripts.launcher.ports import free_addresses
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
+from scripts.launcher.free_ports import free_addresses
 from tests.support.notifications import content_of, destinations_of, failure_of, send, send_all, silent_hosts
 from tests.support.receiver import Receiver
 from tests.support.waiting import eventually

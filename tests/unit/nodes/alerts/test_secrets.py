@@ -2,8 +2,8 @@
 
 import pytest
 
-from common.alerts.destinations.access import DestinationAccess
 from common.alerts.destinations.catalog import settings_type
+from common.alerts.destinations.url_and_credentials import DestinationAccess
 from common.config import AlertSettings, NotifySettings
 from common.errors import DeliveryError
 from nodes.alerts.destinations.secrets import Secrets

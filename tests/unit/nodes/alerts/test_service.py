@@ -8,17 +8,17 @@ import pytest
 from msgspec import Raw
 from structlog.testing import capture_logs
 
+from common.alerts.evaluator_protocol import Match, SendTest
 from common.alerts.notifications import Occasion
-from common.alerts.protocol import Match, SendTest
 from common.client import replicated_objects
 from common.client.discovery import Discovery
-from common.client.log import LogClient
+from common.client.log_client import LogClient
 from common.errors import Cause
-from common.protocol.messages import Append, Code, Failure, Forget, LookupResult, Page, Read
+from common.protocol.requests_and_replies import Append, Code, Failure, Forget, LookupResult, Page, Read
 from common.query.protocol.tables import Tabulate
 from nodes.alerts import delivery_backlog, delivery_ledger, delivery_queue, store
-from nodes.alerts.active_rule import ActiveRule
-from nodes.alerts.election import START_S
+from nodes.alerts.evaluator_election import START_S
+from nodes.alerts.rule_runtime_state import ActiveRule
 from nodes.alerts.service import POLICY
 from nodes.messages_node.service import MessagesNode
 from tests.support.alert_log import ModelLog
@@ -411,7 +411,7 @@ async def test_an_absence_goes_by_the_clock_but_not_while_the_rule_cannot_read()
 @in_virtual_time
 async def test_matching_is_paced_while_the_log_grows_fast(monkeypatch):
     """It takes a tenth of the time, and catches up afterwards."""
-    monkeypatch.setattr("nodes.alerts.log_poller.FAST_RATE", 20)
+    monkeypatch.setattr("nodes.alerts.new_records_poller.FAST_RATE", 20)
     monkeypatch.setattr(ModelLog, "took_ms", 100.0)
     monkeypatch.setattr(ModelLog, "step", 10)
     async with AlertWorld() as world:
@@ -470,7 +470,7 @@ async def test_a_match_is_paced_by_the_time_that_it_really_takes(monkeypatch):
         await sleep(0.5 * isinstance(request, Match))
         return await handle(log, request)
 
-    monkeypatch.setattr("nodes.alerts.log_poller.FAST_RATE", 20)
+    monkeypatch.setattr("nodes.alerts.new_records_poller.FAST_RATE", 20)
     monkeypatch.setattr(ModelLog, "handle", slowly)
     async with AlertWorld() as world:
         world.put("r")

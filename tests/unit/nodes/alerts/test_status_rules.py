@@ -5,11 +5,11 @@ from asyncio import sleep
 import msgspec
 import pytest
 
-from common.alerts.destinations import links, rendering
+from common.alerts.destinations import rendering, web_ui_links
 from common.alerts.destinations.chat_and_mail_text import NoticeLayout, heading
-from common.alerts.protocol import ShareDiagnosis
-from common.protocol.diagnosis import HOST_DOWN, Diagnosis, StatusProblem
+from common.alerts.evaluator_protocol import ShareDiagnosis
 from common.protocol.roster_exchange import HostEntry
+from common.protocol.status_diagnosis import HOST_DOWN, Diagnosis, StatusProblem
 from tests.support.alert_world import AlertWorld
 from tests.support.virtual_time import in_virtual_time
 
@@ -59,7 +59,7 @@ async def test_a_lasting_problem_is_reported_once_with_its_remedy_and_ends(is_fu
         assert DISK.text in rendering.title([firing])
         for layout in (NoticeLayout(), rendering.Layout()):
             assert "\nRemedy: Free some space.\n" in layout.body([firing])
-        assert "http://logs/cluster" == links.links_for_people("http://logs/", [firing])["Open the status"]
+        assert "http://logs/cluster" == web_ui_links.links_for_people("http://logs/", [firing])["Open the status"]
         assert heading([end]).startswith("disk: back to normal after")
 
 

@@ -7,10 +7,10 @@ import pytest
 
 from common.client.replicated_objects import KEEP_MS
 from common.errors import UnavailableError
-from facade.alerts import rule_entries
+from facade.alerts import stored_rule_entries
+from nodes.alerts.backup_restore_notice import announce_restore
 from nodes.alerts.conditions import ConditionState
 from nodes.alerts.conditions.state import GroupState
-from nodes.alerts.restore_notice import announce_restore
 from nodes.alerts.store import RETIRED_MS, AlertStore, RuleProgress
 from tests.support.alert_world import new_id, now_ms
 from tests.support.outbox import notify, term, world_with_rule
@@ -97,7 +97,7 @@ async def test_what_refers_to_a_rule_that_has_not_arrived_is_kept_for_a_week():
 
 @in_virtual_time
 async def test_a_mute_is_kept_while_it_lasts_or_for_a_week_and_a_retirement_for_a_year(monkeypatch):
-    monkeypatch.setattr(rule_entries, "new_version", lambda _old: new_id())  # by the virtual clock
+    monkeypatch.setattr(stored_rule_entries, "new_version", lambda _old: new_id())  # by the virtual clock
     world = world_with_rule()
     entry = world.rules()["r"]
     world.mute("r", 2 * KEEP_MS / 1_000, DB)

@@ -5,10 +5,10 @@ from asyncio import sleep
 import pytest
 
 from common.alerts.rules import Rule
-from common.query import value_masking
+from common.query import masking_for_patterns
 from common.query.parser import parse
 from common.query.protocol.search import encoded_search
-from nodes.alerts.conditions import base, bursts
+from nodes.alerts.conditions import base, burst_state_machine
 from nodes.alerts.conditions.log_queries import Tables
 from nodes.alerts.conditions.state import GroupState
 from nodes.alerts.conditions.tracing_rows_to_messages import Row
@@ -152,7 +152,12 @@ def test_a_rate_that_flaps_in_short_windows_outlasts_a_long_for():
     group = GroupState(())
     for start_ms in range(START_MS, START_MS + 2 * HOUR_MS + 1, 20_000):
         steps = start_ms, start_ms + 10_000
-        bursts.add_window(group, rule, bursts.FiringWindow(steps, steps, Row(1, (), ())), bursts.BurstEvent.FIRES)
+        burst_state_machine.add_window(
+            group,
+            rule,
+            burst_state_machine.FiringWindow(steps, steps, Row(1, (), ())),
+            burst_state_machine.BurstEvent.FIRES,
+        )
 
     assert group.is_firing
 
@@ -581,7 +586,7 @@ async def test_a_group_that_an_upgrade_respells_ends_under_its_old_name(options,
         for host in HOSTS:
             await world.stop(host)
         monkeypatch.setattr(base, "VERSION", "99.0.0")
-        monkeypatch.setattr(value_masking, "spelled", str.upper)
+        monkeypatch.setattr(masking_for_patterns, "spelled", str.upper)
         world.power_on()
         await world.beat(["db"], 10)
         await sleep(0 if "absent" in options else 10)

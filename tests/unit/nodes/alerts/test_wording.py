@@ -6,13 +6,13 @@ from urllib.parse import parse_qsl, urlsplit
 import pytest
 
 from common import ids
-from common.alerts.destinations import new_kinds_text
+from common.alerts.destinations import new_message_kinds_text
 from common.alerts.destinations.chat_and_mail_text import NoticeLayout
-from common.alerts.destinations.content import combined
-from common.alerts.destinations.error_summary import error_line
+from common.alerts.destinations.extract_error_headline import error_line
 from common.alerts.destinations.kinds import alertmanager, discord, pagerduty, slack, teams, webhook
-from common.alerts.destinations.links import group_query, search_link
+from common.alerts.destinations.notification_content import combined
 from common.alerts.destinations.rendering import FIELDS_BYTES, LINE_BYTES, SAMPLES_BYTES, Layout, headline, plain, title
+from common.alerts.destinations.web_ui_links import group_query, search_link
 from common.alerts.notifications import FLOOD_KINDS, Occasion
 from common.alerts.rules import RuleKind
 from common.protocol.log_message import Message
@@ -189,8 +189,8 @@ def test_the_id_of_a_notification_is_escaped_for_headers():
 
 
 def test_with_a_cooldown_several_new_kinds_are_always_one_summary():
-    assert 1 == new_kinds_text.flood_of(content_of(cooldown_ms=1).rule)
-    assert FLOOD_KINDS == new_kinds_text.flood_of(content_of().rule) == new_kinds_text.flood_of(None)
+    assert 1 == new_message_kinds_text.flood_of(content_of(cooldown_ms=1).rule)
+    assert FLOOD_KINDS == new_message_kinds_text.flood_of(content_of().rule) == new_message_kinds_text.flood_of(None)
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,7 @@ import pytest
 from common import ids
 from common.errors import InvalidMessageError, RefusedError, StoreError
 from common.protocol.log_message import Message, VectorEntry
-from common.protocol.messages import Append, Appended, Code
+from common.protocol.requests_and_replies import Append, Appended, Code
 from common.telemetry.request_context import RequestContext
 from common.topics import URGENT_TOPICS
 from nodes.handlers.appends import AppendHandler, combined_reply, refusal_if_ahead, vector_of, with_known

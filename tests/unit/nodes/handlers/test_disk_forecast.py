@@ -12,7 +12,7 @@ from common.protocol.admin import Health
 from common.protocol.log_message import Message
 from nodes.handlers import disk_forecast
 from nodes.storage.journal import JournalMaintenance
-from nodes.storage.values import KEEP_ALL, DiskUsage, Retention
+from nodes.storage.value_types import KEEP_ALL, DiskUsage, Retention
 from tests.support.nodes.journals import range_of
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
 

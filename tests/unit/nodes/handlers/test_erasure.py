@@ -8,8 +8,8 @@ import pytest
 from common.config import TopicSettings
 from common.errors import Cause, StoreError
 from common.ids import last_id
-from common.protocol.messages import Code, Erase, Erased, Forget
 from common.protocol.replication import ERASURE, Record
+from common.protocol.requests_and_replies import Code, Erase, Erased, Forget
 from nodes.handlers import erasure
 from nodes.handlers.erasure import ErasureHandler, room_refusal, topic_refusal
 from nodes.replication.core.effects import AppendOutcome, FinishAppend

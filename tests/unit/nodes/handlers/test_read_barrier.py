@@ -6,7 +6,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from common.errors import RefusedError
-from common.protocol.messages import Code, Read
+from common.protocol.requests_and_replies import Code, Read
 from nodes.handlers.read_barrier import ReadBarrier
 from nodes.replication.core.state import Phase
 from tests.support.virtual_time import in_virtual_time

@@ -8,14 +8,14 @@ import pytest
 
 from common.ids import last_id
 from common.protocol.log_message import Message, VectorEntry
-from common.protocol.messages import PAGE_MESSAGES, TAIL_S, WIRE, Read, ReadSince, ReadTotal, Tail, Total
 from common.protocol.read_position import Position
+from common.protocol.requests_and_replies import PAGE_MESSAGES, TAIL_S, WIRE, Read, ReadSince, ReadTotal, Tail, Total
 from common.query.protocol.summary_requests import Count
-from common.query.time_steps import ALL_MS
+from common.query.time_buckets import ALL_MS
 from nodes.handlers import reads
 from nodes.handlers.reads import ReadHandler
-from nodes.query.scanner import Scanner
-from nodes.storage.values import Matches
+from nodes.query.query_engine import Scanner
+from nodes.storage.value_types import Matches
 from tests.support.nodes.journals import ORIGIN, range_of
 from tests.support.nodes.replicas import new_journal
 from tests.support.virtual_time import in_virtual_time

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from common.errors import Cause, StoreError
-from common.protocol.messages import Code
+from common.protocol.requests_and_replies import Code
 from nodes.handlers import resumable_requests
 from nodes.handlers.resumable_requests import ABANDONED_S, ResumableRequests
 from tests.support.virtual_time import in_virtual_time

@@ -5,7 +5,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from common.cluster.roster import Roster, RosterFile, write_roster
+from common.cluster.host_roster import Roster, RosterFile, write_roster
 from common.flow_control.async_change_signal import Notifier
 from common.protocol.roster_exchange import HostEntry
 from nodes.hazelcast import cluster_isolation

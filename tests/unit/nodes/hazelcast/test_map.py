@@ -18,7 +18,8 @@ from common.protocol.packed_batch import Packed
 from nodes.hazelcast.background_requests import quiet_abandoned_calls
 from nodes.hazelcast.client import MapEntry
 from nodes.hazelcast.codec import Text
-from nodes.hazelcast.feeder import (
+from nodes.hazelcast.feeder_supervisor import RETRY_S, SIZE_S, FeederSupervisor, feeder_of
+from nodes.hazelcast.journal_to_map_feeder import (
     AUDIT_S,
     COUNT_S,
     FLOOD_BYTES,
@@ -30,10 +31,9 @@ from nodes.hazelcast.feeder import (
     Feeder,
     Source,
 )
-from nodes.hazelcast.feeder_supervisor import RETRY_S, SIZE_S, FeederSupervisor, feeder_of
-from nodes.hazelcast.hot_set import ENTRY_BYTES
 from nodes.hazelcast.map import MessageMap
-from nodes.hazelcast.member import HazelcastCluster
+from nodes.hazelcast.member_process import HazelcastCluster
+from nodes.hazelcast.newest_messages_in_budget import ENTRY_BYTES
 from tests.support.nodes.entries import map_items
 from tests.support.nodes.map_client import PARTITIONS, DictClient
 from tests.support.nodes.texts import new_entries

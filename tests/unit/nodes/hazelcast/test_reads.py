@@ -9,9 +9,9 @@ import pytest
 from common.errors import StoreError
 from common.ids import new_id
 from common.protocol.log_message import Message
-from common.protocol.messages import PAGE_MESSAGES
+from common.protocol.requests_and_replies import PAGE_MESSAGES
 from nodes.hazelcast.map import MessageMap
-from nodes.hazelcast.text_digests import CAPACITY, TextDigests
+from nodes.hazelcast.text_verification_hashes import CAPACITY, TextDigests
 from nodes.storage.segments.file_reader import FileReader
 from tests.support.nodes.entries import map_items
 from tests.support.nodes.journals import commit_own, expire, numbered_entries, packed_range, range_of

@@ -7,8 +7,8 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from common.config import Archive
-from common.protocol.messages import State, Status
 from common.protocol.replication import InSyncSet, Member
+from common.protocol.requests_and_replies import State, Status
 from nodes.logging_node import archiving
 from nodes.storage import archive
 from tests.support.virtual_time import in_virtual_time

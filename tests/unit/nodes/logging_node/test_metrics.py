@@ -11,11 +11,11 @@ from common import hostport, ids
 from common.errors import FatalError, StoreError
 from common.protocol.admin import ArchiveReport, Health, report
 from common.protocol.log_message import Message
-from common.protocol.messages import Append, Code, Failure, Ping, State, Status
+from common.protocol.requests_and_replies import Append, Code, Failure, Ping, State, Status
 from common.rpc.server import DirectHandler
 from nodes.logging_node import metrics as metrics_module
 from nodes.logging_node.metrics import NodeMetrics
-from scripts.launcher.ports import free_addresses
+from scripts.launcher.free_ports import free_addresses
 from tests.support.facade import NODES
 from tests.support.servers import metric_values, scrape
 

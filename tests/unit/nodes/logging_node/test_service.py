@@ -10,11 +10,12 @@ import pytest
 from msgspec.structs import replace
 
 from common import ids
-from common.alerts.protocol import Match, Watch
+from common.alerts.evaluator_protocol import Match, Watch
 from common.errors import InvalidMessageError, StoreError
 from common.protocol.admin import Compact, Compacted, Inspect, Report
 from common.protocol.log_message import Message, VectorEntry
-from common.protocol.messages import (
+from common.protocol.read_position import Position
+from common.protocol.requests_and_replies import (
     TAIL_S,
     WIRE,
     Append,
@@ -34,16 +35,15 @@ from common.protocol.messages import (
     Tail,
     Tailed,
 )
-from common.protocol.read_position import Position
 from common.protocol.search import NO_SEARCH
 from common.telemetry.request_context import RequestContext
 from nodes.handlers.appends import not_stored
 from nodes.logging_node import service
 from nodes.logging_node.service import CLIENT_REQUESTS
 from nodes.replication.core.effects import AppendOutcome, FinishAppend
-from nodes.replication.sealing_permission import SealingGate
+from nodes.replication.permission_to_write_segments import SealingGate
 from nodes.topics.retention import expire
-from scripts.launcher.ports import free_addresses
+from scripts.launcher.free_ports import free_addresses
 from tests.support.nodes.entries import bare
 from tests.support.nodes.journals import messages_in, numbered_entries, packed_of
 from tests.support.nodes.memory import MemoryJournal, MemoryTables

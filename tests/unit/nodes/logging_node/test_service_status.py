@@ -10,10 +10,10 @@ from common.config import TopicSettings
 from common.errors import StoreError
 from common.protocol.admin import ConfirmLimits, Inspect, Sealing
 from common.protocol.log_message import VectorEntry
-from common.protocol.messages import Code, Ping, Read, State, Tail
+from common.protocol.requests_and_replies import Code, Ping, Read, State, Tail
 from common.protocol.snapshot_transfer import ReadSnapshot, TakeSnapshot
 from nodes.logging_node.service import LoggingNode
-from nodes.topics.agreed_settings import Agreement
+from nodes.topics.agreed_retention_limits import Agreement
 from nodes.topics.retention import RetentionJob
 from tests.support.nodes.driven_core import A, B, C, DrivenCore, set_of
 from tests.support.nodes.replicas import new_journal

@@ -9,7 +9,17 @@ from common.client.discovery import Discovery
 from common.errors import InvalidMessageError
 from common.protocol.admin import Inspect, Report
 from common.protocol.log_message import Message, VectorEntry
-from common.protocol.messages import Code, Describe, Failure, Lookup, LookupResult, Ping, ReadTotal, State, Status
+from common.protocol.requests_and_replies import (
+    Code,
+    Describe,
+    Failure,
+    Lookup,
+    LookupResult,
+    Ping,
+    ReadTotal,
+    State,
+    Status,
+)
 from common.query.protocol.summary_requests import Count
 from nodes.messages_node.service import MessagesNode, ago
 from tests.support.memory_node import MemoryNode

@@ -4,21 +4,21 @@ import itertools
 import math
 
 from common import ids
-from common.alerts.protocol import Match
+from common.alerts.evaluator_protocol import Match
 from common.protocol.log_message import Message, canonical
-from common.protocol.messages import ReadSince
 from common.protocol.read_position import EPOCH_S, NOW, draw_incarnation
+from common.protocol.requests_and_replies import ReadSince
 from common.query.parser import parse, parse_table
 from common.query.protocol.search import encoded_search
 from common.query.protocol.tables import Answer, Tabulate, encoded_plan
 from nodes.query import shortcuts
+from nodes.query.query_engine import Scanner
 from nodes.query.reducers.table.reducer import TableReducer
 from nodes.query.resources.memory import DEFAULT_MEMORY
 from nodes.query.resources.scan_time_limits import ScanLimits
 from nodes.query.resources.spill import Workspace
 from nodes.query.scan.loop import Scan
-from nodes.query.scanner import Scanner
-from nodes.storage.values import ABOVE_ALL, Range, SegmentLimits
+from nodes.storage.value_types import ABOVE_ALL, Range, SegmentLimits
 from tests.support.nodes.journals import packed_range, range_of
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
 

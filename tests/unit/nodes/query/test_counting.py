@@ -9,8 +9,8 @@ from common import ids
 from common.protocol.log_message import Message
 from common.protocol.search import Search
 from common.query.protocol.summary_requests import Count
-from nodes.query.scanner import Scanner
-from nodes.storage.values import HOUR_MS
+from nodes.query.query_engine import Scanner
+from nodes.storage.value_types import HOUR_MS
 from tests.support.nodes.journals import opened, range_of
 
 ENTRIES = [Message(ids.id_at((497_000 * HOUR_MS + n * 634_567) * 10**6, n), f"Text {n % 7}") for n in range(100)]

@@ -7,8 +7,8 @@ from types import SimpleNamespace
 import pytest
 
 from common import ids
-from common.protocol.messages import CUT_ROUNDS, Read
-from nodes.query.scan import split_points
+from common.protocol.requests_and_replies import CUT_ROUNDS, Read
+from nodes.query.scan import parallel_split_points
 
 LENGTH = 10_000  # messages of a segment
 
@@ -34,7 +34,9 @@ def log_of(bounds_ms, *, is_remote=False):
 
 def suggested(log, cursor_ms, ratio, after="", **options):
     """The cuts for three nodes."""
-    return split_points.suggest(log, Read(after=after, limit=1, scanners=3, **options), id_of(cursor_ms), ratio)
+    return parallel_split_points.suggest(
+        log, Read(after=after, limit=1, scanners=3, **options), id_of(cursor_ms), ratio
+    )
 
 
 @pytest.mark.parametrize("newest_first", [False, True])
@@ -59,7 +61,7 @@ def test_a_long_catalog_is_read_only_near_the_cursor():
     log = log_of((start, end - 1) for start, end in itertools.pairwise(range(0, 20_000, 10)))
 
     assert 3 * CUT_ROUNDS == len(suggested(log, 999, 3))
-    assert log.read <= 2 * split_points.MOST_SEGMENTS
+    assert log.read <= 2 * parallel_split_points.MOST_SEGMENTS
 
 
 def test_a_small_rest_is_not_cut():
@@ -82,7 +84,7 @@ def test_cuts_of_a_descending_scan_follow_its_speed_since_its_upper_bound():
 
 
 def test_a_long_catalog_is_cut_downwards_for_the_newest_first(monkeypatch):
-    monkeypatch.setattr(split_points, "MOST_SEGMENTS", 14)
+    monkeypatch.setattr(parallel_split_points, "MOST_SEGMENTS", 14)
     segments = [(start, start + 9) for start in range(0, 1_000, 10)]
     found = suggested(log_of(segments), 990, 1, newest_first=True)
     assert pytest.approx([*range(980, 860, -10)], abs=2) == [ids.time_ms(cut) - 10**12 for cut in found]
@@ -97,4 +99,4 @@ def test_one_archived_segment_among_the_next_makes_the_splits_long():
 
 def test_a_slow_scan_is_not_cut_into_less_than_row_groups():
     found = suggested(log_of([(0, 1_000)] * 3), 1, 0.001)
-    assert len(found) == 3 * LENGTH // split_points.FEWEST_MESSAGES - 1
+    assert len(found) == 3 * LENGTH // parallel_split_points.FEWEST_MESSAGES - 1

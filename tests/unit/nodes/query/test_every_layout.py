@@ -5,18 +5,18 @@ from contextlib import nullcontext
 
 import pytest
 
-from common.protocol.messages import Read
-from common.query.dimensions import values_of
+from common.protocol.requests_and_replies import Read
+from common.query.condition_tree import Builtin, Contains, Not, OneOf
+from common.query.group_by_dimensions import values_of
 from common.query.loki_labels import Label
 from common.query.parser import parse
 from common.query.protocol.search import Matcher, encoded_search
 from common.query.protocol.summary_requests import Count
-from common.query.text import SERVICE_NOTE
-from common.query.time_steps import ALL_MS
-from common.query.tree import Builtin, Contains, Not, OneOf
-from nodes.query.evaluation import searching
+from common.query.text_normalisation import SERVICE_NOTE
+from common.query.time_buckets import ALL_MS
+from nodes.query.evaluation import apply_search_to_batch
 from nodes.query.shortcuts import pruning
-from nodes.storage.batch import MessageBatch
+from nodes.storage.arrow_batch_exports import MessageBatch
 from nodes.storage.segments import writer
 from nodes.storage.segments.index import building
 from tests.unit.nodes.query.small_logs import Node, message
@@ -138,7 +138,7 @@ def test_a_live_stream_has_the_matches():
 def test_unsealed_rows_have_the_matches():
     batch = MessageBatch(list(MESSAGES.values()))
     for query, search in SEARCHES.items():
-        mask = searching.matching(batch, search).to_pylist()
+        mask = apply_search_to_batch.matching(batch, search).to_pylist()
         assert "".join(letter for letter, is_match in zip(MESSAGES, mask, strict=True) if is_match) == FINDS[query], (
             query
         )

@@ -7,12 +7,12 @@ import pyarrow as pa
 import pytest
 
 from common.formats.exceptions import prefilter
-from common.formats.languages.catalog import LANGUAGES
-from common.query import error_kinds
-from common.query.error_kinds import ErrorFeatures
-from common.query.kinds import kind_keys
+from common.formats.stack_trace_languages.catalog import LANGUAGES
+from common.query import exception_dimensions
+from common.query.exception_dimensions import ErrorFeatures
+from common.query.message_kinds import classify_record
 from nodes.query.evaluation import error_dimensions
-from nodes.storage.batch import MessageBatch
+from nodes.storage.arrow_batch_exports import MessageBatch
 from tests.support.selection.cases import quick_only
 from tests.unit.nodes.query.small_logs import message
 
@@ -45,7 +45,7 @@ LINES += [line for language in LANGUAGES.values() for trace in language.examples
 
 
 def is_empty(text, fields):
-    marks = {kind_keys.features_of(text, fields), error_kinds.features_of(text, fields, per_frame=True)}
+    marks = {classify_record.features_of(text, fields), exception_dimensions.features_of(text, fields, per_frame=True)}
     return marks == {ErrorFeatures()}
 
 
@@ -72,9 +72,9 @@ def test_each_finding_among_many_requests_is_read_and_no_request_is():
 
     assert [record for record in FINDINGS if is_empty(*record)] == []
     assert suspects.contents(pa.repeat(True, len(suspects.texts))) == FINDINGS
-    distinct, _, numbers = error_dimensions.features(*batch_of(records), kind_keys.features_of)
+    distinct, _, numbers = error_dimensions.features(*batch_of(records), classify_record.features_of)
     assert [distinct[number] for number in numbers.to_pylist()] == [
-        kind_keys.features_of(*record) for record in records
+        classify_record.features_of(*record) for record in records
     ]
 
 

@@ -6,11 +6,11 @@ import random
 import pyarrow as pa
 import pytest
 
-from common.formats.extraction_patterns import regexp_expression
+from common.formats.extract_pattern_to_regex import regexp_expression
 from common.query.column_types import column_name
-from common.query.cost import TimeBudget
+from common.query.condition_tree import Builtin
+from common.query.search_cost_limits import TimeBudget
 from common.query.stages.extract import Extract, from_template
-from common.query.tree import Builtin
 from nodes.query import shortcut_hooks, shortcuts
 from nodes.query.evaluation.arrow_rows_for_stages import BatchRows, TableRows
 from nodes.query.shortcuts import cutting

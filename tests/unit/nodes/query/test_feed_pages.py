@@ -6,12 +6,12 @@ import pytest
 
 from common import ids
 from common.errors import OverrunError
-from common.protocol.messages import ReadSince
+from common.protocol.requests_and_replies import ReadSince
 from common.query.protocol.search import search_cost
 from nodes.query import live_feed
+from nodes.query.query_engine import Scanner
 from nodes.query.resources.scan_time_limits import ScanLimits
-from nodes.query.scanner import Scanner
-from nodes.storage.values import MERGED_ORIGINS
+from nodes.storage.value_types import MERGED_ORIGINS
 from tests.unit.nodes.query.small_logs import NOW_MS, ORIGINS, Node, message, search_of
 
 

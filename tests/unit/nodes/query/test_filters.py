@@ -10,11 +10,11 @@ from common import ids
 from common.protocol.log_message import Message, canonical
 from common.query.parser import parse
 from common.query.protocol.search import Matcher, encoded_search
-from common.query.text import folded
-from nodes.query.evaluation import filters, searching
+from common.query.text_normalisation import folded
+from nodes.query.evaluation import apply_search_to_batch, filters
 from nodes.storage.journal import SqliteJournal
-from nodes.storage.segments.arrow.file_batch import FileBatch
-from nodes.storage.values import ABOVE_ALL, SegmentLimits
+from nodes.storage.segments.arrow.segment_file_batch import FileBatch
+from nodes.storage.value_types import ABOVE_ALL, SegmentLimits
 from tests.support.nodes.journals import range_of
 
 TEXTS = ["Disk {} full", "from 10.0.{}.7", "ok", "took {} ms", "face"]
@@ -47,7 +47,7 @@ async def test_random_conditions_on_slices_of_a_file_with_hidden_rows(tmp_path, 
             rows, search = range(chance.randrange(90), chance.randrange(500, 601)), encoded_search(parse(text))
             batch = FileBatch(reader, rows, log.message, chance.choice([None, *reader.indexes * 3]))
             expected = map(Matcher(search).matches, (messages[row] for row in rows if reader.visible[row]))
-            assert searching.matching(batch, search).to_pylist() == list(expected), text
+            assert apply_search_to_batch.matching(batch, search).to_pylist() == list(expected), text
 
     messages = list(map(message, range(600)))
     with closing(SqliteJournal(tmp_path / "j.sqlite", "test", "a:1", sizes=SegmentLimits(group_rows=70))) as journal:

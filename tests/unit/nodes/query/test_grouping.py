@@ -11,8 +11,8 @@ import pytest
 from common.errors import TableLimitError
 from common.query.arrow.columns import without_nulls
 from common.query.column_types import Schema, Timeframe
-from common.query.cost import TimeBudget
 from common.query.parser import parse_table
+from common.query.search_cost_limits import TimeBudget
 from nodes.query import shortcut_hooks
 from nodes.query.evaluation.arrow_rows_for_stages import TableRows
 from nodes.query.reducers import grouping, hash_partitions

@@ -7,11 +7,11 @@ import pytest
 from common.errors import DamagedError
 from common.query.protocol.summary_requests import Count
 from common.query.reducers.counts_by_value import Summary
-from common.query.time_steps import ALL_MS
+from common.query.time_buckets import ALL_MS
 from nodes.query import shortcut_hooks
-from nodes.storage.batch import JoinedBatch
-from nodes.storage.index import FIELD, MINUTE_MS
-from nodes.storage.values import ABOVE_ALL
+from nodes.storage.arrow_batch_exports import JoinedBatch
+from nodes.storage.search_index_exports import FIELD, MINUTE_MS
+from nodes.storage.value_types import ABOVE_ALL
 from tests.support.selection.cases import quick_only
 from tests.unit.nodes.query.small_logs import NOW_MS, Node, message, search_of
 from tests.unit.nodes.query.test_shortcuts import switched_off

@@ -3,19 +3,25 @@
 import ast
 import hashlib
 
-from common.query.level_versions import RULES
-from nodes.storage.values import KIND_RULES
-from scripts.launcher.processes import ROOT
+from common.query.log_level_rule_versions import RULES
+from nodes.storage.value_types import KIND_RULES
+from scripts.launcher.background_processes import ROOT
 
 SOURCES = {
-    "common/formats": "root_cause colours line_prefixes unwrapping exceptions/* languages/* languages/builtin/*",
-    "common/query": "error_kinds value_masking quantities shapes service_and_host functions/sum stages/extract",
-    "common/query/kinds": "duration_fields kind_keys http_requests",
-    "nodes/query/shortcuts/kinds": "layout numbers",
+    "common/formats": (
+        "root_cause_exception ansi_colours line_prefixes unwrap_inner_message exceptions/* stack_trace_languages/* "
+        "stack_trace_languages/builtin/*"
+    ),
+    "common/query": (
+        "exception_dimensions masking_for_patterns number_and_unit_parsing value_shapes service_and_host "
+        "functions/sum stages/extract"
+    ),
+    "common/query/message_kinds": "duration_field_names classify_record http_requests",
+    "nodes/query/shortcuts/message_kind_counts": "stored_format number_column_encoding",
     "nodes/storage/segments/index": "normalised_texts",
 }
 # KIND_RULES, the version of the rules for levels, and the digest of SOURCES
-RECORDED = (2, 5, "73aa7219032736b9")
+RECORDED = (2, 5, "70de31fc1438cc71")
 ADVICE = (
     "The code behind stored kinds has changed. If any line can now get another kind, service, host, level or duration, "
     "or if the layout differs, raise KIND_RULES, so that nodes rebuild them. Then set RECORDED to {}."

@@ -9,20 +9,20 @@ import pytest
 
 from common import ids
 from common.protocol.log_message import Message, canonical
-from common.query import dimensions, tree
-from common.query.loki.origin_labels import Origin
+from common.query import condition_tree, group_by_dimensions
+from common.query.loki.host_pod_file_labels import Origin
 from common.query.loki_labels import Label, is_in_line, labels_of
 from common.query.message_matching import DecodedMessage
-from common.query.plan import StagedQuery, combined
+from common.query.pipeline_plans import StagedQuery, combined
 from common.query.protocol.search import Matcher, encoded_search
 from common.query.protocol.summary_requests import Count
 from common.query.stages.regexp import from_regexp
-from common.query.text import SERVICE_NAME_NOTE
-from common.query.time_steps import ALL_MS
-from nodes.query.scanner import Scanner
+from common.query.text_normalisation import SERVICE_NAME_NOTE
+from common.query.time_buckets import ALL_MS
+from nodes.query.query_engine import Scanner
 from nodes.storage.segments import writer
 from nodes.storage.segments.index import building
-from nodes.storage.values import HOUR_MS, SegmentLimits
+from nodes.storage.value_types import HOUR_MS, SegmentLimits
 from tests.support.nodes.journals import range_of, search_page
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
 
@@ -70,8 +70,14 @@ def random_messages(rng, start_ms):
 
 def random_condition(rng, subject):
     values = rng.sample(["web", "Web", "200", "unknown", "unknown_service"], 2)
-    term = rng.choice([tree.OneOf(subject, tuple(values)), tree.Contains(subject, ""), tree.Regex(subject, "err|tr")])
-    return rng.choice([term, term, tree.Not(term)])
+    term = rng.choice(
+        [
+            condition_tree.OneOf(subject, tuple(values)),
+            condition_tree.Contains(subject, ""),
+            condition_tree.Regex(subject, "err|tr"),
+        ]
+    )
+    return rng.choice([term, term, condition_tree.Not(term)])
 
 
 @pytest.mark.slow
@@ -93,7 +99,9 @@ async def test_nodes_filter_and_group_by_the_labels_that_a_facade_shows(seed, mo
     for label in LABELS:
         condition = random_condition(rng, label.subject)
         stage = from_regexp(LINE.subject, f"in (?P<{label.name}>.+)")
-        staged = combined([StagedQuery(tree.EVERYTHING, (stage,)), tree.OneOf(label.subject, ("Web",))])
+        staged = combined(
+            [StagedQuery(condition_tree.EVERYTHING, (stage,)), condition_tree.OneOf(label.subject, ("Web",))]
+        )
         for search in map(encoded_search, (staged, condition)):
             expected = list(filter(Matcher(search).matches, messages))
             assert expected == list((await search_page(journal, "", 1_000, search=search)).entries), search
@@ -101,7 +109,7 @@ async def test_nodes_filter_and_group_by_the_labels_that_a_facade_shows(seed, mo
         grouped = rng.choice([label, *LABELS]).subject
         reply = await Scanner(journal).scan(Count(step_ms=ALL_MS, search=search, group=(grouped,)))
         shown = (DecodedMessage(message.msg, message.fields).values_of(grouped) for message in expected)
-        groups = Counter(dimensions.key_of([values.get(grouped)]) for values in shown)
+        groups = Counter(group_by_dimensions.key_of([values.get(grouped)]) for values in shown)
         assert groups == {key: count for summary in reply.summaries for key, count in summary.values}, (search, grouped)
 
 
@@ -122,12 +130,14 @@ async def test_an_indexed_segment_knows_the_origin_and_the_line_of_a_collected_r
     await journal.engine.sealer.seal_all()
 
     for pattern, count in {'"id": 4703': 1, "late.:true": 30, "2345": 3, "rare": 3, "shop": 0}.items():
-        search = encoded_search(tree.Regex(tree.Builtin.JSON_LINE, pattern))
+        search = encoded_search(condition_tree.Regex(condition_tree.Builtin.JSON_LINE, pattern))
         assert len((await search_page(journal, "", 100, search=search)).entries) == count, pattern
     for kind, value in {"rebuilt": '{"msg":"paid","is_late":true}', "error": "JSONParserErr"}.items():
-        search = encoded_search(tree.OneOf(Label("none", or_text=kind).subject, (value,)))
+        search = encoded_search(condition_tree.OneOf(Label("none", or_text=kind).subject, (value,)))
         assert len((await search_page(journal, "", 100, search=search)).entries) == 29, kind
     hosts = {"node": 90} if origin is Origin.PREFERRED else {"node": 60, "vhost": 30}
     for name, counts in {"service_name": {"shop": 90}, "host": hosts}.items():
         reply = await Scanner(journal).scan(Count(step_ms=ALL_MS, group=(Label.named(name, origin).subject,)))
-        assert dict(reply.summaries[0].values) == {dimensions.key_of([value]): n for value, n in counts.items()}
+        assert dict(reply.summaries[0].values) == {
+            group_by_dimensions.key_of([value]): n for value, n in counts.items()
+        }

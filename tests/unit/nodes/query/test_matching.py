@@ -9,17 +9,17 @@ import pyarrow as pa
 import pytest
 
 from common import ids
-from common.alerts.protocol import WATCHES, Match, Matched, Watch
+from common.alerts.evaluator_protocol import WATCHES, Match, Matched, Watch
 from common.protocol import codec
 from common.protocol.log_message import fields_of
-from common.protocol.messages import REPLY_BYTES
 from common.protocol.read_position import NOW
+from common.protocol.requests_and_replies import REPLY_BYTES
 from common.protocol.search import TOO_COSTLY, Search
-from common.query.required_words import Words
-from nodes.query.scanner import Scanner
+from common.query.required_substrings import Words
+from nodes.query.alert_searches import match_counts, matching
+from nodes.query.query_engine import Scanner
 from nodes.query.shortcuts import prefilter
-from nodes.query.watches import match_tallies, matching
-from nodes.storage.batch import MessageBatch
+from nodes.storage.arrow_batch_exports import MessageBatch
 from tests.support.costly import COSTLY_QUERY, long_text
 from tests.support.nodes.matching import compare, counts_of, follow, read_since, watch_of
 from tests.unit.nodes.query.small_logs import NOW_MS, ORIGINS, Node, message
@@ -59,7 +59,7 @@ async def test_match_agrees_with_reading_by_position(seed, monkeypatch):
     """With topics, many origins, repeats, retention, indexes and merges; in one request or in many."""
     rng, sent, positions = random.Random(seed), [], [""]
     monkeypatch.setattr(prefilter, "FEW_BYTES", rng.choice([0, 200]))
-    monkeypatch.setattr(match_tallies, "FEW_MATCHES", 5)
+    monkeypatch.setattr(match_counts, "FEW_MATCHES", 5)
     monkeypatch.setattr(matching, "CHUNK_RECORDS", rng.choice([50, 1_000]))
     node = Node(segment_rows=60, group_rows=16, block_rows=5, indexed_rows=10, large_parts=3, unmerged=1)
     for turn in range(3):
@@ -239,8 +239,8 @@ async def test_forgetting_removes_what_a_position_covers_and_leaves_no_growing_r
 @pytest.mark.parametrize("few_matches", [0, 100], ids=["in Arrow", "in Python"])
 @pytest.mark.parametrize("by", [(), ("host",)])
 async def test_a_tally_has_the_first_ids_and_the_times_of_its_step(by, few_matches, monkeypatch):
-    monkeypatch.setattr(match_tallies, "FEW_MATCHES", few_matches)
-    monkeypatch.setattr(match_tallies, "LINES", 2)
+    monkeypatch.setattr(match_counts, "FEW_MATCHES", few_matches)
+    monkeypatch.setattr(match_counts, "LINES", 2)
     node = Node()
     await node.add(messages := [message(ms=NOW_MS + offset, host="a") for offset in (1, 5, 999, 1_000)])
 
@@ -388,8 +388,8 @@ async def test_without_overtime_the_tickets_decide_which_position_moves(monkeypa
 @pytest.mark.slow
 @pytest.mark.parametrize("steps", [1, 3])
 async def test_the_tallies_that_do_not_fit_into_a_reply_come_in_the_next_ones(steps, monkeypatch):
-    monkeypatch.setattr(matching, "SHARED_BYTES", 2 * match_tallies.ENCODED_BYTES)
-    monkeypatch.setattr(matching, "TALLY_BYTES", 3 * match_tallies.ENCODED_BYTES)
+    monkeypatch.setattr(matching, "SHARED_BYTES", 2 * match_counts.ENCODED_BYTES)
+    monkeypatch.setattr(matching, "TALLY_BYTES", 3 * match_counts.ENCODED_BYTES)
     node = Node()
     await node.add([message(ms=NOW_MS + offset) for offset in range(steps)])
     followed = await follow(node.journal, node.vector, [watch_of(step_ms=1)] * 4)
@@ -401,31 +401,31 @@ async def test_the_tallies_that_do_not_fit_into_a_reply_come_in_the_next_ones(st
 
 @pytest.mark.parametrize(("few_matches", "step_ms"), [(0, 1), (100, 1), (0, 0)], ids=["Arrow", "Python", "one step"])
 async def test_tallies_without_ids_say_the_same_in_less_room(few_matches, step_ms, monkeypatch):
-    monkeypatch.setattr(match_tallies, "FEW_MATCHES", few_matches)
+    monkeypatch.setattr(match_counts, "FEW_MATCHES", few_matches)
     node = Node()
     await node.add([message(ms=NOW_MS + offset) for offset in (0, 0, 1, 2)])
     [whole] = await node.match(watch_of(step_ms=step_ms))
     for limit in ("SHARED_BYTES", "TALLY_BYTES"):
-        monkeypatch.setattr(matching, limit, match_tallies.ENCODED_BYTES - 1)
+        monkeypatch.setattr(matching, limit, match_counts.ENCODED_BYTES - 1)
     [short] = await node.match(watch_of(step_ms=step_ms, needs_ids=False))
     assert list(short.tallies) == [msgspec.structs.replace(tally, ids=()) for tally in whole.tallies]
-    assert len(msgspec.msgpack.encode(short.tallies[0])) < match_tallies.BYTES_WITHOUT_IDS
+    assert len(msgspec.msgpack.encode(short.tallies[0])) < match_counts.BYTES_WITHOUT_IDS
 
 
 def test_a_group_within_the_limit_keeps_its_matches_in_later_chunks():
-    tallies = match_tallies.MatchTallies(groups=1)
+    tallies = match_counts.MatchTallies(groups=1)
     for hosts in ("aa", "ba"):
         batch = MessageBatch([message(host=host) for host in hosts])
         addition = tallies.addition()
-        match_tallies.BatchTallier(batch).tally(addition, batch, pa.array([True, True]), watch_of(by=("host",)))
+        match_counts.BatchTallier(batch).tally(addition, batch, pa.array([True, True]), watch_of(by=("host",)))
         tallies.update(addition)
     assert {tally.group: tally.messages for tally in tallies.result()} == {("a",): 3, (): 1}
 
 
 @pytest.mark.parametrize("few_matches", [0, 100], ids=["in Arrow", "in Python"])
 async def test_each_tally_names_only_its_own_first_messages(few_matches, monkeypatch):
-    monkeypatch.setattr(match_tallies, "FEW_MATCHES", few_matches)
-    monkeypatch.setattr(match_tallies, "LINES", 2)
+    monkeypatch.setattr(match_counts, "FEW_MATCHES", few_matches)
+    monkeypatch.setattr(match_counts, "LINES", 2)
     node = Node()
     await node.add(messages := [message(host=host) for host in "abbb"])
     by_host, together = await node.match(watch_of(by=("host",)), watch_of("host=b"))
@@ -501,16 +501,16 @@ async def test_a_term_with_several_keywords_needs_only_one_and_a_field_none():
 
 
 def test_tallies_span_their_chunks_and_take_room_only_for_each_group():
-    tallies = match_tallies.MatchTallies(groups=9)
-    for offset, growth in ((5, match_tallies.ENCODED_BYTES), (1, 0), (3, 0)):
+    tallies = match_counts.MatchTallies(groups=9)
+    for offset, growth in ((5, match_counts.ENCODED_BYTES), (1, 0), (3, 0)):
         batch, addition = MessageBatch([message(ms=NOW_MS + offset)]), tallies.addition()
-        match_tallies.BatchTallier(batch).tally(addition, batch, pa.array([True]), watch_of())
+        match_counts.BatchTallier(batch).tally(addition, batch, pa.array([True]), watch_of())
         assert tallies.growth_by(addition) == growth
         tallies.update(addition)
     [tally] = tallies.result()
     assert tally.first_ms == NOW_MS + 1
     assert tally.last_ms == NOW_MS + 5
-    assert tallies.size_bytes == match_tallies.ENCODED_BYTES
+    assert tallies.size_bytes == match_counts.ENCODED_BYTES
 
 
 @pytest.mark.parametrize(

@@ -6,12 +6,12 @@ from unittest.mock import patch
 
 import pytest
 
-from nodes.query.shortcuts.kinds import building, layout
-from nodes.storage.maintenance.compaction import encode_visible_rows
+from nodes.query.shortcuts.message_kind_counts import precompute_for_index, stored_format
+from nodes.storage.maintenance.compaction import write_surviving_rows
 from nodes.storage.maintenance.compaction.file_replacement import Replacement
 from nodes.storage.maintenance.compaction.merge_policy import Merge
-from nodes.storage.segments.index.layout import KINDS, MAGIC
-from nodes.storage.values import ABOVE_ALL
+from nodes.storage.segments.index.stored_format import KINDS, MAGIC
+from nodes.storage.value_types import ABOVE_ALL
 from tests.unit.nodes.query.small_logs import message
 from tests.unit.nodes.query.test_shortcuts import START_S
 from tests.unit.nodes.query.test_stored_kinds import add, empty_log, stored_groups
@@ -29,7 +29,7 @@ def readers_of(log):
 @contextlib.contextmanager
 def counting_derivations():
     """Yield a function that returns the number of rows whose kind has been derived."""
-    with patch.object(building, "keys_of", side_effect=building.keys_of) as keys_of:
+    with patch.object(precompute_for_index, "keys_of", side_effect=precompute_for_index.keys_of) as keys_of:
         yield lambda: sum(call.args[1].true_count for call in keys_of.call_args_list)
 
 
@@ -40,13 +40,13 @@ def rows_derived_by_a_merge(log, *, is_large=False):
     limits = log.journal.engine.sizes
 
     def merged_files(indexer):
-        steps = encode_visible_rows.encode_merge(merge, readers, limits._replace(kinds=indexer), lambda: None)
+        steps = write_surviving_rows.encode_merge(merge, readers, limits._replace(kinds=indexer), lambda: None)
         return [new.data for new in steps if new]
 
     with counting_derivations() as derived:
         expected = merged_files(limits.kinds._replace(read=lambda _part: None))
     assert derived() == sum(reader.segment.messages for reader in readers)
-    assert all(f"{KINDS}{layout.CODES}".encode() in data for data in expected)
+    assert all(f"{KINDS}{stored_format.CODES}".encode() in data for data in expected)
 
     with counting_derivations() as derived:
         assert merged_files(limits.kinds) == expected
@@ -58,7 +58,7 @@ def test_a_merge_derives_only_the_kinds_that_are_missing_or_of_other_rules(is_la
     with empty_log() as log:
         engine = log.journal.engine
         messages = add(log, ROWS)
-        with patch("nodes.storage.segments.index.kind_counts_hook.KINDS", "kinds 0 "):
+        with patch("nodes.storage.segments.index.message_kind_counts_hook.KINDS", "kinds 0 "):
             add(log, 7)
         with patch.object(engine, "sizes", engine.sizes._replace(kinds=None)):
             add(log, 5)
@@ -76,7 +76,9 @@ def test_the_kinds_of_a_file_with_several_parts_are_carried_over():
         messages = add(log, 60)
         readers = readers_of(log)
         merge = Merge([reader.segment for reader in readers], is_large=True)
-        with patch.object(encode_visible_rows.RunPlan, "for_files", return_value=encode_visible_rows.RunPlan.single()):
+        with patch.object(
+            write_surviving_rows.RunPlan, "for_files", return_value=write_surviving_rows.RunPlan.single()
+        ):
             asyncio.run(replace_files(engine, merge))
         log.erase(messages[0])
 
@@ -106,7 +108,7 @@ def test_the_kind_of_an_erased_line_is_not_carried_over():
         assert "swordfish" not in str(stored_groups(log))
 
 
-@pytest.mark.parametrize("place", [layout.GROUPS, layout.CODES, "the trailer"])
+@pytest.mark.parametrize("place", [stored_format.GROUPS, stored_format.CODES, "the trailer"])
 def test_a_merge_replaces_a_damaged_index(place):
     with empty_log() as log:
         segments = log.journal.engine.segments
@@ -118,7 +120,7 @@ def test_a_merge_replaces_a_damaged_index(place):
         assert rows_derived_by_a_merge(log) == 0
         readers = readers_of(log)
         merge = Merge([reader.segment for reader in readers])
-        (intact,) = encode_visible_rows.encode_merge(merge, readers, log.journal.engine.sizes, lambda: None)
+        (intact,) = write_surviving_rows.encode_merge(merge, readers, log.journal.engine.sizes, lambda: None)
 
         data = bytearray(segments.folder.files[name])
         if place == "the trailer":

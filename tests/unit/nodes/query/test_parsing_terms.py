@@ -11,17 +11,17 @@ import pytest
 
 from common import ids
 from common.protocol.log_message import Message, canonical
-from common.query import tree
-from common.query.cost import TimeBudget
+from common.query import condition_tree
 from common.query.message_matching import DecodedMessage
 from common.query.parser import parse
 from common.query.protocol.search import Matcher, condition_of, encoded_search, search_cost, upgraded_search
-from nodes.query.evaluation import searching
+from common.query.search_cost_limits import TimeBudget
+from nodes.query.alert_searches.matching import matches_of
+from nodes.query.evaluation import apply_search_to_batch
 from nodes.query.shortcuts.prefilter import SharedFilter, prefilter_of
-from nodes.query.watches.matching import matches_of
-from nodes.storage.batch import MessageBatch
+from nodes.storage.arrow_batch_exports import MessageBatch
 from nodes.storage.journal import SqliteJournal
-from nodes.storage.values import SegmentLimits
+from nodes.storage.value_types import SegmentLimits
 from tests.support.nodes.journals import range_of, search_page
 from tests.support.versions import with_regexes
 from tests.unit.nodes.storage.test_indexes import as_in_0_3_0
@@ -63,7 +63,7 @@ def test_all_evaluators_agree(query):
         search = encoded_search(parse(text))
         expected = [(value in FINDS[query]) != text.startswith("-") for value in VALUES]
         assert list(map(Matcher(search).matches, messages)) == expected
-        assert searching.matching(batch, search).to_pylist() == expected
+        assert apply_search_to_batch.matching(batch, search).to_pylist() == expected
         shared = SharedFilter(batch, prefilter_of(frozenset([search])), TimeBudget(60))
         assert matches_of(shared, search, TimeBudget(60))[1].to_pylist() == expected
 
@@ -77,7 +77,11 @@ async def test_an_index_skips_no_match(tmp_path, others):
         journal.maintenance.sealing, journal.scan_s = True, float("inf")
         await journal.commit([range_of(messages)], None)
         await journal.engine.sealer.seal_all()
-        for condition in (*map(parse, FINDS), tree.Unreadable("v", "size"), tree.Unreadable("v", "address")):
+        for condition in (
+            *map(parse, FINDS),
+            condition_tree.Unreadable("v", "size"),
+            condition_tree.Unreadable("v", "address"),
+        ):
             search = encoded_search(condition)
             page = await search_page(journal, "", 30, search=search)
             assert list(page.entries) == list(filter(Matcher(search).matches, messages[:70]))[:30]
@@ -86,11 +90,15 @@ async def test_an_index_skips_no_match(tmp_path, others):
 @pytest.mark.parametrize("query", [query for query in FINDS if query.startswith("v=")])
 def test_an_equality_means_the_same_as_a_stored_rule_spells_it(query):
     search = encoded_search(with_regexes(parse(query)))
-    sent = msgspec.json.decode(search.tree, type=tree.Condition)
+    sent = msgspec.json.decode(search.tree, type=condition_tree.Condition)
 
-    assert {type(term) for term, _ in tree.terms(sent)} <= {tree.Equals, tree.Wildcard, tree.Regex}
+    assert {type(term) for term, _ in condition_tree.terms(sent)} <= {
+        condition_tree.Equals,
+        condition_tree.Wildcard,
+        condition_tree.Regex,
+    }
     assert {value for value in VALUES if DecodedMessage("", canonical({"v": value})).satisfies(sent)} == {*FINDS[query]}
-    assert condition_of(search) == tree.And((parse(query),))
+    assert condition_of(search) == condition_tree.And((parse(query),))
     assert search_cost(search) <= search_cost(encoded_search(sent.operands[0])) + 1
     assert condition_of(upgraded_search(encoded_search(sent.operands[0]))) == condition_of(search)
     assert upgraded_search(search) == search
@@ -108,7 +116,7 @@ def test_a_network_has_exactly_its_addresses(kind, bits, stride):
     chance = random.Random(59)
     for prefix in range(0, bits + 1, stride):
         base = sum(chance.getrandbits(chance.choice((0, 0, 5, 16))) << shift for shift in range(0, bits, 16))
-        term = tree.InNetwork("v", f"{kind(base)}/{prefix}")
+        term = condition_tree.InNetwork("v", f"{kind(base)}/{prefix}")
         for bit in range(bits):
             address = kind(base ^ 1 << bit)
             assert term.accepts(chance.choice((str(address), address.exploded))) == (bit < bits - prefix)

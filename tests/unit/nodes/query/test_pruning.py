@@ -6,28 +6,28 @@ from contextlib import nullcontext
 import pytest
 
 from common import ids
-from common.protocol.messages import Read
+from common.protocol.requests_and_replies import Read
 from common.protocol.search import NO_SEARCH
-from common.query import tree
-from common.query.cost import TimeBudget
+from common.query import condition_tree
 from common.query.loki_labels import Label
 from common.query.protocol.search import condition_of, encoded_search
 from common.query.protocol.summary_requests import Classify, Count, Survey
-from common.query.time_steps import ALL_MS
-from nodes.query.evaluation import searching, service_and_host
-from nodes.query.evaluation.time_steps import Steps
+from common.query.search_cost_limits import TimeBudget
+from common.query.time_buckets import ALL_MS
+from nodes.query.evaluation import apply_search_to_batch, service_and_host
+from nodes.query.evaluation.time_buckets import Steps
 from nodes.query.shortcuts import pruning
-from nodes.query.shortcuts.index import (
+from nodes.query.shortcuts.index_lookups import (
     ansi_colour_detection,
-    column_types,
-    cube_counts,
-    label_fields,
+    logql_label_fields,
+    precomputed_counts,
+    pruning_by_column_type,
     service_and_host_fields,
 )
 from nodes.query.shortcuts.omissions import OmissionCheck
 from nodes.query.shortcuts.readability import ReadabilityCheck
-from nodes.storage.batch import MessageBatch
-from nodes.storage.index import FIELD, MINUTE_MS, TEXT_COLUMN
+from nodes.storage.arrow_batch_exports import MessageBatch
+from nodes.storage.search_index_exports import FIELD, MINUTE_MS, TEXT_COLUMN
 from nodes.storage.segments.index import building
 from tests.unit.nodes.query.small_logs import NOW_MS, indexed_batch, message, reducer_of, search_of, table_request
 from tests.unit.nodes.storage.test_indexes import as_in_0_3_0
@@ -87,7 +87,7 @@ def test_a_part_is_skipped_only_if_it_cannot_match(batch, possible, impossible):
     ],
 )
 def test_a_label_may_have_the_values_of_its_sources_and_its_default(batch, label, value, may_pass):
-    assert pruning.may_pass(tree.OneOf(label.subject, (value,)), batch.index) == may_pass
+    assert pruning.may_pass(condition_tree.OneOf(label.subject, (value,)), batch.index) == may_pass
 
 
 async def test_a_bound_that_is_rounded_to_the_compared_number_proves_nothing():
@@ -101,18 +101,21 @@ async def test_a_list_of_values_that_is_not_complete_proves_nothing(monkeypatch)
     batch = await indexed_batch([message(service=name, n=n) for name, n in (("cart", 1), ("cart", 1), ("shop", "x"))])
     for query in ("-service=cart", "-@service=cart", "@service=sh*", "@service=shop", "n=x"):
         assert pruning.may_match(condition_of(search_of(query)), batch.index), query
-    assert pruning.may_pass(tree.Unreadable("n", "number"), batch.index)
+    assert pruning.may_pass(condition_tree.Unreadable("n", "number"), batch.index)
 
 
 def test_a_search_uses_indexes_up_to_a_number_of_words():
-    words = [tree.Contains(tree.Builtin.TEXT, f"w{number}") for number in range(searching.MOST_WORDS + 1)]
-    assert searching.uses_indexes(encoded_search(tree.Or(tuple(words[1:]))))
-    assert not searching.uses_indexes(encoded_search(tree.Or(tuple(words))))
+    words = [
+        condition_tree.Contains(condition_tree.Builtin.TEXT, f"w{number}")
+        for number in range(apply_search_to_batch.MOST_WORDS + 1)
+    ]
+    assert apply_search_to_batch.uses_indexes(encoded_search(condition_tree.Or(tuple(words[1:]))))
+    assert not apply_search_to_batch.uses_indexes(encoded_search(condition_tree.Or(tuple(words))))
 
 
 @pytest.mark.parametrize(("query", "cost"), [("", 1), ("a=1 b=2", 2), ('msg~"disk.*full" n>1', 3)])
 def test_each_word_and_each_other_term_costs_a_look_up(query, cost):
-    assert searching.index_cost(search_of(query)) == cost
+    assert apply_search_to_batch.index_cost(search_of(query)) == cost
 
 
 @pytest.mark.slow
@@ -123,7 +126,7 @@ async def test_a_search_learns_nothing_that_hides_a_match_from_the_next_one(rele
     expected = {"tags=z": [False, False], "tags=x": [True, False], "state=down": [True, False], "red": [False, True]}
     for query in [*expected] * 2:
         batch.index.verdicts.clear()
-        assert searching.matching(batch, search_of(query)).to_pylist() == expected[query], query
+        assert apply_search_to_batch.matching(batch, search_of(query)).to_pylist() == expected[query], query
 
 
 @pytest.mark.parametrize(
@@ -144,8 +147,8 @@ async def test_an_index_tells_whether_the_field_service_names_every_service(reco
 
 async def test_a_service_in_a_text_is_found_again_after_it_has_been_derived():
     batch = await indexed_batch([message(service="a"), message("Jan  2 03:04:05 box sshd[41]: accepted")])
-    assert service_and_host.column(batch, tree.Builtin.SERVICE).to_pylist() == ["a", "sshd"]
-    assert service_and_host_fields.needs_texts(batch.index, tree.Builtin.SERVICE)
+    assert service_and_host.column(batch, condition_tree.Builtin.SERVICE).to_pylist() == ["a", "sshd"]
+    assert service_and_host_fields.needs_texts(batch.index, condition_tree.Builtin.SERVICE)
     assert not service_and_host_fields.is_named_by("service", batch.index)
 
 
@@ -155,7 +158,7 @@ async def test_a_service_in_a_text_is_found_again_after_it_has_been_derived():
 )
 async def test_a_label_needs_no_source_after_one_that_is_always_set(second, needed):
     batch = await indexed_batch([message(service="a", job="j"), message(job="j", **second)])
-    assert label_fields.sources_in(batch.index, Label("service_name")) == needed
+    assert logql_label_fields.sources_in(batch.index, Label("service_name")) == needed
 
 
 @pytest.mark.parametrize(
@@ -223,12 +226,14 @@ def test_a_scan_vouches_only_for_the_values_that_it_has_read_as_numbers(batch, s
     ],
 )
 def test_a_cube_counts_by_fields_but_leaves_texts_and_types_to_the_rows(batch, query, dimensions, groups):
-    steps = cube_counts.CubeCounter(search_of(query), Steps(ALL_MS, "").at, dimensions).steps(batch.index)
+    steps = precomputed_counts.CubeCounter(search_of(query), Steps(ALL_MS, "").at, dimensions).steps(batch.index)
     assert steps == (groups and [(0, groups)])
 
 
 def test_a_cube_counts_whole_minutes_but_no_shorter_steps(batch):
-    by_minute, by_second = (cube_counts.CubeCounter(NO_SEARCH, Steps(ms, "").at, ()) for ms in (MINUTE_MS, 1_000))
+    by_minute, by_second = (
+        precomputed_counts.CubeCounter(NO_SEARCH, Steps(ms, "").at, ()) for ms in (MINUTE_MS, 1_000)
+    )
     assert by_minute.steps(batch.index) == [(NOW_MS, {(): 2}), (NOW_MS + MINUTE_MS, {(): 1})]
     assert by_second.steps(batch.index) is None
 
@@ -236,7 +241,7 @@ def test_a_cube_counts_whole_minutes_but_no_shorter_steps(batch):
 async def test_a_step_that_includes_its_end_gets_the_messages_precisely_on_it():
     on_end = message()._replace(id=ids.first_id(NOW_MS + MINUTE_MS))
     batch = await indexed_batch([on_end, message(ms=NOW_MS + MINUTE_MS + 1), message(ms=NOW_MS + MINUTE_MS + 2)])
-    counter = cube_counts.CubeCounter(NO_SEARCH, Steps(MINUTE_MS, "").at, (), includes_ends=True)
+    counter = precomputed_counts.CubeCounter(NO_SEARCH, Steps(MINUTE_MS, "").at, (), includes_ends=True)
     assert counter.steps(batch.index) == [(NOW_MS, {(): 1}), (NOW_MS + MINUTE_MS, {(): 2})]
 
 
@@ -282,9 +287,9 @@ async def test_a_request_for_one_field_gets_the_values_that_its_index_has_left_o
     [
         ("plain", {f"{FIELD}plain"}),
         ("coloured", set()),
-        (tree.Builtin.LEVEL, set()),
-        (tree.Builtin.TEXT, {TEXT_COLUMN}),
-        (tree.Builtin.ANY_TEXT, {TEXT_COLUMN, f"{FIELD}plain"}),
+        (condition_tree.Builtin.LEVEL, set()),
+        (condition_tree.Builtin.TEXT, {TEXT_COLUMN}),
+        (condition_tree.Builtin.ANY_TEXT, {TEXT_COLUMN, f"{FIELD}plain"}),
     ],
 )
 async def test_a_search_clears_only_the_old_columns_that_it_reads_and_that_have_no_colours(
@@ -303,4 +308,4 @@ async def test_a_search_clears_only_the_old_columns_that_it_reads_and_that_have_
 )
 async def test_an_index_tells_whether_a_comparison_can_read_a_column(values, kind, may_be_unreadable):
     part = (await indexed_batch([message(v=value) for value in values])).index
-    assert column_types.may_pass(tree.Unreadable("v", kind), f"{FIELD}v", part) == may_be_unreadable
+    assert pruning_by_column_type.may_pass(condition_tree.Unreadable("v", kind), f"{FIELD}v", part) == may_be_unreadable

@@ -5,17 +5,17 @@ import asyncio
 import pyarrow as pa
 import pytest
 
-from common.query import tree
+from common.query import condition_tree
 from common.query.arrow.columns import constant
-from common.query.cost import TimeBudget
+from common.query.condition_tree import Builtin
 from common.query.loki import restoring_pushed_lines
-from common.query.loki.line_accessors import Asked, PushReading
+from common.query.loki.pushed_line_expressions import Asked, PushReading
 from common.query.loki_labels import Label
-from common.query.tree import Builtin
-from nodes.query.evaluation.loki_lines import label_values, numbers, restore_lines_and_labels
+from common.query.search_cost_limits import TimeBudget
+from nodes.query.evaluation.loki_lines import label_values, numeric_comparisons, restore_lines_and_labels
 from nodes.query.shortcuts import pruning
-from nodes.query.shortcuts.index import loki_push_label_fields
-from nodes.storage.batch import MessageBatch
+from nodes.query.shortcuts.index_lookups import loki_push_label_fields
+from nodes.storage.arrow_batch_exports import MessageBatch
 from tests.unit.facade.loki.logql.test_columns import stages_of
 from tests.unit.facade.loki.logql.test_pushed import pushed, restored
 from tests.unit.nodes.query.small_logs import indexed_batch, message
@@ -67,15 +67,17 @@ def test_stored_fields_stand_for_a_label_only_if_they_have_it_as_it_was_sent(par
     [("env", "dev", True), ("env", "eu", False), ("trace", "t", False), ("service_name", "cart", True)],
 )
 def test_a_selector_skips_a_part_in_which_no_stream_has_its_value(part, name, value, may_pass):
-    assert pruning.may_pass(tree.OneOf(label_with(Asked.STREAM_LABEL, name).subject, (value,)), part) == may_pass
+    assert (
+        pruning.may_pass(condition_tree.OneOf(label_with(Asked.STREAM_LABEL, name).subject, (value,)), part) == may_pass
+    )
 
 
 async def test_a_part_with_other_records_is_searched_by_their_fields_too():
     part = (await indexed_batch([*SENT, message(env="test")._replace(id=SENT[0].id[:-12] + "f" * 12)])).index
     label = label_with(Asked.STREAM_LABEL, "env")
     assert loki_push_label_fields.sources_in(part, label) is None
-    assert pruning.may_pass(tree.OneOf(label.subject, ("test",)), part)
-    assert pruning.may_pass(tree.OneOf(label_with(Asked.IN_CLOCK, "env").subject, ("test",)), part)
+    assert pruning.may_pass(condition_tree.OneOf(label.subject, ("test",)), part)
+    assert pruning.may_pass(condition_tree.OneOf(label_with(Asked.IN_CLOCK, "env").subject, ("test",)), part)
 
 
 def test_a_pushed_record_gives_its_reading_and_any_other_its_field():
@@ -135,8 +137,8 @@ def test_only_the_lines_that_have_their_stored_text_are_searched_by_it():
 
 def test_repeated_values_are_respelled_like_single_ones():
     values = pa.array(["5", "0x1p4", None, "5", "many", "0x1p4"])
-    expected = numbers.respelled(values, "number", TimeBudget(60)).to_pylist()
-    assert numbers.respelled(values.dictionary_encode(), "number", TimeBudget(60)).to_pylist() == expected
+    expected = numeric_comparisons.respelled(values, "number", TimeBudget(60)).to_pylist()
+    assert numeric_comparisons.respelled(values.dictionary_encode(), "number", TimeBudget(60)).to_pylist() == expected
     assert float(expected[1]) == 16
 
 

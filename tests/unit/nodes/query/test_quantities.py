@@ -5,19 +5,28 @@ import random
 import pyarrow as pa
 import pytest
 
-from common.query import quantities
-from common.query.arrow import quantities as columns
+from common.query import number_and_unit_parsing
+from common.query.arrow import number_and_unit_parsing as columns
 
 
 @pytest.mark.parametrize(
     ("read", "expected"),
     [
-        (quantities.number, {" 12\t": 12, "-1e3": -1000, "1 2": None, "": None, "nan": None, "1s": None}),
-        (quantities.seconds, {"250ms": 0.25, "2m3s": 123, "-1h 30 min": -5400, "1100MS": 1.1, "1.1s": 1.1, "0": 0}),
-        (quantities.seconds, {"5\u00b5s": 5e-6, "1e-05s": 1e-5, "250": None, "5M": None, "2m3": None, "s": None}),
-        (quantities.seconds, {"1,250 s": None}),
-        (quantities.size, {"1.5 GiB": 3 << 29, "1.1gb": 11e8, "512Mi": 1 << 29, " 7 ": 7, "5m": 5e6, "1,5MB": None}),
-        (quantities.size, {"1,202.0 MiB": 1_202 << 20, "1,024": 1_024, "0,125GB": None, "1,0245 B": None}),
+        (number_and_unit_parsing.number, {" 12\t": 12, "-1e3": -1000, "1 2": None, "": None, "nan": None, "1s": None}),
+        (
+            number_and_unit_parsing.seconds,
+            {"250ms": 0.25, "2m3s": 123, "-1h 30 min": -5400, "1100MS": 1.1, "1.1s": 1.1, "0": 0},
+        ),
+        (
+            number_and_unit_parsing.seconds,
+            {"5\u00b5s": 5e-6, "1e-05s": 1e-5, "250": None, "5M": None, "2m3": None, "s": None},
+        ),
+        (number_and_unit_parsing.seconds, {"1,250 s": None}),
+        (
+            number_and_unit_parsing.size,
+            {"1.5 GiB": 3 << 29, "1.1gb": 11e8, "512Mi": 1 << 29, " 7 ": 7, "5m": 5e6, "1,5MB": None},
+        ),
+        (number_and_unit_parsing.size, {"1,202.0 MiB": 1_202 << 20, "1,024": 1_024, "0,125GB": None, "1,0245 B": None}),
     ],
 )
 def test_values_are_read_as_people_log_them(read, expected):
@@ -26,7 +35,11 @@ def test_values_are_read_as_people_log_them(read, expected):
 
 @pytest.mark.parametrize(
     ("read", "read_column"),
-    [(quantities.number, columns.numbers), (quantities.seconds, columns.seconds), (quantities.size, columns.sizes)],
+    [
+        (number_and_unit_parsing.number, columns.numbers),
+        (number_and_unit_parsing.seconds, columns.seconds),
+        (number_and_unit_parsing.size, columns.sizes),
+    ],
 )
 def test_a_column_is_read_like_its_values(read, read_column):
     chance = random.Random(59)

@@ -7,7 +7,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from common.protocol.messages import Read
+from common.protocol.requests_and_replies import Read
 from common.query.protocol.summary_requests import Survey
 from nodes.query import shortcut_hooks
 from nodes.query.shortcuts import rare_words

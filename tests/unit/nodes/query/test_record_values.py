@@ -7,15 +7,15 @@ from unittest.mock import patch
 import pytest
 
 from common.protocol.log_message import fields_of
-from common.query.dimensions import RECORD_VALUES
+from common.query.derived_record_values import value_of
+from common.query.group_by_dimensions import RECORD_VALUES
 from common.query.parser import parse
 from common.query.protocol.search import Matcher, encoded_search
-from common.query.record_values import value_of
 from nodes.query import shortcut_hooks
 from nodes.query.evaluation import derived_record_values
-from nodes.query.shortcuts.kinds import building
-from nodes.storage.batch import MessageBatch
-from tests.unit.common.query.test_record_values import EXAMPLES
+from nodes.query.shortcuts.message_kind_counts import precompute_for_index
+from nodes.storage.arrow_batch_exports import MessageBatch
+from tests.unit.common.query.test_derived_record_values import EXAMPLES
 from tests.unit.nodes.query.small_logs import message
 from tests.unit.nodes.query.test_shortcuts import HOUR_S, START_S, compare
 from tests.unit.nodes.query.test_stored_kinds import empty_log, seal_fields, stored_groups
@@ -91,7 +91,7 @@ def test_columns_have_the_values_of_single_records():
 @pytest.mark.parametrize("seed", SEEDS)
 def test_every_door_agrees_with_a_live_stream(seed, monkeypatch):
     if seed % 2:  # Then the stored kinds have some fields only for errors, or not at all.
-        monkeypatch.setattr(building, "OPTIONAL_GROUPS", 2)
+        monkeypatch.setattr(precompute_for_index, "OPTIONAL_GROUPS", 2)
     with empty_log(seed) as log:
         messages = []
         for _ in range(4):
@@ -127,7 +127,7 @@ def requests_of_two_environments():
 
 
 def test_indexes_answer_errors_and_rule_out_parts(monkeypatch):
-    monkeypatch.setattr(building, "OPTIONAL_GROUPS", 0)
+    monkeypatch.setattr(precompute_for_index, "OPTIONAL_GROUPS", 0)
     with empty_log() as log:
         log.system.store(requests_of_two_environments())
         log.seal()
@@ -151,7 +151,7 @@ def counts_by_environment(log, search=""):
 
 @pytest.mark.parametrize("other", [None, "production"], ids=["absent", "different"])
 def test_a_field_that_the_stored_kinds_omit_counts_only_for_the_messages_that_have_it(monkeypatch, other):
-    monkeypatch.setattr(building, "MOST_RECORD_FIELDS", 0)
+    monkeypatch.setattr(precompute_for_index, "MOST_RECORD_FIELDS", 0)
     with empty_log() as log:
         groups = seal_fields(log, [{"env": "staging"}, {"env": "staging"}, {"env": other} if other else {}])
         assert "env" not in groups.values
@@ -160,7 +160,7 @@ def test_a_field_that_the_stored_kinds_omit_counts_only_for_the_messages_that_ha
 
 
 def test_an_environment_that_is_stored_only_for_errors_is_still_found_in_other_messages(monkeypatch):
-    monkeypatch.setattr(building, "OPTIONAL_GROUPS", 0)
+    monkeypatch.setattr(precompute_for_index, "OPTIONAL_GROUPS", 0)
     with empty_log() as log:
         groups = seal_fields(log, [{"env": "staging"}, {"env": "production"}, {"env": ""}])
         assert groups.values["env"] == [True]
@@ -169,7 +169,7 @@ def test_an_environment_that_is_stored_only_for_errors_is_still_found_in_other_m
 
 
 def test_an_empty_environment_is_not_counted_where_the_stored_kinds_only_know_that_the_field_exists(monkeypatch):
-    monkeypatch.setattr(building, "OPTIONAL_GROUPS", 0)
+    monkeypatch.setattr(precompute_for_index, "OPTIONAL_GROUPS", 0)
     with empty_log() as log:
         groups = seal_fields(log, [{"env": "staging"}, {"env": "production"}, {"env": ""}])
         assert groups.values["env"] == [True]

@@ -3,17 +3,17 @@
 import pytest
 
 from common import ids
-from common.protocol.messages import Read
-from common.query.dimensions import KIND, VALUE_CHARACTERS, values_of
-from common.query.levels import LEVELS
+from common.protocol.requests_and_replies import Read
+from common.query.group_by_dimensions import KIND, VALUE_CHARACTERS, values_of
+from common.query.log_levels import LEVELS
 from common.query.protocol.partial_count_encoding import FinalSteps
-from common.query.protocol.samples import SAMPLED_CHARACTERS
+from common.query.protocol.sample_encoding import SAMPLED_CHARACTERS
 from common.query.protocol.summary_requests import COUNTED_VALUES, Classify, Count, Sample, Survey
 from common.query.reducers.counts_by_value import REST
-from nodes.query.reducers import counts, fields, patterns, samples, search_pages
+from nodes.query.reducers import counts, field_listing, message_patterns, random_samples, search_pages
 from nodes.query.reducers.base import PortionOverflowError
 from nodes.query.resources.memory import DEFAULT_MEMORY
-from nodes.storage.batch import MessageBatch
+from nodes.storage.arrow_batch_exports import MessageBatch
 from tests.unit.nodes.query.small_logs import NOW_MS, message, reducer_of, search_of
 
 
@@ -146,7 +146,7 @@ def test_a_field_list_adds_up_its_batches_and_has_empty_values():
 
 
 def test_a_field_that_one_batch_has_left_out_is_approximate(monkeypatch):
-    monkeypatch.setattr(fields, "FIELD_NAMES", 1)
+    monkeypatch.setattr(field_listing, "FIELD_NAMES", 1)
     reply = reply_to(Survey(), [message(a=1), message(a=1, b=1)], [message(b=1)])
     assert {name: summary.is_approximate for name, summary in reply.fields} == {"a": False, "b": True}
     assert reply.has_more
@@ -178,7 +178,7 @@ def test_the_form_of_a_match_has_its_own_error():
 
 
 def test_a_portion_with_too_many_forms_leaves_the_reply_as_it_was(monkeypatch):
-    monkeypatch.setattr(patterns, "REPLY_FORMS", 2)
+    monkeypatch.setattr(message_patterns, "REPLY_FORMS", 2)
     reducer = reducer_of(Classify())
     reducer.add([MessageBatch([message("one"), message("two")])])
     with pytest.raises(PortionOverflowError):
@@ -196,7 +196,7 @@ def test_a_sample_divides_the_found_messages_by_the_selection(selection, other_s
 
 
 def test_a_sample_refuses_the_portion_that_would_overfill_its_reply(monkeypatch):
-    monkeypatch.setattr(samples, "MOST_BYTES", 200)
+    monkeypatch.setattr(random_samples, "MOST_BYTES", 200)
     reducer = reducer_of(Sample(names=("host",)))
     batch = MessageBatch([message(host="x" * 90)])
     reducer.add([batch])
@@ -345,7 +345,7 @@ def test_undated_forms_have_their_counts_but_no_example():
 
 
 def test_many_batches_with_one_form_fit_into_the_room_of_one(monkeypatch):
-    monkeypatch.setattr(patterns, "MOST_BYTES", patterns.FORM_BYTES + 2 * patterns.STEP_BYTES)
+    monkeypatch.setattr(message_patterns, "MOST_BYTES", message_patterns.FORM_BYTES + 2 * message_patterns.STEP_BYTES)
     [form] = reply_to(Classify(), *([message()] for _ in range(3))).forms
     assert form.messages == 3
     with pytest.raises(PortionOverflowError):
@@ -361,7 +361,7 @@ def test_a_sample_has_the_step_of_each_message_and_truncates_long_values():
 
 
 def test_a_sample_keeps_its_patterns_whole(monkeypatch):
-    monkeypatch.setattr(samples, "SAMPLED_CHARACTERS", 2)
+    monkeypatch.setattr(random_samples, "SAMPLED_CHARACTERS", 2)
     [chunk] = reply_to(Sample(names=("@pattern",)), [message("disk full")]).chunks
     assert chunk.columns[1].values == ("disk full",)
 

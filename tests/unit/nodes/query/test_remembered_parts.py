@@ -6,19 +6,19 @@ from types import SimpleNamespace
 import pyarrow as pa
 import pytest
 
+from common.query.condition_tree import Unreadable
 from common.query.protocol.summary_requests import Classify, Count, Survey
 from common.query.result_warnings import Caveats, UnreadableValue
-from common.query.tree import Unreadable
-from nodes.query.evaluation import searching
+from nodes.query.evaluation import apply_search_to_batch
 from nodes.query.reducers.table.reducer import ReducedBatch
-from nodes.query.resources import result_packing
+from nodes.query.resources import cached_result_compression
 from nodes.query.resources.memory import DEFAULT_MEMORY, QueryMemory
 from nodes.query.scan.loop import Scan
 from nodes.query.shortcuts import remembered_parts
-from nodes.storage.segments import result_cache
+from nodes.storage.segments import query_result_cache
 from nodes.storage.segments.cache import CacheBudget
-from nodes.storage.segments.result_cache import ENTRY_BYTES, PROTECTED_S, RESULT_SHARE, ResultCache, ResultKey
-from nodes.storage.values import ABOVE_ALL
+from nodes.storage.segments.query_result_cache import ENTRY_BYTES, PROTECTED_S, RESULT_SHARE, ResultCache, ResultKey
+from nodes.storage.value_types import ABOVE_ALL
 from tests.unit.nodes.query.small_logs import NOW_MS, Node, message, reducer_of, search_of, table_request
 from tests.unit.nodes.query.test_shortcuts import HOUR_S, START_S, random_log
 
@@ -49,9 +49,9 @@ async def node_with(files):
 def searched(monkeypatch):
     """The length of each batch that a scan searches."""
     lengths = []
-    matching = searching.matching
+    matching = apply_search_to_batch.matching
     monkeypatch.setattr(
-        searching, "matching", lambda batch, *rest: lengths.append(len(batch)) or matching(batch, *rest)
+        apply_search_to_batch, "matching", lambda batch, *rest: lengths.append(len(batch)) or matching(batch, *rest)
     )
     return lengths
 
@@ -111,7 +111,7 @@ async def test_another_time_step_or_topic_gets_its_own_answer():
 @pytest.mark.slow
 async def test_an_erased_value_leaves_the_cache_at_once_and_does_not_return(monkeypatch):
     uncompressed = SimpleNamespace(compress=lambda data, **_: data, decompress=lambda data, _: data)
-    monkeypatch.setattr(result_packing, "_CODEC", uncompressed)
+    monkeypatch.setattr(cached_result_compression, "_CODEC", uncompressed)
     node = await node_with(FILES[:2])
     entries = node.journal.engine.segments.results._values
     await node.table(BY_USER)
@@ -159,7 +159,7 @@ def test_a_read_that_began_before_an_erasure_leaves_no_result_for_that_part():
 
 def test_a_full_cache_keeps_what_is_in_use_and_evicts_the_rest_later(monkeypatch):
     clock = SimpleNamespace(monotonic=lambda: 0)
-    monkeypatch.setattr(result_cache, "time", clock)
+    monkeypatch.setattr(query_result_cache, "time", clock)
     cache = ResultCache(CacheBudget(2 * ENTRY_BYTES / RESULT_SHARE))
     used, unused, new = keys = [ResultKey(name, "", "", b"") for name in "abc"]
     for key in keys:
@@ -208,8 +208,8 @@ def test_a_packed_result_keeps_its_caveats_and_only_the_rows_of_a_slice():
     caveats = Caveats(approximate={"n"}, unreadable=UnreadableValue(Unreadable("took", "number"), "slow"))
     caveats.skip("n", 2, "many")
     result = ReducedBatch(2, caveats, {"main": pa.table({"n": pa.arange(0, 100_000)})[5:7]})
-    assert result_packing.packed(result, ReducedBatch, most_bytes=1_000).unpacked() == result
-    assert result_packing.packed(result, ReducedBatch, most_bytes=100) is None
+    assert cached_result_compression.packed(result, ReducedBatch, most_bytes=1_000).unpacked() == result
+    assert cached_result_compression.packed(result, ReducedBatch, most_bytes=100) is None
 
 
 def test_large_results_leave_room_for_small_ones():

@@ -4,13 +4,13 @@ import pyarrow as pa
 import pytest
 
 from common.query.column_types import INTERNAL
-from common.query.cost import TimeBudget
-from common.query.dimensions import KIND, LEVEL, PATTERN, TOPIC
+from common.query.group_by_dimensions import KIND, LEVEL, PATTERN, TOPIC
 from common.query.loki_labels import Label
 from common.query.parser import parse
-from nodes.query.evaluation import dimensions, searching
+from common.query.search_cost_limits import TimeBudget
+from nodes.query.evaluation import apply_search_to_batch, group_by_dimensions
 from nodes.query.evaluation.arrow_rows_for_stages import BatchRows
-from nodes.storage.batch import MessageBatch
+from nodes.storage.arrow_batch_exports import MessageBatch
 from tests.unit.nodes.query.small_logs import indexed_batch, message, search_of
 
 MESSAGES = [message(host="a", n=1.5), message(host="b", n="1.5"), message(host="c")]
@@ -98,12 +98,12 @@ def test_a_field_has_its_values_in_both_compositions_of_its_name():
     ],
 )
 def test_a_dimension_tells_what_it_costs_a_scan(name, reads_texts, is_computed):
-    assert dimensions.reads_texts(["env", name]) == reads_texts
-    assert dimensions.cost_of(["env", name]) == 1 + (dimensions.COMPUTED_COST if is_computed else 1)
+    assert group_by_dimensions.reads_texts(["env", name]) == reads_texts
+    assert group_by_dimensions.cost_of(["env", name]) == 1 + (group_by_dimensions.COMPUTED_COST if is_computed else 1)
 
 
 def test_a_label_that_may_be_the_text_reads_the_texts():
-    assert dimensions.reads_texts([Label("log", or_text="line").subject])
+    assert group_by_dimensions.reads_texts([Label("log", or_text="line").subject])
 
 
 @pytest.mark.parametrize(
@@ -118,7 +118,7 @@ def test_a_label_that_may_be_the_text_reads_the_texts():
     ],
 )
 def test_a_search_tells_whether_it_needs_the_texts(query, reads_texts):
-    assert searching.reads_texts(search_of(query)) == reads_texts
+    assert apply_search_to_batch.reads_texts(search_of(query)) == reads_texts
 
 
 def test_a_stored_number_keeps_its_type_when_a_stage_changes_another_field():

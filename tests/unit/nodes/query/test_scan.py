@@ -12,12 +12,12 @@ from common.protocol.search import Search
 from common.query.arrow import strings
 from common.query.parser import parse
 from common.query.protocol.search import encoded_search
-from common.query.text import folded
-from nodes.query.evaluation import filters, searching
-from nodes.storage import sqlite
-from nodes.storage.batch import MessageBatch
+from common.query.text_normalisation import folded
+from nodes.query.evaluation import apply_search_to_batch, filters
+from nodes.storage import legacy_searchable_journal
+from nodes.storage.arrow_batch_exports import MessageBatch
 from nodes.storage.journal import SqliteJournal
-from nodes.storage.values import SegmentLimits
+from nodes.storage.value_types import SegmentLimits
 from tests.support.nodes.journals import range_of, search_page
 
 
@@ -34,8 +34,10 @@ def test_a_word_is_found_in_every_slice_of_a_large_column():
     """Also at its very end, but not across two texts."""
     batch = MessageBatch([Message("", f"{'x' * (filters.SLICE_BYTES // 4)} END{row}") for row in range(10)])
     for row in range(10):
-        assert [other == row for other in range(10)] == searching.matching(batch, Search(f"end{row}")).to_pylist()
-    assert not searching.matching(batch, Search("end0x")).true_count
+        assert [other == row for other in range(10)] == apply_search_to_batch.matching(
+            batch, Search(f"end{row}")
+        ).to_pylist()
+    assert not apply_search_to_batch.matching(batch, Search("end0x")).true_count
 
 
 @pytest.mark.slow
@@ -64,7 +66,7 @@ def test_every_value_of_an_indexed_field_is_found(tmp_path):
 
 
 async def test_the_journal_under_its_earlier_name_searches(tmp_path):
-    with closing(sqlite.SqliteJournal(tmp_path / "journal.sqlite", "test", "a:1")) as journal:
+    with closing(legacy_searchable_journal.SqliteJournal(tmp_path / "journal.sqlite", "test", "a:1")) as journal:
         await journal.commit([range_of([Message(ids.new_id(), text) for text in ("disk 1", "cpu", "disk 2")])], None)
         found, _ = await journal.read("", 10, newest_first=True, wanted=Search("disk"))
         assert ["disk 2", "disk 1"] == [message.msg for message in found]

@@ -7,21 +7,21 @@ import pytest
 
 from common import ids
 from common.errors import Cause, InvalidMessageError, OverrunError
-from common.protocol.messages import Read
+from common.protocol.requests_and_replies import Read
 from common.query.protocol.summary_requests import Count
 from common.query.protocol.tables import Answer
-from common.query.time_steps import ALL_MS
+from common.query.time_buckets import ALL_MS
 from common.runtime.memory_budget import ROOMY
-from nodes.query import scanner
+from nodes.query import query_engine
 from nodes.query.reducers import counts
 from nodes.query.reducers.table import finish_and_encode
 from nodes.query.reducers.table.reducer import TableReducer
 from nodes.query.resources import spill, threads
 from nodes.query.resources.scan_time_limits import BATCH_S, GRACE, PROBE_SHARE, SPLIT_SHARE, ScanLimits
 from nodes.query.resources.scheduling import PrioritySemaphore, WorkTime
-from nodes.query.scan import split_points
+from nodes.query.scan import parallel_split_points
 from nodes.query.scan.loop import Scan
-from nodes.storage.batch import MessageBatch, ScanPortion
+from nodes.storage.arrow_batch_exports import MessageBatch, ScanPortion
 from tests.support.virtual_time import in_virtual_time
 from tests.unit.nodes.query.small_logs import NOW_MS, message, search_of, table_request
 
@@ -72,7 +72,7 @@ class SlowLog:
         return call()
 
     def scan(self, request):
-        return scanner.Scanner(self).scan(request)
+        return query_engine.Scanner(self).scan(request)
 
 
 @pytest.fixture
@@ -80,7 +80,7 @@ def log(monkeypatch):
     """A reply has room for two values of a step."""
     log = SlowLog()
     clock = SimpleNamespace(monotonic=lambda: log.now_s, perf_counter=lambda: log.now_s)
-    for module in ("resources.limits", "scan.loop", "scanner", "resources.turns"):
+    for module in ("resources.limits", "scan.loop", "query_engine", "resources.turns"):
         monkeypatch.setattr(f"nodes.query.{module}.time", clock)
     monkeypatch.setattr(threads, "THREADS", 2)
     monkeypatch.setattr(threads, "USES_ALL_PROCESSORS", True)
@@ -103,7 +103,7 @@ def suggestions(monkeypatch):
         asked.append(SimpleNamespace(cursor=cursor, split_ratio=split_ratio))
         return (PORTIONS[-2][-1].id,)
 
-    monkeypatch.setattr(split_points, "suggest", suggest)
+    monkeypatch.setattr(parallel_split_points, "suggest", suggest)
     return asked
 
 
@@ -257,7 +257,7 @@ async def test_a_step_with_many_values_gets_overtime_if_its_client_can_wait(log,
 
 
 async def test_overtime_has_an_end(log):
-    log.scan_s = 1.5 / scanner.OVERTIME
+    log.scan_s = 1.5 / query_engine.OVERTIME
     assert (await log.scan(Count(step_ms=ALL_MS, by=("host",), ticket=1))).next == end_of(2)
 
 
@@ -266,7 +266,7 @@ async def test_overtime_has_an_end(log):
 @in_virtual_time
 async def test_only_one_large_count_continues_at_a_time(log, memory, turns):
     log.lists, log.memory = PORTIONS[:3], memory
-    shared, request = scanner.Scanner(log), Count(step_ms=ALL_MS, by=("host",), ticket=1)
+    shared, request = query_engine.Scanner(log), Count(step_ms=ALL_MS, by=("host",), ticket=1)
     replies = await at_once(a=shared.scan(request), b=shared.scan(request))
     assert "".join(log.turns) == turns
     assert [reply.steps[0].messages for reply in replies] == [9, 9]
@@ -276,7 +276,7 @@ async def test_only_one_large_count_continues_at_a_time(log, memory, turns):
 @in_virtual_time
 async def test_a_large_count_that_gets_no_turn_in_its_overtime_returns_what_it_has(log):
     log.lists, log.memory, log.waits_s = PORTIONS[:3], LITTLE_MEMORY, {"a": 100, "b": 101}
-    shared, request = scanner.Scanner(log), Count(step_ms=ALL_MS, by=("host",), ticket=1)
+    shared, request = query_engine.Scanner(log), Count(step_ms=ALL_MS, by=("host",), ticket=1)
     first, second = await at_once(a=shared.scan(request), b=shared.scan(request))
     assert first.next is None
     assert second.next == end_of(1)
@@ -296,7 +296,7 @@ async def test_a_large_table_waits_until_another_has_ended(log, free_bytes, monk
     monkeypatch.setattr(TableReducer, "spill", noted_spill)
     monkeypatch.setattr(spill, "FREE_BYTES", free_bytes)
     log.lists, log.memory, log.folder = PORTIONS[:3], LITTLE_MEMORY, tmp_path
-    shared, request = scanner.Scanner(log), table_request(BY_HOST)
+    shared, request = query_engine.Scanner(log), table_request(BY_HOST)
     _, pages = await at_once(a=shared.table(request), b=shared.table(request))
     assert "".join(log.turns) == "abaabb"
     assert spilling == ["b"]
@@ -310,10 +310,10 @@ async def test_a_large_table_waits_until_another_has_ended(log, free_bytes, monk
 )
 @in_virtual_time
 async def test_only_a_quick_table_passes_the_running_ones(log, memory, trial_turns, turns, monkeypatch):
-    monkeypatch.setattr(scanner, "TABLES", 1)
+    monkeypatch.setattr(query_engine, "TABLES", 1)
     monkeypatch.setattr("nodes.query.resources.scheduling.QUICK_TURNS", trial_turns)
     log.lists, log.memory, log.waits_s = PORTIONS[:2], memory, {"a": 10}
-    shared, request = scanner.Scanner(log), table_request(BY_HOST)
+    shared, request = query_engine.Scanner(log), table_request(BY_HOST)
     _, pages = await at_once(a=shared.table(request), b=shared.table(request))
     assert "".join(log.turns) == turns
     assert Answer(pages).messages == 6
@@ -325,7 +325,7 @@ async def test_only_a_quick_table_passes_the_running_ones(log, memory, trial_tur
 @in_virtual_time
 async def test_quick_queries_do_not_wait_beside_four_slow_ones(log, memory, slow_kind):
     log.memory, log.waits_s, log.scan_s = memory, dict.fromkeys("abcd", 10), 0.9
-    shared, loop = scanner.Scanner(log), asyncio.get_running_loop()
+    shared, loop = query_engine.Scanner(log), asyncio.get_running_loop()
 
     async def slow(step_ms):
         if slow_kind == "table":
@@ -371,7 +371,7 @@ async def test_beside_another_query_heavy_portions_begin_small_and_grow_only_whi
         return portions(*bounds, **options)
 
     log.lists, log.scan_s, log.portions = PORTIONS[:2], scan_s, noted_portions
-    shared = scanner.Scanner(log)
+    shared = query_engine.Scanner(log)
     tables = await at_once(**{name: shared.table(table_request(query)) for name in names})
     assert begins_large == plans
     assert Answer(tables[0]).messages == 6
@@ -380,7 +380,7 @@ async def test_beside_another_query_heavy_portions_begin_small_and_grow_only_whi
 @in_virtual_time
 async def test_a_scan_that_has_waited_for_a_thread_still_gets_its_whole_turn(log):
     log.scan_s = 2.5
-    shared = scanner.Scanner(log)
+    shared = query_engine.Scanner(log)
     replies = await at_once(**{name: shared.scan(Count(step_ms=1_000)) for name in "abcd"})
     assert min(reply.next for reply in replies) == end_of(3)
 
@@ -419,7 +419,7 @@ async def test_a_query_that_began_alone_and_a_table_that_merges_much_leave_a_thr
 
     log.memory, log.scan_s, log.waits_s = LITTLE_MEMORY, 60, {"a": 100, "b": 10}
     log.lists = [[message(host=f"host {number}") for number in range(9)], PORTIONS[-1]]
-    shared = scanner.Scanner(log)
+    shared = query_engine.Scanner(log)
     *_, reply = await at_once(a=shared.scan(Count(step_ms=1_000)), b=large(), q=quick())
     assert reply.steps[0].messages == 3
 
@@ -438,7 +438,7 @@ async def test_a_medium_table_does_not_wait_until_larger_ones_have_finished(log)
 
     log.memory, log.scan_s, log.request = LITTLE_MEMORY, 60, request
     log.lists = [[message(host=f"host {number}") for number in range(9)], PORTIONS[-1]]
-    shared, large = scanner.Scanner(log), table_request(f"{BY_HOST} | limit 1")
+    shared, large = query_engine.Scanner(log), table_request(f"{BY_HOST} | limit 1")
     *_, pages = await at_once(a=shared.table(large), b=shared.table(large), q=quick())
     assert Answer(pages).messages == 3
 
@@ -447,7 +447,7 @@ async def test_a_table_whose_last_stages_overrun_is_refused_as_too_costly(log, m
     monkeypatch.setattr(finish_and_encode, "BATCH_S", -1)
     log.lists = PORTIONS[:1]
     with pytest.raises(InvalidMessageError) as refusal:
-        await scanner.Scanner(log).table(table_request(f"{BY_HOST} | where host=a"))
+        await query_engine.Scanner(log).table(table_request(f"{BY_HOST} | where host=a"))
     assert refusal.value.cause is Cause.COSTLY_SEARCH
 
 
@@ -455,7 +455,7 @@ async def test_the_last_stages_of_a_table_have_the_limits_of_the_node_and_stop_w
     given = []
     monkeypatch.setattr(finish_and_encode, "pages_of", lambda _reducer, _unmatched, limits: given.append(limits))
     log.lists, log.memory = PORTIONS[:1], LITTLE_MEMORY
-    shared = scanner.Scanner(log)
+    shared = query_engine.Scanner(log)
     await shared.table(table_request(BY_HOST))
     [limits] = given
     assert limits.memory == shared.memory

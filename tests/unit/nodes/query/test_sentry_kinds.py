@@ -4,7 +4,7 @@ from collections import Counter
 
 from common.formats import sentry_fields as names
 from common.protocol.log_message import fields_of
-from common.query.kinds import kind_keys
+from common.query.message_kinds import classify_record
 from tests.unit.nodes.query.small_logs import message
 from tests.unit.nodes.query.test_shortcuts import START_S
 from tests.unit.nodes.query.test_stored_kinds import empty_log
@@ -31,7 +31,9 @@ def test_a_scan_agrees_with_single_records():
     messages = [
         message("unpaid", ms=1_000 * START_S + number, **fields) for number in range(30) for fields in records(number)
     ]
-    expected = Counter(kind_keys.spelled(kind_keys.key_of(each.msg, fields_of(each.fields))) for each in messages)
+    expected = Counter(
+        classify_record.spelled(classify_record.key_of(each.msg, fields_of(each.fields))) for each in messages
+    )
     assert 7 == len(expected)
     with empty_log(0) as log:
         log.system.store(messages)

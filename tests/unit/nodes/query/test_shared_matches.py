@@ -8,11 +8,11 @@ import pytest
 
 from common import ids
 from common.errors import OverrunError
-from common.protocol.messages import Read
+from common.protocol.requests_and_replies import Read
 from common.query.protocol.summary_requests import Count, Survey
-from nodes.query.evaluation import searching
+from nodes.query.evaluation import apply_search_to_batch
 from nodes.query.evaluation.filters import Evaluator
-from nodes.query.reducers.fields import FieldReducer
+from nodes.query.reducers.field_listing import FieldReducer
 from nodes.query.resources.scan_time_limits import ScanLimits
 from nodes.query.shortcuts import shared_matches
 from tests.unit.nodes.query.small_logs import NOW_MS, Node, indexed_batch, message, search_of
@@ -100,8 +100,8 @@ async def test_a_cancelled_search_leaves_no_matches():
     limits = ScanLimits(math.inf)
     limits.cancel()
     with pytest.raises(OverrunError):
-        searching.matching(batch, NUMBER, limits)
-    assert searching.matching(batch, NUMBER).true_count == 4
+        apply_search_to_batch.matching(batch, NUMBER, limits)
+    assert apply_search_to_batch.matching(batch, NUMBER).true_count == 4
 
 
 @pytest.mark.parametrize(("wait_s", "searches"), [(60, 1), (0, 2)])
@@ -121,6 +121,6 @@ async def test_a_request_waits_for_a_running_search_but_not_for_ever(monkeypatch
     monkeypatch.setattr(Evaluator, "test_texts", slow_test)
     monkeypatch.setattr(shared_matches, "WAIT_S", wait_s)
     with ThreadPoolExecutor(2) as pool:
-        masks = list(pool.map(searching.matching, [batch] * 2, [NUMBER] * 2))
+        masks = list(pool.map(apply_search_to_batch.matching, [batch] * 2, [NUMBER] * 2))
     assert [mask.true_count for mask in masks] == [4, 4]
     assert len(threads) == searches

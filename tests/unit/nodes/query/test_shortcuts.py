@@ -14,12 +14,12 @@ from unittest.mock import patch
 import pytest
 
 from common import ids
-from common.alerts.protocol import Match, Watch
-from common.query.kinds import time_series_stages
+from common.alerts.evaluator_protocol import Match, Watch
+from common.query.message_kinds import time_series_query_stages
 from nodes.query import shortcut_hooks, shortcuts
-from nodes.query.scanner import Scanner
-from nodes.query.shortcuts import kinds
-from nodes.storage.values import ABOVE_ALL, Range, SegmentLimits
+from nodes.query.query_engine import Scanner
+from nodes.query.shortcuts import message_kind_counts
+from nodes.storage.value_types import ABOVE_ALL, Range, SegmentLimits
 from tests.support.facade import NODES, MemorySystem
 from tests.support.selection.cases import quick_only
 from tests.unit.nodes.query.small_logs import ORIGINS, message, search_of
@@ -51,7 +51,7 @@ TIME_LIMITS = [  # No answer may depend on the speed of the machine.
         f"advisor.{name}"
         for name in ("lookups.CHECK_S", "lookups.PROBE_S", "omissions.SEARCH_S", "unreadable.SEARCH_S")
     ),
-    *(f"patterns.{name}" for name in ("RANGE_S", "EXAMPLES_S")),
+    *(f"message_patterns.{name}" for name in ("RANGE_S", "EXAMPLES_S")),
 ]
 
 SEARCHES = [
@@ -77,7 +77,7 @@ QUESTIONS = [
     ("/v1/fields", {"q": "disk"}),
     ("/v1/fields", {"q": "47113"}),
     ("/v1/patterns", {"q": "-full"}),
-    ("/v1/table", {"q": time_series_stages.stages("service, level", 60 * 86_400_000, 0), "step": "60d"}),
+    ("/v1/table", {"q": time_series_query_stages.stages("service, level", 60 * 86_400_000, 0), "step": "60d"}),
     ("/v1/table", {"q": "level=error | stats max(@time) by @record(kind)"}),
     ("/v1/table", {"q": "| stats count(), count() if (level=error) by service", "step": "1h"}),
     ("/v1/table", {"q": "| stats p50(took), first(n), distinct(n) by service"}),
@@ -148,7 +148,11 @@ class RandomLog:
 
     def seal(self, *, has_kinds=False):
         engine = self.journal.engine
-        sizes = engine.sizes._replace(kinds=kinds.INDEXER._replace(least_rows=1)) if has_kinds else engine.sizes
+        sizes = (
+            engine.sizes._replace(kinds=message_kind_counts.INDEXER._replace(least_rows=1))
+            if has_kinds
+            else engine.sizes
+        )
         with patch.object(engine, "sizes", sizes):
             asyncio.run(engine.sealer.seal_all())
 

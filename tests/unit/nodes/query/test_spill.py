@@ -13,12 +13,12 @@ from common.errors import TableLimitError
 from common.protocol.log_message import canonical
 from common.protocol.replication import Record
 from common.runtime.memory_budget import ROOMY
-from facade.query.table import parse
+from facade.query.table_handler import parse
+from nodes.query.query_engine import Scanner
 from nodes.query.reducers import hash_partitions
 from nodes.query.resources import spill
-from nodes.query.scanner import Scanner
 from nodes.storage.journal import SqliteJournal
-from nodes.storage.values import Range
+from nodes.storage.value_types import Range
 
 RECORDS = 800
 SMALL = ROOMY._replace(queries=40_000)

@@ -13,23 +13,29 @@ from msgspec.structs import replace
 from common import ids
 from common.analysis.changes import slowdowns as durations
 from common.analysis.changes.baseline_periods import SteppedPeriod
-from common.analysis.changes.duration_sources import MAX_SOURCES, DurationSource
-from common.analysis.changes.log_reader import LogReader
+from common.analysis.changes.duration_field_discovery import MAX_SOURCES, DurationSource
+from common.analysis.changes.log_queries import LogReader
 from common.analysis.changes.time_series import LineSeries
 from common.protocol.search import NO_SEARCH
-from common.query.dimensions import RECORD_KEY
-from common.query.kinds import time_series_stages
-from common.query.kinds.duration_fields import AFTER_AGENT, IN_TEXT
+from common.query.group_by_dimensions import RECORD_KEY
+from common.query.message_kinds import time_series_query_stages
+from common.query.message_kinds.duration_field_names import AFTER_AGENT, IN_TEXT
 from common.query.protocol.tables import decoded_plan
 from nodes.query import shortcut_hooks
-from nodes.query.evaluation import record_kinds
-from nodes.query.reducers.patterns import PatternReducer
+from nodes.query.evaluation import message_kinds
+from nodes.query.reducers.message_patterns import PatternReducer
 from nodes.query.reducers.table.reducer import TableReducer
-from nodes.query.shortcuts import kind_cells, kinds
-from nodes.query.shortcuts.kinds import building, counts_for_reducers, layout, numbers, row_durations
+from nodes.query.shortcuts import kind_cells, message_kind_counts
+from nodes.query.shortcuts.message_kind_counts import (
+    counts_for_reducers,
+    number_column_encoding,
+    precompute_for_index,
+    read_durations_from_rows,
+    stored_format,
+)
 from nodes.storage.maintenance.compaction.old_index_upgrades import UnindexedSegments
 from nodes.storage.segments.catalog import Tier
-from nodes.storage.values import ABOVE_ALL, KindIndexer, SegmentLimits
+from nodes.storage.value_types import ABOVE_ALL, KindIndexer, SegmentLimits
 from tests.support.selection.cases import quick_only
 from tests.unit.nodes.query.small_logs import message
 from tests.unit.nodes.query.test_shortcuts import HOUR_S, START_S, compare, random_log, switched_off
@@ -100,8 +106,8 @@ FURTHER_QUESTIONS = [
 
 
 @contextlib.contextmanager
-def empty_log(seed=0, indexer=kinds.INDEXER):
-    with random_log(seed) as log, patch.object(building, "ROWS_PER_ID", 3 if seed % 4 == 3 else 0):
+def empty_log(seed=0, indexer=message_kind_counts.INDEXER):
+    with random_log(seed) as log, patch.object(precompute_for_index, "ROWS_PER_ID", 3 if seed % 4 == 3 else 0):
         limits = SegmentLimits(segment_rows=100, group_rows=32, indexed_rows=1, unmerged=0)
         log.journal.engine.sizes = limits._replace(kinds=indexer and indexer._replace(least_rows=1))
         yield log
@@ -133,14 +139,14 @@ def stored_groups(log):
 
     def read(snapshot):
         readers = map(snapshot.reader, snapshot.overlapping("", ABOVE_ALL, newest_first=False))
-        return [layout.read_groups(part) for reader in readers for part in reader.indexes]
+        return [stored_format.read_groups(part) for reader in readers for part in reader.indexes]
 
     return asyncio.run(log.journal.engine.in_background(read))
 
 
 @pytest.mark.parametrize("seed", quick_only([0], SEEDS))
 def test_stored_kinds_change_no_answer(seed, monkeypatch):
-    monkeypatch.setattr(building, "GRAINS", [([30, 5, 180, 1][seed % 4], 0)])
+    monkeypatch.setattr(precompute_for_index, "GRAINS", [([30, 5, 180, 1][seed % 4], 0)])
     monkeypatch.setattr(kind_cells, "FEW_ROWS", 5)
     monkeypatch.setattr(kind_cells, "MOST_ROWS", 50 if seed % 4 == 2 else 1_000)
     monkeypatch.setattr(kind_cells, "QUICK_ROWS", 100)
@@ -248,7 +254,7 @@ def test_messages_that_differ_only_in_lacking_a_field_are_counted_apart():
 
 def test_parts_with_many_groups_or_huge_durations_are_counted_exactly(monkeypatch):
     """257 groups are the fewest whose numbers need two bytes. The range cuts the file, so those numbers are read."""
-    monkeypatch.setattr(building, "FEW", 300)
+    monkeypatch.setattr(precompute_for_index, "FEW", 300)
     messages = [message("done", ms=1_000 * (START_S + index), service=f"s{index}", rt=1e308) for index in range(257)]
     with empty_log() as log:
         log.journal.engine.sizes = log.journal.engine.sizes._replace(segment_rows=300, group_rows=300)
@@ -275,7 +281,7 @@ def seal_fields(log, all_fields, text="done"):
 )
 def test_a_part_stores_a_limited_number_of_groups_and_is_counted_either_way(monkeypatch, field, count, size):
     """The host is optional, so a part does without it. The unreadable values of a duration are not."""
-    monkeypatch.setattr(building, "MOST_GROUPS", 3)
+    monkeypatch.setattr(precompute_for_index, "MOST_GROUPS", 3)
     with empty_log() as log:
         groups = seal_fields(log, [{field: word} for word in WORDS[:count]])
         rows = log.ask("/v1/table", {"q": f"| stats count(), max(@time) by {field}"})["rows"]
@@ -285,14 +291,14 @@ def test_a_part_stores_a_limited_number_of_groups_and_is_counted_either_way(monk
 
 
 def test_a_part_does_not_store_groups_with_long_values(monkeypatch):
-    monkeypatch.setattr(building, "FEW_VALUE_BYTES", 200)
+    monkeypatch.setattr(precompute_for_index, "FEW_VALUE_BYTES", 200)
     with empty_log() as log:
         assert seal_fields(log, [{"rt": letter * 90} for letter in "abc"]) is None
 
 
 @pytest.mark.parametrize(("values", "is_stored"), [([1, "a"], True), ([1, "a", "b"], False), ([1, 10**30 + 1], False)])
 def test_a_duration_is_not_stored_with_many_unreadable_values_or_a_huge_one(monkeypatch, values, is_stored):
-    monkeypatch.setattr(building, "MOST_UNREADABLE", 1)
+    monkeypatch.setattr(precompute_for_index, "MOST_UNREADABLE", 1)
     with empty_log() as log:
         groups = seal_fields(log, [{"rt": value, "size": 1} for value in values])
 
@@ -310,7 +316,7 @@ def test_a_duration_is_not_stored_with_many_unreadable_values_or_a_huge_one(monk
     ids=["a field with the name of an extraction", "an unreadable extraction", "no extraction"],
 )
 def test_unusual_fields_get_the_plain_answer(monkeypatch, text, all_fields, query):
-    monkeypatch.setattr(building, "MOST_UNREADABLE", 0)
+    monkeypatch.setattr(precompute_for_index, "MOST_UNREADABLE", 0)
     with empty_log() as log:
         assert seal_fields(log, all_fields, text)
         compare(log.ask, "/v1/table", {"q": query})
@@ -318,12 +324,12 @@ def test_unusual_fields_get_the_plain_answer(monkeypatch, text, all_fields, quer
 
 @pytest.mark.parametrize(("size", "stored"), [(256, b"\xff"), (257, b"\xff\x00")])
 def test_the_group_of_a_row_has_as_many_bytes_as_in_the_files_of_earlier_releases(size, stored):
-    groups = layout.KindGroups({RECORD_KEY: ["done"] * size}, [], {}, [])
+    groups = stored_format.KindGroups({RECORD_KEY: ["done"] * size}, [], {}, [])
     codes = pa.array([255])
 
-    sections = layout.sections_of(groups, codes, layout.cell_for_each(codes, pa.array([0])), {})
+    sections = stored_format.sections_of(groups, codes, stored_format.cell_for_each(codes, pa.array([0])), {})
 
-    assert sections[layout.CODES] == stored
+    assert sections[stored_format.CODES] == stored
 
 
 def test_lines_without_a_duration_are_reported_even_if_no_other_line_matches():
@@ -354,7 +360,7 @@ def test_a_duration_is_counted_in_a_part_beside_one_that_has_none():
 
 
 def test_a_message_in_the_first_millisecond_of_a_step_is_counted_in_that_step(monkeypatch):
-    monkeypatch.setattr(building, "GRAINS", [(30, 0)])
+    monkeypatch.setattr(precompute_for_index, "GRAINS", [(30, 0)])
     with empty_log() as log:
         groups = seal_fields(log, [{}] * 61)
         assert len(groups.intervals) == 1
@@ -367,19 +373,19 @@ def test_a_message_in_the_first_millisecond_of_a_step_is_counted_in_that_step(mo
 def test_the_tables_of_views_read_no_row_of_a_whole_part():
     with empty_log() as log:
         add(log, 60)
-        with patch.object(TableReducer, "prepare", None), patch.object(layout, "read_codes", None):
+        with patch.object(TableReducer, "prepare", None), patch.object(stored_format, "read_codes", None):
             for query in (COUNTS, DURATIONS, NEW_ERRORS, HOSTS):
                 assert log.ask("/v1/table", {"q": query, "step": "30m"})["rows"]
 
 
 def test_edges_short_steps_and_thresholds_need_no_plain_scan(monkeypatch):
-    monkeypatch.setattr(building, "GRAINS", [(30, 0)])
+    monkeypatch.setattr(precompute_for_index, "GRAINS", [(30, 0)])
     with empty_log() as log:
         add(log, 60)
         with patch.object(TableReducer, "prepare", None):
             for query, step in ((DURATIONS, "30m"), (DURATIONS, "50s"), (SLOW, "30m")):
                 assert log.ask("/v1/table", {"q": query, "step": step}, (7, 163))["rows"]
-            with patch.object(row_durations, "_read", None):
+            with patch.object(read_durations_from_rows, "_read", None):
                 assert not log.ask("/v1/table", {"q": f"rt>2 {COUNTS}", "step": "30m"})["rows"]
 
 
@@ -424,7 +430,7 @@ def test_a_refresh_computes_only_the_new_parts_and_the_one_at_the_moving_edge(qu
             add_hour(log, hour)
         first = log.ask(*question, (7, 240))
         assert first["rows"]
-        with patch.object(row_durations, "cells_of", None):
+        with patch.object(read_durations_from_rows, "cells_of", None):
             assert log.ask(*question, (7, 240)) == first
 
         add_hour(log, 3)
@@ -461,7 +467,7 @@ def test_a_search_for_several_kinds_derives_the_kind_of_each_line_once():
     terms = [("cart", "saved"), ("cart", "paid"), ("shop", "saved"), ("*", "sent"), ("shop", "lost")]
     query = " OR ".join(f'@service={service} @record(kind) = "{word}"' for service, word in terms)
     lines = list(itertools.product(("cart", "shop", "web"), WORDS))
-    with empty_log() as log, patch.object(record_kinds, "keys_of", side_effect=record_kinds.keys_of) as derived:
+    with empty_log() as log, patch.object(message_kinds, "keys_of", side_effect=message_kinds.keys_of) as derived:
         log.system.store([message(word, ms=1_000 * START_S, service=service) for service, word in lines])
         rows = log.ask("/v1/table", {"q": f"{query} | stats count() by service, msg"})["rows"]
 
@@ -487,7 +493,7 @@ def test_a_search_for_several_kinds_derives_the_kind_of_each_line_once():
     ],
 )
 def test_stored_numbers_come_back_exactly(column):
-    stored = numbers.decoded(numbers.encoded({"column": column}))["column"]
+    stored = number_column_encoding.decoded(number_column_encoding.encoded({"column": column}))["column"]
 
     assert stored.cast(column.type).equals(column.fill_null(0))
 
@@ -517,8 +523,8 @@ def test_changes_can_name_many_or_long_services_that_have_durations_in_texts():
 )
 def test_only_the_stages_of_a_series_are_computed_in_one_pass(step_s, old, new, is_taken):
     step_ms = 1_000 * step_s
-    query = time_series_stages.stages(
-        "@service, level", step_ms, time_series_stages.origin_of(1_000 * START_S, step_ms)
+    query = time_series_query_stages.stages(
+        "@service, level", step_ms, time_series_query_stages.origin_of(1_000 * START_S, step_ms)
     ).replace(old, new)
     with empty_log(indexer=None) as log:
         add(log, 20)
@@ -540,7 +546,7 @@ def test_parts_with_different_groups_are_reduced_together():
 
 
 def test_the_access_log_of_a_php_site_gets_stored_kinds(monkeypatch):
-    monkeypatch.setattr(building, "MOST_GROUPS", 3)
+    monkeypatch.setattr(precompute_for_index, "MOST_GROUPS", 3)
     monkeypatch.setattr("nodes.query.evaluation.error_dimensions.FEW_TEXTS", 3)
     line = '10.0.0.1 - - [02/Jan/2024:03:04:05 +0000] "GET /a.php?{}=column HTTP/1.1" 200 5 "http://a.example/" "curl"'
     with empty_log() as log:
@@ -552,7 +558,7 @@ def test_the_access_log_of_a_php_site_gets_stored_kinds(monkeypatch):
 
 
 def test_a_portion_reads_the_durations_of_a_limited_number_of_rows(monkeypatch):
-    monkeypatch.setattr(building, "GRAINS", [(30, 0)])
+    monkeypatch.setattr(precompute_for_index, "GRAINS", [(30, 0)])
     monkeypatch.setattr(kind_cells, "QUICK_ROWS", 45)
     with empty_log() as log, patch.object(kind_cells, "_quick_parts", return_value={}) as quick_parts:
         add(log, 30)
@@ -585,17 +591,17 @@ def test_an_erased_line_leaves_the_answers_at_once_and_the_stored_kinds_with_its
 def upgrade(log):
     """Let the background job look at all segments as after a start; returns how many it rewrites."""
     engine = log.journal.engine
-    engine.sizes = engine.sizes._replace(kinds=kinds.INDEXER._replace(least_rows=1))
+    engine.sizes = engine.sizes._replace(kinds=message_kind_counts.INDEXER._replace(least_rows=1))
     engine.compactor._unindexed = UnindexedSegments(engine, Tier.FILE)
     return sum(asyncio.run(engine.compactor.add_index()) for _ in range(3))
 
 
-@pytest.mark.parametrize("indexer", [None, kinds.INDEXER], ids=["without kinds", "with other rules"])
+@pytest.mark.parametrize("indexer", [None, message_kind_counts.INDEXER], ids=["without kinds", "with other rules"])
 def test_the_segment_of_an_earlier_release_is_rewritten_once(indexer):
     with empty_log(indexer=indexer) as log:
         with (
             patch("nodes.storage.segments.writer.INDEX_VERSION", 2),
-            patch("nodes.storage.segments.index.kind_counts_hook.KINDS", "kinds 0 "),
+            patch("nodes.storage.segments.index.message_kind_counts_hook.KINDS", "kinds 0 "),
         ):
             add(log, 10, ["fine"])
         assert stored_groups(log) == [None]
@@ -606,9 +612,11 @@ def test_the_segment_of_an_earlier_release_is_rewritten_once(indexer):
         assert log.ask(*QUESTIONS[1]) == answer
 
 
-@pytest.mark.parametrize("indexer", [kinds.INDEXER, KindIndexer(lambda *_: 1 / 0, 1)], ids=["too many", "a fault"])
+@pytest.mark.parametrize(
+    "indexer", [message_kind_counts.INDEXER, KindIndexer(lambda *_: 1 / 0, 1)], ids=["too many", "a fault"]
+)
 def test_a_part_that_declines_is_sealed_and_answered_and_not_tried_again(indexer, monkeypatch):
-    monkeypatch.setattr(building, "MOST_GROUPS", 2)
+    monkeypatch.setattr(precompute_for_index, "MOST_GROUPS", 2)
     monkeypatch.setattr("nodes.storage.segments.writer.INDEX_VERSION", 2)
     with empty_log(indexer=indexer) as log:
         add(log, 20, ["one", "two", "three"])

@@ -2,10 +2,10 @@
 
 import asyncio
 
-from common.client.log import loop_time
+from common.client.log_client import loop_time
 from common.errors import TableLimitError
 from common.query.protocol.tables import Tabulate, Tabulated
-from nodes.query.reducers.table.pages import UNFETCHED_S, TablePager
+from nodes.query.reducers.table.result_pages import UNFETCHED_S, TablePager
 from tests.support.virtual_time import in_virtual_time
 
 

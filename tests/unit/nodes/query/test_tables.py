@@ -10,7 +10,7 @@ from common.query.stages import fill
 from nodes.query.reducers import grouping
 from nodes.query.reducers.table import finish_and_encode, ungrouped_rows
 from nodes.query.resources.memory import DEFAULT_MEMORY
-from nodes.storage.batch import MessageBatch
+from nodes.storage.arrow_batch_exports import MessageBatch
 from tests.unit.nodes.query.small_logs import NOW_MS, message, reducer_of, table_request
 
 MESSAGES = [

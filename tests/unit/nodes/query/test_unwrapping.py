@@ -5,8 +5,8 @@ import random
 import pyarrow as pa
 import pytest
 
-from common.formats.unwrapping import unwrapped
-from common.query.arrow.unwrapping import inner_texts
+from common.formats.unwrap_inner_message import unwrapped
+from common.query.arrow.unwrap_inner_messages import inner_texts
 from tests.support.selection.cases import quick_only
 
 NAMES = ("msg", "msg", "message", "log", "text", "a", "b.c", "xmsg", "fields", "1", 'a\\"msg')

@@ -11,22 +11,22 @@ from msgspec.structs import replace
 from common import ids
 from common.errors import StoreError
 from common.protocol.log_message import Message, canonical
-from common.protocol.messages import Read, ReadSince
 from common.protocol.packed_batch import Packed
 from common.protocol.replication import PackedRecords
+from common.protocol.requests_and_replies import Read, ReadSince
 from common.protocol.search import NO_SEARCH
-from common.query.dimensions import values_of
+from common.query.group_by_dimensions import values_of
 from common.query.parser import parse
 from common.query.protocol.search import Matcher, encoded_search
 from common.query.protocol.summary_requests import Classify, Count, Survey
-from common.query.time_steps import ALL_MS
+from common.query.time_buckets import ALL_MS
 from common.topics import includes, shown_name
-from nodes.query.scanner import Scanner
-from nodes.storage.db.files import segments_of
+from nodes.query.query_engine import Scanner
+from nodes.storage.db.locking_and_opening import segments_of
 from nodes.storage.journal import SqliteJournal
-from nodes.storage.log import scan_portions
+from nodes.storage.log import dividing_scans
 from nodes.storage.segments import catalog, topic_sql_conditions
-from nodes.storage.values import HOUR_MS, Range, SegmentLimits
+from nodes.storage.value_types import HOUR_MS, Range, SegmentLimits
 from tests.support.nodes.journals import commit_own, range_of
 
 START_MS = 497_000 * HOUR_MS
@@ -144,7 +144,7 @@ async def test_reads_equal_those_of_a_log_with_only_the_requested_topics(journal
             monkeypatch.setattr(module, "FEW_TOPICS", 1)
     if seed == 1:  # a scan ends after each portion
         journal.scan_s = 0.0
-        monkeypatch.setattr(scan_portions, "FIRST_ROWS", 2)
+        monkeypatch.setattr(dividing_scans, "FIRST_ROWS", 2)
 
     unfiltered = [(topics, "") for topics in REQUESTED]
     for topics, query in unfiltered + [(rng.choice(REQUESTED[4:]) if seed else None, query) for query in QUERIES]:

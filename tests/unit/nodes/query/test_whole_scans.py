@@ -7,13 +7,13 @@ from msgspec.structs import replace
 
 from common import ids
 from common.protocol.log_message import Message
-from common.protocol.messages import Read
-from common.query.dimensions import VALUE_CHARACTERS, values_of
+from common.protocol.requests_and_replies import Read
+from common.query.group_by_dimensions import VALUE_CHARACTERS, values_of
 from common.query.protocol.summary_requests import Classify, Count, Survey
 from common.query.protocol.tables import Answer
-from common.query.time_steps import ALL_MS, HOUR_MS
-from nodes.query import scanner
-from nodes.query.reducers import patterns
+from common.query.time_buckets import ALL_MS, HOUR_MS
+from nodes.query import query_engine
+from nodes.query.reducers import message_patterns
 from nodes.query.resources.scan_time_limits import ScanLimits
 from nodes.query.scan.loop import Scan
 from nodes.query.shortcuts import hourly_sums
@@ -123,10 +123,10 @@ async def test_a_table_that_takes_several_turns_counts_each_message_once(node):
 
 
 async def test_a_table_that_is_too_slow_for_a_trial_waits_for_its_turn(node, monkeypatch):
-    monkeypatch.setattr(scanner, "TABLES", 1)
+    monkeypatch.setattr(query_engine, "TABLES", 1)
     monkeypatch.setattr("nodes.query.resources.scheduling.QUICK_TURNS", 1)
     node.journal.scan_s = 0
-    shared = scanner.Scanner(node.journal)
+    shared = query_engine.Scanner(node.journal)
     tables = await asyncio.gather(*(shared.table(table_request(f"{EXTRACT} | stats max(n)")) for _ in range(2)))
     assert [list(Answer(pages).rows()) for pages in tables] == [[[5]], [[5]]]
 
@@ -139,7 +139,7 @@ async def test_an_unmatched_message_is_counted_up_to_its_own_id(node, newest_fir
 
 
 async def test_a_reply_with_room_for_one_form_has_one_and_the_next_replies_have_the_others(node, monkeypatch):
-    monkeypatch.setattr(patterns, "REPLY_FORMS", 1)
+    monkeypatch.setattr(message_patterns, "REPLY_FORMS", 1)
     request = Classify(after=MESSAGES[3].id)
     first = await node.scan(request)
     second = await node.scan(replace(request, before=first.next))

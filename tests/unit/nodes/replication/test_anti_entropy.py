@@ -11,7 +11,6 @@ import pytest
 from common import ids
 from common.errors import StoreError
 from common.protocol.log_message import Message
-from common.protocol.messages import PAGE_MESSAGES, Page
 from common.protocol.replication import (
     ERASURE,
     REPEATED,
@@ -25,12 +24,13 @@ from common.protocol.replication import (
     Verified,
     Verify,
 )
+from common.protocol.requests_and_replies import PAGE_MESSAGES, Page
 from common.rpc.client import PipelinedTransport
 from nodes.replication import anti_entropy
 from nodes.replication.anti_entropy import COMPARE_S, ERASURES_AT_ONCE, IN_FLIGHT_MS, RECENT_HOURS, AntiEntropy
-from nodes.storage.values import HOUR_MS, Range
+from nodes.storage.value_types import HOUR_MS, Range
 from nodes.topics.retention import expire
-from scripts.launcher.ports import free_addresses
+from scripts.launcher.free_ports import free_addresses
 from tests.support.nodes import replicas
 from tests.support.nodes.driven_core import A, B, set_of
 from tests.support.nodes.journals import messages_in

@@ -11,23 +11,23 @@ from msgspec.structs import replace
 from common import config
 from common.cluster.cluster_id_gate import NetworkGate
 from common.cluster.cluster_ids import DEFAULT_NODES, ClusterId
+from common.cluster.host_roster import Roster
 from common.cluster.process_cluster_id import Mismatch, profile_of
-from common.cluster.roster import Roster
 from common.errors import FatalError, StoreError, UnreachableError
 from common.ids import last_id
 from common.protocol.cluster_identity import Certainty, Identified
 from common.protocol.log_message import Message
-from common.protocol.messages import Lookup, LookupResult
 from common.protocol.replication import InSyncSet, Member
+from common.protocol.requests_and_replies import Lookup, LookupResult
 from common.protocol.roster_exchange import HostEntry
 from nodes.replication.cluster_id import NodeIdentity
 from nodes.storage.archive import manifest
 from nodes.storage.archive.bucket import Bucket
 from nodes.storage.archive.manifest import ArchiveManifest, Head
 from nodes.storage.journal import SqliteJournal
-from nodes.storage.recovery import snapshots
+from nodes.storage.recovery import copying_journal_files
 from nodes.storage.recovery.backups import incremental_file_updates
-from nodes.storage.recovery.from_bucket import restore_journal
+from nodes.storage.recovery.restore_from_bucket import restore_journal
 from scripts.command_line.admin import restore as restore_command
 from tests.support.nodes.journals import range_of
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
@@ -79,7 +79,7 @@ def test_a_backup_keeps_the_id_in_its_cluster_and_forks_it_elsewhere(tmp_path):
     assert FINAL == started(tmp_path / "a", profile(A, A)).held
     assert FINAL == incremental_file_updates.back_up(tmp_path / "a", tmp_path / "backup")[0].cluster_id
     for name in "bc":
-        snapshots.copy_to_journal(tmp_path / "backup", tmp_path / name)
+        copying_journal_files.copy_to_journal(tmp_path / "backup", tmp_path / name)
 
     assert FINAL == started(tmp_path / "b", profile(B, A, B), draws="x").held
     assert ("a.x", Certainty.FINAL) == started(tmp_path / "c", profile(C, C), draws="x").held

@@ -1,21 +1,21 @@
-"""How nodes.replication.runtime executes the effects of a core, with a scripted journal and scripted peers."""
+"""How nodes.replication.io_runtime executes the effects of a core, with a scripted journal and scripted peers."""
 
 import asyncio
 from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from common.cluster.roster import Roster
+from common.cluster.host_roster import Roster
 from common.errors import StoreError, TimedOutError
 from common.protocol import codec
 from common.protocol.log_message import Message
-from common.protocol.messages import Append, Appended, Code, Ping, failure
 from common.protocol.packed_batch import WORTH_PACKING, wire_fields
 from common.protocol.replication import Heartbeat, Lineage
+from common.protocol.requests_and_replies import Append, Appended, Code, Ping, failure
 from common.protocol.roster_exchange import HostEntry
 from nodes.replication.core.effects import AppendOutcome, Commit, LoadRecords, NewIncarnation, Send
 from nodes.replication.core.state_machine import DEFAULT
-from nodes.replication.runtime import FORWARD_S, IDLE_S, Replicator, outcome_of_forwarding
+from nodes.replication.io_runtime import FORWARD_S, IDLE_S, Replicator, outcome_of_forwarding
 from tests.support.nodes.driven_core import INCARNATION, A, B, C, DrivenCore, id_of, set_of, vector
 from tests.support.nodes.journals import packed_of
 from tests.support.virtual_time import in_virtual_time

@@ -7,12 +7,12 @@ from unittest.mock import AsyncMock
 import pytest
 
 from common.ids import last_id
-from common.protocol.messages import Code
 from common.protocol.replication import Record
+from common.protocol.requests_and_replies import Code
 from common.protocol.snapshot_transfer import FetchedRecords, FetchRecords
 from nodes.replication.segment_repair import SegmentRepair, describe_damage
 from nodes.storage.maintenance.job_interface import ChangeSignal
-from nodes.storage.values import ABOVE_ALL
+from nodes.storage.value_types import ABOVE_ALL
 from tests.support.nodes.peers import ScriptedPeers
 from tests.support.virtual_time import in_virtual_time
 

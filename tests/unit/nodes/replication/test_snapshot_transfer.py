@@ -10,14 +10,14 @@ from common import ids
 from common.errors import InvalidMessageError
 from common.protocol.admin import Inspect
 from common.protocol.log_message import Message
-from common.protocol.messages import Code, Ping, Read, State
+from common.protocol.requests_and_replies import Code, Ping, Read, State
 from common.protocol.snapshot_transfer import ReadSnapshot, TakeSnapshot
 from common.rpc.client import PipelinedTransport
 from common.rpc.server import Server
 from nodes.replication.snapshot_transfer import SNAPSHOTS, Download, SnapshotSource
 from nodes.storage import recovery
-from nodes.storage.db.files import segments_of
-from scripts.launcher.ports import free_addresses
+from nodes.storage.db.locking_and_opening import segments_of
+from scripts.launcher.free_ports import free_addresses
 from tests.support.nodes.driven_core import A, B, set_of
 from tests.support.nodes.journals import check_journal, commit_own, messages_in, numbered_entries, opened, range_of
 from tests.support.selection.cases import quick_only

@@ -1,4 +1,4 @@
-"""Tests of the ticks of nodes.replication.runtime, in the virtual time of the simulator."""
+"""Tests of the ticks of nodes.replication.io_runtime, in the virtual time of the simulator."""
 
 import itertools
 
@@ -7,7 +7,7 @@ import pytest
 from common import ids
 from common.protocol.log_message import Message
 from nodes.replication.core.state_machine import Core
-from nodes.replication.runtime import IDLE_S, TICK_S, Replicator
+from nodes.replication.io_runtime import IDLE_S, TICK_S, Replicator
 from tests.simulation.world import Network, Process, Wire, World
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
 

@@ -7,8 +7,8 @@ from unittest.mock import AsyncMock
 import pytest
 
 from common.protocol.admin import ArchiveReport, report
-from common.protocol.messages import State
 from common.protocol.replication import NO_SET
+from common.protocol.requests_and_replies import State
 from nodes.replication.snapshot_transfer import REPLAY_COST, wait_for_source
 from tests.support.nodes.driven_core import INCARNATION, A, B, C, DrivenCore, set_of
 from tests.support.nodes.peers import ScriptedPeers

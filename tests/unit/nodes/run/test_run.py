@@ -7,13 +7,13 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from common import config
+from common.cluster.host_roster import Roster, RosterFile, write_roster
 from common.cluster.process_cluster_id import IdFollower
-from common.cluster.roster import Roster, RosterFile, write_roster
 from common.errors import FatalError, UnreachableError
-from common.protocol.messages import State
+from common.protocol.requests_and_replies import State
 from common.protocol.roster_exchange import HostEntry
 from common.rpc.server import IN_FLIGHT
-from common.runtime import memory_budget, process
+from common.runtime import memory_budget, process_setup
 from nodes.run import hazelcast_map, logging_node, messages_node
 from nodes.run.logging_node import Options
 from tests.support.virtual_time import in_virtual_time
@@ -53,7 +53,7 @@ async def test_a_messages_node_follows_the_hosts_and_stops_its_alerts_before_it_
     }
     for name, part in parts.items():
         monkeypatch.setattr(messages_node, name, part)
-    monkeypatch.setattr(process, "stop_on_signal", lambda: signalled)
+    monkeypatch.setattr(process_setup, "stop_on_signal", lambda: signalled)
     asyncio.get_running_loop().call_later(5, signalled.set)
     settings = config.Config()
     await messages_node.run(settings, IdFollower.of(settings, hosts, "b:5001"), Mock(), None, hosts, directory=tmp_path)
@@ -141,7 +141,7 @@ def run_logging_node(monkeypatch, hosts, tmp_path):
 
     async def run(act, **tables):
         signalled = asyncio.Event()
-        monkeypatch.setattr(process, "stop_on_signal", lambda: signalled)
+        monkeypatch.setattr(process_setup, "stop_on_signal", lambda: signalled)
 
         async def run_map(_settings, _options, node, *_others, **named):
             act(signalled, SimpleNamespace(node=node, **named))
@@ -171,7 +171,7 @@ async def test_a_logging_node_uses_its_settings_and_its_peers_and_leaves_when_it
     assert parts.identity.profile.cluster_id == parts.journal.cluster.cluster_id.text != ""
     assert parts.replicator.core.left
     shares = memory_budget.shares(config.Config())
-    logging_node.allocator.fit_into.assert_called_once_with(shares)
+    logging_node.malloc_tuning.fit_into.assert_called_once_with(shares)
     logging_node.threads.fit_into.assert_called_once_with(shares.queries)
     assert IN_FLIGHT == logging_node.Server.call_args.kwargs["peer_in_flight"]
     assert State.LEAVING is parts.node.state()

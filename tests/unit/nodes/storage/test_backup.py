@@ -15,14 +15,14 @@ from common.protocol.cluster_identity import Certainty
 from common.protocol.replication import InSyncSet, Member
 from nodes.storage import recovery
 from nodes.storage.db.connections import exclusive
-from nodes.storage.db.files import segments_of
+from nodes.storage.db.locking_and_opening import segments_of
 from nodes.storage.journal import SqliteJournal
-from nodes.storage.recovery import snapshots
+from nodes.storage.recovery import copying_journal_files
 from nodes.storage.recovery.backups import incremental_file_updates
 from nodes.storage.segments.catalog import ending_of
 from scripts.command_line import program
-from scripts.launcher.cluster import Cluster
-from scripts.launcher.ports import write_config
+from scripts.launcher.free_ports import write_config
+from scripts.launcher.local_cluster import Cluster
 from tests.support.nodes.journals import (
     ORIGIN,
     check_journal,
@@ -51,7 +51,7 @@ async def restored(folder):
     """The messages of a journal that is made from a backup."""
     path = folder.parent / "restored.sqlite"
     recovery.remove(path)
-    snapshots.copy_to_journal(folder, path)
+    copying_journal_files.copy_to_journal(folder, path)
     with opened(path) as journal:
         await check_journal(journal)
         return await messages_in(journal)
@@ -156,7 +156,7 @@ def test_the_journal_of_an_earlier_version_is_backed_up(paths, name):
     manifest, _ = incremental_file_updates.back_up(path, folder)
 
     assert manifest.messages > 0
-    assert manifest == snapshots.copy_to_journal(folder, path.with_name("other.sqlite"))
+    assert manifest == copying_journal_files.copy_to_journal(folder, path.with_name("other.sqlite"))
 
 
 @pytest.mark.slow
@@ -258,8 +258,8 @@ async def test_a_restored_journal_gets_a_new_name_and_keeps_only_an_in_sync_set_
         await journal.commit([range_of(ENTRIES[:1])], backed_up)
         incremental_file_updates.back_up(path, folder)
         await journal.commit([], latest)
-    snapshots.copy_to_journal(folder, folder.parent / "new.sqlite")
-    snapshots.copy_to_journal(folder, path)
+    copying_journal_files.copy_to_journal(folder, folder.parent / "new.sqlite")
+    copying_journal_files.copy_to_journal(folder, path)
 
     assert "b:1" not in recovery.nodes_of(folder.parent / "new.sqlite")
     assert "b:1" in recovery.nodes_of(path)
@@ -268,7 +268,7 @@ async def test_a_restored_journal_gets_a_new_name_and_keeps_only_an_in_sync_set_
         assert latest == replaced.opened.in_sync
         await add(replaced, 1, 2, seal=False)
     with pytest.raises(StoreError, match="lacks records that this journal has"):
-        snapshots.copy_to_journal(folder, path)
+        copying_journal_files.copy_to_journal(folder, path)
 
 
 async def test_a_journal_with_a_provisional_id_has_forgotten_its_in_sync_set(path):
@@ -321,7 +321,7 @@ def test_a_journal_that_was_found_damaged_is_neither_backed_up_nor_opened(paths)
 
 @pytest.mark.slow
 async def test_many_new_segments_are_copied_and_the_database_is_flushed_before_it_is_put_in_place(paths, monkeypatch):
-    monkeypatch.setattr(snapshots, "LATE_SEGMENTS", 0)
+    monkeypatch.setattr(copying_journal_files, "LATE_SEGMENTS", 0)
     path, folder = paths
     with opened(path) as journal:
         await add(journal, 0, 1)
@@ -342,7 +342,7 @@ async def test_a_restore_removes_the_write_ahead_log_of_a_deleted_journal(paths)
     path.unlink()
     left = path.with_name(f"{path.name}-wal")
     left.write_bytes(b"old pages")
-    snapshots.copy_to_journal(folder, path)
+    copying_journal_files.copy_to_journal(folder, path)
 
     assert not left.exists()
 
@@ -403,13 +403,13 @@ async def test_a_backup_is_one_file_that_is_restored_into_a_new_private_folder_u
         await add(journal, 0, 1, seal=False)
     incremental_file_updates.back_up(path, folder)
     target = folder.parent / "new" / "node.sqlite"
-    assert 1 == snapshots.copy_to_journal(folder, target).messages
+    assert 1 == copying_journal_files.copy_to_journal(folder, target).messages
     assert 0o700 == target.parent.stat().st_mode & 0o777
     assert [] == list(folder.glob("*-wal"))
 
     execute(folder / recovery.DATABASE, "UPDATE messages SET msg = 'rot'")
     with pytest.raises(StoreError, match="damaged"):
-        snapshots.copy_to_journal(folder, other := target.with_name("other.sqlite"))
+        copying_journal_files.copy_to_journal(folder, other := target.with_name("other.sqlite"))
     assert not other.exists()
 
 

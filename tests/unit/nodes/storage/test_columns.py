@@ -13,7 +13,7 @@ from tests.unit.nodes.storage.segments.journals import messages, sealing
 LAST_ATTRIBUTE = "    arrived_ms: Timestamp = 0\n"
 PROGRAM = """
 import asyncio, pathlib, sys
-from nodes.storage.values import Range, SegmentLimits
+from nodes.storage.value_types import Range, SegmentLimits
 from tests.support.nodes.journals import ORIGIN, check_journal, range_of
 from tests.unit.nodes.storage.segments.journals import messages, sealing
 

@@ -6,7 +6,7 @@ from common import ids
 from common.errors import StoreError
 from common.protocol.replication import ERASURE, REPEATED, Record
 from nodes.storage.db import metadata_tables, schema
-from nodes.storage.values import KEY_S
+from nodes.storage.value_types import KEY_S
 from tests.support.nodes.journals import claim_of_key, commit_own, packed_range, range_of
 from tests.unit.nodes.storage.segments.journals import BEGIN_S, erase, everything, messages
 from tests.unit.nodes.storage.tiers import (

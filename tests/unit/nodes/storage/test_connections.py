@@ -10,7 +10,7 @@ from unittest.mock import Mock
 import pytest
 
 from common.errors import FatalError
-from nodes.storage.db import connections, files, segment_folder
+from nodes.storage.db import connections, locking_and_opening, segment_folder
 from nodes.storage.db.connections import BUSY_MS, Database, UnusableError, WriteAheadLog
 from tests.unit.nodes.storage.test_failures import sqlite_error
 
@@ -230,9 +230,9 @@ def test_a_connection_for_a_full_disk_needs_no_index_file(database, file):
         assert not file.with_name("x.sqlite-shm").exists()
 
 
-@pytest.mark.parametrize("kind", [files.Files, files.FilesInMemory])
+@pytest.mark.parametrize("kind", [locking_and_opening.Files, locking_and_opening.FilesInMemory])
 async def test_readers_see_the_commits_of_the_writer_and_only_the_real_file_keeps_them(database, file, kind):
-    if kind is files.FilesInMemory and sqlite3.sqlite_version_info < (3, 36):
+    if kind is locking_and_opening.FilesInMemory and sqlite3.sqlite_version_info < (3, 36):
         pytest.skip("the copy needs SQLite 3.36")
     database.connection.close()
     with contextlib.ExitStack() as stack:
@@ -241,21 +241,21 @@ async def test_readers_see_the_commits_of_the_writer_and_only_the_real_file_keep
         assert 1 == await opened.readers.start(count)
         with opened.checker() as checker:
             assert 1 == await checker.start(count)
-        if kind is files.Files:
+        if kind is locking_and_opening.Files:
             with pytest.raises(sqlite3.OperationalError, match="readonly"):
                 await opened.jobs.start(insert)
             assert file.stat().st_size + log_bytes(file) == opened.size_bytes()
 
     with closing(sqlite3.connect(file)) as connection:
-        assert int(kind is files.Files) == count(connection)
+        assert int(kind is locking_and_opening.Files) == count(connection)
 
 
 def test_the_mark_of_an_outdated_in_sync_set_is_private_durable_and_may_fail(file, monkeypatch):
     flush = Mock()
-    monkeypatch.setattr(files, "flush_folder", flush)
+    monkeypatch.setattr(locking_and_opening, "flush_folder", flush)
     mark = file.with_name("x.sqlite.outdated")
     with contextlib.ExitStack() as stack:
-        opened = files.Files(file, stack)
+        opened = locking_and_opening.Files(file, stack)
         assert opened.flag_outdated()
         assert opened.is_outdated()
         assert 0o600 == mode_of(mark)

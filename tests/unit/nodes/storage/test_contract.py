@@ -11,11 +11,11 @@ import pytest
 from common.errors import StoreError
 from common.ids import first_id, last_id
 from common.protocol.log_message import Message
-from common.protocol.messages import PAGE_BYTES
 from common.protocol.replication import ERASURE, NO_SET, HourDigest, InSyncSet, Member, Record
+from common.protocol.requests_and_replies import PAGE_BYTES
 from common.protocol.search import Search
 from nodes.storage.journal import SqliteJournal
-from nodes.storage.values import HOUR_MS, KEY_S, Claim, Opened, Range, checksum, digest, hour_of
+from nodes.storage.value_types import HOUR_MS, KEY_S, Claim, Opened, Range, checksum, digest, hour_of
 from tests.support.nodes.entries import bare
 from tests.support.nodes.journals import claim_of_key, expire, messages_in, range_of, search_page
 from tests.support.nodes.memory import MemoryJournal, MemoryTables

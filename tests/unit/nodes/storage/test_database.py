@@ -14,7 +14,7 @@ import pytest
 from common.errors import FatalError, StoreError
 from nodes.storage.db.connections import SIZE_CHECK_COMMITS
 from nodes.storage.journal import SqliteJournal
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
 from tests.support.nodes.journals import ORIGIN, check_journal, expire, messages_in, numbered_entries, opened, range_of
 
 
@@ -35,7 +35,7 @@ def run_in_process(path, steps, *, under=()):
         from common.errors import StoreError
         from common.ids import new_id
         from common.protocol.replication import Record
-        from nodes.storage.values import Range
+        from nodes.storage.value_types import Range
         from nodes.storage.journal import SqliteJournal
 
         path = pathlib.Path({str(path)!r})

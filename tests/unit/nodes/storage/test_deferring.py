@@ -7,12 +7,12 @@ from common.protocol.packed_batch import Packed
 from common.protocol.read_position import Position
 from common.protocol.replication import REPEATED, PackedRecords
 from nodes.storage.db import metadata_tables, schema
-from nodes.storage.log import pending_removals, sqlite_messages
+from nodes.storage.log import messages_still_in_sqlite, pending_removals
 from nodes.storage.log.reader import Log
 from nodes.storage.log.writer import ChangedError, LogWriter
 from nodes.storage.segments import catalog, sealed_idempotency_keys
 from nodes.storage.segments.catalog import Span, Tier
-from nodes.storage.values import SAME_USE_MS, Cutoff, IdRange, Range, SegmentLimits, Unresolved
+from nodes.storage.value_types import SAME_USE_MS, Cutoff, IdRange, Range, SegmentLimits, Unresolved
 from nodes.storage.write import (
     duplicate_records,
     duplicate_screening,
@@ -112,17 +112,17 @@ async def test_a_commit_defers_only_its_suspects_and_they_wait_as_rows():
     assert [Unresolved(A.id), Unresolved(D.id, "key", time_of(D))] == unresolved_in(journal)
 
     log = journal.tables.view()
-    assert {"": 2} == sqlite_messages.held_back(log)
-    assert {12: 1} == sqlite_messages.first_sequences(log, {})
-    assert {12: 2} == sqlite_messages.first_sequences(log, {}, only_resolved=True)
-    assert {12: 3} == sqlite_messages.first_sequences(log, {12: 2})
-    assert sqlite_messages.unresolved_rows_fit_segment(log, SegmentLimits(segment_rows=2))
-    assert not sqlite_messages.unresolved_rows_fit_segment(log, SegmentLimits(segment_rows=1))
-    assert not sqlite_messages.unresolved_rows_fit_segment(log, SegmentLimits(segment_bytes=1))
+    assert {"": 2} == messages_still_in_sqlite.held_back(log)
+    assert {12: 1} == messages_still_in_sqlite.first_sequences(log, {})
+    assert {12: 2} == messages_still_in_sqlite.first_sequences(log, {}, only_resolved=True)
+    assert {12: 3} == messages_still_in_sqlite.first_sequences(log, {12: 2})
+    assert messages_still_in_sqlite.unresolved_rows_fit_segment(log, SegmentLimits(segment_rows=2))
+    assert not messages_still_in_sqlite.unresolved_rows_fit_segment(log, SegmentLimits(segment_rows=1))
+    assert not messages_still_in_sqlite.unresolved_rows_fit_segment(log, SegmentLimits(segment_bytes=1))
 
     await check_settles_to(journal, [A, B, C])
     assert [] == unresolved_in(journal)
-    assert not sqlite_messages.unresolved_rows_fit_segment(journal.tables.view(), SegmentLimits())
+    assert not messages_still_in_sqlite.unresolved_rows_fit_segment(journal.tables.view(), SegmentLimits())
 
 
 async def test_an_erasure_above_all_segments_is_deferred_only_if_it_has_a_key():

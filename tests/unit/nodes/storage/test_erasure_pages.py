@@ -13,7 +13,7 @@ from common.protocol.replication import ERASURE, Record
 from nodes.storage.db.sorted_byte_list import SortedBytes
 from nodes.storage.log import tombstones
 from nodes.storage.recovery.backups import incremental_file_updates
-from nodes.storage.values import SegmentLimits
+from nodes.storage.value_types import SegmentLimits
 from tests.support.nodes.journals import check_journal, commit_own
 from tests.unit.nodes.storage.segments.journals import TINY, everything, messages, sealing
 from tests.unit.nodes.storage.test_erasures import records

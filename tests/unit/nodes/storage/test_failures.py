@@ -10,7 +10,7 @@ import pytest
 
 from common.errors import FatalError, StoreError
 from common.protocol.replication import InSyncSet
-from nodes.storage import engine
+from nodes.storage import transaction_runner
 from nodes.storage.db import connections, disk_reserve, segment_folder
 from nodes.storage.db.connections import WriteAheadLog
 from nodes.storage.journal import SqliteJournal
@@ -99,7 +99,7 @@ async def test_a_commit_with_an_in_sync_set_fails_unless_only_the_set_lacks_room
 async def test_with_an_old_sqlite_a_lack_of_room_is_not_called_damage(path, monkeypatch):
     with opened(path) as journal:
         await journal.commit([sent(11, A)], None)
-    monkeypatch.setattr(engine.FilesInMemory, "IS_SUPPORTED", False)
+    monkeypatch.setattr(transaction_runner.FilesInMemory, "IS_SUPPORTED", False)
     no_room = Mock(side_effect=OSError(errno.ENOSPC, "no space"))
 
     with pytest.raises(FatalError, match="free some space"):
@@ -119,7 +119,7 @@ async def test_a_journal_that_cannot_be_opened_for_lack_of_room_is_read_from_a_c
         assert "disk full" in journal.health.why_full()
         with pytest.raises(StoreError, match="disk full"):
             await journal.commit([sent(12, B)], None)
-        monkeypatch.setattr(engine, "REOPEN_S", 0)
+        monkeypatch.setattr(transaction_runner, "REOPEN_S", 0)
         await asyncio.wait_for(journal.health.wait_for_room(), 60)
     path.with_name(EMBEDDED).touch()
     with pytest.raises(FatalError, match="disk full"):
@@ -171,8 +171,8 @@ async def test_a_scrub_is_due_after_a_removal_and_after_a_restart_that_may_have_
 
 @pytest.mark.parametrize("job", ["load", "plan_cutoffs", "find_excess"])
 async def test_a_long_catalog_is_checked_before_its_damage_can_reach_other_replicas(monkeypatch, job):
-    monkeypatch.setattr(engine, "START_SEGMENTS", 0)
-    monkeypatch.setattr(engine, "START_BYTES", -1)
+    monkeypatch.setattr(transaction_runner, "START_SEGMENTS", 0)
+    monkeypatch.setattr(transaction_runner, "START_BYTES", -1)
     journal = restarted(await holding("blocks", sent(11, A, B)))
     journal.tables.query("UPDATE checksums SET value = value + 1 WHERE name = 'spans'")
     calls = {

@@ -9,10 +9,10 @@ import pytest
 from common.errors import InvalidMessageError
 from common.ids import last_id
 from common.protocol.log_message import Message
-from common.protocol.messages import ReadSince
 from common.protocol.read_position import EPOCH_S, NOW, Position, birth, draw_incarnation
+from common.protocol.requests_and_replies import ReadSince
 from common.protocol.search import Search
-from nodes.query.scanner import Scanner
+from nodes.query.query_engine import Scanner
 from tests.support.nodes.journals import execute, expire, numbered_entries, opened, range_of
 
 

@@ -8,9 +8,9 @@ import pytest
 
 from common.errors import StoreError
 from nodes.storage.db.segment_folder import Folder
-from nodes.storage.log import sqlite_messages
+from nodes.storage.log import messages_still_in_sqlite
 from nodes.storage.log.writer import ChangedError
-from nodes.storage.maintenance import deletion_proof
+from nodes.storage.maintenance import safe_to_delete_check
 from nodes.storage.maintenance.compaction.file_replacement import Replacement
 from nodes.storage.maintenance.compaction.merge_policy import Merge
 from nodes.storage.maintenance.damage import file_checks
@@ -55,7 +55,7 @@ async def listed(journal):
 @pytest.mark.parametrize("index", range(len(ALL)))
 @in_virtual_time
 async def test_a_stray_stays_until_the_log_has_every_message_of_every_batch_and_origin(index, monkeypatch):
-    monkeypatch.setattr(deletion_proof, "BATCH_MESSAGES", 2)
+    monkeypatch.setattr(safe_to_delete_check, "BATCH_MESSAGES", 2)
     stray = await file_of(sent(11, A, C, D), sent(12, B, E))
     journal = await holding("rows", sent(13, *ALL[:index], *ALL[index + 1 :]))
     assert await keeps(journal, *stray)
@@ -63,7 +63,7 @@ async def test_a_stray_stays_until_the_log_has_every_message_of_every_batch_and_
     assert 1 == len(journal.repairs.strays)
 
     await journal.commit([sent(14, ALL[index])], None)
-    await asyncio.sleep(deletion_proof.RECHECK_S + 1)
+    await asyncio.sleep(safe_to_delete_check.RECHECK_S + 1)
     assert not await keeps(journal, *stray)
     assert [] == journal.repairs.strays
 
@@ -92,7 +92,7 @@ async def test_an_erasure_accounts_only_for_its_own_message():
 
 @pytest.mark.parametrize("damaged", [None, 0, 1, 2])
 async def test_a_stray_stays_if_any_file_with_its_messages_has_unnoticed_damage(damaged, monkeypatch):
-    monkeypatch.setattr(deletion_proof, "BATCH_MESSAGES", 2)
+    monkeypatch.setattr(safe_to_delete_check, "BATCH_MESSAGES", 2)
     journal = await holding("files", sent(11, A), sent(12, B), sent(13, C))
     files = journal.tables.folder.files
     assert [A, B, C] == await everything(journal)  # The caches now have all ids.
@@ -118,7 +118,7 @@ async def test_a_stray_stays_if_it_cannot_be_compared_with_the_log(fault, monkey
         case "read error":
             journal.tables.folder.read_if_exists = Mock(side_effect=OSError(errno.EIO, "I/O error"))
         case "journal error":
-            monkeypatch.setattr(deletion_proof, "lacking", Mock(side_effect=StoreError("the bucket is away")))
+            monkeypatch.setattr(safe_to_delete_check, "lacking", Mock(side_effect=StoreError("the bucket is away")))
 
     assert bool(fault) == await keeps(journal, name, data)
 
@@ -239,7 +239,7 @@ async def test_messages_stay_where_they_are_if_their_new_file_cannot_be_written(
 @pytest.mark.parametrize("change", ["", "key = 'key'", "origin = 0", "sequence = 9", "term = 9"])
 async def test_sealed_rows_stay_if_any_of_their_columns_has_changed_since_they_were_read(change):
     journal = await holding("rows", sent(11, A, B, C))
-    _, step = await journal.engine.in_background(lambda log: sqlite_messages.read(log, "", 0, 2))
+    _, step = await journal.engine.in_background(lambda log: messages_still_in_sqlite.read(log, "", 0, 2))
     if change:
         journal.tables.connection.execute(f"UPDATE messages SET {change} WHERE sequence = 2")  # noqa: S608
     await journal.engine.in_transaction(lambda log: log.release_rows(step))

@@ -18,37 +18,44 @@ from msgspec.structs import replace
 
 from common import ids
 from common.errors import StoreError
-from common.formats.colours import without_colours
+from common.formats.ansi_colours import without_colours
 from common.protocol.log_message import Message, canonical
-from common.protocol.messages import Read
+from common.protocol.requests_and_replies import Read
 from common.protocol.search import NO_SEARCH
-from common.query import number_terms as numbers
-from common.query import required_words, tree
+from common.query import condition_tree, required_substrings
+from common.query import numeric_search_terms as numbers
 from common.query.arrow import strings
 from common.query.loki_labels import Label
 from common.query.message_matching import DecodedMessage
 from common.query.missed_match_hints import omissions_of
 from common.query.parser import parse
-from common.query.plan import StagedQuery, combined
+from common.query.pipeline_plans import StagedQuery, combined
 from common.query.protocol.search import encoded_search, staged_of
 from common.query.protocol.summary_requests import Count, Survey
 from common.query.reducers.counts_by_value import Summary
-from common.query.shapes import shape_of
 from common.query.single_message_stages import MessageRow, is_found
 from common.query.stages.extract import from_template
 from common.query.stages.regexp import from_regexp
 from common.query.stages.where import Where
-from common.query.text import as_text, composed, folded
-from common.query.time_steps import ALL_MS
-from nodes.query.scanner import Scanner
+from common.query.text_normalisation import as_text, composed, folded
+from common.query.time_buckets import ALL_MS
+from common.query.value_shapes import shape_of
+from nodes.query.query_engine import Scanner
 from nodes.query.shortcuts import pruning, ranking
 from nodes.query.shortcuts.omissions import OmissionCheck
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.segments.file_reader import FileReader
-from nodes.storage.segments.index import address_filter, building, id_filter, layout, normalised_texts, number_filter
+from nodes.storage.segments.index import (
+    building,
+    digit_sequence_bitmap,
+    id_bloom_filter,
+    ip_and_mac_bloom_filter,
+    normalised_texts,
+    stored_format,
+)
 from nodes.storage.segments.index.character_class_masks import ByteMasks
 from nodes.storage.segments.parquet.columns import OVERFLOW_TYPE
-from nodes.storage.values import HOUR_MS, SegmentLimits
+from nodes.storage.value_types import HOUR_MS, SegmentLimits
 from tests.support.nodes.journals import commit_own, execute, range_of, search_page
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
 from tests.support.nodes.runs import divided_sets
@@ -101,7 +108,7 @@ LOW_LIMITS = [
     (building, "SENT_VALUES", 20),
     (building, "HASHED_FIELDS", 2),
     (pruning, "PYTHON_VALUES", 3),
-    (id_filter, "MOST_KEYS", 150),
+    (id_bloom_filter, "MOST_KEYS", 150),
 ]
 
 
@@ -179,31 +186,31 @@ def random_condition(rng, messages, depth=0):
     """Its terms are mostly made from a part of a stored value, which may begin and end anywhere."""
     if depth < 2 and rng.random() < 0.35:
         operands = tuple(random_condition(rng, messages, depth + 1) for _ in range(2))
-        return rng.choice([tree.And(operands), tree.Or(operands), tree.Not(operands[0])])
+        return rng.choice([condition_tree.And(operands), condition_tree.Or(operands), condition_tree.Not(operands[0])])
     message = rng.choice(messages)
-    values = {tree.Builtin.TEXT: message.msg, **json.loads(message.fields or "{}")}
-    subject = rng.choice([tree.Builtin.TEXT, rng.choice([*values]), rng.choice([*values]), rng.choice(NAMES)])
+    values = {condition_tree.Builtin.TEXT: message.msg, **json.loads(message.fields or "{}")}
+    subject = rng.choice([condition_tree.Builtin.TEXT, rng.choice([*values]), rng.choice([*values]), rng.choice(NAMES)])
     value, subject = values.get(subject, "web"), composed(subject) if isinstance(subject, str) else subject
     value = value if isinstance(value, str) else json.dumps(value)
     value = without_colours(value) if rng.random() < 0.8 else value
     part = value[rng.randrange(len(value) // 3 + 1) : len(value) - rng.randrange(len(value) // 3 + 1)]
     stored_numbers = [number for number in values.values() if not isinstance(number, str)]
     try:
-        regex = tree.Regex(subject, random_pattern(rng, part[:12]))
+        regex = condition_tree.Regex(subject, random_pattern(rng, part[:12]))
     except ValueError:
-        regex = tree.Regex(subject, "dead|lock")
+        regex = condition_tree.Regex(subject, "dead|lock")
     return rng.choice(
         [
-            *[tree.Contains(tree.Builtin.ANY_TEXT, folded(part))] * 3,
-            tree.Contains(subject, folded(part)),
-            tree.Equals(subject, folded(value)),
-            tree.Wildcard(subject, (folded(value[:3]), folded(part[4:]), "")),
-            tree.Compare(rng.choice(["status", "took"]), rng.choice(["<", ">="]), rng.choice(["0", "500"])),
-            tree.Equals(tree.Builtin.LEVEL, rng.choice(["error", "warn", "fatal"])),
-            tree.WildWord(tree.Builtin.ANY_TEXT, (folded(part[:2]), folded(part[4:]))),
-            tree.HasShape(subject, shape_of(value)),
-            tree.Equals(tree.Builtin.SERVICE, rng.choice(["web", "db-1", "/web", ""])),
-            tree.Contains(tree.Builtin.HOST, ""),
+            *[condition_tree.Contains(condition_tree.Builtin.ANY_TEXT, folded(part))] * 3,
+            condition_tree.Contains(subject, folded(part)),
+            condition_tree.Equals(subject, folded(value)),
+            condition_tree.Wildcard(subject, (folded(value[:3]), folded(part[4:]), "")),
+            condition_tree.Compare(rng.choice(["status", "took"]), rng.choice(["<", ">="]), rng.choice(["0", "500"])),
+            condition_tree.Equals(condition_tree.Builtin.LEVEL, rng.choice(["error", "warn", "fatal"])),
+            condition_tree.WildWord(condition_tree.Builtin.ANY_TEXT, (folded(part[:2]), folded(part[4:]))),
+            condition_tree.HasShape(subject, shape_of(value)),
+            condition_tree.Equals(condition_tree.Builtin.SERVICE, rng.choice(["web", "db-1", "/web", ""])),
+            condition_tree.Contains(condition_tree.Builtin.HOST, ""),
             *[numbers.word(rng.choice([*map(as_text, stored_numbers), "-1.50", "500.0"]))] * 2,
             numbers.equality(rng.choice(["status", "é"]), "503.50"),
             regex,
@@ -213,7 +220,9 @@ def random_condition(rng, messages, depth=0):
 
 def random_stage(rng, messages):
     """Its names mostly shadow stored fields, which cubes and indexes know."""
-    source = rng.choice([tree.Builtin.TEXT, tree.Builtin.TEXT, "user", "service", "status", "é", "rare", "never"])
+    source = rng.choice(
+        [condition_tree.Builtin.TEXT, condition_tree.Builtin.TEXT, "user", "service", "status", "é", "rare", "never"]
+    )
     first, second = (composed(name) for name in rng.sample(NAMES, 2))
     make, pattern = rng.choice(
         [
@@ -223,13 +232,15 @@ def random_stage(rng, messages):
             (from_regexp, f"(?P<{first}>dead|web)|(?P<{first}>0+)"),
         ]
     )
-    condition = rng.choice([tree.EVERYTHING, tree.Contains(first, ""), random_condition(rng, messages)])
+    condition = rng.choice(
+        [condition_tree.EVERYTHING, condition_tree.Contains(first, ""), random_condition(rng, messages)]
+    )
     return make(source, pattern), Where(condition)
 
 
 def random_staged_query(rng, messages):
     """Up to three stages, half of the time for all messages."""
-    condition = rng.choice([random_condition(rng, messages), tree.EVERYTHING])
+    condition = rng.choice([random_condition(rng, messages), condition_tree.EVERYTHING])
     return StagedQuery(condition, sum((random_stage(rng, messages) for _ in range(rng.randint(1, 3))), ()))
 
 
@@ -239,7 +250,7 @@ def misses_a_stage(message, staged):
         earlier = staged.stages[:number]
         if isinstance(stage, Where) or not is_found(message, replace(staged, stages=earlier)):
             continue
-        if not MessageRow(message).run(earlier).satisfies(tree.Regex(stage.source, stage.pattern)):
+        if not MessageRow(message).run(earlier).satisfies(condition_tree.Regex(stage.source, stage.pattern)):
             return True
     return False
 
@@ -311,10 +322,10 @@ def patched(owner, name, value):
 @contextmanager
 def as_in_0_4_0():
     """Within the block, indexes know nothing of colours."""
-    pack = layout.pack
+    pack = stored_format.pack
     with (
         patched(strings, "has_colours", lambda _: False),
-        patched(layout, "pack", lambda entry, parts: pack(replace(entry, coloured_columns=None), parts)),
+        patched(stored_format, "pack", lambda entry, parts: pack(replace(entry, coloured_columns=None), parts)),
     ):
         yield
 
@@ -322,12 +333,15 @@ def as_in_0_4_0():
 @contextmanager
 def as_in_0_3_0():
     """Within the block, indexes are also written without numbers, addresses and `array_columns`."""
-    pack, added = layout.pack, (layout.NUMBERS, layout.ADDRESSES, layout.LONG_NUMBERS, layout.HEX_IDS)
+    pack, added = (
+        stored_format.pack,
+        (stored_format.NUMBERS, stored_format.ADDRESSES, stored_format.LONG_NUMBERS, stored_format.HEX_IDS),
+    )
 
     def without_added(entry, parts):
         return pack(replace(entry, array_columns=None), {name: parts[name] for name in parts if name not in added})
 
-    with patched(layout, "pack", without_added), as_in_0_4_0():
+    with patched(stored_format, "pack", without_added), as_in_0_4_0():
         yield
 
 
@@ -367,19 +381,31 @@ def test_filters_have_every_substring_within_their_size(count, most_bytes):
     rng = random.Random(count)
     texts = [folded(odd_text(rng) + number_or_address(rng)) for _ in range(count)]
     masks = ByteMasks(pa.array(texts))
-    bitmap = number_filter.build(number_filter.full_bitmap([number_filter.keys_in(masks)]), most_bytes)
-    addresses = address_filter.build(address_filter.keys_in(address_filter.excerpt_of(masks)).unique(), most_bytes)
-    grams = id_filter.build(all_grams := id_filter.grams_in(masks))
-    hex_grams = id_filter.build(all_grams.filter(pc.invert(id_filter.is_decimal(all_grams))))
-    long_numbers = number_filter.of_long_numbers([number_filter.keys_in(masks)], most_bytes)
+    bitmap = digit_sequence_bitmap.build(
+        digit_sequence_bitmap.full_bitmap([digit_sequence_bitmap.keys_in(masks)]), most_bytes
+    )
+    addresses = ip_and_mac_bloom_filter.build(
+        ip_and_mac_bloom_filter.keys_in(ip_and_mac_bloom_filter.excerpt_of(masks)).unique(), most_bytes
+    )
+    grams = id_bloom_filter.build(all_grams := id_bloom_filter.grams_in(masks))
+    hex_grams = id_bloom_filter.build(all_grams.filter(pc.invert(id_bloom_filter.is_decimal(all_grams))))
+    long_numbers = digit_sequence_bitmap.of_long_numbers([digit_sequence_bitmap.keys_in(masks)], most_bytes)
 
     assert max(len(bitmap), len(addresses)) <= most_bytes
     for word in {text[rng.randrange(len(text)) :][:length] for text in texts for length in (6, 7, 9, 12, 20, 99)}:
-        assert not (keys := number_filter.keys_of_word(word)) or number_filter.may_have(bitmap, keys), word
-        assert not (keys := address_filter.keys_of_word(word)) or address_filter.may_have(addresses, keys), word
-        assert id_filter.may_have(grams, id_filter.keys_of_word(word)), word
-        assert id_filter.may_have(hex_grams, id_filter.without_decimal(id_filter.keys_of_word(word))), word
-        assert number_filter.may_have(long_numbers, number_filter.keys_of_word(word, number_filter.LONG_DIGITS)), word
+        assert not (keys := digit_sequence_bitmap.keys_of_word(word)) or digit_sequence_bitmap.may_have(bitmap, keys), (
+            word
+        )
+        assert not (keys := ip_and_mac_bloom_filter.keys_of_word(word)) or ip_and_mac_bloom_filter.may_have(
+            addresses, keys
+        ), word
+        assert id_bloom_filter.may_have(grams, id_bloom_filter.keys_of_word(word)), word
+        assert id_bloom_filter.may_have(
+            hex_grams, id_bloom_filter.without_decimal(id_bloom_filter.keys_of_word(word))
+        ), word
+        assert digit_sequence_bitmap.may_have(
+            long_numbers, digit_sequence_bitmap.keys_of_word(word, digit_sequence_bitmap.LONG_DIGITS)
+        ), word
 
 
 def test_masks_find_what_regular_expressions_find():
@@ -389,10 +415,10 @@ def test_masks_find_what_regular_expressions_find():
 
     grams = [gram.encode() for text in texts for gram in re.findall("[0-9a-f]{8}", text)]
     numbers = [int(digits) for text in texts for digits in re.findall("(?=([0-9]{6}))", text)]
-    addresses = {key for text in texts for key in address_filter.keys_of_word(text)}
-    assert grams == [key.to_bytes(8, "little") for key in id_filter.grams_in(masks).to_pylist()]
-    assert numbers == number_filter.keys_in(masks).to_pylist()
-    assert addresses <= set(address_filter.keys_in(address_filter.excerpt_of(masks)).to_pylist())
+    addresses = {key for text in texts for key in ip_and_mac_bloom_filter.keys_of_word(text)}
+    assert grams == [key.to_bytes(8, "little") for key in id_bloom_filter.grams_in(masks).to_pylist()]
+    assert numbers == digit_sequence_bitmap.keys_in(masks).to_pylist()
+    assert addresses <= set(ip_and_mac_bloom_filter.keys_in(ip_and_mac_bloom_filter.excerpt_of(masks)).to_pylist())
     expected = [re.sub("[a-f]*[0-9][0-9a-f]*", "0", text) for text in texts]
     assert expected == normalised_texts.normalise(pa.array(texts)).to_pylist()
 
@@ -400,10 +426,10 @@ def test_masks_find_what_regular_expressions_find():
 @pytest.mark.parametrize("longest", [32, 33, 38])
 def test_a_word_that_nearly_fills_the_longest_value_is_found_at_each_place(longest):
     value = f"{random.Random(longest).getrandbits(160):040x}"[:longest]
-    grams = id_filter.build(id_filter.grams_in(ByteMasks(pa.array(["1", value]))))
+    grams = id_bloom_filter.build(id_bloom_filter.grams_in(ByteMasks(pa.array(["1", value]))))
 
     for start in range(longest - 32 + 1):
-        assert id_filter.may_have(grams, id_filter.keys_of_word(value[start : start + 32], longest - 32))
+        assert id_bloom_filter.may_have(grams, id_bloom_filter.keys_of_word(value[start : start + 32], longest - 32))
 
 
 def test_an_index_keeps_no_unused_entry_of_a_dictionary():
@@ -482,7 +508,7 @@ async def test_what_an_index_proves_of_all_messages_holds_for_each(seed):
     queries = ["service=web", "service=db-1", "service=w*", "@service=web", "host=web", "@host=web", "app=*"]
     conditions = [*map(parse, [*queries, "status=500", "status>=500", "level=error", "error"])]
     conditions += [random_condition(rng, messages) for _ in range(30)]
-    conditions += map(tree.Not, conditions[:])
+    conditions += map(condition_tree.Not, conditions[:])
 
     def check(log):
         proofs = Counter()
@@ -604,8 +630,8 @@ async def test_bounds_and_thresholds_of_numbers_change_no_answer(seed):
     stored.sort()
 
     for bound in (-3, 0, 8, 100, 2**53, 2**53 + 1, -(2**53) - 1):
-        term = tree.Compare("n", rng.choice(["<", "<=", ">", ">="]), str(bound))
-        for condition in (term, tree.Not(term)):
+        term = condition_tree.Compare("n", rng.choice(["<", "<=", ">", ">="]), str(bound))
+        for condition in (term, condition_tree.Not(term)):
             expected = [message.id for message in stored if DecodedMessage(*message[1:3]).satisfies(condition)]
             assert expected == await searched(node.journal, encoded_search(condition)), condition
     for template, order in itertools.product(RANKINGS, ["asc", "desc"]):
@@ -617,7 +643,7 @@ async def test_bounds_and_thresholds_of_numbers_change_no_answer(seed):
 
 
 async def test_a_scan_of_bulky_sections_and_columns_evicts_no_index(monkeypatch):
-    monkeypatch.setattr("nodes.storage.segments.index.part_index.BULKY_BYTES", 300)
+    monkeypatch.setattr("nodes.storage.segments.index.part_index_reader.BULKY_BYTES", 300)
     node = Node(segment_rows=200)
     await node.add_sealed([new_message("paid", ms=START_MS + row, n=row // 2) for row in range(600)])
     segments = node.journal.engine.segments
@@ -711,10 +737,10 @@ def test_a_value_that_matches_a_pattern_has_the_words_that_the_pattern_requires(
     texts = ["".join(rng.choices([*"abc ].({}\u212a", "abc", "cab", "1"], k=rng.randrange(9))) for _ in range(150)]
     for _ in range(4_000):
         try:
-            term = tree.Regex("a", "".join(rng.choices(syntax, k=rng.randrange(1, 8))))
+            term = condition_tree.Regex("a", "".join(rng.choices(syntax, k=rng.randrange(1, 8))))
         except ValueError:
             continue
-        if not has(required := required_words.required_by(term), ""):
+        if not has(required := required_substrings.required_by(term), ""):
             with_words += 1
             assert [] == [text for text in texts if not has(required, folded(text)) and term.accepts(text)], term
     assert with_words > 300
@@ -822,7 +848,7 @@ async def test_a_part_that_is_full_of_numbers_still_rules_out_a_long_one(journal
         parts = [part for segment in log.overlapping("", "~") for part in log.stored_reader(segment).indexes]
         for part in parts:
             sections = dict(part.entry.sections)
-            del sections[layout.LONG_NUMBERS], sections[layout.HEX_IDS]
+            del sections[stored_format.LONG_NUMBERS], sections[stored_format.HEX_IDS]
             part.entry = replace(part.entry, sections=sections)
         return [part.may_contain("msg", f"blk_{block}") for part in parts]
 
@@ -837,13 +863,16 @@ async def test_a_part_that_is_full_of_numbers_still_rules_out_a_long_one(journal
 @pytest.mark.slow
 async def test_indexes_serve_labels_like_the_fields_behind_them(journal):
     service, level, session = (Label(name).subject for name in ("service_name", "detected_level", "session"))
-    for term in (tree.OneOf(service, ("classified", "WEB", *map(str, range(500)))), tree.OneOf(session, ("tOkEn",))):
+    for term in (
+        condition_tree.OneOf(service, ("classified", "WEB", *map(str, range(500)))),
+        condition_tree.OneOf(session, ("tOkEn",)),
+    ):
         with columns_read() as names:
             assert [journal.secret_id] == await searched(journal, encoded_search(term))
         assert len(names) <= 1, term
 
     with columns_read() as names:
-        search = encoded_search(tree.OneOf(service, ("web", "db")))
+        search = encoded_search(condition_tree.OneOf(service, ("web", "db")))
         steps = await counted(journal, Count(step_ms=ALL_MS, search=search, group=(service, level)))
     assert set() == names
     assert 7_199 == steps[0][0]
@@ -926,8 +955,8 @@ async def test_a_damaged_index_fails_the_search(journal, damaged):
     """It must not rule out what the segment has."""
     file = sorted(journal.engine.segments.folder.path.glob("*.parquet"))[1]
     data = bytearray(file.read_bytes())
-    end = data.rindex(layout.MAGIC) - 8
-    start = end - layout.TRAILER.unpack_from(data, end)[0]
+    end = data.rindex(stored_format.MAGIC) - 8
+    start = end - stored_format.TRAILER.unpack_from(data, end)[0]
     for position in [start + 20] if damaged == "directory" else range(start - 30_000, start, 20):
         data[position] ^= 1
     file.write_bytes(data)

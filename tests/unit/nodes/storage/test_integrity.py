@@ -19,7 +19,7 @@ from nodes.storage.db import checksums
 from nodes.storage.db.connections import UnusableError
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.maintenance.damage import sqlite_integrity_check
-from nodes.storage.values import SegmentLimits
+from nodes.storage.value_types import SegmentLimits
 from tests.support.nodes.journals import check_journal, commit_own, execute, expire, numbered_entries, opened, range_of
 from tests.support.selection.cases import quick_only
 
@@ -67,7 +67,9 @@ def content(path):
 @pytest.mark.parametrize("flips", [40, pytest.param(400, marks=pytest.mark.slow)])
 def test_a_flipped_bit_is_found_or_changes_nothing(tmp_path, intact, flips, monkeypatch):
     """The opening checks a journal of this size as a whole."""
-    monkeypatch.setattr("nodes.storage.engine.START_S", 60)  # On a busy machine, it would leave the rest for later.
+    monkeypatch.setattr(
+        "nodes.storage.transaction_runner.START_S", 60
+    )  # On a busy machine, it would leave the rest for later.
     (original := tmp_path / "intact").write_bytes(intact)
     places, missed = random.Random(flips).sample(range(len(intact)), len(intact)), []
     for place in [place for place in places if intact[place]][:flips]:

@@ -3,7 +3,7 @@
 import pytest
 
 from common.protocol.replication import Record
-from nodes.storage.values import KEY_S, Range
+from nodes.storage.value_types import KEY_S, Range
 from nodes.storage.write import commit
 from tests.support.nodes.journals import ORIGIN, check_journal, claim_of_key, expire, range_of
 from tests.unit.nodes.storage.segments.journals import BEGIN_S, erase, everything, messages

@@ -16,12 +16,12 @@ from common.ids import previous
 from common.protocol import codec
 from common.protocol.log_message import Message, canonical
 from common.protocol.replication import ERASURE, Replicate
-from nodes.storage.engine import START_MESSAGES
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.maintenance import journal_startup, legacy_sqlite_import
-from nodes.storage.values import Retention, digest
-from scripts.launcher.ports import write_config
-from scripts.launcher.processes import ROOT
+from nodes.storage.transaction_runner import START_MESSAGES
+from nodes.storage.value_types import Retention, digest
+from scripts.launcher.background_processes import ROOT
+from scripts.launcher.free_ports import write_config
 from tests.support.nodes.entries import bare
 from tests.support.nodes.journals import (
     check_journal,

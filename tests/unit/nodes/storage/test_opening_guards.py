@@ -8,7 +8,7 @@ import pytest
 
 from common.errors import FatalError
 from nodes.storage.db.connections import UnusableError
-from nodes.storage.db.files import REPAIRING, STAGING, Files, approval_of
+from nodes.storage.db.locking_and_opening import REPAIRING, STAGING, Files, approval_of
 from tests.support.disks import flip_bit
 from tests.support.nodes.memory import MemoryTables
 from tests.unit.nodes.storage.tiers import journal_on

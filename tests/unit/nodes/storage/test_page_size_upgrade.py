@@ -10,11 +10,11 @@ from pathlib import Path
 
 import pytest
 
-from nodes.storage.db import connections, page_size_upgrade, raw_pages, schema
+from nodes.storage.db import connections, page_size_upgrade, raw_sqlite_file_parser, schema
 from nodes.storage.recovery.backups.incremental_file_updates import back_up
 from nodes.storage.recovery.repair import RepairSources, planned
 from nodes.storage.recovery.repair.salvage import Salvage
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
 from tests.support.nodes.journals import ORIGIN, check_journal, messages_in, numbered_entries, opened, range_of
 
 ENTRIES = numbered_entries(1_000, "x" * 210)
@@ -47,10 +47,10 @@ async def test_the_start_shrinks_the_pages_unless_a_backup_reads_them(path):
     with closing(sqlite3.connect(path)) as backup:
         backup.execute("SELECT 1 FROM messages").fetchall()
         await assert_whole(path)
-    assert 4_096 == raw_pages.stated_page_bytes(path)
+    assert 4_096 == raw_sqlite_file_parser.stated_page_bytes(path)
 
     await assert_whole(path)
-    assert 512 == raw_pages.stated_page_bytes(path)
+    assert 512 == raw_sqlite_file_parser.stated_page_bytes(path)
 
 
 @pytest.mark.slow

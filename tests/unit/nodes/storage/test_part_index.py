@@ -1,4 +1,4 @@
-"""Tests of nodes.storage.index: a part is ruled out only if none of its messages can match."""
+"""Tests of nodes.storage.search_index_exports: a part is ruled out only if none of its messages can match."""
 
 from collections import Counter
 from pathlib import Path
@@ -11,10 +11,10 @@ import pytest
 from common import ids
 from common.errors import StoreError
 from common.protocol.log_message import canonical
-from nodes.storage.index import FIELD, TEXT_COLUMN, PartIndex
-from nodes.storage.segments.index import building, id_filter, layout, loading, precomputed_count_cubes
-from nodes.storage.segments.shared_file_state import Segments
-from nodes.storage.values import ABOVE_ALL
+from nodes.storage.search_index_exports import FIELD, TEXT_COLUMN, PartIndex
+from nodes.storage.segments.file_state_across_threads import Segments
+from nodes.storage.segments.index import building, id_bloom_filter, loading, precomputed_count_cubes, stored_format
+from nodes.storage.value_types import ABOVE_ALL
 from tests.unit.nodes.storage.segments.entries import entry, id_of
 from tests.unit.nodes.storage.segments.journals import messages
 from tests.unit.nodes.storage.tiers import SIZES, holding, restarted, sent
@@ -105,9 +105,11 @@ async def test_an_index_keeps_the_words_and_values_of_its_part_and_rules_out_oth
 async def test_a_damaged_section_fails_the_read_instead_of_ruling_out_matches():
     journal = await indexed_journal()
     ((name, intact),) = journal.tables.folder.files.items()
-    section = await journal.long_read(lambda snapshot: only_part(snapshot).entry.sections[layout.NORMALISED_TEXTS])
-    trailer_start = intact.rindex(layout.MAGIC) - 8
-    directory_start = trailer_start - layout.TRAILER.unpack_from(intact, trailer_start)[0]
+    section = await journal.long_read(
+        lambda snapshot: only_part(snapshot).entry.sections[stored_format.NORMALISED_TEXTS]
+    )
+    trailer_start = intact.rindex(stored_format.MAGIC) - 8
+    directory_start = trailer_start - stored_format.TRAILER.unpack_from(intact, trailer_start)[0]
     data = bytearray(intact)
     data[directory_start - section.offset + section.size - 1] ^= 1
     journal.tables.folder.write(name, bytes(data))
@@ -118,20 +120,26 @@ async def test_a_damaged_section_fails_the_read_instead_of_ruling_out_matches():
 
 # Indexes that are made by hand
 
-BARE_ENTRY = layout.PartEntry(2, id_of(0), id_of(9), [], [], [], [TEXT_COLUMN], [], [])
+BARE_ENTRY = stored_format.PartEntry(2, id_of(0), id_of(9), [], [], [], [TEXT_COLUMN], [], [])
 
 
 def stored_parts(*built, first_s=0, last_s=9, damage=lambda data: data):
     """Write the indexes of some parts as a file has them, and open them."""
     footer = b"footer"
-    data = b"PAR1" + damage(b"".join(layout.serialised(built))) + footer + len(footer).to_bytes(4, "little") + b"PAR1"
+    data = (
+        b"PAR1"
+        + damage(b"".join(stored_format.serialised(built)))
+        + footer
+        + len(footer).to_bytes(4, "little")
+        + b"PAR1"
+    )
     segment = entry(first_s, last_s, size_bytes=len(data))
     return loading.parts_of(Segments(SimpleNamespace(path=Path())), segment, lambda start, end: data[start:end])
 
 
 def part_of(normalised, sections=(), **attributes):
-    sections = {layout.NORMALISED_TEXTS: msgspec.msgpack.encode(normalised), **dict(sections)}
-    return layout.pack(msgspec.structs.replace(BARE_ENTRY, **attributes), sections)
+    sections = {stored_format.NORMALISED_TEXTS: msgspec.msgpack.encode(normalised), **dict(sections)}
+    return stored_format.pack(msgspec.structs.replace(BARE_ENTRY, **attributes), sections)
 
 
 def test_each_part_has_its_own_rows_and_sections():
@@ -142,7 +150,7 @@ def test_each_part_has_its_own_rows_and_sections():
 
     assert [range(1), range(1, 3), range(3, 6)] == [part.rows for part in stored]
     assert normalised == [part.normalised_texts(TEXT_COLUMN) for part in stored]
-    assert stored[1].entry.sections[layout.NORMALISED_TEXTS].size < 100
+    assert stored[1].entry.sections[stored_format.NORMALISED_TEXTS].size < 100
 
 
 @pytest.mark.parametrize(
@@ -183,7 +191,7 @@ def test_levels_of_unknown_rules_are_trusted_only_after_a_scan_has_confirmed_the
 
 def test_a_word_is_ruled_out_if_it_is_longer_than_each_value_of_its_column():
     column = FIELD + "trace"
-    everything = {layout.IDS + column: id_filter.EVERYTHING}
+    everything = {stored_format.IDS + column: id_bloom_filter.EVERYTHING}
     (part,) = stored_parts(part_of({}, everything, hashed_columns=[column], longest_values={column: 4}))
     assert part.may_contain(column, "four")
     assert not part.may_contain(column, "fives")
@@ -193,15 +201,15 @@ def test_a_word_is_ruled_out_if_it_is_longer_than_each_value_of_its_column():
     ("longest", "grams", "expected"), [(32, 400, True), (32, 396, True), (32, 395, False), (24, 300, False)]
 )
 def test_a_column_has_whole_ids_only_if_nearly_all_of_its_values_are_long_ones(longest, grams, expected):
-    assert expected == id_filter.has_whole_ids(100, longest, grams)
+    assert expected == id_bloom_filter.has_whole_ids(100, longest, grams)
 
 
 def test_a_hex_string_rules_out_a_part_only_if_it_has_a_whole_gram_wherever_it_begins():
-    assert [] == id_filter.keys_of_word(TRACE[:14])
-    assert 1 == len(id_filter.keys_of_word(TRACE[:15]))
-    assert 1 == len(id_filter.keys_of_word(f"-{TRACE[:8]}"))
-    assert [] == id_filter.without_decimal(id_filter.keys_of_word("a" + "1" * 14))
-    assert 1 == len(id_filter.without_decimal(id_filter.keys_of_word(TRACE)))
+    assert [] == id_bloom_filter.keys_of_word(TRACE[:14])
+    assert 1 == len(id_bloom_filter.keys_of_word(TRACE[:15]))
+    assert 1 == len(id_bloom_filter.keys_of_word(f"-{TRACE[:8]}"))
+    assert [] == id_bloom_filter.without_decimal(id_bloom_filter.keys_of_word("a" + "1" * 14))
+    assert 1 == len(id_bloom_filter.without_decimal(id_bloom_filter.keys_of_word(TRACE)))
 
 
 @pytest.mark.parametrize("most_keys", [precomputed_count_cubes.MOST_KEYS, 1], ids=["few keys", "many keys"])

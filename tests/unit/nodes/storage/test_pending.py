@@ -7,10 +7,10 @@ from common.errors import StoreError
 from common.protocol.log_message import Message
 from common.protocol.read_position import Position
 from common.protocol.replication import ERASURE, Record
-from nodes.storage.log import sqlite_messages
+from nodes.storage.log import messages_still_in_sqlite
 from nodes.storage.log.writer import ChangedError
 from nodes.storage.segments import catalog
-from nodes.storage.values import HOUR_MS
+from nodes.storage.value_types import HOUR_MS
 from nodes.storage.write import retention
 from nodes.storage.write.retention import record_of
 from tests.support.nodes.entries import bare
@@ -214,7 +214,7 @@ async def test_forgetting_reaches_what_retention_has_left_and_nothing_beyond_the
 
 async def test_rows_are_not_handed_over_to_a_file_if_one_was_erased_since_they_were_read():
     journal = await holding("rows", sent(11, A, B))
-    _, step = await journal.engine.in_background(lambda log: sqlite_messages.read(log, "", 0, 2))
+    _, step = await journal.engine.in_background(lambda log: messages_still_in_sqlite.read(log, "", 0, 2))
     await erase(journal, [A])
 
     assert not await journal.engine.in_transaction(lambda log: log.release_rows(step))

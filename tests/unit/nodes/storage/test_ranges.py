@@ -7,10 +7,10 @@ import pytest
 
 from common.ids import last_id
 from common.protocol.log_message import Message
-from common.protocol.messages import ReadSince
 from common.protocol.replication import CUTOFF, ERASURE, Record
-from nodes.query.scanner import Scanner
-from nodes.storage.values import ABOVE_ALL, KEY_S, Range, SegmentLimits
+from common.protocol.requests_and_replies import ReadSince
+from nodes.query.query_engine import Scanner
+from nodes.storage.value_types import ABOVE_ALL, KEY_S, Range, SegmentLimits
 from nodes.storage.write import retention
 from tests.support.nodes.journals import (
     ORIGIN,

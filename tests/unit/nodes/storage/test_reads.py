@@ -5,9 +5,9 @@ import itertools
 import pytest
 
 from common.errors import StoreError
-from nodes.storage.log import scan_portions
-from nodes.storage.read import lookups, unseen_batches
-from nodes.storage.values import ABOVE_ALL, MERGED_ORIGINS
+from nodes.storage.log import dividing_scans
+from nodes.storage.read import lookups, new_messages_as_batches
+from nodes.storage.value_types import ABOVE_ALL, MERGED_ORIGINS
 from nodes.storage.write.retention import record_of
 from tests.support.nodes.entries import bare
 from tests.unit.nodes.storage.segments.journals import messages
@@ -26,7 +26,7 @@ def joined(lists):
 @pytest.mark.parametrize("indexed_rows", [1, 100], ids=["with an index", "without"])
 async def test_any_range_of_a_file_with_parts_beside_blocks_and_rows_is_read_exactly(monkeypatch, indexed_rows):
     """Its bounds are exclusive, also where they are the first or last id of a part or a row group."""
-    monkeypatch.setattr(scan_portions, "FIRST_ROWS", 1)
+    monkeypatch.setattr(dividing_scans, "FIRST_ROWS", 1)
     sizes = SIZES._replace(segment_rows=4, group_rows=1, large_parts=3, indexed_rows=indexed_rows)
     plain = [message._replace(fields="") for message in ENTRIES]
     journal = await holding("files", sent(11, *plain[:5], *plain[7:10], *plain[11:15]), sizes=sizes)
@@ -96,7 +96,7 @@ async def test_a_page_of_arrivals_does_not_end_between_two_messages_with_one_num
 @pytest.mark.parametrize("limit", ["records", "bytes"])
 async def test_a_chunk_of_rows_ends_at_its_limit_and_the_next_one_goes_on_there(monkeypatch, limit, is_exact):
     if limit == "bytes":
-        monkeypatch.setattr(unseen_batches, "CHUNK_BYTES", 1)
+        monkeypatch.setattr(new_messages_as_batches, "CHUNK_BYTES", 1)
     journal = await holding("rows", sent(11, A, B, C, D, E, F))
     size = 2 if limit == "records" else 100
     read = await journal.long_read(lambda snapshot: chunks_of(snapshot, size, is_exact=is_exact))

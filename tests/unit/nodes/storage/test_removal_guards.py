@@ -7,7 +7,7 @@ import pytest
 from common import ids
 from common.errors import StoreError
 from common.protocol.read_position import Position
-from nodes.storage.log import sqlite_messages
+from nodes.storage.log import messages_still_in_sqlite
 from nodes.storage.maintenance.size_limit_cutoff import YOUNG_MS, sparing_newest
 from nodes.storage.write import retention
 from nodes.storage.write.retention import record_of
@@ -153,7 +153,7 @@ async def test_a_size_limit_spares_the_newest_minute_or_in_a_flood_the_newest_me
 
 async def test_a_row_that_just_fits_the_limit_stays():
     journal = await holding("rows", sent(11, *in_topic("app", A, B, C, D)))
-    half_bytes = await journal.engine.in_background(lambda log: sqlite_messages.row_bytes(log, "app")) // 2
+    half_bytes = await journal.engine.in_background(lambda log: messages_still_in_sqlite.row_bytes(log, "app")) // 2
 
     assert B.id == await journal.find_excess("app", half_bytes, 0, seals=False)
     assert C.id == await journal.find_excess("app", half_bytes - 1, 0, seals=False)

@@ -10,7 +10,7 @@ from common import ids
 from common.protocol.log_message import Message
 from common.protocol.replication import Record
 from nodes.storage.maintenance import size_limit_cutoff
-from nodes.storage.values import SegmentLimits
+from nodes.storage.value_types import SegmentLimits
 from tests.support.nodes.journals import check_journal, commit_own, messages_in, range_of
 from tests.support.nodes.replicas import new_journal
 from tests.support.selection.cases import quick_only

@@ -6,9 +6,9 @@ from common import ids
 from common.cluster.cluster_ids import ClusterId
 from common.protocol.read_position import Position
 from nodes.storage.db.metadata_tables import NEAR_ROWS, set_meta
-from nodes.storage.log import totals
+from nodes.storage.log import message_totals
 from nodes.storage.log.writer import LogWriter
-from nodes.storage.values import HOUR_MS, Retention, SegmentLimits, TopicSize, Usage, hour_of
+from nodes.storage.value_types import HOUR_MS, Retention, SegmentLimits, TopicSize, Usage, hour_of
 from nodes.storage.write import retention
 from tests.support.nodes.journals import ORIGIN, commit_own, expire, opened, range_of
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
@@ -170,13 +170,13 @@ def test_the_size_of_a_full_segment_is_estimated_from_the_limit_that_it_reaches_
     journal = new_journal()
     log = LogWriter(journal.tables.connection, journal.engine.segments)
     log.add(entry(0, 9, 100, topic="app", content_bytes=4_000), [], [(HOUR, 100, 0)])
-    assert {"app": Usage(1_000, 0, segment_bytes)} == totals.usages(log, ["app"], limits)
+    assert {"app": Usage(1_000, 0, segment_bytes)} == message_totals.usages(log, ["app"], limits)
 
 
 async def test_before_the_first_segment_its_size_is_estimated_from_the_rows():
     log = (await filled("rows")).tables.view()
     for topic, count in (("", len(DEFAULT)), ("app", len(APP))):
-        usage = totals.usages(log, [topic], SegmentLimits(segment_rows=2 * count))[topic]
+        usage = message_totals.usages(log, [topic], SegmentLimits(segment_rows=2 * count))[topic]
         assert usage.stored_bytes == usage.unsealed_bytes
         assert 2 * usage.stored_bytes == usage.segment_bytes
 

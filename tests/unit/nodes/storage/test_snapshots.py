@@ -6,10 +6,10 @@ import threading
 import pytest
 
 from common.errors import StoreError
-from common.protocol.messages import ReadSince
 from common.protocol.read_position import BEGINNING
-from nodes.query.scanner import Scanner
-from nodes.storage.db.files import READERS
+from common.protocol.requests_and_replies import ReadSince
+from nodes.query.query_engine import Scanner
+from nodes.storage.db.locking_and_opening import READERS
 from tests.support.nodes.entries import bare
 from tests.support.nodes.journals import ORIGIN, claim_of_key, numbered_entries, opened, range_of
 

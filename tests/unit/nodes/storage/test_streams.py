@@ -7,7 +7,7 @@ import pytest
 from common import ids
 from common.protocol.replication import Record
 from nodes.storage.log.ordered_merge import OBJECTS_AHEAD, READ_AHEAD, Place, decoded, descending_id, merge
-from nodes.storage.values import DEFAULT_LIMITS, LOAD_BYTES, Stored
+from nodes.storage.value_types import DEFAULT_LIMITS, LOAD_BYTES, Stored
 
 
 class _ArchivedRun:

@@ -11,10 +11,10 @@ from nodes.storage.db.connections import UnusableError
 from nodes.storage.db.metadata_tables import NEAR_ROWS, Version
 from nodes.storage.db.packed_erasure_records import ErasureIndex, Tombstone
 from nodes.storage.db.writer_cache import ErasedIds, read_cache
-from nodes.storage.log import tombstones, totals
+from nodes.storage.log import message_totals, tombstones
 from nodes.storage.log.reader import Log
 from nodes.storage.segments import catalog
-from nodes.storage.segments.shared_file_state import Segments
+from nodes.storage.segments.file_state_across_threads import Segments
 from tests.support.nodes.memory import MemoryTables
 from tests.unit.nodes.storage.segments.entries import entry, id_of
 from tests.unit.nodes.storage.segments.journals import messages
@@ -153,7 +153,7 @@ def test_an_upgrade_derives_what_an_earlier_version_has_not_maintained(sql):
 async def test_the_count_of_messages_in_a_file_leaves_out_internal_topics():
     pairs = zip(messages(4), ["", "app", "_alerts", "_erasures"], strict=True)
     journal = await holding("rows", sent(11, *(message._replace(topic=topic) for message, topic in pairs)))
-    assert 2 == totals.message_count(journal.tables.connection)
+    assert 2 == message_totals.message_count(journal.tables.connection)
 
 
 # Packed erasures

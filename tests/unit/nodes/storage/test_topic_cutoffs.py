@@ -11,7 +11,7 @@ from common.ids import new_id
 from common.protocol.log_message import Message
 from common.protocol.replication import Record
 from common.topics import key_prefix
-from nodes.storage.values import Range, SegmentLimits
+from nodes.storage.value_types import Range, SegmentLimits
 from nodes.storage.write.retention import record_of
 from tests.support.nodes.journals import ORIGIN, check_journal, commit_own, opened, range_of
 from tests.support.nodes.memory import MemoryJournal, MemoryTables, SealingJournal

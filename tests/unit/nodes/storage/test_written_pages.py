@@ -4,13 +4,13 @@ from pathlib import Path
 
 from common.ids import id_at
 from common.protocol.log_message import Message
-from nodes.storage.db import raw_pages
-from nodes.storage.values import KEY_S
+from nodes.storage.db import raw_sqlite_file_parser
+from nodes.storage.value_types import KEY_S
 from nodes.storage.write import idempotency_keys
 from tests.support.nodes.journals import opened, range_of
 
 BEGIN_S = 1_700_002_800  # the start of an hour
-FRAME_BYTES = 24 + raw_pages.NEW_PAGE_BYTES  # a page in the write-ahead log, with its header
+FRAME_BYTES = 24 + raw_sqlite_file_parser.NEW_PAGE_BYTES  # a page in the write-ahead log, with its header
 
 
 def message_at(time_s):

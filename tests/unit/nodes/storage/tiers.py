@@ -7,7 +7,7 @@ import pytest
 from common import ids
 from common.protocol.replication import Record
 from nodes.storage.segments.hourly_checksums import sums_of
-from nodes.storage.values import ABOVE_ALL, Range, SegmentLimits, checksum
+from nodes.storage.value_types import ABOVE_ALL, Range, SegmentLimits, checksum
 from tests.support.nodes.entries import bare
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
 from tests.unit.nodes.storage.segments.journals import BEGIN_S, everything

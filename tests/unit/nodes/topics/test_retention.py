@@ -7,8 +7,8 @@ import pytest
 from common.config import TopicSettings
 from common.protocol.admin import ConfirmedLimit, ConfirmLimits, Report
 from common.protocol.log_message import Message
-from common.protocol.messages import Append, Appended
-from nodes.topics.agreed_clock import READINGS, AgreedClock
+from common.protocol.requests_and_replies import Append, Appended
+from nodes.topics.safe_retention_clock import READINGS, AgreedClock
 from tests.simulation.cluster import Simulation, ending_all
 from tests.support.selection.cases import quick_only
 from tests.support.virtual_time import in_virtual_time

@@ -7,15 +7,15 @@ import pytest
 
 from common import ids
 from common.config import TopicSettings
-from common.protocol.messages import Code, Forget
 from common.protocol.replication import InSyncSet, Member
+from common.protocol.requests_and_replies import Code, Forget
 from nodes.handlers.erasure import ErasureHandler, topic_refusal
 from nodes.storage.write.retention import record_of
-from nodes.topics.agreed_clock import READINGS
 from nodes.topics.retention import EXPIRE_S, RetentionJob
+from nodes.topics.safe_retention_clock import READINGS
 from tests.support.virtual_time import in_virtual_time
 from tests.unit.nodes.handlers import test_erasure
-from tests.unit.nodes.topics.test_agreed_settings import Cluster
+from tests.unit.nodes.topics.test_agreed_retention_limits import Cluster
 from tests.unit.nodes.topics.test_retention_rounds import IDS, Node
 
 DAY_MS = 86_400_000

@@ -13,7 +13,7 @@ from common.errors import PeerError, StoreError
 from common.protocol.admin import Excess, FindExcess
 from common.protocol.replication import InSyncSet, Member
 from nodes.storage.maintenance.job_interface import ChangeSignal
-from nodes.storage.values import Usage
+from nodes.storage.value_types import Usage
 from nodes.storage.write.retention import record_of
 from nodes.topics import retention
 from nodes.topics.retention import GB, KEY_BYTES, QUIET_S, RETRY_S, WAIT_S, RetentionJob, expire

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from scripts.launcher import processes
+from scripts.launcher import background_processes
 from tests.support.installation import install_client
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("root")]
@@ -40,8 +40,8 @@ def test_root_caches_bytecode_only_in_its_own_installation(tmp_path, owner, star
 def test_so_do_the_processes_of_a_host(tmp_path, monkeypatch, owner):
     (tmp_path / "program.py").touch()
     os.chown(tmp_path / "program.py", owner, owner)
-    monkeypatch.setattr(processes, "__file__", str(tmp_path / "program.py"))
+    monkeypatch.setattr(background_processes, "__file__", str(tmp_path / "program.py"))
 
-    subprocess.run(processes.command_line(["program"]), cwd=tmp_path, check=True, timeout=60)
+    subprocess.run(background_processes.command_line(["program"]), cwd=tmp_path, check=True, timeout=60)
 
     assert (owner == 0) == (tmp_path / "__pycache__").exists()

@@ -17,8 +17,8 @@ import pytest
 from scripts.client import Client, HintWarning, RefusedError, Sent, TruncatedWarning, UnavailableError
 from scripts.client import api as earlier
 from scripts.client.connection import checked_url
-from scripts.launcher.ports import free_addresses
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
+from scripts.launcher.free_ports import free_addresses
 from scripts.shared.legacy_client import Api, ApiError
 from tests.support.collector import collecting
 from tests.support.servers import respond

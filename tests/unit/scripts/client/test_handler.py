@@ -14,8 +14,8 @@ from types import SimpleNamespace
 
 import pytest
 
+from common.query.condition_tree import Builtin
 from common.query.service_and_host import source_of
-from common.query.tree import Builtin
 from scripts.client import Client, Handler, RefusedError, UnavailableError
 from scripts.client import handler as handler_module
 from scripts.client.backoff import Backoff

@@ -11,7 +11,7 @@ import pytest
 from common import ids
 from scripts.client import Client, HintWarning
 from scripts.client.idempotency_keys import new_key
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
 from tests.support.servers import respond
 
 REACHED = datetime(2026, 1, 2, tzinfo=UTC)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from facade.scheduler import Scheduler
+from facade.greenlet_scheduler import Scheduler
 from scripts.client import connection
 from scripts.client.errors import UnavailableError
 from tests.support.servers import respond, serving_http

@@ -9,10 +9,10 @@ import pytest
 from scripts.client import RefusedError, UnavailableError
 from scripts.collector import copy_detection
 from scripts.collector.delivery import Delivery
-from scripts.collector.file_content import OpenFile
 from scripts.collector.file_listing import Name
 from scripts.collector.file_source import Files
 from scripts.collector.options import Settings
+from scripts.collector.plain_or_compressed_reader import OpenFile
 from scripts.collector.problem_reports import Reports
 from scripts.collector.rotation import Tracker
 from scripts.collector.state import State, StateError

@@ -4,7 +4,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from scripts.collector.deleted_files import DeletedFiles
+from scripts.collector.deleted_file_disk_limit import DeletedFiles
 from tests.support.waiting import ManualClock
 
 

@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 
 from scripts.collector import copy_detection
-from scripts.collector.file_content import COMPARED_BYTES, prefix_bytes
-from scripts.collector.initial_backlog import FirstUse
-from scripts.collector.stream_catalog import Catalog
-from scripts.collector.streams import Stream
+from scripts.collector.file_streams import Stream
+from scripts.collector.known_file_streams import Catalog
+from scripts.collector.plain_or_compressed_reader import COMPARED_BYTES, prefix_bytes
+from scripts.collector.preexisting_lines import FirstUse
 from tests.unit.scripts.collector.fakes import MemoryState
 from tests.unit.scripts.collector.tracked import STEPS, WRITTEN_S, timed
 

@@ -16,7 +16,7 @@ from scripts.collector.options import Settings
 from scripts.collector.problem_reports import Reports
 from scripts.collector.source_settings import plan_of
 from scripts.light_cli.program import main as light_main
-from scripts.machine.access import SOURCES
+from scripts.machine.files_programs_systemd import SOURCES
 from tests.support.commands import threefold
 from tests.support.facade import MemorySystem
 from tests.support.servers import serving_http

@@ -16,7 +16,7 @@ import pytest
 from common.config import Limits
 from facade.ingest.encoding.message_maker import MessageMaker
 from scripts.client import RefusedError
-from scripts.collector.path_fields import fields_of
+from scripts.collector.fields_from_path import fields_of
 from scripts.collector.source_interface import SERVICE
 from scripts.collector.state import State, StateError
 from tests.support.selection.cases import quick_only

@@ -8,7 +8,7 @@ from common.security.certificate_authority import CERTIFICATE, ensure_authority
 from scripts.client import RefusedError, UnavailableError
 from scripts.client.connection import Connection
 from scripts.collector.problem_reports import Reports
-from scripts.collector.server_urls import ASK_S, KnownHosts
+from scripts.collector.server_url_updates import ASK_S, KnownHosts
 from tests.support.certificates import issue
 from tests.unit.scripts.collector.fakes import MemoryState
 

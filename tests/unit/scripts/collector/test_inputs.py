@@ -1,4 +1,4 @@
-"""Tests of scripts.collector.open_sources: what the sources of a plan get from their options."""
+"""Tests of scripts.collector.opening_sources: what the sources of a plan get from their options."""
 
 import json
 from contextlib import ExitStack
@@ -6,7 +6,7 @@ from urllib.parse import parse_qs
 
 import pytest
 
-from scripts.collector import open_sources
+from scripts.collector import opening_sources
 from scripts.collector.options import Settings
 from scripts.collector.problem_reports import Reports
 from scripts.collector.source_interface import Batch
@@ -22,7 +22,7 @@ def start(tmp_path, monkeypatch):
     state = MemoryState()
     state.folder = tmp_path / "state"
     with ExitStack() as stack:
-        yield lambda *sources: open_sources.open_inputs(
+        yield lambda *sources: opening_sources.open_inputs(
             Plan(sources[0], {str(number): source for number, source in enumerate(sources)}),
             state,
             Reports(state),
@@ -59,7 +59,7 @@ def test_a_container_that_logs_to_an_unread_journal_is_named(
 ):
     (folder := tmp_path / "containers/abc").mkdir(parents=True)
     (folder / "hostconfig.json").write_text(json.dumps({"LogConfig": {"Type": "journald"}}))
-    monkeypatch.setattr(open_sources, "DOCKER_FOLDER", str(tmp_path) if is_default_folder else "/absent")
+    monkeypatch.setattr(opening_sources, "DOCKER_FOLDER", str(tmp_path) if is_default_folder else "/absent")
     start(Settings(docker=True) if is_default_folder else Settings(docker_dir=str(tmp_path)), Settings(["/a"], journal))
     assert journal != ("container abc" in capsys.readouterr().err)
 
@@ -70,7 +70,7 @@ def test_a_saved_request_of_syslog_returns_to_the_source_with_its_address(start,
             super().__init__([], reports, query=query)
             self.has_made = lambda batch: batch.position in addresses
 
-    monkeypatch.setattr(open_sources, "Syslog", Unbound)
+    monkeypatch.setattr(opening_sources, "Syslog", Unbound)
     opened = start(Settings(syslog=["a:1"], topic="a"), Settings(syslog=["b:2"], topic="b"))
     assert ["b"] == parse_qs(opened.sources["syslog"].query_for(Batch([], ("b", 2))))["topic"]
     assert "" == opened.sources["syslog"].query_for(Batch([], ("c", 3)))

@@ -8,7 +8,7 @@ from contextlib import closing
 
 import pytest
 
-from scripts.collector import file_content
+from scripts.collector import plain_or_compressed_reader
 from tests.unit.scripts.collector.tracked import STEPS, TrackedFolder, timed
 
 DONE = b"backup finished\n"
@@ -170,10 +170,10 @@ def test_the_file_of_the_next_day_does_not_stand_in_for_a_deleted_one(collect, t
 
 
 def test_a_reused_inode_without_a_generation_is_told_by_its_birth(tmp_path, monkeypatch):
-    monkeypatch.setattr(file_content.fcntl, "ioctl", lambda *_: b"")
+    monkeypatch.setattr(plain_or_compressed_reader.fcntl, "ioctl", lambda *_: b"")
     with closing(TrackedFolder(tmp_path)) as logs:
         for birth_ns, expected in ((1, DONE), (1, DONE), (2, DONE * 3)):
-            monkeypatch.setattr(file_content, "_birth_ns", lambda _, birth_ns=birth_ns: birth_ns)
+            monkeypatch.setattr(plain_or_compressed_reader, "_birth_ns", lambda _, birth_ns=birth_ns: birth_ns)
             logs.write(DONE)
             logs.start()
             assert {"app.log": expected} == logs.store()

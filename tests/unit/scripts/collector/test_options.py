@@ -8,7 +8,7 @@ from click.testing import CliRunner
 
 from scripts.collector.options import Settings
 from scripts.command_line import program
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
 from scripts.light_cli.program import main
 
 

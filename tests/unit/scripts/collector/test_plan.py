@@ -10,7 +10,7 @@ from urllib.parse import parse_qs, urlsplit
 import pytest
 
 from scripts.client import RefusedError
-from scripts.collector import file_source, open_sources, run
+from scripts.collector import file_source, opening_sources, run
 from scripts.collector.delivery import REFUSED_S, REQUEST_BYTES, Delivery
 from scripts.collector.heartbeat import Heartbeat
 from scripts.collector.options import Settings
@@ -307,16 +307,16 @@ def test_further_slips_in_the_file_are_named(tmp_path, monkeypatch, text, hint):
 def test_the_journal_and_syslog_get_the_options_of_their_source(tmp_path, monkeypatch):
     journals = {}
     monkeypatch.setattr("shutil.which", lambda name: name)
-    monkeypatch.setattr(open_sources, "time", SimpleNamespace(time=lambda: 10_000, monotonic=lambda: 0))
-    monkeypatch.setattr(open_sources, "Syslog", lambda _addresses, reports, query: Syslog([], reports, query=query))
-    monkeypatch.setattr(open_sources, "open_journals", lambda wanted, *_, **__: nullcontext(journals.update(wanted)))
+    monkeypatch.setattr(opening_sources, "time", SimpleNamespace(time=lambda: 10_000, monotonic=lambda: 0))
+    monkeypatch.setattr(opening_sources, "Syslog", lambda _addresses, reports, query: Syslog([], reports, query=query))
+    monkeypatch.setattr(opening_sources, "open_journals", lambda wanted, *_, **__: nullcontext(journals.update(wanted)))
     (tmp_path / "s.toml").write_text(
         '[[source]]\njournal_dir = "j"\nsince = "1h"\ndrop = "a"\n[[source]]\nsyslog = "[::1]:5514"\ndrop = "b"'
     )
     plan, state = plan_of({"sources": str(tmp_path / "s.toml")}), MemoryState()
     state.folder = tmp_path
     with ExitStack() as stack:
-        [listener] = open_sources.open_inputs(plan, state, Reports(state), stack).listeners
+        [listener] = opening_sources.open_inputs(plan, state, Reports(state), stack).listeners
         assert ["b"] == parse_qs(listener.query_for(None))["drop"]
     assert ["a"] == parse_qs(journals[f"{tmp_path}/j"].query)["drop"]
     assert 6_400 * 10**6 == journals[f"{tmp_path}/j"].since_us
@@ -339,11 +339,11 @@ def test_the_budget_and_the_node_reach_the_files(tmp_path, monkeypatch):
         given.update(options)
         return SimpleNamespace(since={}, close=lambda: None)
 
-    monkeypatch.setattr(open_sources, "Tracker", note)
-    monkeypatch.setattr(open_sources, "Files", note)
+    monkeypatch.setattr(opening_sources, "Tracker", note)
+    monkeypatch.setattr(opening_sources, "Files", note)
     flags = {"kubernetes": True, "keep_deleted": "5kB", "field": ["collector.host=node-1"], "state": str(tmp_path)}
     with ExitStack() as stack:
-        open_sources.open_inputs(plan_of(flags), state := MemoryState(), Reports(state), stack)
+        opening_sources.open_inputs(plan_of(flags), state := MemoryState(), Reports(state), stack)
     assert 5_000 == given["deleted_bytes"]
     assert "node-1" == given["node"]
 

@@ -14,7 +14,7 @@ from common.formats.lines.catalog import FormatCatalog
 from scripts.client import UnavailableError
 from scripts.collector import parsing_advice, run
 from scripts.collector.delivery import Delivery
-from scripts.collector.open_sources import open_inputs
+from scripts.collector.opening_sources import open_inputs
 from scripts.collector.problem_reports import Reports
 from scripts.collector.source_settings import plan_of
 from scripts.collector.state import State

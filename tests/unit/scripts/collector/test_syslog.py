@@ -15,7 +15,7 @@ from scripts.collector.problem_reports import Reports
 from scripts.collector.source_interface import HOST, Batch
 from scripts.collector.state import State
 from scripts.collector.syslog import MESSAGE_BYTES, Framer, Syslog
-from scripts.launcher.ports import free_addresses
+from scripts.launcher.free_ports import free_addresses
 from tests.unit.scripts.collector.fakes import MemoryState
 
 

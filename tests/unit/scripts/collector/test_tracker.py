@@ -9,7 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from scripts.collector import file_content, open_files, rotation, stream_catalog
+from scripts.collector import keeping_files_open, known_file_streams, plain_or_compressed_reader, rotation
 from tests.unit.scripts.collector.tracked import LINE_BYTES, STEPS, TrackedFolder, timed
 
 
@@ -17,7 +17,7 @@ from tests.unit.scripts.collector.tracked import LINE_BYTES, STEPS, TrackedFolde
 def logs(tmp_path, monkeypatch):
     """Files age only by the clock of the test."""
     with closing(TrackedFolder(tmp_path)) as folder:
-        monkeypatch.setattr(file_content, "time", SimpleNamespace(time=lambda: folder.began_s))
+        monkeypatch.setattr(plain_or_compressed_reader, "time", SimpleNamespace(time=lambda: folder.began_s))
         yield folder
 
 
@@ -540,7 +540,7 @@ def test_a_file_that_may_not_be_opened_is_reported_and_read_once_it_may(logs, mo
 
     logs.write(timed(0))
     with monkeypatch.context() as patch:
-        patch.setattr(open_files.os, "open", refuse)
+        patch.setattr(keeping_files_open.os, "open", refuse)
         logs.start()
     assert logs.reports.has_failures
     logs.poll(5)
@@ -650,7 +650,7 @@ def test_a_deleted_file_that_becomes_unreadable_is_closed_and_its_unsent_bytes_a
     logs.start()
     path.unlink()
     logs.poll(0)
-    monkeypatch.setattr(file_content.OpenFile, "refresh", fail)
+    monkeypatch.setattr(plain_or_compressed_reader.OpenFile, "refresh", fail)
     logs.poll(0)
     assert [] == logs.open_names()
     logs.poll(2)
@@ -680,7 +680,7 @@ def test_a_file_that_was_first_seen_under_a_rotated_name_may_vanish_between_runs
 
 
 def test_only_the_latest_streams_without_a_file_are_remembered(logs, monkeypatch):
-    monkeypatch.setattr(stream_catalog, "MAX_GONE", 1)
+    monkeypatch.setattr(known_file_streams, "MAX_GONE", 1)
     path = stored_log(logs, timed(0))
     for number in (1, 2, 3):
         path.write_bytes(timed(number))

@@ -8,7 +8,7 @@ from contextlib import closing
 
 import pytest
 
-from scripts.collector.file_content import OpenFile
+from scripts.collector.plain_or_compressed_reader import OpenFile
 from scripts.collector.source_interface import Batch
 from tests.unit.scripts.collector.tracked import TrackedFolder
 

@@ -5,7 +5,7 @@ import gzip
 import pytest
 
 from scripts.collector import content_uniqueness
-from scripts.collector.initial_backlog import FirstUse
+from scripts.collector.preexisting_lines import FirstUse
 from tests.unit.scripts.collector.fakes import MemoryState
 
 NEW_YEAR_S = 1_767_225_600  # 2026-01-01

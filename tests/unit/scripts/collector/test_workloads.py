@@ -4,7 +4,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from scripts.collector.kubernetes_workloads import with_workload, workload_of
+from scripts.collector.workload_from_pod_name import with_workload, workload_of
 
 UID = "5f0c1c9e-7b1d-4a53-9d55-0c6f0e6b1a77"
 LONG = "kube-prometheus-stack-prometheus-node-exporter-production"

@@ -9,7 +9,7 @@ from click.testing import CliRunner
 from structlog.testing import capture_logs
 
 from common import ids
-from common.alerts.protocol import Delivery
+from common.alerts.evaluator_protocol import Delivery
 from common.protocol.log_message import Message
 from scripts.client import Client, RefusedError, UnavailableError
 from scripts.command_line import program

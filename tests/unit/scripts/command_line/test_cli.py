@@ -9,11 +9,11 @@ import pytest
 from click.testing import CliRunner
 
 from common import VERSION
-from common.query.number_spellings import as_sent
+from common.query.original_number_spellings import as_sent
 from scripts.command_line import program as cli
 from scripts.command_line.admin import export
-from scripts.command_line.commands import catalog, connecting
-from scripts.launcher.processes import ROOT
+from scripts.command_line.commands import http_client_setup, lazy_command_table
+from scripts.launcher.background_processes import ROOT
 from scripts.shared.legacy_client import ApiError
 from tests.support.servers import respond
 
@@ -156,7 +156,7 @@ def test_url_and_token_may_be_in_the_environment(serve):
 def test_the_last_url_is_asked_first(monkeypatch):
     """A script may add one to a command that has one already. In the environment, the first one counts."""
     asked = []
-    monkeypatch.setattr(connecting, "Client", lambda urls, *_token, **_options: asked.append(urls))
+    monkeypatch.setattr(http_client_setup, "Client", lambda urls, *_token, **_options: asked.append(urls))
     run("--url", "http://a", "--url", "http://b", "status")
     run("status", FACADE_URL="http://a http://b")
 
@@ -263,7 +263,7 @@ def test_only_the_named_command_is_imported(arguments, unneeded):
 
 
 def test_the_list_of_commands_agrees_with_their_own_help():
-    for name, entry in catalog.CLIENT_COMMANDS.items():
+    for name, entry in lazy_command_table.CLIENT_COMMANDS.items():
         assert entry.summary == cli.main.commands[name].get_short_help_str(limit=sys.maxsize)
 
 
@@ -284,7 +284,7 @@ def test_serve_is_started_before_the_client_is_imported():
     command = [sys.executable, "-c", program]
     imported = subprocess.run(command, capture_output=True, text=True, cwd=ROOT, check=True, timeout=60).stdout.split()
 
-    assert "scripts.command_line.serve_shortcut" in imported
+    assert "scripts.command_line.serve_with_minimal_imports" in imported
     assert "scripts.client" not in imported
 
 
@@ -316,7 +316,7 @@ def test_search_is_another_name_of_read(serve):
 def test_a_url_after_the_command_is_asked_before_all_others(monkeypatch):
     """It also replaces those in the environment."""
     asked = []
-    monkeypatch.setattr(connecting, "Client", lambda urls, *_token, **_options: asked.append(urls))
+    monkeypatch.setattr(http_client_setup, "Client", lambda urls, *_token, **_options: asked.append(urls))
     run("--url", "http://a", "status", "--url", "http://b", "--url", "http://c")
     run("status", "--url", "http://b", FACADE_URL="http://a")
 

@@ -13,19 +13,19 @@ from msgspec.structs import replace
 
 from common.errors import ConfigError, FatalError, RefusedError
 from common.protocol.admin import ConfirmLimits
-from common.protocol.messages import Code, State
 from common.protocol.replication import Verified
+from common.protocol.requests_and_replies import Code, State
 from scripts.command_line.admin import cluster
-from scripts.launcher import processes
-from scripts.launcher.cluster import Cluster, ProcessSpec, ProcessStatus
-from scripts.launcher.ports import write_config
+from scripts.launcher import background_processes
+from scripts.launcher.free_ports import write_config
+from scripts.launcher.local_cluster import Cluster, ProcessSpec, ProcessStatus
 from tests.support.servers import handle, serving
 
 
 @pytest.fixture
 def config(tmp_path, monkeypatch):
     """The configuration of a cluster of three nodes and two registries, on a machine that seems to run nothing."""
-    monkeypatch.setattr(processes, "running", list)
+    monkeypatch.setattr(background_processes, "running", list)
     write_config(tmp_path / "config.toml", registries=2)
     (tmp_path / "data").mkdir()
     return tmp_path / "config.toml"
@@ -209,7 +209,7 @@ def test_verify_reports_the_journals_as_they_are_after_all_repairs(down, monkeyp
     rows = iter([("a:1", 5, 0), ("b:1", 4, 1), ("a:1", 4, 0), ("b:1", 4, 0)])
     replies = (Verified(node=node, messages=count, digest=count, repaired=repaired) for node, count, repaired in rows)
     monkeypatch.setattr(down, "_reachable_nodes", lambda: (None, down.specs[3:5]))
-    monkeypatch.setattr("scripts.launcher.cluster.ask", lambda *_, **__: next(replies))
+    monkeypatch.setattr("scripts.launcher.local_cluster.ask", lambda *_, **__: next(replies))
     assert [(4, 0), (4, 1)] == [(row.messages, row.repaired) for row in down.verify()]
 
 
@@ -217,9 +217,11 @@ def test_down_stops_the_facade_first_and_the_registry_last_and_spares_other_clus
     running = [(spec.arguments, spec.name.partition("-")[0]) for spec in down.specs[1:4] + down.specs[6:7]]
     running.append((("registry", "--config", "/another/config.toml"), "foreign"))
     signalled = []
-    monkeypatch.setattr(processes, "running", lambda: running)
-    monkeypatch.setattr(processes, "tree", lambda name: [name, "its child"])
-    monkeypatch.setattr(processes, "end", lambda names, how: how.__name__ == "terminate" and signalled.extend(names))
+    monkeypatch.setattr(background_processes, "running", lambda: running)
+    monkeypatch.setattr(background_processes, "tree", lambda name: [name, "its child"])
+    monkeypatch.setattr(
+        background_processes, "end", lambda names, how: how.__name__ == "terminate" and signalled.extend(names)
+    )
     down.down()
     assert ["facade", "logging", "messages", "registry"] == signalled
 
@@ -241,7 +243,7 @@ def test_limits_are_confirmed_only_for_a_node_that_is_down_and_an_old_node_is_no
         return "report"
 
     monkeypatch.setattr(down, "_reachable_nodes", lambda: (None, [running, old]))
-    monkeypatch.setattr("scripts.launcher.cluster.ask", ask)
+    monkeypatch.setattr("scripts.launcher.local_cluster.ask", ask)
     with pytest.raises(FatalError, match="is running"):
         down.confirm_limits(ConfirmLimits(host=running.address, limits=()))
     reports = down.confirm_limits(ConfirmLimits(host=absent.address, limits=()))

@@ -8,7 +8,7 @@ from click.testing import CliRunner
 from common.config import PACKAGED
 from common.errors import ConfigError, FatalError
 from scripts.command_line.admin import config
-from scripts.launcher.ports import write_config
+from scripts.launcher.free_ports import write_config
 
 
 @pytest.fixture

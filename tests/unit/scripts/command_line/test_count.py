@@ -7,11 +7,11 @@ import pytest
 
 from scripts.client import RefusedError, Step, Table
 from scripts.command_line.commands import count as count_module
-from scripts.command_line.commands import table as table_module
+from scripts.command_line.commands import table_query as table_module
 from scripts.command_line.commands.compare import compare
 from scripts.command_line.commands.count import count, fields
+from scripts.command_line.commands.count_jump_detection import Shift, onset
 from scripts.command_line.commands.errors import errors
-from scripts.command_line.commands.level_shift_detection import Shift, onset
 from scripts.command_line.commands.patterns import patterns
 from tests.support.commands import objects, table
 from tests.unit.scripts.fakes import message_of, run_scripted, scripted_client

@@ -9,14 +9,14 @@ from types import SimpleNamespace
 import pytest
 
 from common import config, ids
-from common.client.log import RetryPolicy
+from common.client.log_client import RetryPolicy
 from common.errors import FatalError, RequestError
 from common.protocol.log_message import MESSAGE_BYTES, Message
-from common.protocol.messages import PAGE_MESSAGES
+from common.protocol.requests_and_replies import PAGE_MESSAGES
 from facade.client.client import Client
+from facade.greenlet_scheduler import Scheduler
 from facade.ingest.filters.secret_search import MASK
-from facade.scheduler import Scheduler
-from registry.directory import Directory
+from registry.service_directory import Directory
 from scripts.command_line.admin import export
 from tests.support.commands import objects, threefold
 from tests.support.memory_node import MemoryNode, register_nodes

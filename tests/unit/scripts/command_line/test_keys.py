@@ -6,9 +6,9 @@ import pytest
 from click.testing import CliRunner
 
 from common.errors import FatalError
-from common.security.keyring import OPERATOR
+from common.security.curve_keyring import OPERATOR
 from scripts.command_line.admin import keys
-from scripts.launcher.ports import write_config
+from scripts.launcher.free_ports import write_config
 
 NODE = "127.0.0.1:5002"
 

@@ -12,12 +12,12 @@ import common.alerts.destinations.kinds
 from common import config
 from common.alerts.destinations import catalog
 from common.cluster.settings_comparison import differences
-from common.config.reloading import DestinationKinds, LiveConfig
+from common.config.notify_reloading import DestinationKinds, LiveConfig
 from common.errors import ConfigError, FatalError
 from nodes.alerts.destinations import Destinations
 from scripts.command_line.admin import config as command
 from scripts.launcher import lock_and_config_files
-from scripts.launcher.notify_config_reload import NotifyRelay
+from scripts.launcher.reload_alert_destinations import NotifyRelay
 
 PRIVATE = "s3cr3t"
 URL = f"http://127.0.0.1:9/{PRIVATE}"
@@ -71,8 +71,8 @@ def test_a_wrong_table_is_explained_without_its_secret(tmp_path, text, reason):
 
 
 NEW_KIND = """
-from common.alerts.destinations.content import Post
-from common.alerts.destinations.service import DeliveryLimits, OwnKeys, Service
+from common.alerts.destinations.notification_content import Post
+from common.alerts.destinations.service_interface import DeliveryLimits, OwnKeys, Service
 
 class Keys(OwnKeys):
     room: int = 0

@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 import pytest
 
 from scripts.client import Group, Step
-from scripts.command_line.commands.level_shift_detection import shifts
+from scripts.command_line.commands.count_jump_detection import shifts
 
 
 @pytest.mark.parametrize(

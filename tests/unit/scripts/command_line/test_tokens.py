@@ -11,7 +11,7 @@ from common.client import token_cache_file
 from common.errors import FatalError
 from common.security.tokens import Scope, Token, TokenEntry, Tokens, digest_of
 from scripts.command_line.admin import tokens
-from scripts.launcher.ports import write_config
+from scripts.launcher.free_ports import write_config
 from tests.unit.scripts.fakes import run_scripted
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from pyiceberg.io.pyarrow import PyArrowFileIO
 
-from scripts.iceberg import command, small_file_compaction, snapshot_expiry
+from scripts.iceberg import export_command, small_file_compaction, snapshot_expiry
 from scripts.iceberg.exporter import IcebergExporter
 from scripts.iceberg.maintenance import Maintenance
 from tests.support.lake import Clock, Node, follow, local_lake, message
@@ -158,7 +158,7 @@ def test_without_the_option_snapshots_stay_and_a_warning_names_it(lake, clock):
     export_each(lake, node, "a")
     with lake.edited_metadata() as metadata:
         (last,) = metadata["snapshots"]
-        for number in range(2, command.SLOW_SNAPSHOTS + 1):
+        for number in range(2, export_command.SLOW_SNAPSHOTS + 1):
             last = last | {"snapshot-id": number, "parent-snapshot-id": last["snapshot-id"], "sequence-number": number}
             metadata["snapshots"].append(last)
         metadata["current-snapshot-id"] = metadata["refs"]["main"]["snapshot-id"] = number
@@ -166,7 +166,7 @@ def test_without_the_option_snapshots_stay_and_a_warning_names_it(lake, clock):
     clock.now_s += 48 * HOUR_S
 
     assert "add --maintain" in lake.export(node)
-    assert command.SLOW_SNAPSHOTS == len(lake.table().snapshots())
+    assert export_command.SLOW_SNAPSHOTS == len(lake.table().snapshots())
     assert "warning" not in lake.export(node, "--maintain")
     assert 2 == len(lake.table().snapshots())
     assert ["a"] == lake.texts()

@@ -18,45 +18,45 @@ import pytest
 from click.testing import CliRunner
 
 from common import VERSION, hostport
-from common.cluster.roster import Roster, https_address, https_url, ports_of, write_roster
+from common.cluster.host_roster import Roster, https_address, https_url, ports_of, write_roster
 from common.errors import FatalError
 from common.protocol.cluster_identity import Profile
 from common.protocol.roster_exchange import HostEntry
 from common.security import certificate_authority
-from common.security.invitations import FOLDER, KEPT_S, LONGEST_S, Invitation, InvitationStore, content_digest
+from common.security.join_codes import FOLDER, KEPT_S, LONGEST_S, Invitation, InvitationStore, content_digest
 from common.security.tokens import Scope, Tokens
-from facade.api.services import ClusterHttps
+from facade.api.handler_dependencies import ClusterHttps
 from facade.auth.access import Access
-from facade.auth.cluster_tokens import ClusterTokens
+from facade.auth.cluster_token_sync import ClusterTokens
 from facade.invitations import routes
-from facade.invitations.services import WRONG_CODES
+from facade.invitations.handler_dependencies import WRONG_CODES
 from facade.server.host_certificate import HostCertificate
-from nodes.hazelcast import java
+from nodes.hazelcast import java_and_jar_lookup
 from scripts.client.connection import proxy_for
 from scripts.client.errors import RefusedError, UnavailableError
 from scripts.installer import collector_service
-from scripts.installer.host import command as setup
-from scripts.installer.host.backups import BACKUP_TIMER, BACKUP_UNIT
-from scripts.installer.host.rules import ADDED_RULES
+from scripts.installer.host import setup_command as setup
+from scripts.installer.host.daily_backup_timer import BACKUP_TIMER, BACKUP_UNIT
+from scripts.installer.host.default_alert_rules import ADDED_RULES
 from scripts.installer.invitation_codes import InvitationCode, parse_code
 from scripts.installer.invitations import (
     address_and_port_checks,
-    command,
     enable_cluster_https,
-    new_host,
+    invite_command,
+    join_as_new_host,
     shared_settings,
     sync_progress,
 )
 from scripts.installer.invitations.config_editing import edited
 from scripts.installer.invitations.shared_settings import VARIABLES
 from scripts.installer.join_requests import Inviter
-from scripts.installer.joining import PROGRESS, Enrollment
+from scripts.installer.setup_join import PROGRESS, Enrollment
 from scripts.installer.unit_templates import template
 from scripts.light_cli.program import main as light_main
-from scripts.machine import installation
-from scripts.machine.access import SETTINGS, UNITS, SetupError
-from scripts.shared import local_host_service
-from scripts.shared.local_host_service import ADMIN_TOKEN, CONFIG, DATA, NOTIFY_URL, SECRETS, UNIT, LocalHost
+from scripts.machine import service_installation
+from scripts.machine.files_programs_systemd import SETTINGS, UNITS, SetupError
+from scripts.shared import local_systemd_service
+from scripts.shared.local_systemd_service import ADMIN_TOKEN, CONFIG, DATA, NOTIFY_URL, SECRETS, UNIT, LocalHost
 from tests.support.facade import MemorySystem
 from tests.unit.scripts.installer.test_setup import IN_OPT, FakeMachine
 
@@ -156,7 +156,7 @@ class Site:
 
     def invite(self, arguments="host", exit_code=0, yes="--yes", address=f"--host {FIRST}"):
         self.current = self.first
-        result = CliRunner().invoke(command.main, f"{address} {yes} {arguments}", catch_exceptions=False)
+        result = CliRunner().invoke(invite_command.main, f"{address} {yes} {arguments}", catch_exceptions=False)
         assert exit_code == result.exit_code, result.output
         return result.stderr if exit_code else result.stdout
 
@@ -216,12 +216,16 @@ def site(tmp_path, monkeypatch):
     monkeypatch.setattr("os.fsync", lambda _: None)
     monkeypatch.setattr("socket.getfqdn", str)
     monkeypatch.setattr(hostport, "is_loopback", lambda address: address.startswith("127.0.0.1:"))
-    monkeypatch.setattr(new_host, "LOOPBACK", f"{NETWORK}.3")
-    monkeypatch.setattr(installation, "running_installation", lambda: IN_OPT)
+    monkeypatch.setattr(join_as_new_host, "LOOPBACK", f"{NETWORK}.3")
+    monkeypatch.setattr(service_installation, "running_installation", lambda: IN_OPT)
     monkeypatch.setattr(enable_cluster_https, "profiles_of", lambda _machine, _host, roster: {roster.own: site.profile})
-    for module in ("scripts.installer.host.command", "scripts.installer.invitations.command", "scripts.machine.access"):
+    for module in (
+        "scripts.installer.host.setup_command",
+        "scripts.installer.invitations.invite_command",
+        "scripts.machine.files_programs_systemd",
+    ):
         monkeypatch.setattr(f"{module}.Machine", lambda: site.current)
-    for module in (local_host_service, collector_service):
+    for module in (local_systemd_service, collector_service):
         monkeypatch.setattr(module, "Client", lambda *_, **__: site.current.client)
     with ExitStack() as stack:
         site = Site(tmp_path, stack)
@@ -273,7 +277,7 @@ def test_a_host_joins_and_the_code_is_stored_nowhere(site):
     assert_has_joined(site)
     settings = LocalHost(site.new, "").load(CONFIG)
     assert settings.facade.cluster_https
-    assert settings.facade.address == f"{new_host.LOOPBACK}:{PORT}", "plain HTTP must not leave the machine"
+    assert settings.facade.address == f"{join_as_new_host.LOOPBACK}:{PORT}", "plain HTTP must not leave the machine"
     assert settings.metrics.loopback
     assert settings.hazelcast.loopback
     for name in (CONFIG, SECRETS, PROGRESS, collector_service.ENVIRONMENT):
@@ -497,7 +501,7 @@ def test_a_join_refuses_a_machine_that_does_not_fit_the_cluster(site, monkeypatc
 
 
 def test_a_new_host_takes_over_the_engine_the_archive_and_the_warning_of_its_cluster(site, monkeypatch):
-    monkeypatch.setattr(java, "is_installed", lambda: True)
+    monkeypatch.setattr(java_and_jar_lookup, "is_installed", lambda: True)
     site.first.append(CONFIG, '[storage]\nengine = "embedded"\n[archive]\nurl = "file:///mnt/archive"\n')
     site.new.add({"/mnt/archive/file": ""})
     code = site.open()
@@ -837,7 +841,7 @@ def test_only_a_host_with_a_unit_and_valid_settings_invites(site):
     site.first.append(CONFIG, "[storage]\nretention_dais = 3\n")
     before = site.first.files()
     site.current = site.first
-    result = CliRunner().invoke(command.main, f"collector --yes --host {FIRST}")
+    result = CliRunner().invoke(invite_command.main, f"collector --yes --host {FIRST}")
     assert "retention_dais" in f"{result.output}{result.exception}"
     assert site.first.files() == before
 
@@ -934,7 +938,7 @@ def test_the_terms_name_no_map_and_no_backup_folder_that_the_host_lacks(site, se
 
 
 def test_only_a_machine_that_has_started_its_log_continues_its_join_with_another_code(site, monkeypatch):
-    monkeypatch.setattr(java, "is_installed", lambda: True)
+    monkeypatch.setattr(java_and_jar_lookup, "is_installed", lambda: True)
     code = site.open()
     site.join(code)
     assert "--engine" not in site.new.command_of(UNIT)

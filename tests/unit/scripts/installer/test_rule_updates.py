@@ -6,7 +6,7 @@ import pytest
 
 from scripts.command_line.commands.alerts import add
 from scripts.installer.host.alert_rule_updates import settings_of, update_of
-from scripts.installer.host.rules import PREVIOUS_RULES, RULES, TITLES
+from scripts.installer.host.default_alert_rules import PREVIOUS_RULES, RULES, TITLES
 
 
 def update(name, **changes):

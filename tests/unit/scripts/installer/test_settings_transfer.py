@@ -11,11 +11,11 @@ from common import config
 from facade.invitations import routes
 from scripts.client.errors import UnavailableError
 from scripts.installer import collector_service
-from scripts.installer.host import command as setup
+from scripts.installer.host import setup_command as setup
 from scripts.installer.invitation_codes import parse_code
-from scripts.installer.invitations import settings_changes, shared_settings
+from scripts.installer.invitations import settings_diff, shared_settings
 from scripts.installer.invitations.config_editing import edited
-from scripts.installer.invitations.settings_restart import (
+from scripts.installer.invitations.restart_with_rollback import (
     LOSS_FLAG,
     PENDING,
     REJECTED,
@@ -24,8 +24,8 @@ from scripts.installer.invitations.settings_restart import (
 )
 from scripts.installer.invitations.shared_settings import IDENTITY_FILES, VARIABLES
 from scripts.installer.join_requests import Inviter
-from scripts.machine.access import SetupError
-from scripts.shared.local_host_service import CONFIG, DATA, NOTIFY_URL, SECRETS, UNIT, LocalHost
+from scripts.machine.files_programs_systemd import SetupError
+from scripts.shared.local_systemd_service import CONFIG, DATA, NOTIFY_URL, SECRETS, UNIT, LocalHost
 from tests.unit.scripts.installer import test_invitations
 from tests.unit.scripts.installer.test_invitations import HostMachine, Killed
 
@@ -244,7 +244,7 @@ def test_an_edit_that_was_never_applied_does_not_replace_the_flag(hosts):
     ],
 )
 def test_which_changes_can_lose_messages(old, new, is_loss):
-    losses = settings_changes.losses(config.check(tomllib.loads(old)), config.check(tomllib.loads(new)))
+    losses = settings_diff.losses(config.check(tomllib.loads(old)), config.check(tomllib.loads(new)))
 
     assert bool(list(losses)) == is_loss
 

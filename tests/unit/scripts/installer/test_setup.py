@@ -14,15 +14,15 @@ from scripts.client.errors import Error, RefusedError
 from scripts.collector.file_listing import matches_path
 from scripts.collector.source_settings import plan_of
 from scripts.installer import collector_service
-from scripts.installer.host import backups, rules
-from scripts.installer.host import command as setup
+from scripts.installer.host import daily_backup_timer, default_alert_rules
+from scripts.installer.host import setup_command as setup
 from scripts.installer.host.alert_rule_updates import settings_of
 from scripts.installer.unit_templates import template
 from scripts.light_cli.program import main as light_main
-from scripts.machine import installation
-from scripts.machine.access import UNITS, Machine, SetupError
-from scripts.machine.installation import PROGRAM, Installation
-from scripts.shared import local_host_service
+from scripts.machine import service_installation
+from scripts.machine.files_programs_systemd import UNITS, Machine, SetupError
+from scripts.machine.service_installation import PROGRAM, Installation
+from scripts.shared import local_systemd_service
 
 HOOK = "https://chat.example/SECRET-hook"
 EVERYTHING = "--yes --notify slack --backup /mnt/disk"
@@ -97,11 +97,11 @@ def machine(tmp_path, monkeypatch):
     machine = FakeMachine(tmp_path)
     monkeypatch.delenv("FACADE_TOKEN", raising=False)
     monkeypatch.setattr("os.fsync", lambda _: None)
-    monkeypatch.setattr("scripts.machine.access.Machine", lambda: machine)
+    monkeypatch.setattr("scripts.machine.files_programs_systemd.Machine", lambda: machine)
     monkeypatch.setattr(setup, "Machine", lambda: machine)
     monkeypatch.setattr(setup, "is_free", lambda address: not address.endswith(":6002"))
-    monkeypatch.setattr(installation, "running_installation", lambda: machine.installation)
-    for module in (local_host_service, collector_service):
+    monkeypatch.setattr(service_installation, "running_installation", lambda: machine.installation)
+    for module in (local_systemd_service, collector_service):
         monkeypatch.setattr(module, "Client", lambda *_, **__: machine.client)
     return machine
 
@@ -123,9 +123,9 @@ def test_a_new_host_gets_everything_and_its_secrets_stay_private(machine):
 
     assert machine.read(setup.ADMIN_TOKEN) in output
     assert 30 == toml(machine, setup.CONFIG)["storage"]["retention_days"]
-    assert ["health", *rules.RULES] == machine.rules
+    assert ["health", *default_alert_rules.RULES] == machine.rules
     assert "alerts test" in machine.commands[-1]
-    assert "--verify /mnt/disk/threefold" in machine.read(f"{UNITS}/{backups.BACKUP_UNIT}")
+    assert "--verify /mnt/disk/threefold" in machine.read(f"{UNITS}/{daily_backup_timer.BACKUP_UNIT}")
     assert collector_service.SOURCES in machine.command_of(collector_service.UNIT)
     modes = [machine.path(name).stat().st_mode & 0o777 for name, text in machine.files().items() if "SECRET" in text]
     assert [0o600] * 3 == modes
@@ -186,7 +186,7 @@ def test_a_later_run_adds_a_given_pattern_once(machine):
 
 
 def test_a_failure_names_its_cause_and_a_rerun_continues(machine, monkeypatch):
-    monkeypatch.setattr(local_host_service, "WAIT_S", 2)
+    monkeypatch.setattr(local_systemd_service, "WAIT_S", 2)
     machine.dead_unit = setup.UNIT
     assert "the last lines" in run(EVERYTHING, 1)
     token = machine.read(setup.ADMIN_TOKEN)
@@ -227,12 +227,12 @@ def test_an_existing_log_loses_and_repeats_no_line(machine, files, days, since, 
 def test_an_older_set_up_is_only_offered_the_rule_for_failed_units(machine, added):
     run(EVERYTHING)
     machine.rules.remove("failed-units")
-    machine.write(rules.ADDED_RULES, added)
+    machine.write(default_alert_rules.ADDED_RULES, added)
 
     output = run("--yes")
 
     assert "failed-units" not in machine.rules
-    assert f"alerts add failed-units {rules.RULES['failed-units']} --notify ops" in output
+    assert f"alerts add failed-units {default_alert_rules.RULES['failed-units']} --notify ops" in output
     machine.rules.append("failed-units")
     assert "alerts add" not in run("--yes")
 
@@ -241,7 +241,7 @@ def test_an_older_set_up_is_only_offered_the_rule_on_the_status(machine):
     run(EVERYTHING)
     machine.rules.remove("health")
     assert "alerts add" not in run("--yes"), "the user has removed it"
-    machine.write(rules.ADDED_RULES, "\n".join(rules.RULES))
+    machine.write(default_alert_rules.ADDED_RULES, "\n".join(default_alert_rules.RULES))
 
     output = run("--yes")
 
@@ -253,7 +253,11 @@ def test_an_older_set_up_is_only_offered_the_rule_on_the_status(machine):
 
 def test_an_existing_set_up_is_shown_the_update_of_a_rule_which_yes_does_not_run(machine):
     run(EVERYTHING)
-    stored = {"name": "new-errors", "notify": ["ops", "mail"], **settings_of(*rules.PREVIOUS_RULES["new-errors"])}
+    stored = {
+        "name": "new-errors",
+        "notify": ["ops", "mail"],
+        **settings_of(*default_alert_rules.PREVIOUS_RULES["new-errors"]),
+    }
     machine.client.alerts = lambda: [stored, {"name": "failed-units", "notify": ["ops"]}]
     machine.commands.clear()
 
@@ -276,13 +280,13 @@ def test_while_other_hosts_run_the_previous_release_the_rules_are_added_in_its_f
     machine.client.put_alert.side_effect = RefusedError(409, "upgrade all hosts first")
 
     assert "new-errors is added in its earlier form" in run(EVERYTHING)
-    assert list(rules.RULES) == machine.rules, "that release cannot evaluate health in any form"
+    assert list(default_alert_rules.RULES) == machine.rules, "that release cannot evaluate health in any form"
 
 
 def test_a_host_that_was_set_up_by_hand_gets_only_the_missing_rules_that_apply(machine):
     files = {f"{UNITS}/{unit}": template(unit) for unit in (setup.UNIT, collector_service.UNIT)}
     files[setup.CONFIG] = '[notify.pager]\nkind = "alertmanager"\nurl = "http://pager.example"\n'
-    machine.add(files | LOG | {backups.BACKUP_CRON_JOB: "threefold backup /backups/threefold"})
+    machine.add(files | LOG | {daily_backup_timer.BACKUP_CRON_JOB: "threefold backup /backups/threefold"})
     machine.path("/var/log/nginx/access.log").unlink()
     machine.rules = ["collectors"]
 
@@ -291,7 +295,7 @@ def test_a_host_that_was_set_up_by_hand_gets_only_the_missing_rules_that_apply(m
     assert ["collectors", "health", "failed-units", "new-errors", "log-backup"] == machine.rules
     assert files.items() <= machine.files().items()
     assert not machine.has(collector_service.SOURCES)
-    assert not machine.has(f"{UNITS}/{backups.BACKUP_TIMER}")
+    assert not machine.has(f"{UNITS}/{daily_backup_timer.BACKUP_TIMER}")
 
 
 @pytest.mark.parametrize(
@@ -415,7 +419,11 @@ def test_a_link_to_the_current_file_is_no_duplicate(machine):
     ("arguments", "prepare", "advice"),
     [
         ("", None, "--yes"),
-        ("--yes --backup /b", lambda m: m.add({backups.BACKUP_CRON_JOB: "backup /a/b/threefold"}), "another folder"),
+        (
+            "--yes --backup /b",
+            lambda m: m.add({daily_backup_timer.BACKUP_CRON_JOB: "backup /a/b/threefold"}),
+            "another folder",
+        ),
         (
             "--yes /a",
             lambda m: m.add({f"{UNITS}/{collector_service.UNIT}": "ExecStart=c /a.log --exclude /a"}),
@@ -516,7 +524,7 @@ def test_a_heartbeat_is_proof_only_without_the_journal(machine, files, has_journ
 
 
 def test_a_destination_that_no_rule_notifies_is_a_failure(machine):
-    machine.rules = list(rules.RULES)
+    machine.rules = list(default_alert_rules.RULES)
     machine.notified = "mail"
 
     assert "no rule notifies ops" in run(EVERYTHING, 1)
@@ -536,8 +544,8 @@ def test_another_url_or_certificate_is_not_overwritten(machine):
     ("files", "starts"),
     [
         ([], True),
-        ([backups.BACKUP_TIMER_STAMP], False),
-        ([backups.BACKUP_TIMER_STAMP, backups.BACKUP_TIMER_LINK], True),
+        ([daily_backup_timer.BACKUP_TIMER_STAMP], False),
+        ([daily_backup_timer.BACKUP_TIMER_STAMP, daily_backup_timer.BACKUP_TIMER_LINK], True),
     ],
 )
 def test_a_rerun_starts_the_timer_unless_it_was_disabled(machine, files, starts):
@@ -545,10 +553,10 @@ def test_a_rerun_starts_the_timer_unless_it_was_disabled(machine, files, starts)
     machine.add(dict.fromkeys(files, ""))
 
     run("--yes")
-    assert starts == (f"systemctl enable --now {backups.BACKUP_TIMER}" in machine.commands)
+    assert starts == (f"systemctl enable --now {daily_backup_timer.BACKUP_TIMER}" in machine.commands)
 
     run(EVERYTHING)
-    assert f"systemctl enable --now {backups.BACKUP_TIMER}" in machine.commands
+    assert f"systemctl enable --now {daily_backup_timer.BACKUP_TIMER}" in machine.commands
 
 
 def test_a_folder_or_another_url_is_refused_and_changes_nothing(machine):
@@ -588,7 +596,7 @@ def test_after_a_change_to_https_the_summary_has_the_connection_that_works(machi
 
 def test_a_long_wait_shows_what_the_collector_has_logged(machine):
     machine.journal = "certificate verify failed"
-    pages = [{"messages": [], "next": ""}] * local_host_service.SILENT_S
+    pages = [{"messages": [], "next": ""}] * local_systemd_service.SILENT_S
     machine.client.page_since.side_effect = [*pages, {"messages": [{}], "next": ""}]
 
     assert "certificate verify failed" in run("--yes")

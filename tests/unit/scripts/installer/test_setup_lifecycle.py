@@ -10,8 +10,8 @@ from types import SimpleNamespace
 import pytest
 
 from common import ids
-from common.cluster.roster import Roster, write_roster
-from common.data_folder import last_backup
+from common.cluster.host_roster import Roster, write_roster
+from common.data_folder import last_backup_record
 from common.protocol.roster_exchange import HostEntry
 from scripts.client.errors import RefusedError, UnavailableError
 from scripts.collector.position_backups import read_positions
@@ -19,14 +19,14 @@ from scripts.collector.state import State
 from scripts.installer import collector_service
 from scripts.installer.collector_restart_remove import REMOVED_UNITS
 from scripts.installer.collector_service import ENVIRONMENT
-from scripts.installer.host import backups, resend_after_restore, rules
-from scripts.installer.host import command as setup
+from scripts.installer.host import daily_backup_timer, default_alert_rules, resend_after_restore
+from scripts.installer.host import setup_command as setup
 from scripts.installer.host.collector_after_restore import reconnect_collector
 from scripts.light_cli.program import main as light_main
-from scripts.machine.access import UNITS, SetupError
-from scripts.machine.plan import ERASE_LINE
-from scripts.recovery import last_restore
-from scripts.shared import local_host_service
+from scripts.machine.files_programs_systemd import UNITS, SetupError
+from scripts.machine.setup_plan import ERASE_LINE
+from scripts.recovery import last_restore_record
+from scripts.shared import local_systemd_service
 from tests.unit.scripts.installer import test_setup
 from tests.unit.scripts.installer.test_setup import ALONE, EVERYTHING, run
 
@@ -46,10 +46,10 @@ def status(in_sync_by_node):
 
 @pytest.fixture
 def installed(machine, monkeypatch):
-    monkeypatch.setattr(local_host_service, "WAIT_S", 4)
-    monkeypatch.setattr(local_host_service, "PEERS_S", 2)
+    monkeypatch.setattr(local_systemd_service, "WAIT_S", 4)
+    monkeypatch.setattr(local_systemd_service, "PEERS_S", 2)
     run(EVERYTHING)
-    machine.add({f"{local_host_service.DATA}/journal-5002.sqlite": "log", f"{BACKUP}/journal.sqlite": "backup"})
+    machine.add({f"{local_systemd_service.DATA}/journal-5002.sqlite": "log", f"{BACKUP}/journal.sqlite": "backup"})
     machine.client.cluster.return_value = status({OWN: [OWN]})
     machine.commands.clear()
     return machine
@@ -57,7 +57,7 @@ def installed(machine, monkeypatch):
 
 def add_peer(machine):
     roster = Roster("127.0.0.1:5000").joined().merged([HostEntry("10.0.0.2:5000")])
-    write_roster(machine.path(local_host_service.DATA), roster)
+    write_roster(machine.path(local_systemd_service.DATA), roster)
 
 
 def restarted(machine):
@@ -83,18 +83,20 @@ def save_positions(machine, monkeypatch, *times_ms):
 
 
 def restore(machine, backup_ms, restored_ms=9_000):
-    last_restore.write(machine.path(local_host_service.DATA), last_restore.LastRestore(BACKUP, backup_ms, restored_ms))
+    last_restore_record.write(
+        machine.path(local_systemd_service.DATA), last_restore_record.LastRestore(BACKUP, backup_ms, restored_ms)
+    )
 
 
 def test_a_restart_reaches_the_collector_only_once_the_host_is_in_sync(installed):
     installed.client.cluster.return_value = status({OWN: [OWN], PEER: [PEER]})
     assert "not in sync" in run("--restart --yes", 1)
-    assert [local_host_service.UNIT] == restarted(installed)
+    assert [local_systemd_service.UNIT] == restarted(installed)
 
     add_peer(installed)
     installed.client.cluster.return_value = status({OWN: [OWN, PEER], PEER: [OWN, PEER]})
     assert "not safe: the reason" in run("--restart --yes")  # Two hosts are never safe.
-    assert [local_host_service.UNIT, local_host_service.UNIT, collector_service.UNIT] == restarted(installed)
+    assert [local_systemd_service.UNIT, local_systemd_service.UNIT, collector_service.UNIT] == restarted(installed)
 
 
 def test_a_restart_prints_the_warnings_of_the_status(installed):
@@ -108,18 +110,22 @@ def test_a_restart_is_completed_but_fails_while_a_peer_is_down(installed):
     installed.client.cluster.return_value = status({OWN: [OWN], PEER: []})
 
     assert f"not in sync with {PEER}" in run("--restart --yes", 1)
-    assert [local_host_service.UNIT, collector_service.UNIT] == restarted(installed)
+    assert [local_systemd_service.UNIT, collector_service.UNIT] == restarted(installed)
 
 
 def test_a_restart_updates_the_backup_of_0_7_0_and_leaves_a_stopped_collector(installed):
-    current = installed.read(backups.UNIT_FILE)
-    installed.write(backups.UNIT_FILE, re.sub(r"ExecStartPre.*\n| --field host=%H", "", current) + "# edited\n")
+    current = installed.read(daily_backup_timer.UNIT_FILE)
+    installed.write(
+        daily_backup_timer.UNIT_FILE, re.sub(r"ExecStartPre.*\n| --field host=%H", "", current) + "# edited\n"
+    )
     installed.stopped_units.add(collector_service.UNIT)
 
     run("--restart --yes")
 
-    assert sorted([*current.splitlines(), "# edited"]) == sorted(installed.read(backups.UNIT_FILE).splitlines())
-    assert [local_host_service.UNIT] == restarted(installed)
+    assert sorted([*current.splitlines(), "# edited"]) == sorted(
+        installed.read(daily_backup_timer.UNIT_FILE).splitlines()
+    )
+    assert [local_systemd_service.UNIT] == restarted(installed)
 
 
 def test_a_refill_asks_and_rewinds_once_for_each_restore_to_the_positions_before_its_backup(installed, monkeypatch):
@@ -176,7 +182,7 @@ def test_a_refill_drops_the_urls_of_lost_hosts_and_replaces_an_unknown_token(ins
     urls = f"{local},https://10.0.0.9:5443,{peer}"
     installed.write(ENVIRONMENT, collector_service.environment_text(urls, "old", collector_service.CERTIFICATES))
     monkeypatch.setattr(collector_service, "send_test_line", send_test_line)
-    host = local_host_service.LocalHost(installed, "threefold")
+    host = local_systemd_service.LocalHost(installed, "threefold")
     installed.write(host.served, '[facade]\naddress = "127.0.0.1:5000"\ncluster_https = true\n')
     host.threefold = lambda *_arguments: "new"
 
@@ -189,8 +195,8 @@ def test_a_refill_drops_the_urls_of_lost_hosts_and_replaces_an_unknown_token(ins
 
 
 def test_the_note_of_a_restore_is_not_written_through_a_link(machine):
-    machine.add({"/etc/other": "kept", f"{local_host_service.DATA}/lost+found": ""})
-    machine.path(f"{local_host_service.DATA}/{last_restore.FILE}").symlink_to(machine.path("/etc/other"))
+    machine.add({"/etc/other": "kept", f"{local_systemd_service.DATA}/lost+found": ""})
+    machine.path(f"{local_systemd_service.DATA}/{last_restore_record.FILE}").symlink_to(machine.path("/etc/other"))
 
     restore(machine, 500)
 
@@ -220,11 +226,11 @@ def test_the_positions_of_the_last_good_backup_outlast_failing_backups(installed
 def test_a_removal_keeps_the_log_the_secrets_and_the_backups_and_names_them(installed):
     installed.add(
         {
-            f"{UNITS}/{local_host_service.UNIT}.d/own.conf": "edited",
+            f"{UNITS}/{local_systemd_service.UNIT}.d/own.conf": "edited",
             f"{collector_service.STATE}/state.sqlite": "positions",
         }
     )
-    kept = (local_host_service.DATA, "/etc/threefold", BACKUP, collector_service.STATE)
+    kept = (local_systemd_service.DATA, "/etc/threefold", BACKUP, collector_service.STATE)
     before = {name: text for name, text in installed.files().items() if name.startswith(kept)}
 
     summary = run("--remove --yes").partition("This is kept")[2]
@@ -233,7 +239,7 @@ def test_a_removal_keeps_the_log_the_secrets_and_the_backups_and_names_them(inst
     assert set(kept) <= set(summary.split())
     assert before.items() <= installed.files().items()
     assert [] == installed.glob(f"{UNITS}/*")
-    assert "edited" == installed.read(f"{REMOVED_UNITS}/{local_host_service.UNIT}.d/own.conf")
+    assert "edited" == installed.read(f"{REMOVED_UNITS}/{local_systemd_service.UNIT}.d/own.conf")
 
 
 def test_a_host_is_removed_only_after_it_has_left_its_cluster(installed):
@@ -250,7 +256,7 @@ def test_a_host_is_removed_only_after_it_has_left_its_cluster(installed):
     assert "cluster remove 127.0.0.1:5000" in str(installed.commands)
     assert [collector_service.SOURCES] == installed.glob("/etc/threefold/*")
     assert installed.glob("/etc/threefold-removed-*/secrets/tokens.toml")
-    assert installed.glob(f"{local_host_service.DATA}-removed-*/journal-5002.sqlite")
+    assert installed.glob(f"{local_systemd_service.DATA}-removed-*/journal-5002.sqlite")
 
 
 def test_a_dead_host_is_retired_under_the_name_that_it_has_logged(machine, capsys):
@@ -258,30 +264,30 @@ def test_a_dead_host_is_retired_under_the_name_that_it_has_logged(machine, capsy
     machine.client.alerts = lambda: [{"name": name, "by": ["@host"]} for name in ("collectors", "a-users-rule")]
     machine.client.read.side_effect = [[], [SimpleNamespace(fields={"collector.host": "logs-2"})]]
 
-    rules.retire_dead_host(local_host_service.LocalHost(machine, "threefold"), "10.0.0.2:5000")
+    default_alert_rules.retire_dead_host(local_systemd_service.LocalHost(machine, "threefold"), "10.0.0.2:5000")
     assert "@host=NAME" in capsys.readouterr().out
 
-    rules.retire_dead_host(local_host_service.LocalHost(machine, "threefold"), "10.0.0.2:5000")
+    default_alert_rules.retire_dead_host(local_systemd_service.LocalHost(machine, "threefold"), "10.0.0.2:5000")
     machine.client.retire_alert.assert_called_once_with("collectors", {"@host": "logs-2"})
 
 
 def test_a_new_admin_token_on_a_host_with_peers_is_one_of_the_whole_cluster(installed):
     add_peer(installed)
-    installed.delete(local_host_service.ADMIN_TOKEN)
+    installed.delete(local_systemd_service.ADMIN_TOKEN)
 
     run("--yes")
 
     # The imitated command prints its own number as the token.
-    number = int(installed.read(local_host_service.ADMIN_TOKEN).removeprefix("SECRET-"))
+    number = int(installed.read(local_systemd_service.ADMIN_TOKEN).removeprefix("SECRET-"))
     assert "--scope admin --cluster" in installed.commands[number - 1]
 
 
 def test_a_stopped_host_stays_in_its_cluster(installed):
     add_peer(installed)
-    installed.stopped_units.add(local_host_service.UNIT)
+    installed.stopped_units.add(local_systemd_service.UNIT)
 
     assert "cluster remove 127.0.0.1:5000 --force" in run("--remove --yes")
-    assert installed.has(f"{local_host_service.DATA}/hosts.json")
+    assert installed.has(f"{local_systemd_service.DATA}/hosts.json")
 
 
 def test_the_light_client_restarts_and_removes_its_collector(machine):
@@ -307,20 +313,20 @@ def test_a_cluster_gets_the_rules_about_its_hosts(installed):
 
     run("--yes")
 
-    assert ["health", *rules.RULES, "hosts", "host-backups"] == installed.rules
+    assert ["health", *default_alert_rules.RULES, "hosts", "host-backups"] == installed.rules
 
 
 @pytest.mark.parametrize("is_own", [True, False])
 def test_a_host_does_not_back_up_over_the_backup_of_another(machine, is_own):
-    machine.add({f"{BACKUP}/journal.sqlite": "", f"{local_host_service.DATA}/lost+found": ""})
+    machine.add({f"{BACKUP}/journal.sqlite": "", f"{local_systemd_service.DATA}/lost+found": ""})
     if is_own:
-        last_backup.write(machine.path(local_host_service.DATA), last_backup.LastBackup(BACKUP, 1))
+        last_backup_record.write(machine.path(local_systemd_service.DATA), last_backup_record.LastBackup(BACKUP, 1))
 
     run(f"{EVERYTHING} --no-start")
     run(f"{EVERYTHING} --no-start")
 
     target = BACKUP if is_own else f"{BACKUP}-{socket.gethostname()}"
-    assert {target, f"{target}-settings"} == set(re.findall(r"/mnt/\S+", machine.read(backups.UNIT_FILE)))
+    assert {target, f"{target}-settings"} == set(re.findall(r"/mnt/\S+", machine.read(daily_backup_timer.UNIT_FILE)))
 
 
 @pytest.mark.usefixtures("machine")
@@ -331,5 +337,5 @@ def test_a_terminal_shows_each_step_once(monkeypatch, capsys):
     setup.main(["--yes", "--backup", "/backups"], standalone_mode=False)
 
     screen = "\n".join(line.rpartition(ERASE_LINE)[2] for line in capsys.readouterr().out.split("\n"))
-    assert 1 == screen.count(f"start {local_host_service.UNIT}")
+    assert 1 == screen.count(f"start {local_systemd_service.UNIT}")
     assert 1 == screen.count(UNITS)

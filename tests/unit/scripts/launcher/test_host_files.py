@@ -7,7 +7,7 @@ import stat
 import pytest
 
 from common import config
-from common.config.reloading import IGNORED_EDIT
+from common.config.notify_reloading import IGNORED_EDIT
 from common.errors import FatalError
 from scripts.launcher import lock_and_config_files
 

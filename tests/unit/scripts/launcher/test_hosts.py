@@ -7,11 +7,11 @@ from types import SimpleNamespace
 import pytest
 
 from common.cluster.cluster_ids import ClusterId
-from common.cluster.roster import Roster, RosterFile, ports_of, write_roster
+from common.cluster.host_roster import Roster, RosterFile, ports_of, write_roster
 from common.cluster.settings_comparison import ARCHIVE_URL, MIN_IN_SYNC
 from common.errors import FatalError
 from common.protocol.cluster_identity import Certainty, Profile
-from common.protocol.messages import Code, Failure, State
+from common.protocol.requests_and_replies import Code, Failure, State
 from common.protocol.roster_exchange import HostEntry
 from scripts.launcher import host_removal_watch
 from scripts.launcher.host_membership import HostsClient, why_writes_stop

@@ -2,9 +2,9 @@
 
 import pytest
 
-from common.cluster.roster import ports_of
+from common.cluster.host_roster import ports_of
 from common.protocol.admin import Report
-from common.protocol.messages import State
+from common.protocol.requests_and_replies import State
 from scripts.launcher.host_membership import why_needed_by
 
 LEAVING, FIRST, SECOND = HOSTS = [f"127.0.0.{number}:5000" for number in (1, 2, 3)]

@@ -10,11 +10,11 @@ from click.testing import CliRunner
 from common import ids
 from common.errors import FatalError, RefusedError, UnreachableError
 from common.protocol.admin import Compacted, ConfirmedLimit, ConfirmLimits, Report, TopicReport
-from common.protocol.messages import Code, Ping, State, Status
 from common.protocol.replication import Verified
+from common.protocol.requests_and_replies import Code, Ping, State, Status
 from scripts.command_line.admin import cluster as commands
-from scripts.launcher import cluster as launcher
-from scripts.launcher import confirm_retention_options, ports, processes
+from scripts.launcher import background_processes, confirm_retention_options, free_ports
+from scripts.launcher import local_cluster as launcher
 from tests.unit.scripts.hosts import Peers, founded
 
 NO_PID = 2**22 + 1  # above the highest process id of Linux
@@ -59,11 +59,11 @@ class Machine:
 def machine(tmp_path, monkeypatch):
     """All its processes are ready."""
     made = Machine(tmp_path / "config.toml")
-    ports.write_config(made.path, more='[storage]\nengine = "embedded"\nmin_in_sync = 2')
+    free_ports.write_config(made.path, more='[storage]\nengine = "embedded"\nmin_in_sync = 2')
     for name in ("running", "start", "end"):
-        monkeypatch.setattr(processes, name, getattr(made, name))
-    monkeypatch.setattr(processes, "tree", lambda process: [process])
-    monkeypatch.setattr(processes, "gone", lambda process: process.name not in made.states)
+        monkeypatch.setattr(background_processes, name, getattr(made, name))
+    monkeypatch.setattr(background_processes, "tree", lambda process: [process])
+    monkeypatch.setattr(background_processes, "gone", lambda process: process.name not in made.states)
     monkeypatch.setattr(launcher, "ask", made.ask)
     monkeypatch.setattr(launcher, "ask_facade", lambda address, *_, **_options: made.ask(None, address, Ping()))
     with closing(launcher.Cluster(made.path)) as made.cluster:
@@ -101,7 +101,9 @@ def test_a_start_fails_if_a_process_ends_or_does_not_become_ready(machine, monke
 
 
 def test_nothing_is_started_if_the_port_of_any_process_is_taken(machine, monkeypatch):
-    monkeypatch.setattr(processes, "why_taken", lambda address: "taken" * (address == machine.specs["facade"].address))
+    monkeypatch.setattr(
+        background_processes, "why_taken", lambda address: "taken" * (address == machine.specs["facade"].address)
+    )
     machine.states.clear()
     assert "facade cannot start" in str(machine.run("up").exception)
     assert not machine.events
@@ -238,8 +240,8 @@ def test_no_member_is_started_for_the_hazelcast_of_the_operator(machine):
 
 def test_a_process_gets_its_environment_and_prefix_and_its_end_is_explained_by_its_log(machine, monkeypatch):
     start = mock.Mock(return_value=NO_PID)
-    monkeypatch.setattr(processes, "start", start)
-    monkeypatch.setattr(processes, "exit_status", {NO_PID: 7}.get)
+    monkeypatch.setattr(background_processes, "start", start)
+    monkeypatch.setattr(background_processes, "exit_status", {NO_PID: 7}.get)
     del machine.states["logging-2"]
     with closing(launcher.Cluster(machine.path, environ={"A": "b"}, within=lambda spec: (spec.name,))) as cluster:
         (cluster.folder / "logs").mkdir(parents=True)
@@ -261,7 +263,7 @@ def test_down_kills_what_ignores_its_stop_and_spares_other_programs_with_the_sam
         if how.__name__ == "kill":
             machine.end(victims, how)
 
-    monkeypatch.setattr(processes, "end", end)
+    monkeypatch.setattr(background_processes, "end", end)
     machine.specs["other"] = launcher.ProcessSpec("", "", ("nodes", "backup", "--config", str(machine.path)))
     machine.states = dict.fromkeys(["facade", "other"], State.READY)
     assert 0 == machine.run("down").exit_code
@@ -269,7 +271,7 @@ def test_down_kills_what_ignores_its_stop_and_spares_other_programs_with_the_sam
 
 
 def test_a_foreign_program_at_a_port_does_not_keep_the_cluster_from_being_down(machine, monkeypatch):
-    monkeypatch.setattr(ports, "is_free", lambda _address: False)
+    monkeypatch.setattr(free_ports, "is_free", lambda _address: False)
     assert 0 == machine.run("down").exit_code
 
 

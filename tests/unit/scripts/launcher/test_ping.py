@@ -9,11 +9,11 @@ from click.testing import CliRunner
 
 from common.config import load
 from common.errors import FatalError
-from common.protocol.messages import State, Status
-from common.security.keyring import Keyring
+from common.protocol.requests_and_replies import State, Status
+from common.security.curve_keyring import Keyring
 from scripts.command_line.admin import keys
 from scripts.launcher import ping
-from scripts.launcher.ports import write_config
+from scripts.launcher.free_ports import write_config
 from tests.support.servers import respond, serving, serving_http
 
 

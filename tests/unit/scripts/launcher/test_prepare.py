@@ -6,7 +6,7 @@ import pytest
 from click.testing import CliRunner
 
 from common.errors import FatalError
-from nodes.hazelcast import java
+from nodes.hazelcast import java_and_jar_lookup
 from scripts.launcher import prepare_java
 
 
@@ -32,7 +32,7 @@ def run(environ):
 
 def test_there_is_nothing_to_do_if_the_archive_exists(environ):
     """The command only says which Java and jar will be used, and leaves the archive alone."""
-    archive = java.find(environ).archive
+    archive = java_and_jar_lookup.find(environ).archive
     archive.parent.mkdir(parents=True)
     archive.write_bytes(b"made before")
     ended = run(environ)

@@ -10,7 +10,7 @@ from urllib.parse import parse_qsl
 import pytest
 from click.testing import CliRunner
 
-from common.runtime.process import printable
+from common.runtime.process_setup import printable
 from scripts.client.printing import escaped
 from scripts.client.sending import LINE_BYTES
 from scripts.command_line import program

@@ -2,7 +2,7 @@
 
 import pytest
 
-from scripts.machine.access import Machine, SetupError
+from scripts.machine.files_programs_systemd import Machine, SetupError
 
 
 def test_an_existing_file_with_other_content_is_not_replaced(tmp_path):

@@ -8,7 +8,7 @@ from common.formats.lossless_values import number
 from scripts.client import Client
 from scripts.client.connection import Connection
 from scripts.mcp_server import tools
-from scripts.mcp_server.results import RESULT_BYTES, ToolResult
+from scripts.mcp_server.size_limited_results import RESULT_BYTES, ToolResult
 
 ID = "01a20c21-40b9-743e-8cff-65c316df4a96"
 

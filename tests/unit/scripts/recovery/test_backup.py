@@ -15,22 +15,22 @@ from structlog.testing import capture_logs
 from common.alerts.notifications import RESTORE_MARKER
 from common.client import token_cache_file
 from common.cluster.cluster_ids import ClusterId
-from common.cluster.roster import Roster, write_roster
+from common.cluster.host_roster import Roster, write_roster
 from common.config import data_folder_lookup
-from common.data_folder import last_backup, set_aside
+from common.data_folder import last_backup_record, set_aside_old_data
 from common.errors import FatalError
 from common.protocol.cluster_identity import Certainty
 from nodes.storage import recovery
-from nodes.storage.archive import ArchiveLimits, Archiver, ArchiveRole, Bucket, local_copies
+from nodes.storage.archive import ArchiveLimits, Archiver, ArchiveRole, Bucket, local_segment_copies
 from nodes.storage.db.connections import exclusive
 from nodes.storage.db.disk_reserve import Reserve, reserve_of
-from nodes.storage.db.files import segments_of
+from nodes.storage.db.locking_and_opening import segments_of
 from nodes.storage.journal import SqliteJournal
-from nodes.storage.recovery import kept_erasures, snapshots
+from nodes.storage.recovery import copying_journal_files, preserving_erasures
 from nodes.storage.recovery.backups import incremental_file_updates
 from scripts.launcher import lock_and_config_files
-from scripts.launcher.cluster import Cluster
 from scripts.launcher.data_folder_choice import choose_folder
+from scripts.launcher.local_cluster import Cluster
 from tests.support.commands import threefold
 from tests.support.disks import fill, flip_bit, small_disk
 from tests.support.nodes.journals import (
@@ -122,8 +122,8 @@ class Host:
 def host(tmp_path, monkeypatch):
     """A host with ten sealed messages. Nothing asks the ports or the processes of this machine."""
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
-    monkeypatch.setattr("scripts.launcher.processes.running", list)
-    monkeypatch.setattr("scripts.launcher.ports.is_free", lambda _address: True)
+    monkeypatch.setattr("scripts.launcher.background_processes.running", list)
+    monkeypatch.setattr("scripts.launcher.free_ports.is_free", lambda _address: True)
     monkeypatch.setattr(data_folder_lookup, "has_registry", lambda _settings: False)
     monkeypatch.setattr(Cluster, "is_ready", lambda _cluster, number: number == 1)
     host = Host(tmp_path / "my host")
@@ -144,7 +144,7 @@ def files_in(folder):
 @pytest.mark.slow
 def test_a_refused_restore_names_the_one_that_sets_the_log_aside_and_keeps_erasures(host):
     host.run("backup", host.backup)
-    assert str(host.backup) == last_backup.read(host.data).folder
+    assert str(host.backup) == last_backup_record.read(host.data).folder
     host.erase(ENTRIES[0])
     said = host.paste(host.run("restore", host.backup, code=1), "--replace")
 
@@ -152,7 +152,7 @@ def test_a_refused_restore_names_the_one_that_sets_the_log_aside_and_keeps_erasu
     assert "1 message erased" in said
     assert "(1 in default) will stay erased" in said
     assert ENTRIES[1:10] == host.read()
-    (aside,) = set_aside.folders(host.data)
+    (aside,) = set_aside_old_data.folders(host.data)
     assert 10 == len(sealed_texts(aside / host.journal.name))
 
 
@@ -165,7 +165,7 @@ def test_a_plain_restore_names_what_returns_and_its_backups_keep_that(host):
     assert ENTRIES[2:10] == host.read()
 
     host.run("cluster", "wipe", "-y")
-    assert 1 == len(kept_erasures.files(host.data))
+    assert 1 == len(preserving_erasures.files(host.data))
     assert "(2 in default) will return" in host.run("restore", host.backup)
     host.run("backup", host.backup)
     host.erase(ENTRIES[0])
@@ -180,7 +180,7 @@ def test_erasures_that_damage_hides_are_announced(host, victim):
     host.erase(ENTRIES[0])
     if victim == "record":
         host.run("cluster", "wipe", "-y")
-    (host.journal if victim == "journal" else kept_erasures.files(host.data)[0]).write_bytes(b"rot" * 100)
+    (host.journal if victim == "journal" else preserving_erasures.files(host.data)[0]).write_bytes(b"rot" * 100)
     assert "erasures of the previous log cannot be read" in host.run("restore", host.backup, "--replace")
 
 
@@ -254,7 +254,7 @@ def test_only_a_full_backup_survives_an_emptied_bucket(host):
     assert "lacks 200 of 200" in host.run("backup", "--verify", host.backup, code=1)
     assert "was emptied" in host.run("restore", host.backup, "--replace", code=1)
     assert "`threefold repair" in host.run("backup", host.backup, code=1)
-    assert [] == set_aside.folders(host.data)
+    assert [] == set_aside_old_data.folders(host.data)
     host.run("restore", full, "--replace")
     assert ENTRIES == host.read()
     host.upload()
@@ -295,7 +295,7 @@ def test_verify_and_restore_find_damage_and_change_nothing(host, victim):
 @slow
 def test_a_partial_backup_saves_the_rest_and_keeps_the_previous_one(host):
     host.run("backup", host.backup)
-    before, noted = files_in(host.backup), last_backup.read(host.data)
+    before, noted = files_in(host.backup), last_backup_record.read(host.data)
     host.store(ENTRIES[10:15])
     host.work(lambda journal: journal.maintenance.compact())
     (merged,) = segments_of(host.journal).iterdir()
@@ -306,7 +306,7 @@ def test_a_partial_backup_saves_the_rest_and_keeps_the_previous_one(host):
         assert "partial: 3 of 18" in host.run("backup", folder, code=1)
         assert "is partial" in host.run("backup", "--verify", folder, code=1)
     assert before.items() < files_in(host.backup).items()
-    assert noted == last_backup.read(host.data)
+    assert noted == last_backup_record.read(host.data)
     assert "--partial" in host.run("restore", first, "--replace", code=1)
     flip(merged)
     host.run("backup", first)
@@ -322,7 +322,9 @@ def test_a_partial_backup_saves_the_rest_and_keeps_the_previous_one(host):
 @pytest.mark.parametrize("when", ["first", pytest.param("meanwhile", marks=slow)])
 def test_a_backup_that_does_not_fit_leaves_nothing(host, monkeypatch, when):
     monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(total=1, free=9 if when == "first" else 10**9))
-    monkeypatch.setattr(incremental_file_updates, "check", lambda draft: snapshots.require_room(draft, 10**10))
+    monkeypatch.setattr(
+        incremental_file_updates, "check", lambda draft: copying_journal_files.require_room(draft, 10**10)
+    )
     assert "does not fit" in host.run("backup", host.backup, code=1)
     assert not host.backup.exists()
 
@@ -402,7 +404,7 @@ def test_the_copy_of_an_early_journal_is_verified_and_restored(host, name):
 
     assert 2 == said.count(f" {len(host.read())} messages")
     assert "warning" not in said
-    assert name.endswith("erasure") == bool(list(kept_erasures.read(host.data)))
+    assert name.endswith("erasure") == bool(list(preserving_erasures.read(host.data)))
 
 
 @slow
@@ -427,7 +429,9 @@ def test_a_host_does_not_start_empty_after_an_interrupted_restore(host, monkeypa
     host.run("backup", host.backup)
     host.erase(ENTRIES[0])
     with monkeypatch.context() as patch:
-        patch.setattr(snapshots, "install", lambda draft, _journal: snapshots.require_room(draft, 10**20))
+        patch.setattr(
+            copying_journal_files, "install", lambda draft, _journal: copying_journal_files.require_room(draft, 10**20)
+        )
         said = host.run("restore", host.backup, "--replace", code=1)
     with pytest.raises(FatalError, match="has not finished"):
         choose_folder(host.config, host.data, host.journal.name)
@@ -523,7 +527,7 @@ def test_an_object_that_a_serving_host_replaces_during_the_check_is_no_damage(ho
     for folder, copy in earlier.items():
         copy.rename(folder)
     assert not all((later / "history" / file.name).exists() for file in host.bucket.glob("history/*"))
-    read_sum = local_copies.read_sum
+    read_sum = local_segment_copies.read_sum
 
     async def read_and_move_on(*arguments):
         archive = await read_sum(*arguments)
@@ -532,7 +536,7 @@ def test_an_object_that_a_serving_host_replaces_during_the_check_is_no_damage(ho
             later.rename(host.bucket)
         return archive
 
-    monkeypatch.setattr(local_copies, "read_sum", read_and_move_on)
+    monkeypatch.setattr(local_segment_copies, "read_sum", read_and_move_on)
     host.run(*command, host.backup)
     assert not later.exists()
 

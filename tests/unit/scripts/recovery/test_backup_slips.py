@@ -8,16 +8,16 @@ import subprocess
 
 import pytest
 
-from common.cluster.roster import Roster, write_roster
-from common.data_folder import last_backup, set_aside
+from common.cluster.host_roster import Roster, write_roster
+from common.data_folder import last_backup_record, set_aside_old_data
 from common.errors import StoreError
 from common.protocol.replication import InSyncSet
 from common.protocol.roster_exchange import HostEntry
 from nodes.storage import recovery
 from nodes.storage.archive import Bucket
 from nodes.storage.db.disk_reserve import reserve_of
-from nodes.storage.db.files import segments_of
-from nodes.storage.recovery import kept_erasures, snapshots
+from nodes.storage.db.locking_and_opening import segments_of
+from nodes.storage.recovery import copying_journal_files, preserving_erasures
 from nodes.storage.recovery.backups import incremental_file_updates
 from tests.support.disks import unreadable
 from tests.support.nodes.journals import execute, packed_range, range_of
@@ -110,7 +110,7 @@ def test_an_update_keeps_a_damaged_unlisted_file_and_deletes_a_half_written_one(
 def test_an_update_does_not_drop_the_messages_that_a_repair_has_given_up(host, place):
     host.store(ENTRIES[10:], seal=place == "segment", as_range=packed_range if place == "block" else range_of)
     host.run("backup", host.backup)
-    (host.data / last_backup.FILE).unlink()
+    (host.data / last_backup_record.FILE).unlink()
     host.work(lambda journal: journal.engine.sealer.seal_all())
     max(segments_of(host.journal).iterdir()).unlink()
     assert "lost: " in host.run("repair", "--yes")
@@ -134,7 +134,7 @@ def test_an_update_without_access_to_the_bucket_deletes_archived_files_unless_me
     host.store(ENTRIES[10:20])
     host.run("backup", host.backup)
     if is_lost:
-        (host.data / last_backup.FILE).unlink()
+        (host.data / last_backup_record.FILE).unlink()
         max(segments_of(host.journal).iterdir()).unlink()
         host.run("repair", "--yes")
     host.store(ENTRIES[20:21])
@@ -234,14 +234,14 @@ def test_no_command_deletes_a_write_ahead_log_that_has_lost_its_database(host, d
     host.run("backup", host.backup, code=1)
     assert not recovery.must_be_converted(host.journal)
     with pytest.raises(StoreError, match="threefold repair"):
-        snapshots.copy_to_journal(host.backup, host.journal)
+        copying_journal_files.copy_to_journal(host.backup, host.journal)
     shutil.rmtree(segments_of(host.journal))
     said = host.run("restore", host.backup, code=1)
     assert "`threefold repair" in said
     assert content == log.read_bytes()
 
     assert "erasures of the previous log cannot be read" in host.paste(said, "--replace")
-    (aside,) = set_aside.folders(host.data)
+    (aside,) = set_aside_old_data.folders(host.data)
     assert content == (aside / log.name).read_bytes()
 
 
@@ -285,7 +285,7 @@ def test_a_wipe_that_cannot_save_the_erasures_removes_nothing(host, monkeypatch)
 
     host.erase(ENTRIES[0])
     reserve_of(host.journal).touch()
-    monkeypatch.setattr(kept_erasures, "write_flushed", fail)
+    monkeypatch.setattr(preserving_erasures, "write_flushed", fail)
 
     assert "free some space" in host.run("cluster", "wipe", "-y", code=1)
     assert reserve_of(host.journal).exists()
@@ -337,7 +337,7 @@ def test_unreadable_erasures_stop_a_restore(host, pattern):
 def test_a_command_names_the_file_that_it_cannot_read_and_changes_nothing(host, command, victim):
     host.erase(ENTRIES[0])
     host.run("backup", host.backup)
-    (host.data / kept_erasures.FOLDER).mkdir()
+    (host.data / preserving_erasures.FOLDER).mkdir()
     path = host.config.parent / victim
     before = files_in(host.config.parent)
     with unreadable(path):
@@ -363,10 +363,10 @@ def test_a_repair_gives_up_no_message_while_it_may_not_read_the_last_backup(host
 @slow
 def test_a_backup_does_not_overwrite_a_note_that_it_cannot_read(host):
     host.run("backup", full := host.backup.with_name("full"), "--full")
-    with unreadable(host.data / last_backup.FILE):
+    with unreadable(host.data / last_backup_record.FILE):
         assert "u+rwX" in host.run("backup", host.backup)
 
-    assert str(full) == last_backup.read(host.data).full_folder
+    assert str(full) == last_backup_record.read(host.data).full_folder
 
 
 # The backup of another log

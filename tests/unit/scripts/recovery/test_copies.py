@@ -8,7 +8,7 @@ from unittest.mock import patch
 import pytest
 
 from common import config
-from common.cluster.roster import read_roster, write_roster
+from common.cluster.host_roster import read_roster, write_roster
 from common.data_folder import copy_detection
 from common.security.tokens import Scope
 from nodes.storage.journal import SqliteJournal

@@ -9,14 +9,14 @@ import click
 import pytest
 
 from common.config import data_folder_lookup
-from common.data_folder import copy_detection, last_backup, set_aside
+from common.data_folder import copy_detection, last_backup_record, set_aside_old_data
 from common.errors import FatalError
 from nodes.storage import recovery
 from nodes.storage.db.connections import exclusive
 from nodes.storage.recovery import backups
 from nodes.storage.recovery.repair import Loss, RepairReport
-from scripts.launcher.cluster import Cluster
 from scripts.launcher.data_folder_choice import choose_folder
+from scripts.launcher.local_cluster import Cluster
 from scripts.recovery import repairing
 from tests.support.disks import unreadable
 from tests.unit.scripts.recovery import test_backup
@@ -66,7 +66,7 @@ def test_a_repair_needs_consent_and_a_stopped_node(host, plan, monkeypatch):
     with serving(host):
         assert_no_repair(host, plan, "is running", "--yes")
     with monkeypatch.context() as patch:
-        patch.setattr("scripts.launcher.ports.is_free", lambda _address: False)
+        patch.setattr("scripts.launcher.free_ports.is_free", lambda _address: False)
         assert_no_repair(host, plan, "are running", "--yes")
 
     assert_repair(host, plan)
@@ -108,8 +108,8 @@ def test_a_repair_gives_up_nothing_while_it_may_not_read_a_backup(host, plan, ki
     for folder in (host.backup, full):
         folder.mkdir()
         (folder / recovery.DATABASE).touch()
-    last_backup.write(host.data, last_backup.LastBackup(str(host.backup), 1, str(full)))
-    for path in (host.backup, full, host.data / last_backup.FILE):
+    last_backup_record.write(host.data, last_backup_record.LastBackup(str(host.backup), 1, str(full)))
+    for path in (host.backup, full, host.data / last_backup_record.FILE):
         with unreadable(path):
             assert_no_repair(host, plan, "a backup may have more", "--yes")
 
@@ -143,11 +143,11 @@ def test_a_restore_replaces_only_a_stopped_log_of_the_same_cluster_and_only_on_r
     settings = host.config.read_text()
     host.config.write_text(settings.replace('"test"', '"other"'))
     assert "is a backup of cluster" in host.run("restore", host.backup, "--replace", code=1)
-    assert not set_aside.folders(host.data)
+    assert not set_aside_old_data.folders(host.data)
 
     host.config.write_text(settings)
     host.run("restore", host.backup, "--replace")
-    assert set_aside.folders(host.data)
+    assert set_aside_old_data.folders(host.data)
 
 
 def test_a_damaged_backup_replaces_a_log_only_with_both_flags(host):
@@ -155,10 +155,10 @@ def test_a_damaged_backup_replaces_a_log_only_with_both_flags(host):
     (host.backup / recovery.DATABASE).write_bytes(b"rot" * 1_000)
     for flag in ("--partial", "--replace"):
         host.run("restore", host.backup, flag, code=1)
-        assert not set_aside.folders(host.data)
+        assert not set_aside_old_data.folders(host.data)
 
     host.run("restore", host.backup, "--partial", "--replace", code=1)
-    assert set_aside.folders(host.data)
+    assert set_aside_old_data.folders(host.data)
 
 
 @pytest.mark.parametrize("name", [recovery.DATABASE, recovery.PARTIAL])
@@ -166,7 +166,7 @@ def test_a_forgotten_flag_does_not_delete_the_history_of_a_full_backup(host, nam
     full = host.backup.with_name("full")
     host.run("backup", full, "--full")
     host.run("backup", host.backup)
-    assert str(full) == last_backup.read(host.data).full_folder
+    assert str(full) == last_backup_record.read(host.data).full_folder
     (full / recovery.DATABASE).replace(host.backup / name)
     host.run("backup", host.backup)
 
@@ -175,7 +175,7 @@ def test_a_forgotten_flag_does_not_delete_the_history_of_a_full_backup(host, nam
 
 def test_a_wipe_removes_no_journal_unless_it_may_remove_all(host, monkeypatch):
     second = add_peer(host)
-    aside = set_aside.make(host.data, "restore")
+    aside = set_aside_old_data.make(host.data, "restore")
     with exclusive(second):
         host.run("cluster", "wipe", "-y", code=1)
     for owner, name, obstacle, reason in (

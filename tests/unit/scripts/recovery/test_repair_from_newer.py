@@ -7,7 +7,7 @@ import pytest
 
 from common import config
 from common.data_folder import copy_detection
-from nodes.storage.db.files import segments_of
+from nodes.storage.db.locking_and_opening import segments_of
 from nodes.storage.write import retention
 from tests.support.nodes.journals import commit_own, execute, sealed_texts
 from tests.unit.scripts.recovery import test_backup

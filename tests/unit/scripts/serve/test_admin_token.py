@@ -9,7 +9,7 @@ from structlog.testing import capture_logs
 
 from common import config
 from common.errors import FatalError
-from common.runtime import process
+from common.runtime import process_setup
 from common.security.tokens import Scope
 from scripts.client.idempotency_keys import new_key
 from scripts.command_line.admin.tokens import append
@@ -102,7 +102,7 @@ def test_a_token_that_would_not_work_prevents_the_start(host, options, security,
 def test_another_server_does_not_ignore_the_setting(tmp_path):
     """It would be open."""
     with pytest.raises(FatalError, match="work only with `threefold serve`"):
-        process.tokens_of(config.check({"security": {"require_token": True}}), tmp_path)
+        process_setup.tokens_of(config.check({"security": {"require_token": True}}), tmp_path)
 
 
 def test_a_collector_gets_a_token_that_only_writes_and_keeps_it(host):

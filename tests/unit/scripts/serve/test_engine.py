@@ -7,10 +7,10 @@ from click.testing import CliRunner
 from structlog.testing import capture_logs
 
 from common import config
-from common.cluster.roster import Roster
+from common.cluster.host_roster import Roster
 from common.errors import FatalError
 from common.protocol.roster_exchange import HostEntry
-from nodes.hazelcast import java
+from nodes.hazelcast import java_and_jar_lookup
 from scripts.serve import command
 
 PEERS = "--host 127.0.0.1 --peers 127.0.0.2"
@@ -48,12 +48,12 @@ class Machine:
 def machine(tmp_path, monkeypatch):
     made = Machine(tmp_path)
     monkeypatch.setattr(command.main_loop, "run_until_stopped", lambda *_: None)
-    monkeypatch.setattr(command.listeners, "check_listeners", lambda *_: None)
+    monkeypatch.setattr(command.listen_address_checks, "check_listeners", lambda *_: None)
     monkeypatch.setattr(command, "PROCESSES", 0)
-    monkeypatch.setattr(command.listeners.processes, "running", list)
+    monkeypatch.setattr(command.listen_address_checks.background_processes, "running", list)
     monkeypatch.setattr(command, "prepare", made.prepare)
     monkeypatch.setattr(command.membership, "enter_cluster", made.enter)
-    monkeypatch.setattr(java, "is_installed", lambda: made.has_extra)
+    monkeypatch.setattr(java_and_jar_lookup, "is_installed", lambda: made.has_extra)
     monkeypatch.setattr(signal, "signal", lambda *_: None)
     return made
 

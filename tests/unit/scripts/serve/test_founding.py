@@ -4,11 +4,11 @@ import pytest
 from click.testing import CliRunner
 
 from common import hostport
-from common.cluster.roster import OFFSETS, HostPorts
+from common.cluster.host_roster import OFFSETS, HostPorts
 from common.errors import FatalError
-from scripts.launcher.founder_check import waiting_for
+from scripts.launcher.free_ports import free_addresses
 from scripts.launcher.host_membership import JOIN_S, HostsClient
-from scripts.launcher.ports import free_addresses
+from scripts.launcher.new_or_unreachable_cluster import waiting_for
 from scripts.serve import command
 from tests.unit.scripts.hosts import Peers, founded
 

@@ -6,7 +6,7 @@ import pytest
 
 from common import config
 from common.cluster.cluster_ids import ClusterId
-from common.cluster.roster import Roster, ports_of, read_roster, write_roster
+from common.cluster.host_roster import Roster, ports_of, read_roster, write_roster
 from common.cluster.settings_comparison import ARCHIVE_URL
 from common.config import data_folder_lookup
 from common.errors import FatalError
@@ -14,8 +14,8 @@ from common.protocol.cluster_identity import Certainty, Profile
 from common.security.tokens import Scope, load
 from scripts.command_line.admin.tokens import append
 from scripts.launcher import admin_token, cluster_secret, lock_and_config_files
-from scripts.launcher.cluster import journal_name
-from scripts.serve import listeners, membership
+from scripts.launcher.local_cluster import journal_name
+from scripts.serve import listen_address_checks, membership
 from tests.unit.scripts.hosts import Peers, founded
 
 A, B, C = (f"127.0.0.{number}:5000" for number in (1, 2, 3))
@@ -118,7 +118,9 @@ def test_a_new_host_is_known_to_its_peer_before_its_processes_start(host):
 
 def test_a_host_whose_port_is_taken_does_not_join(host, monkeypatch):
     monkeypatch.setattr(
-        listeners.processes, "why_taken", lambda address: "taken" if address == ports_of(A).node else ""
+        listen_address_checks.background_processes,
+        "why_taken",
+        lambda address: "taken" if address == ports_of(A).node else "",
     )
     host.peers = Peers(B).with_id("a")
     assert "another --port" in host.run("serve", "--host", A, "--peers", B)

@@ -13,21 +13,21 @@ from click.testing import CliRunner
 from structlog.testing import capture_logs
 
 from common import config
-from common.cluster.roster import Roster, ports_of, write_roster
+from common.cluster.host_roster import Roster, ports_of, write_roster
 from common.cluster.settings_comparison import ARCHIVE_URL, NO_ARCHIVE
 from common.config.data_folder_lookup import CONFIG, EARLIER_LIMITS
 from common.errors import FatalError
 from common.protocol.cluster_identity import Profile
 from common.protocol.roster_exchange import HostEntry
-from common.rpc.resolver import Resolver
+from common.rpc.dns_resolver import Resolver
 from common.rpc.sockets import public_half
-from common.security.keyring import Keyring
+from common.security.curve_keyring import Keyring
 from common.security.tokens import Tokens
 from scripts.command_line import program
 from scripts.launcher import cluster_secret, lock_and_config_files, loopback_address_check
+from scripts.launcher.free_ports import write_config
 from scripts.launcher.peer_cluster_check import check_own_archive
-from scripts.launcher.ports import write_config
-from scripts.serve import addresses, listeners, main_loop, membership, processes_config
+from scripts.serve import address_validation, listen_address_checks, main_loop, membership, processes_config
 
 A, B = "127.0.0.1:5000", "127.0.0.2:5000"
 
@@ -226,7 +226,9 @@ def test_a_bad_secret_is_refused(run, tmp_path):
 
 
 def test_every_spelling_of_a_host_is_one_address():
-    this_host, peers = addresses.own_and_peer_addresses("Logs1", " LOGS1:6000,[fd00:0::1], fd00::1,logs2:7000,", 6000)
+    this_host, peers = address_validation.own_and_peer_addresses(
+        "Logs1", " LOGS1:6000,[fd00:0::1], fd00::1,logs2:7000,", 6000
+    )
     assert "logs1:6000" == this_host
     assert ["logs1:6000", "[fd00::1]:6000", "logs2:7000"] == peers
 
@@ -251,7 +253,7 @@ def test_each_listener_that_others_can_use_without_authentication_is_a_warning(
         "storage": {"engine": engine},
     }
     with capture_logs() as warnings:
-        listeners.warn_if_open(config.check(tables))
+        listen_address_checks.warn_if_open(config.check(tables))
     for text, warning in zip(expected, warnings, strict=True):
         assert text in warning["event"]
 

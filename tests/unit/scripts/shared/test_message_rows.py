@@ -9,7 +9,7 @@ from facade.api.web_ui_files import FOLDER
 from scripts.client import field_ranks, rows
 from scripts.command_line.commands.count import fields
 from scripts.command_line.commands.read import read, tail
-from scripts.launcher.processes import ROOT
+from scripts.launcher.background_processes import ROOT
 from scripts.shared import output
 from tests.unit.scripts.screens import run_on_screen
 

@@ -10,15 +10,15 @@ import pytest
 from click.testing import CliRunner
 
 from common import config
-from common.cluster.roster import Roster, ports_of, write_roster
+from common.cluster.host_roster import Roster, ports_of, write_roster
 from common.config import data_folder_lookup
 from common.errors import FatalError
 from nodes.storage.journal import SqliteJournal
 from scripts.client.errors import HttpsRequiredError, RefusedError, UnavailableError
 from scripts.command_line import program
 from scripts.launcher import lock_and_config_files
-from scripts.launcher.cluster import Cluster, journal_name
-from scripts.launcher.ports import free_addresses, write_config
+from scripts.launcher.free_ports import free_addresses, write_config
+from scripts.launcher.local_cluster import Cluster, journal_name
 from scripts.shared import data_folder_selection
 from tests.support.selection.cases import quick_only
 from tests.support.waiting import eventually
@@ -75,7 +75,7 @@ class Machine:
 @pytest.fixture
 def machine(tmp_path, monkeypatch):
     """A machine on which nothing has run."""
-    monkeypatch.setattr("scripts.launcher.processes.running", list)
+    monkeypatch.setattr("scripts.launcher.background_processes.running", list)
     return Machine(tmp_path)
 
 

@@ -8,10 +8,10 @@ from common import ids
 from common.protocol.log_message import Message
 from common.query.protocol.search import Matcher
 from facade.analysis.compare import cluster_queries
-from facade.analysis.compare.query_terms import Terms
+from facade.analysis.compare.findings_to_query_terms import Terms
 from facade.analysis.compare.significance import DimensionValue
 from facade.query import search_params
-from nodes.query.reducers import samples
+from nodes.query.reducers import random_samples
 from tests.unit.facade.query.conftest import BEGIN_MS
 
 SIZE = 840
@@ -44,7 +44,7 @@ def test_the_cause_comes_first_and_then_the_new_pattern(get, monkeypatch, limit)
     """The query of each finding selects the messages from which its shares were computed, also after a sample."""
     monkeypatch.setattr(cluster_queries, "SAMPLE_MESSAGES", limit)
     if limit < 3 * SIZE:
-        monkeypatch.setattr(samples, "MOST_BYTES", 60_000)
+        monkeypatch.setattr(random_samples, "MOST_BYTES", 60_000)
 
     def count(*terms, **bounds):
         return sum(step["messages"] for step in get("counts", q=list(terms), step="all", **bounds)["counts"])

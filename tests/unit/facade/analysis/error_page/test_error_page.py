@@ -10,7 +10,7 @@ from common import ids
 from common.alerts.destinations.error_links import error_link
 from common.protocol.log_message import Message, canonical
 from common.security.tokens import Scope, Token, Tokens, digest_of
-from facade.analysis.error_page import handler, impact_counts, occurrence
+from facade.analysis.error_page import handler, impact_counts, occurrence_details
 from facade.auth.access import Access
 from scripts.command_line.admin import tokens
 from tests.support.exceptions import python
@@ -211,7 +211,7 @@ def test_the_lines_of_a_request_come_from_all_services(http, log, monkeypatch):
     assert ("bank", "info") == tuple(map(answer["related"]["messages"][0].get, ("service", "level")))
     assert not answer["related"]["more"]
 
-    monkeypatch.setattr(occurrence, "TRACE_LINES", 1)
+    monkeypatch.setattr(occurrence_details, "TRACE_LINES", 1)
     answer = page(http, kind=KIND)
     assert ["charging", BUG, "answered"] == related(answer)
     assert answer["related"]["more"]

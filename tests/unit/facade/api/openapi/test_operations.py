@@ -6,12 +6,12 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
-from common.cluster.roster import Roster
+from common.cluster.host_roster import Roster
 from common.config import Limits
 from common.errors import RequestError
-from facade import content_coding
-from facade.api.services import ClusterHttps
-from facade.features import ROUTES
+from facade import compression_and_charsets
+from facade.api.handler_dependencies import ClusterHttps
+from facade.feature_wiring import ROUTES
 from facade.ingest.protocols import native
 from facade.openapi import OPERATIONS
 from facade.query import search_params
@@ -45,7 +45,7 @@ def test_a_response_has_exactly_the_fields_of_its_type(system, path):
     response = http.simulate_get(
         path.format(message_id=entry.id, name="rule", search_name="saved", label="service_name"), params=required
     )
-    kind = OPERATIONS[path]["get"].answers[response.status_code][content_coding.JSON]
+    kind = OPERATIONS[path]["get"].answers[response.status_code][compression_and_charsets.JSON]
 
     assert json.loads(msgspec.json.encode(msgspec.json.decode(response.content, type=kind))) == response.json
 

@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from facade.ingest.api.messages import RESULTS_THAT_FIT
+from facade.ingest.api.post_messages_handler import RESULTS_THAT_FIT
 from tests.support.bodies import JSON, NDJSON
 from tests.support.facade import NODES
 from tests.support.filtering import collect_body

@@ -1,4 +1,4 @@
-"""Tests of facade.ingest.api.upload: the topic into which each kind of write goes."""
+"""Tests of facade.ingest.api.http_upload_adapter: the topic into which each kind of write goes."""
 
 import json
 import time

@@ -14,12 +14,12 @@ import pytest
 from common import config, ids
 from common.errors import ConfigError
 from common.formats.lines.catalog import FormatCatalog, builtins
-from common.formats.lines.description import FORMAT_FIELD, FormatExample
+from common.formats.lines.format_schema import FORMAT_FIELD, FormatExample
 from common.formats.timestamps import Timestamps
-from common.protocol.messages import Append
-from common.query.levels import level_of
-from common.query.loki import json_lines
-from common.query.text import GUESS_END
+from common.protocol.requests_and_replies import Append
+from common.query.log_levels import level_of
+from common.query.loki import rebuild_json_lines
+from common.query.text_normalisation import GUESS_END
 from common.text import times
 from scripts.client.log_record_json import KEY, MSG, TIME
 from scripts.collector.source_settings import plan_of
@@ -315,7 +315,7 @@ def test_logql_restores_pushed_lines(system, name):
 def test_logql_does_not_take_a_collected_line_for_json(system):
     doors = Doors(system, MANUAL)
     doors.post("/v1/collect?field.collector.host=a", file_of([SHOP]))
-    assert SHOP == json_lines.rebuilt(SHOP, json.dumps(doors.news()[0]["fields"]))
+    assert SHOP == rebuild_json_lines.rebuilt(SHOP, json.dumps(doors.news()[0]["fields"]))
 
 
 @pytest.mark.parametrize("query", ["level=debug", "user=ann"])

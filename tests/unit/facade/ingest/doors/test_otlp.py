@@ -7,7 +7,7 @@ from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import (
     ExportLogsServiceResponse,
 )
 
-from facade.content_coding import JSON, PROTOBUF
+from facade.compression_and_charsets import JSON, PROTOBUF
 from tests.support.facade import NODES
 
 

@@ -5,13 +5,13 @@ import json
 import pytest
 
 from common.errors import TooLargeError
-from common.protocol.messages import Code, Failure
+from common.protocol.requests_and_replies import Code, Failure
 from facade.ingest import json_decoding
 from facade.ingest.protocols import autodetect
-from facade.ingest.protocols.json_field_inference import Inference
+from facade.ingest.protocols.json_text_and_time_inference import Inference
 from facade.ingest.protocols.urlencoded import MEDIA_TYPE
-from facade.ingest.records import gathered
-from facade.ingest.sending.batch import CHUNK_MESSAGES
+from facade.ingest.record_types import gathered
+from facade.ingest.sending.outgoing_batch import CHUNK_MESSAGES
 from tests.support.facade import MemorySystem
 from tests.support.memory_node import MemoryNode
 

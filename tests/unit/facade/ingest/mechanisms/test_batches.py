@@ -9,15 +9,15 @@ import pytest
 from common.config import Limits
 from common.protocol.log_message import fields_of
 from common.query.loki import restoring_pushed_lines
-from common.query.text import LAYOUT
+from common.query.text_normalisation import LAYOUT
 from common.topics import FilterSettings
 from facade.client.write_outcomes import Acknowledgement
 from facade.ingest.encoding.message_maker import MessageMaker
-from facade.ingest.filters.topic_filters import Filters
-from facade.ingest.loki import original_line_notes
-from facade.ingest.loki.line_signatures import PushReader
+from facade.ingest.filters.per_topic_masks_and_drops import Filters
+from facade.ingest.loki import fields_to_restore_lines
+from facade.ingest.loki.json_line_signatures import PushReader
 from facade.ingest.parsing import batch_parsing
-from facade.ingest.protocols import collector_chunks, json_field_inference, logfile
+from facade.ingest.protocols import collector_chunks, json_text_and_time_inference, logfile
 from tests.support import loggers
 from tests.support.json_lines import NOW_S, random_request
 from tests.support.shipped_records import generated
@@ -74,7 +74,7 @@ def test_each_route_stores_the_same_by_column_as_one_by_one(system, monkeypatch,
         return response.status_code, response.text.partition("request_id")[0], list(map(content_of, sent))
 
     by_column = list(map(result, seeds))
-    for module in (json_field_inference, logfile, batch_parsing):
+    for module in (json_text_and_time_inference, logfile, batch_parsing):
         monkeypatch.setattr(module, "SHORTEST_BATCH", sys.maxsize)
     monkeypatch.setattr(collector_chunks, "_ends_with_json", lambda _: False)
 
@@ -94,7 +94,7 @@ def test_the_lines_of_common_loggers_are_not_read_one_by_one(system, http, monke
         ("/loki/api/v1/push", "application/x-protobuf", loggers.loki_protobuf(dated)),
     ]
     monkeypatch.setattr(batch_parsing.BatchReader, "read", None)
-    monkeypatch.delattr(original_line_notes, "_line_part")
+    monkeypatch.delattr(fields_to_restore_lines, "_line_part")
 
     for path, content_type, body in requests:
         assert http.simulate_post(path, body=body, content_type=content_type).status_code in (200, 204)

@@ -8,11 +8,11 @@ import pytest
 
 from common.config import Limits
 from common.topics import FilterSettings
-from facade.ingest.filters.builtin.masker import KEY_GAP, BuiltInMasker
-from facade.ingest.filters.builtin.masks import BuiltInMasks
-from facade.ingest.filters.topic_filters import Filters
+from facade.ingest.filters.per_topic_masks_and_drops import Filters
+from facade.ingest.filters.secret_detection.record_masker import KEY_GAP, BuiltInMasker
+from facade.ingest.filters.secret_detection.run_all_searches import BuiltInMasks
 from facade.ingest.protocols.body_formats import FormatOptions
-from facade.ingest.records import DecodedBatch, LogRecord
+from facade.ingest.record_types import DecodedBatch, LogRecord
 from tests.support.leaks import BEGIN, HARMLESS, KEY_LINES, LEAKS, MASK, RANDOM, SECRET, masked, sent
 
 MASKS = BuiltInMasks()

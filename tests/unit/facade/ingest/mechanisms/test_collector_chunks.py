@@ -6,7 +6,7 @@ import pytest
 from common.formats.timestamps import Timestamps
 from common.topics import FilterSettings
 from facade.ingest.encoding.message_maker import MessageMaker
-from facade.ingest.filters.topic_filters import Filters
+from facade.ingest.filters.per_topic_masks_and_drops import Filters
 from facade.ingest.pipeline import IngestPipeline
 from facade.ingest.protocols.body_formats import FormatOptions
 from facade.ingest.protocols.collector_chunks import ChunkReader, CollectRequest, FileChunk

@@ -7,7 +7,7 @@ import pytest
 from common.errors import TooLargeError
 from facade.ingest.protocols import elastic
 from facade.ingest.protocols.elastic import BulkRequest
-from facade.ingest.sending import batch
+from facade.ingest.sending import outgoing_batch
 from tests.support.facade import NODES, MemorySystem
 from tests.support.memory_node import MemoryNode
 
@@ -43,7 +43,7 @@ def test_each_shipper_is_told_to_retry_in_the_way_that_it_understands(
                 system.transport.hang(node)
             return await super().append(request)
 
-    monkeypatch.setattr(batch, "PAGE_MESSAGES", 1)  # each document is then a request to a node
+    monkeypatch.setattr(outgoing_batch, "PAGE_MESSAGES", 1)  # each document is then a request to a node
     system = MemorySystem(LastNode)
     for node in () if confirmed_parts else NODES:
         system.transport.hang(node)

@@ -9,13 +9,13 @@ from common.errors import QueryError
 from common.formats.lines.catalog import FormatCatalog, builtins
 from common.protocol.log_message import Message, canonical
 from common.query.arrow import columns
-from common.query.cost import TimeBudget
 from common.query.message_matching import DecodedMessage
 from common.query.parser import parse, parse_table
+from common.query.search_cost_limits import TimeBudget
 from common.query.single_message_stages import MessageRow
-from common.query.text import FAILED_UNIT, NOTES, as_text
+from common.query.text_normalisation import FAILED_UNIT, NOTES, as_text
 from nodes.query.evaluation.arrow_rows_for_stages import BatchRows
-from nodes.storage.batch import MessageBatch
+from nodes.storage.arrow_batch_exports import MessageBatch
 from tests.support.ingest import http_with
 from tests.unit.facade.ingest.doors.test_formats import SENT, Doors, catalog_of
 

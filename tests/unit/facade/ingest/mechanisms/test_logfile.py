@@ -3,9 +3,9 @@
 import pytest
 
 from facade.ingest.protocols import csv_and_tsv
-from facade.ingest.protocols.json_field_inference import Inference
+from facade.ingest.protocols.json_text_and_time_inference import Inference
 from facade.ingest.protocols.logfile import LineCounts, LogFile
-from facade.ingest.records import SHORTEST_BATCH, DecodedBatch, LogRecord, gathered
+from facade.ingest.record_types import SHORTEST_BATCH, DecodedBatch, LogRecord, gathered
 from tests.support.ingest import stored
 
 pytestmark = pytest.mark.usefixtures("endless_turns")

@@ -7,7 +7,7 @@ import pytest
 from common.errors import RequestError, TooLargeError
 from facade.ingest import json_decoding
 from facade.ingest.protocols import loki
-from facade.ingest.records import gathered
+from facade.ingest.record_types import gathered
 from tests.support.ingest import field
 
 PATH, NS, TIME = "/loki/api/v1/push", "1763971200123000000", "2025-11-24T08:00:00.123Z"

@@ -7,9 +7,9 @@ import pytest
 from common.errors import RequestError
 from facade.ingest.filters.find_secrets_by_name import Names
 from facade.ingest.filters.masking import Masker, stored_record
-from facade.ingest.filters.secret_copies import Copies
+from facade.ingest.filters.repeated_secret_values import Copies
 from facade.ingest.filters.secret_search import MASK, Masks
-from facade.ingest.records import DecodedBatch, ExactRecord, LogRecord
+from facade.ingest.record_types import DecodedBatch, ExactRecord, LogRecord
 
 NAMES = ("password", "authorization", "user.email", "*token*", "client")
 PATTERNS = (r"\b\d{4}( ?\d{4}){3}\b", r"[\w.+-]+@corp\.example", r"pin=\S+", r"^sk_\w+$", r"/reset/(?P<value>\w+)")

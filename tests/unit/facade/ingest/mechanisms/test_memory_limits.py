@@ -3,6 +3,7 @@
 import pytest
 
 from common.errors import OverloadError, TooLargeError
+from facade.greenlet_scheduler import Scheduler
 from facade.ingest.memory_limits import (
     FEWEST_SLOTS,
     LARGE_BYTES,
@@ -12,8 +13,7 @@ from facade.ingest.memory_limits import (
     Reservation,
     UploadSlots,
 )
-from facade.memory import ServerMemory
-from facade.scheduler import Scheduler
+from facade.memory_limits import ServerMemory
 
 ROOMY = ServerMemory.of(2**32)
 

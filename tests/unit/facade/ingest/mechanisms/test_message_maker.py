@@ -14,7 +14,7 @@ from common.errors import RequestError
 from common.protocol.log_message import check_fields
 from common.text import times
 from facade.ingest.encoding.message_maker import FUTURE_MS, MARGIN_MS, MessageMaker, StorableTimes, UndatedBatch
-from facade.ingest.records import DecodedBatch, ExactBatch, ExactRecord, LogRecord, ParsedBatch
+from facade.ingest.record_types import DecodedBatch, ExactBatch, ExactRecord, LogRecord, ParsedBatch
 from tests.support.ingest import converted
 
 pytestmark = pytest.mark.usefixtures("endless_turns")

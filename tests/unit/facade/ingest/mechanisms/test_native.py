@@ -10,10 +10,10 @@ import pytest
 from common.config import Limits
 from common.errors import RequestError
 from common.protocol.log_message import Message
-from facade.content_coding import JSON, NDJSON
+from facade.compression_and_charsets import JSON, NDJSON
 from facade.ingest.encoding.fields import FEWEST_ROWS
 from facade.ingest.protocols import native
-from facade.ingest.records import ExactBatch, MemberNames
+from facade.ingest.record_types import ExactBatch, MemberNames
 from tests.support.ingest import converted
 
 pytestmark = pytest.mark.usefixtures("endless_turns")

@@ -1,8 +1,8 @@
 """The masking of nested values shares the facade's thread with other requests."""
 
-from facade.ingest.filters.builtin.masker import BuiltInMasker
-from facade.ingest.filters.builtin.masks import BuiltInMasks
 from facade.ingest.filters.nested_masking import masked_nested
+from facade.ingest.filters.secret_detection.record_masker import BuiltInMasker
+from facade.ingest.filters.secret_detection.run_all_searches import BuiltInMasks
 
 
 def test_others_get_a_turn_while_many_small_values_are_masked(monkeypatch):

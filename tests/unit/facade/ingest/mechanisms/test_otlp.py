@@ -5,7 +5,7 @@ import json
 from google.protobuf import json_format
 from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import ExportLogsServiceRequest
 
-from facade.content_coding import JSON, PROTOBUF
+from facade.compression_and_charsets import JSON, PROTOBUF
 from facade.ingest.protocols import otlp
 from tests.support.ingest import converted
 

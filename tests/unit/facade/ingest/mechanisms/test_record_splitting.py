@@ -4,8 +4,8 @@ import pytest
 
 from common.config import Limits
 from facade.ingest.encoding.record_splitting import PART, CutRecord, Divider, word_end
-from facade.ingest.parsing.line_reader import LineReader
-from facade.ingest.records import Dated, LogRecord
+from facade.ingest.parsing.record_text_parser import LineReader
+from facade.ingest.record_types import Dated, LogRecord
 
 pytestmark = pytest.mark.usefixtures("endless_turns")
 LIMITS = Limits(message_bytes=1_024, fields=16, fields_bytes=4_096)

@@ -11,7 +11,7 @@ from facade.client.write_outcomes import Acknowledgement
 from facade.client_disconnects import PEER
 from facade.ingest.encoding.message_maker import EncodedBatch
 from facade.ingest.sending import repeated_requests
-from facade.ingest.sending.batch import BatchOutcome, PreparedBatch
+from facade.ingest.sending.outgoing_batch import BatchOutcome, PreparedBatch
 from tests.support.facade import NODES, ManualScheduler
 from tests.support.ingest import stored
 from tests.support.pushes import PUSHES

@@ -4,7 +4,7 @@ import functools
 
 import pytest
 
-from facade.ingest.filters.escapes import MOST_LAYERS
+from facade.ingest.filters.decoding_escapes import MOST_LAYERS
 from facade.ingest.filters.secret_search import Edit, Masks, merged
 
 

@@ -7,12 +7,12 @@ import pytest
 
 from common.errors import OverloadError, RateError
 from common.protocol.log_message import content_bytes
-from common.protocol.messages import LIST_BYTES, Append
-from facade.content_coding import NDJSON, PROTOBUF
-from facade.ingest import cooperative_yielding, memory_limits, sink
+from common.protocol.requests_and_replies import LIST_BYTES, Append
+from facade.compression_and_charsets import NDJSON, PROTOBUF
+from facade.ingest import cooperative_yielding, memory_limits, store_request_body
 from facade.ingest.memory_limits import Reservation, UploadSlots
 from facade.ingest.sending import sender
-from facade.ingest.sending.batch import CHUNK_BYTES
+from facade.ingest.sending.outgoing_batch import CHUNK_BYTES
 from tests.support.ingest import otlp_record, otlp_request
 
 
@@ -53,7 +53,11 @@ def test_an_untrusted_sender_holds_one_slot_and_waits_in_its_own_queue(system):
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("module", "limit", "value"),
-    [(memory_limits, "LARGE_BYTES", 5_000_000), (sink, "RECORDS", 1_999), (cooperative_yielding, "CHECKPOINTS", 100)],
+    [
+        (memory_limits, "LARGE_BYTES", 5_000_000),
+        (store_request_body, "RECORDS", 1_999),
+        (cooperative_yielding, "CHECKPOINTS", 100),
+    ],
 )
 def test_a_body_over_a_limit_stores_nothing(system, monkeypatch, module, limit, value):
     """The response names the limit, and the memory is free for the next request."""

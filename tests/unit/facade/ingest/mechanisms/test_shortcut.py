@@ -8,8 +8,8 @@ import pytest
 from common.config import Limits
 from facade.ingest import pipeline, stream_label_caches
 from facade.ingest.encoding.message_maker import MessageMaker
-from facade.ingest.loki import original_line_notes
-from facade.ingest.loki.line_signatures import PushReader
+from facade.ingest.loki import fields_to_restore_lines
+from facade.ingest.loki.json_line_signatures import PushReader
 from tests.support.ingest import pushed_messages
 from tests.support.json_lines import LABELS, NOW_S, ODD_MEMBERS, ODD_TEXTS
 
@@ -75,7 +75,7 @@ def test_the_shortcut_stores_the_same_bytes_as_the_general_steps(monkeypatch, se
 
         with monkeypatch.context() as patch:
             patch.setattr(pipeline, "PushShortcut", PushReader)
-            patch.setattr(original_line_notes._Filling, "applies_to", lambda *_: False)
+            patch.setattr(fields_to_restore_lines._Filling, "applies_to", lambda *_: False)
             expected = stored(body, **options)
 
         assert expected == stored(body, **options), f"seed {seed}"

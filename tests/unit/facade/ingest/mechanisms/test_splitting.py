@@ -7,7 +7,7 @@ from itertools import chain
 import pytest
 
 from common.errors import RequestError, TooLargeError
-from facade.content_coding import PROTOBUF
+from facade.compression_and_charsets import PROTOBUF
 from facade.ingest import json_decoding
 from facade.ingest.json_decoding import LENIENT, STRICT
 from facade.ingest.protocols import otlp, protobuf

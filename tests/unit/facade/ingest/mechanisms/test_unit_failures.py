@@ -6,9 +6,9 @@ import shlex
 
 import pytest
 
-from common.query.levels import level_of
-from common.query.text import FAILED_UNIT
-from scripts.installer.host.rules import RULES
+from common.query.log_levels import level_of
+from common.query.text_normalisation import FAILED_UNIT
+from scripts.installer.host.default_alert_rules import RULES
 from tests.support.filtering import collect_body
 from tests.unit.facade.ingest.doors.test_formats import DETECT, ROUTES, SENT, SENT_NS, Doors
 

@@ -1,21 +1,21 @@
-"""Tests of facade.ingest.sink without HTTP: what an upload sends, and what it reports when nodes fail."""
+"""Tests of facade.ingest.store_request_body without HTTP: what an upload sends, and what it reports when nodes fail."""
 
 import pytest
 
 from common.config import Limits, TopicSettings
 from common.errors import OutcomeUnknownError, RequestError, TooLargeError, UnavailableError
 from common.protocol.log_message import Message
-from common.protocol.messages import PAGE_MESSAGES
+from common.protocol.requests_and_replies import PAGE_MESSAGES
 from common.topics import FilterSettings
 from facade.client.write_outcomes import Acknowledgement, KeyTakenError
-from facade.ingest import sink as sink_module
+from facade.ingest import store_request_body as sink_module
 from facade.ingest.encoding.message_maker import DAY_MS, MessageMaker
-from facade.ingest.filters.topic_filters import Filters
+from facade.ingest.filters.per_topic_masks_and_drops import Filters
 from facade.ingest.memory_limits import MEDIUM_BYTES
 from facade.ingest.protocols.body_formats import Format, FormatOptions
-from facade.ingest.records import ExactRecord, LogRecord, ParsedBatch
-from facade.ingest.sending.batch import NOT_SENT
-from facade.ingest.sink import Body, Producer, Sink
+from facade.ingest.record_types import ExactRecord, LogRecord, ParsedBatch
+from facade.ingest.sending.outgoing_batch import NOT_SENT
+from facade.ingest.store_request_body import Body, Producer, Sink
 from tests.unit.facade.ingest.mechanisms.test_repeated_requests import GONE, WAITS, StubPeer
 
 pytestmark = pytest.mark.usefixtures("endless_turns")

@@ -1,7 +1,7 @@
 """What a line format of the user's makes of a line."""
 
 from common.formats.lines.catalog import FormatCatalog
-from common.formats.lines.description import FormatDescription
+from common.formats.lines.format_schema import FormatDescription
 from tests.support.bodies import MANY, TIME, post, upload
 from tests.support.tables import Answer, Having, Stored, table
 

@@ -6,18 +6,18 @@ from msgspec.structs import replace
 
 from common.protocol.log_message import Message
 from common.query.arrow.columns import constant
-from common.query.cost import TimeBudget
 from common.query.expressions import Value
 from common.query.loki import prefilters
-from common.query.loki.line_accessors import Asked, PushReading
-from common.query.loki.line_pipeline import LabelledLine
+from common.query.loki.pushed_line_expressions import Asked, PushReading
+from common.query.loki.run_pipeline_on_line import LabelledLine
+from common.query.search_cost_limits import TimeBudget
 from facade.loki.logql.parser import parse_log
 from facade.loki.logql.translate_to_search import WHOLE_LINE, Translation, either
+from nodes.query.evaluation.apply_search_to_batch import matching
 from nodes.query.evaluation.arrow_rows_for_stages import BatchRows
 from nodes.query.evaluation.filters import Evaluator
-from nodes.query.evaluation.loki_lines import pipeline, restore_lines_and_labels
-from nodes.query.evaluation.searching import matching
-from nodes.storage.batch import MessageBatch
+from nodes.query.evaluation.loki_lines import logql_pipeline, restore_lines_and_labels
+from nodes.storage.arrow_batch_exports import MessageBatch
 from tests.unit.facade.loki.logql.test_pushed import pushed, restored
 
 LINES = [
@@ -56,7 +56,7 @@ class Pushed:
 
     def by_column(self, reading):
         everything = constant(len(self.entries), value=True)
-        return pipeline.read(
+        return logql_pipeline.read(
             restore_lines_and_labels.PushedRecords(self.batch, everything, TimeBudget(60)), reading
         ).to_pylist()
 
@@ -198,7 +198,7 @@ def test_a_batch_with_too_many_layouts_or_labels_is_read_line_by_line(log, monke
     readings = [PushReading(asked) for asked in (Asked.LINE, Asked.STREAM, Asked.ALL_LABELS)]
     expected = list(map(log.by_column, readings))
     monkeypatch.setattr(restore_lines_and_labels, "FEW_LAYOUTS", 1)
-    monkeypatch.setattr(pipeline, "MOST_LABELS", 1)
+    monkeypatch.setattr(logql_pipeline, "MOST_LABELS", 1)
 
     assert list(map(log.by_column, readings)) == expected
 

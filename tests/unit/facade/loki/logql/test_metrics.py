@@ -13,18 +13,18 @@ import pytest
 from common import ids
 from common.errors import RequestError, UnavailableError
 from common.protocol.log_message import Message
-from common.query.time_steps import ALL_MS
+from common.query.time_buckets import ALL_MS
 from common.telemetry.metrics import Timing
-from facade.loki.logql import line_scanner as lines
+from facade.loki.logql import fetch_log_lines as lines
 from facade.loki.logql import node_access
 from facade.loki.logql.metrics import evaluation, range_functions, relabelling, sliding_window
 from facade.loki.logql.metrics.time_grid import Grid, millisecond_of
 from facade.loki.logql.parser import parse
-from facade.memory import LogqlMemory
+from facade.memory_limits import LogqlMemory
 from nodes.query.reducers.table import reducer
-from nodes.storage.index import Cube
+from nodes.storage.search_index_exports import Cube
 from nodes.storage.segments.index import precomputed_count_cubes
-from nodes.storage.values import SegmentLimits
+from nodes.storage.value_types import SegmentLimits
 from tests.support.facade import MemorySystem
 
 START_MS, END_MS = 1_767_225_600_000, 1_767_225_780_000
@@ -254,7 +254,7 @@ def test_a_query_is_answered_up_to_a_limit_and_refused_beyond_it(ask, monkeypatc
 
 
 def test_the_work_of_the_facade_ends_with_the_request(ask, monkeypatch):
-    monkeypatch.setattr("facade.scheduler.PACE_S", 0)
+    monkeypatch.setattr("facade.greenlet_scheduler.PACE_S", 0)
     with pytest.raises(UnavailableError):
         ask("vector(1)", MINUTES, must_end=lambda: True)
 

@@ -7,7 +7,7 @@ import pytest
 from common.errors import RequestError
 from common.query.loki.logql_syntax_tree import LabelMatcher, LineFilter, LogQuery, NumberFilter
 from facade import problem_details
-from facade.loki.logql import parser, syntax
+from facade.loki.logql import metric_syntax_tree, parser
 from facade.loki.logql.parser import parse
 from facade.loki.logql.pipeline import LogPipeline
 
@@ -39,8 +39,14 @@ def test_spellings_of_one_query(query, equivalent):
 
 def test_a_range_function_has_all_its_parts():
     log = LogQuery((LabelMatcher("a", "=~", "b"),), (NumberFilter("took", ">", "duration", "1m"),))
-    expected = syntax.RangeAggregation(
-        "quantile_over_time", log, 7_855, 86_400_000, syntax.Unwrap("took", "seconds"), 0.5, syntax.LabelGrouping(())
+    expected = metric_syntax_tree.RangeAggregation(
+        "quantile_over_time",
+        log,
+        7_855,
+        86_400_000,
+        metric_syntax_tree.Unwrap("took", "seconds"),
+        0.5,
+        metric_syntax_tree.LabelGrouping(()),
     )
     assert expected == parse(
         'quantile_over_time(.5, {a=~"b"} | unwrap duration(took) | took>1m [7855ms] offset 1d) by ()'

@@ -9,12 +9,12 @@ import pytest
 
 from common.errors import CostlyQueryError, RequestError
 from common.protocol.log_message import Message
-from common.query.plan import SEARCH_STAGES
+from common.query.pipeline_plans import SEARCH_STAGES
 from common.query.protocol.search import Matcher
 from facade.loki.logql.parser import parse_log
 from facade.loki.logql.pipeline import LogPipeline
-from nodes.query.evaluation.searching import matching
-from nodes.storage.batch import MessageBatch
+from nodes.query.evaluation.apply_search_to_batch import matching
+from nodes.storage.arrow_batch_exports import MessageBatch
 from tests.support.selection.cases import quick_only
 
 GET, SHORT, LOGFMT, RED = "GET /a took 20ms", "get /b", r'at=db msg="disk \"a\" full"', "\x1b[31mbad\x1b[0m day"

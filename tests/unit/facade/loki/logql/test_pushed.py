@@ -15,19 +15,19 @@ from common.config import Limits
 from common.errors import RequestError
 from common.protocol.log_message import FIELDS_BYTES, check_fields
 from common.query.arrow.columns import constant
-from common.query.cost import TimeBudget
-from common.query.loki.line_accessors import Asked, PushReading
+from common.query.loki.pushed_line_expressions import Asked, PushReading
 from common.query.message_matching import DecodedMessage
-from common.query.number_spellings import as_sent
+from common.query.original_number_spellings import as_sent
 from common.query.protocol.search import Matcher, condition_of
+from common.query.search_cost_limits import TimeBudget
 from facade.ingest.encoding.message_maker import MessageMaker
 from facade.loki.logql.parser import parse_log
 from facade.loki.logql.pipeline import LogPipeline
-from nodes.query.evaluation.loki_lines import pipeline, restore_lines_and_labels
-from nodes.query.evaluation.searching import matching
+from nodes.query.evaluation.apply_search_to_batch import matching
+from nodes.query.evaluation.loki_lines import logql_pipeline, restore_lines_and_labels
 from nodes.query.shortcuts import line_sizes, pruning
-from nodes.storage.batch import MessageBatch
-from nodes.storage.values import SegmentLimits
+from nodes.storage.arrow_batch_exports import MessageBatch
+from nodes.storage.value_types import SegmentLimits
 from tests.support.ingest import pushed_messages
 from tests.support.nodes.journals import range_of
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
@@ -172,7 +172,7 @@ def check_columns_against_single_lines(seed, count, monkeypatch):
             label = chance.choice(("status", "user", "took", "size", "app_extracted", "a_b", "_2xx", "__error__"))
             asked = [(Asked.PASSES, ""), (Asked.LINE, ""), (Asked.ALL_LABELS, ""), (Asked.LABEL, label)]
             reading = PushReading(*chance.choice(asked), query.stages)
-            by_column = pipeline.read(
+            by_column = logql_pipeline.read(
                 restore_lines_and_labels.PushedRecords(batch, everything, TimeBudget(60)), reading
             )
             assert list(map(reading.of_entry, entries)) == by_column.to_pylist(), (case.query, reading.asked, label)

@@ -1,7 +1,7 @@
 """Rules, matches and conditions for these examples."""
 
 from common import ids
-from common.alerts.protocol import MatchTally
+from common.alerts.evaluator_protocol import MatchTally
 from common.alerts.rules import Rule, RuleEntry
 from common.protocol.search import NO_SEARCH
 from nodes.alerts.conditions import ConditionState, condition_of

@@ -6,11 +6,11 @@ import pytest
 
 from common.alerts.notifications import FLOOD_KINDS
 from common.errors import TableLimitError
-from common.query.reducers.known_kinds import FormRow, GroupForm, MessageKind
-from nodes.alerts.conditions import kind_history, seen_kinds
-from nodes.alerts.conditions.kind_history import PastForms
-from nodes.alerts.conditions.new_kind_reporting import RecentReports
-from nodes.alerts.conditions.seen_kinds import KindMemory
+from common.query.reducers.seen_message_kinds import FormRow, GroupForm, MessageKind
+from nodes.alerts.conditions import message_kind_history, seen_message_kinds
+from nodes.alerts.conditions.message_kind_history import PastForms
+from nodes.alerts.conditions.new_message_kind_reporting import RecentReports
+from nodes.alerts.conditions.seen_message_kinds import KindMemory
 from nodes.alerts.conditions.state import MatchRange, digest
 from tests.support.virtual_time import in_virtual_time
 from tests.unit.nodes.alerts.conditions.rules import DB, HOUR, MINUTE, SECOND, START, WEB, rule_of
@@ -47,7 +47,7 @@ def test_late_messages_that_arrived_while_the_past_was_read_are_not_the_past(row
 
 
 def test_the_oldest_digests_are_stored_until_they_expire(monkeypatch):
-    monkeypatch.setattr(seen_kinds, "STORED_DIGESTS", 2)
+    monkeypatch.setattr(seen_message_kinds, "STORED_DIGESTS", 2)
     memory = KindMemory(HOUR, {"inherited": 10}, has_all_digests=False)
     memory.add(LOST, 30)
     memory.add(FULL, 20)
@@ -121,7 +121,7 @@ class CrowdedTables:
 
 @in_virtual_time
 async def test_a_slice_of_the_past_that_reaches_the_limit_of_rows_is_read_again_in_parts(monkeypatch):
-    monkeypatch.setattr(kind_history, "SLICE_ROWS", 200)
+    monkeypatch.setattr(message_kind_history, "SLICE_ROWS", 200)
     past = PastForms(START - 10 * MINUTE, START)
     await past.read(CrowdedTables(), rule_of())
 
@@ -171,7 +171,7 @@ async def test_the_slices_of_the_past_grow_while_they_are_quick_and_small(second
 
 @in_virtual_time
 async def test_a_slice_of_one_second_is_taken_even_if_it_is_full(monkeypatch):
-    monkeypatch.setattr(kind_history, "SLICE_ROWS", 1)
+    monkeypatch.setattr(message_kind_history, "SLICE_ROWS", 1)
     past = PastForms(START - 2 * SECOND, START)
     await past.read(SlowTables([0] * 20, rows=1), rule_of())
 

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from common.client.log import loop_time
+from common.client.log_client import loop_time
 from common.errors import TableLimitError
 from nodes.alerts.conditions import tracing_rows_to_messages
 from nodes.alerts.conditions.log_queries import Tables, tallied_dimensions

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from common.alerts.rules import Retirement
 from common.errors import UnavailableError
-from common.protocol.messages import Code, Failure
+from common.protocol.requests_and_replies import Code, Failure
 from common.query.protocol.tables import Tabulated
 from common.query.result_warnings import Caveats
 from nodes.alerts.conditions import table_query_condition, threshold

@@ -3,13 +3,13 @@
 import pytest
 
 from common.protocol.log_message import Message
-from common.protocol.messages import Code, Failure
 from common.protocol.replication import Fence, Heartbeat, Lineage, Record, Replicate, Replicated, Standing
+from common.protocol.requests_and_replies import Code, Failure
 from nodes.replication.core.effects import AnswerPeer, AppendOutcome, LoadRecords, Send, Settings
 from nodes.replication.core.state import Phase
 from nodes.replication.core.state_machine import DEFAULT
 from nodes.replication.core.write_path import total_bytes
-from nodes.storage.values import Opened, Range
+from nodes.storage.value_types import Opened, Range
 from tests.support.nodes.driven_core import INCARNATION, TOKEN, A, B, C, DrivenCore, id_of, identity, set_of, vector
 from tests.unit.nodes.replication.core.test_state_machine import FULL, failed_commit
 

@@ -1,4 +1,4 @@
-"""Tests of nodes.replication.core.membership: when a joiner is admitted and listed, and when a set is founded."""
+"""Tests of in_sync_membership: when a joiner is admitted and listed, and when a set is founded."""
 
 import dataclasses
 
@@ -6,7 +6,6 @@ import pytest
 from msgspec.structs import replace
 
 from common.protocol.log_message import VECTOR_ENTRIES, VectorEntry
-from common.protocol.messages import Code, Failure
 from common.protocol.replication import (
     Admit,
     Bootstrap,
@@ -20,9 +19,10 @@ from common.protocol.replication import (
     Replicate,
     Standing,
 )
+from common.protocol.requests_and_replies import Code, Failure
 from nodes.replication.core.effects import Send
 from nodes.replication.core.state_machine import DEFAULT
-from nodes.storage.values import Opened
+from nodes.storage.value_types import Opened
 from tests.support.nodes.driven_core import (
     INCARNATION,
     NEVER_S,

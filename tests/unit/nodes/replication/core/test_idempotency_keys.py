@@ -8,7 +8,7 @@ from common.protocol.replication import Replicate
 from nodes.replication.core import idempotency_keys
 from nodes.replication.core.effects import AppendOutcome, Commit, FindKeys, Forward, Send
 from nodes.replication.core.idempotency_keys import KeyedAppend
-from nodes.storage.values import KEY_S, Claim, digest
+from nodes.storage.value_types import KEY_S, Claim, digest
 from tests.support.nodes.driven_core import TOKEN, A, B, C, DrivenCore, id_of, set_of
 from tests.support.nodes.journals import packed_of
 from tests.unit.nodes.replication.core.test_records import key_of, stored

@@ -9,7 +9,7 @@ from common.protocol.log_message import Message
 from common.protocol.replication import Heartbeat, Record, Replicate, Replicated
 from nodes.replication.core.effects import AppendOutcome, FindKeys, Forward, LoadRecords, Send, Settings
 from nodes.replication.core.state_machine import DEFAULT
-from nodes.storage.values import Claim, Range, digest
+from nodes.storage.value_types import Claim, Range, digest
 from tests.support.nodes.driven_core import INCARNATION, A, B, C, DrivenCore, id_of, owner_of, set_of
 from tests.support.nodes.journals import packed_of
 

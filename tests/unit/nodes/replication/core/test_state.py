@@ -6,7 +6,7 @@ from common.protocol.log_message import VectorEntry
 from common.protocol.replication import Heartbeat, Join, Replicate
 from nodes.replication.core.state import CALM_S, COMMITS, HOPS, Peer, Phase, Replica, merge, to_wire
 from nodes.replication.core.state_machine import DEFAULT
-from nodes.storage.values import Opened, covers
+from nodes.storage.value_types import Opened, covers
 from tests.support.nodes.driven_core import INCARNATION, A, B, C, set_of, vector
 
 DEAD = 9  # an incarnation whose process has ended

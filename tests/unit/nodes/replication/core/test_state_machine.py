@@ -2,8 +2,8 @@
 
 import pytest
 
-from common.protocol.messages import Code, failure
 from common.protocol.replication import Fence
+from common.protocol.requests_and_replies import Code, failure
 from nodes.replication.core.effects import AppendOutcome, NewIncarnation, Send, Settings
 from nodes.replication.core.state import Phase
 from nodes.replication.core.state_machine import DEFAULT

@@ -13,9 +13,9 @@ from nodes.storage.archive import manifest_state
 from nodes.storage.archive.archiver import ArchiveLimits, Archiver, ArchiveRole
 from nodes.storage.archive.bucket import Bucket
 from nodes.storage.archive.uploader import Uploader
-from nodes.storage.db.files import segments_of
+from nodes.storage.db.locking_and_opening import segments_of
 from nodes.storage.journal import SqliteJournal
-from nodes.storage.recovery import from_bucket
+from nodes.storage.recovery import restore_from_bucket
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
 from tests.unit.nodes.storage.segments.journals import BEGIN_S, TINY
 
@@ -146,7 +146,7 @@ async def restored_journal(folder):
     """A journal in memory that is made from the bucket alone."""
     bucket = Bucket(f"file://{folder}/bucket")
     journal = MemoryJournal(MemoryTables(), _incarnations.__next__, remote=bucket)
-    await from_bucket.fill(journal, bucket)
+    await restore_from_bucket.fill(journal, bucket)
     return journal
 
 

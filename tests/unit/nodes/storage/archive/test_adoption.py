@@ -5,12 +5,12 @@ from unittest.mock import AsyncMock
 import pytest
 
 from common.errors import DamagedError, StoreError
-from nodes.storage.archive import archiver, local_copies
+from nodes.storage.archive import archiver, local_segment_copies
 from nodes.storage.archive.archiver import BEHIND_S
 from nodes.storage.archive.uploader import Uploader
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import Tier
-from nodes.storage.values import Range
+from nodes.storage.value_types import Range
 from nodes.storage.write.retention import record_of
 from tests.support.nodes.entries import bare
 from tests.support.nodes.journals import check_journal
@@ -158,7 +158,7 @@ async def test_a_copy_with_an_erased_message_is_not_put_back_and_leaves_the_disk
     if has_read_manifest:
         await second.rounds()
     await first.settle()
-    await local_copies.trim(second.journal.engine, second.bucket, 0)
+    await local_segment_copies.trim(second.journal.engine, second.bucket, 0)
     assert [B.id] == archived_ids(tmp_path)
 
     await second.catch_up(first)
@@ -283,7 +283,7 @@ async def test_a_failure_of_the_bucket_during_an_adoption_ends_the_round_before_
 ):
     await uploader(memory_node, [A])
     second = await following(memory_node, sent(11, A, B), leads=True)
-    monkeypatch.setattr(local_copies, "read", AsyncMock(side_effect=StoreError("away")))
+    monkeypatch.setattr(local_segment_copies, "read", AsyncMock(side_effect=StoreError("away")))
     with pytest.raises(StoreError, match="away"):
         await second.archiver.flush()
 

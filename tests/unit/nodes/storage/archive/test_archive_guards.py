@@ -7,19 +7,19 @@ import pytest
 
 from common.errors import DamagedError, StoreError
 from nodes.storage.archive import (
-    checkpoints,
-    local_copies,
+    local_segment_copies,
     manifest,
+    manifest_checkpoints,
     manifest_state,
     recent_messages_file,
     upload_plans,
 )
+from nodes.storage.archive.adopting_archived_segments import Adoption
 from nodes.storage.archive.bucket import Bucket
 from nodes.storage.archive.manifest import CHECKPOINTS, Slot
-from nodes.storage.archive.switching_to_archived import Adoption
 from nodes.storage.db.segment_folder import DAMAGED
 from nodes.storage.log.writer import ChangedError
-from nodes.storage.segments import shared_file_state, standalone_files
+from nodes.storage.segments import file_state_across_threads, read_without_catalog
 from nodes.storage.segments.catalog import HISTORY
 from nodes.storage.write.retention import record_of
 from tests.support.nodes.journals import commit_own
@@ -177,9 +177,9 @@ def test_a_checkpoint_deletes_neither_its_predecessor_nor_later_ones_nor_manifes
     manifest.commit(bucket, numbered(1))
     for number in (1, 2, 9):
         manifest.commit(bucket, numbered(number), CHECKPOINTS)
-    checkpoints.store(bucket, numbered(3))
+    manifest_checkpoints.store(bucket, numbered(3))
 
-    assert [2, 3, 9] == checkpoints.numbers(bucket)
+    assert [2, 3, 9] == manifest_checkpoints.numbers(bucket)
     assert [1] == manifest.numbers(bucket)
 
 
@@ -188,12 +188,12 @@ def test_a_checkpoint_deletes_neither_its_predecessor_nor_later_ones_nor_manifes
 
 @pytest.mark.parametrize(("fault", "was_verified"), [("flipped bit", False), ("missing", False), ("truncated", True)])
 async def test_each_object_is_mended_before_its_copy_is_deleted(memory_node, monkeypatch, fault, was_verified):
-    monkeypatch.setattr(local_copies, "AT_ONCE", 2)
+    monkeypatch.setattr(local_segment_copies, "AT_ONCE", 2)
     node, names = await archived(memory_node, sent(11, A), sent(12, B), sent(13, C))
     originals = dict(node.tables.folder.files)
     for name in names[1:]:
         spoil(node, name, fault)
-    await local_copies.trim(node.journal.engine, node.bucket, 0, names if was_verified else names[:1])
+    await local_segment_copies.trim(node.journal.engine, node.bucket, 0, names if was_verified else names[:1])
 
     assert originals == {name: node.bucket.get(name) for name in names}
     assert {} == node.tables.folder.files
@@ -216,7 +216,7 @@ async def test_a_copy_and_its_damaged_object_both_stay_if_the_object_cannot_be_m
         case "copy is damaged":
             files[name] = flipped(files[name])
     with contextlib.suppress(DamagedError):
-        await local_copies.trim(engine, node.bucket, 0)
+        await local_segment_copies.trim(engine, node.bucket, 0)
 
     assert [name + DAMAGED if obstacle == "copy is damaged" else name] == list(files)
     assert damaged == node.bucket.get(name)
@@ -228,7 +228,7 @@ async def test_a_damaged_copy_stays_for_a_repair_unless_its_object_is_intact(mem
     node.journal.engine.segments.report(name, "its checksum is wrong")
     spoil(node, name, fault)
     for _ in range(2):  # The second trim already knows the state of the object.
-        await local_copies.trim(node.journal.engine, node.bucket, 0)
+        await local_segment_copies.trim(node.journal.engine, node.bucket, 0)
         assert bool(fault) == node.tables.folder.has(name + DAMAGED)
 
 
@@ -261,7 +261,9 @@ async def test_a_file_stays_for_one_message_that_differs_from_those_of_the_objec
 
 @pytest.mark.parametrize("fault", ["", "missing", "flipped bit"])
 async def test_a_stray_stays_unless_the_object_with_its_messages_is_intact(memory_node, monkeypatch, fault):
-    monkeypatch.setattr(shared_file_state, "SMALL_BYTES", 0)  # A look-up fetches only the ids of a large object.
+    monkeypatch.setattr(
+        file_state_across_threads, "SMALL_BYTES", 0
+    )  # A look-up fetches only the ids of a large object.
     node, (name,) = await archived(memory_node, sent(11, A, B), local_bytes=0)
     spoil(node, name, fault)
 
@@ -333,7 +335,7 @@ async def test_an_adoption_is_refused_if_an_overlapping_object_cannot_be_searche
     node.open()  # A restart empties the caches.
     name, data = await file_of(sent(12, B, C))
     node.tables.folder.write(name, data)
-    slot = Slot(9 * manifest.SLOTS, *standalone_files.entry_of(name, data))
+    slot = Slot(9 * manifest.SLOTS, *read_without_catalog.entry_of(name, data))
     adoption = Adoption([manifest_state.PendingSlot(slot, None)])
     assert await node.journal.engine.in_background(lambda log: adoption.add(log, slot, slot.segment))
 

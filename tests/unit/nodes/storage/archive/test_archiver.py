@@ -15,16 +15,16 @@ from common import ids
 from common.errors import StoreError
 from common.protocol.log_message import Message, canonical
 from common.query.protocol.summary_requests import Count
-from nodes.query.scanner import Scanner
-from nodes.storage.archive import local_copies, manifest
+from nodes.query.query_engine import Scanner
+from nodes.storage.archive import local_segment_copies, manifest
 from nodes.storage.archive.archiver import BEHIND_S
 from nodes.storage.archive.bucket import PAGE_NAMES, Bucket
 from nodes.storage.archive.uploader import Uploader
-from nodes.storage.db.files import segments_of
-from nodes.storage.recovery import snapshots
+from nodes.storage.db.locking_and_opening import segments_of
+from nodes.storage.recovery import copying_journal_files
 from nodes.storage.recovery.backups import incremental_file_updates
-from nodes.storage.recovery.from_bucket import restore_journal
-from nodes.storage.values import SegmentLimits
+from nodes.storage.recovery.restore_from_bucket import restore_journal
+from nodes.storage.value_types import SegmentLimits
 from tests.support.nodes.journals import ORIGIN, check_journal, claim_of_key, commit_own, expire, range_of
 from tests.unit.nodes.storage.archive.nodes import GRACE_S, archived_ids, objects, without_rewrites
 from tests.unit.nodes.storage.segments.journals import BEGIN_S, TINY, UNDIVIDED, erase, everything, messages, sealing
@@ -404,7 +404,7 @@ async def test_a_copy_with_an_erased_message_is_not_put_back(node, tmp_path):
     first, second = await archived(node, local_bytes=10**9)
     await erase(first.journal, ENTRIES[:1])
     await first.settle()
-    await local_copies.trim(second.journal.engine, second.bucket, 0)
+    await local_segment_copies.trim(second.journal.engine, second.bucket, 0)
 
     assert IDS[1:] == archived_ids(tmp_path)
 
@@ -594,7 +594,7 @@ async def test_a_snapshot_has_no_history_and_needs_the_bucket(node, tmp_path):
     assert 50 == made.messages
     assert 50 == made.archived
     assert 0 == copied
-    snapshots.copy_to_journal(tmp_path / "backup", tmp_path / "third" / "journal.sqlite")
+    copying_journal_files.copy_to_journal(tmp_path / "backup", tmp_path / "third" / "journal.sqlite")
     with sealing(tmp_path / "third" / "journal.sqlite") as journal, pytest.raises(StoreError, match="url is not set"):
         await everything(journal)
     third = node("third", local_bytes=10**9)

@@ -7,10 +7,10 @@ import pytest
 
 from common.errors import StoreError
 from common.protocol.admin import Report
-from common.protocol.messages import State
+from common.protocol.requests_and_replies import State
 from facade.status.safety_and_warnings import archive_warnings
 from nodes.storage.archive.uploader import REPAIR_S
-from nodes.storage.segments import file_reader, shared_file_state
+from nodes.storage.segments import file_reader, file_state_across_threads
 from tests.support.nodes.journals import ORIGIN, check_journal, commit_own, range_of
 from tests.unit.nodes.storage.archive.nodes import archived_ids, objects, without_rewrites
 from tests.unit.nodes.storage.archive.test_archiver import ENTRIES, IDS, archived, filled, restored
@@ -29,7 +29,7 @@ FAULTS = {
 @pytest.fixture(autouse=True)
 def _read_by_range(monkeypatch):
     """Tiny objects are fetched as those of the usual size are."""
-    monkeypatch.setattr(shared_file_state, "SMALL_BYTES", 0)
+    monkeypatch.setattr(file_state_across_threads, "SMALL_BYTES", 0)
     monkeypatch.setattr(file_reader, "TAIL_BYTES", 8)
     monkeypatch.setattr(file_reader, "TAIL_SHARES", (1 / 50, 1 / 6, 1 / 2, 0.9, 1))
 
@@ -83,7 +83,7 @@ async def test_erased_text_leaves_an_intact_object_beside_a_damaged_one(node, tm
 @pytest.mark.parametrize("is_earlier", [False, True])
 async def test_a_range_of_a_large_object_is_verified(node, tmp_path, monkeypatch, is_earlier):
     """Also if the damage comes after the first read. The rest of the object stays readable."""
-    monkeypatch.setattr(shared_file_state, "FETCHED_BYTES", 0)
+    monkeypatch.setattr(file_state_across_threads, "FETCHED_BYTES", 0)
     first, sent = node("first", leads=True, sizes=LARGE), messages(80)
     await first.journal.commit([range_of(sent)], None)
     with earlier_format(is_used=is_earlier):

@@ -9,15 +9,15 @@ import pytest
 from common import ids
 from common.errors import StoreError
 from common.protocol.log_message import Message
-from common.protocol.messages import ReadSince
+from common.protocol.requests_and_replies import ReadSince
 from common.query.parser import parse
 from common.query.protocol.search import encoded_search
-from nodes.query.scanner import Scanner
+from nodes.query.query_engine import Scanner
 from nodes.storage.archive import manifest
 from nodes.storage.archive.bucket import Bucket
-from nodes.storage.db.files import segments_of
+from nodes.storage.db.locking_and_opening import segments_of
 from nodes.storage.log import reader as log_reader
-from nodes.storage.log.read_ahead import MOST_SEGMENTS
+from nodes.storage.log.bucket_read_ahead import MOST_SEGMENTS
 from nodes.storage.maintenance.compaction import deferred_removals
 from tests.support.nodes.journals import ORIGIN, commit_own, execute, expire, range_of, search_page
 from tests.support.nodes.runs import divided_sets

@@ -11,14 +11,14 @@ from common.protocol.search import Search
 from common.query.parser import parse
 from common.query.protocol.search import encoded_search
 from common.query.protocol.summary_requests import Count
-from common.query.time_steps import ALL_MS
-from nodes.query.scanner import Scanner
+from common.query.time_buckets import ALL_MS
+from nodes.query.query_engine import Scanner
 from nodes.storage.archive.bucket import Bucket
-from nodes.storage.recovery.from_bucket import restore_journal
+from nodes.storage.recovery.restore_from_bucket import restore_journal
 from nodes.storage.segments import catalog
 from nodes.storage.segments.bucket_range_reads import Downloads
 from nodes.storage.segments.catalog import Tier
-from nodes.storage.values import SegmentLimits
+from nodes.storage.value_types import SegmentLimits
 from tests.support.nodes.entries import bare
 from tests.support.nodes.journals import ORIGIN, check_journal, execute, range_of, search_page
 from tests.unit.nodes.storage.archive.nodes import archived_ids, objects
@@ -89,7 +89,7 @@ async def test_short_reads_fetch_little_of_a_large_object(memory_node, tmp_path)
 
 @pytest.mark.slow
 async def test_a_scan_fetches_the_runs_of_a_set_together_and_only_those_that_it_needs(node, monkeypatch):
-    monkeypatch.setattr("nodes.storage.segments.index.id_filter.MOST_KEYS", 100)  # keeps the index small
+    monkeypatch.setattr("nodes.storage.segments.index.id_bloom_filter.MOST_KEYS", 100)  # keeps the index small
     draw, complete, rounds = random.Random(0).randbytes, Downloads.complete, []
     entries = with_fields(48, lambda number: {"service": f"s{number % 4}"})
     entries = [one._replace(msg=f"{one.msg} {draw(3_000).hex()}") for one in entries]

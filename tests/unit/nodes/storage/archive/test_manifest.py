@@ -3,7 +3,7 @@
 import pytest
 
 from common.errors import DamagedError, StoreError
-from nodes.storage.archive import checkpoints, local_copies, manifest, manifest_state
+from nodes.storage.archive import local_segment_copies, manifest, manifest_checkpoints, manifest_state
 from nodes.storage.archive.bucket import Bucket
 from nodes.storage.archive.manifest import CHECKPOINTS, TOPICS_FORMAT, ArchiveManifest, Head, Slot
 from nodes.storage.archive.manifest_state import PendingSlot
@@ -90,7 +90,7 @@ def test_a_checkpoint_has_the_last_state_of_each_slot_and_all_else_that_a_manife
     first_slots = [Slot(number, entry(0, number)) for number in (1, 2, 3)]
     first = numbered(1, format=TOPICS_FORMAT, family=FAMILY, slots=first_slots, twins={"a": "b"})
     second = numbered(2, slots=[Slot(1, None), Slot(2, entry(1, 2))], twins={"c": "d"})
-    checkpoint = checkpoints.combined([first, second])
+    checkpoint = manifest_checkpoints.combined([first, second])
 
     assert [Slot(2, entry(1, 2)), first_slots[2]] == checkpoint.slots
     assert second.head == checkpoint.head
@@ -102,26 +102,26 @@ def test_a_checkpoint_has_the_last_state_of_each_slot_and_all_else_that_a_manife
 def test_a_checkpoint_keeps_a_cutoff_that_the_next_one_does_not_include():
     """The next one is of another topic, or reaches fewer records."""
     removals = [record_of(0, 11, 5, id_of(1)), record_of(0, 11, 6, id_of(2), "app"), record_of(0, 11, 4, id_of(3))]
-    assert sorted(removals) == sorted(checkpoints.combined([numbered(1, removals=removals)]).removals)
+    assert sorted(removals) == sorted(manifest_checkpoints.combined([numbered(1, removals=removals)]).removals)
 
 
 def test_two_checkpoints_are_kept_and_the_last_one_that_fits_its_manifest_is_used(bucket):
     for number in (1, 2, 3):
         manifest.commit(bucket, numbered(number))
-        checkpoints.store(bucket, numbered(number))
-    assert [2, 3] == checkpoints.numbers(bucket)
-    assert 3 == checkpoints.latest(bucket, "test").head.number
+        manifest_checkpoints.store(bucket, numbered(number))
+    assert [2, 3] == manifest_checkpoints.numbers(bucket)
+    assert 3 == manifest_checkpoints.latest(bucket, "test").head.number
 
     for number in (4, 5):
         manifest.commit(bucket, numbered(number))
     manifest.commit(bucket, numbered(4, "foreign"), CHECKPOINTS)
     bucket.create(manifest.name_of(5, CHECKPOINTS), b"rot")
-    assert 3 == checkpoints.latest(bucket, "test").head.number
+    assert 3 == manifest_checkpoints.latest(bucket, "test").head.number
 
 
 def test_a_long_archive_has_its_checkpoints_further_apart():
-    assert checkpoints.LEAST_MANIFESTS == checkpoints.interval(0)
-    assert 2_000 == checkpoints.interval(2_000 * checkpoints.OBJECTS_A_MANIFEST)
+    assert manifest_checkpoints.LEAST_MANIFESTS == manifest_checkpoints.interval(0)
+    assert 2_000 == manifest_checkpoints.interval(2_000 * manifest_checkpoints.OBJECTS_A_MANIFEST)
 
 
 def test_merges_are_adopted_by_topic_and_overlap_and_then_each_upload_in_its_order():
@@ -169,13 +169,13 @@ def test_a_manifest_replaces_the_objects_of_its_slots_and_a_spool_that_it_no_lon
 
 def test_a_late_checkpoint_deletes_no_newer_one(bucket):
     for number in (4, 5, 6, 1):
-        checkpoints.store(bucket, numbered(number))
-    assert [1, 5, 6] == checkpoints.numbers(bucket)
+        manifest_checkpoints.store(bucket, numbered(number))
+    assert [1, 5, 6] == manifest_checkpoints.numbers(bucket)
 
 
 def test_a_checkpoint_without_its_manifest_is_passed_over(bucket):
-    checkpoints.store(bucket, numbered(1))
-    assert checkpoints.latest(bucket, "test") is None
+    manifest_checkpoints.store(bucket, numbered(1))
+    assert manifest_checkpoints.latest(bucket, "test") is None
 
 
 def test_one_slot_with_a_topic_among_others_needs_the_format_for_topics():
@@ -183,13 +183,13 @@ def test_one_slot_with_a_topic_among_others_needs_the_format_for_topics():
 
 
 async def test_the_sum_of_many_manifests_has_each_one_after_the_checkpoint(memory_node, monkeypatch):
-    monkeypatch.setattr(local_copies, "AT_ONCE", 2)
-    monkeypatch.setattr(local_copies, "HELD_MANIFESTS", 2)
+    monkeypatch.setattr(local_segment_copies, "AT_ONCE", 2)
+    monkeypatch.setattr(local_segment_copies, "HELD_MANIFESTS", 2)
     first = memory_node("first")
     for number in range(1, 7):
         manifest.commit(first.bucket, numbered(number, twins={str(number): "original"}))
-    checkpoints.store(first.bucket, numbered(2, twins={"checkpoint": "original"}))
-    total = await local_copies.read_sum(first.journal.engine, first.bucket, 5)
+    manifest_checkpoints.store(first.bucket, numbered(2, twins={"checkpoint": "original"}))
+    total = await local_segment_copies.read_sum(first.journal.engine, first.bucket, 5)
 
     assert ["checkpoint", "3", "4", "5"] == list(total.twins)
     assert 5 == total.head.number

@@ -5,7 +5,7 @@ import random
 import pytest
 
 from nodes.storage.archive.bucket import Bucket
-from nodes.storage.recovery.from_bucket import restore_journal
+from nodes.storage.recovery.restore_from_bucket import restore_journal
 from tests.support.nodes.journals import check_journal
 from tests.support.nodes.runs import strings_in
 from tests.unit.nodes.storage.archive.nodes import archived_ids, objects

@@ -10,11 +10,11 @@ from pathlib import Path
 import pytest
 
 from common.errors import FatalError
-from common.protocol.messages import Read
+from common.protocol.requests_and_replies import Read
 from nodes.storage import recovery
 from nodes.storage.archive.bucket import Bucket
 from nodes.storage.db import connections, page_size_upgrade
-from nodes.storage.db.files import segments_of
+from nodes.storage.db.locking_and_opening import segments_of
 from nodes.storage.recovery import database_inspection
 from nodes.storage.recovery.backups import incremental_file_updates
 from nodes.storage.recovery.repair import RepairSources, planned

@@ -9,7 +9,7 @@ from common.protocol.replication import ERASURE, Record
 from nodes.storage.archive import manifest, recent_messages_file
 from nodes.storage.archive.bucket import Bucket
 from nodes.storage.archive.manifest import ArchiveManifest, Head
-from nodes.storage.recovery import from_bucket
+from nodes.storage.recovery import restore_from_bucket
 from nodes.storage.write.retention import record_of
 from tests.unit.nodes.storage.archive.nodes import archived_ids, objects, restored_journal, without_rewrites
 from tests.unit.nodes.storage.archive.test_manifest import FAMILY, numbered
@@ -26,7 +26,7 @@ def bucket(tmp_path):
 
 
 async def test_a_restore_applies_all_removals_and_takes_the_id_of_the_cluster(bucket, tmp_path, monkeypatch):
-    monkeypatch.setattr(from_bucket, "PAGE_MESSAGES", 2)
+    monkeypatch.setattr(restore_from_bucket, "PAGE_MESSAGES", 2)
     erasures = [Record(0, message.id, "", term=ERASURE) for message in (A, B, C, D, E)]
     manifest.commit(bucket, numbered(1, family=FAMILY, removals=erasures))
     journal = await restored_journal(tmp_path)
@@ -39,7 +39,7 @@ async def test_a_restore_applies_all_removals_and_takes_the_id_of_the_cluster(bu
 async def test_a_restore_needs_a_manifest_and_leaves_only_a_private_folder_without_one(bucket, tmp_path):
     path = tmp_path / "new" / "journal.sqlite"
     with pytest.raises(StoreError, match="has no manifest"):
-        await from_bucket.restore_journal(bucket, "test", path)
+        await restore_from_bucket.restore_journal(bucket, "test", path)
 
     assert [] == list(path.parent.iterdir())
     assert 0o700 == path.parent.stat().st_mode & 0o777

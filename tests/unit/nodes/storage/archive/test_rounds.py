@@ -3,7 +3,7 @@
 import pytest
 
 from common.errors import DamagedError, StoreError
-from nodes.storage.archive import local_copies, manifest
+from nodes.storage.archive import local_segment_copies, manifest
 from nodes.storage.archive.archiver import BEHIND_S
 from nodes.storage.archive.uploader import LIST_S
 from tests.support.nodes.journals import commit_own, range_of
@@ -115,14 +115,14 @@ async def test_a_large_topic_loses_its_oldest_copies_until_it_fits_into_what_a_s
 
     for kept in ({of_small, second_newest, newest}, {of_small, newest}):
         limit_bytes = sum(sizes[name] for name in kept)
-        await local_copies.trim(first.journal.engine, first.bucket, limit_bytes)
+        await local_segment_copies.trim(first.journal.engine, first.bucket, limit_bytes)
         assert kept == segments.copies().keys()
         assert limit_bytes == (await first.report()).copied_bytes
 
 
 @pytest.mark.parametrize(("sizes", "share"), [([10, 100], 50), ([100, 10, 20], 30), ([100, 100], 30)])
 def test_large_topics_share_equally_what_the_small_ones_leave(sizes, share):
-    assert share == local_copies._fair_share(sizes, 60)
+    assert share == local_segment_copies._fair_share(sizes, 60)
 
 
 async def test_a_copy_repairs_its_object_before_a_trim_and_the_newest_returns_if_there_is_room(memory_node, tmp_path):
@@ -130,11 +130,11 @@ async def test_a_copy_repairs_its_object_before_a_trim_and_the_newest_returns_if
     (file,) = objects(tmp_path)
     intact = file.read_bytes()
     file.write_bytes(intact[::-1])
-    await local_copies.trim(first.journal.engine, first.bucket, 0)
+    await local_segment_copies.trim(first.journal.engine, first.bucket, 0)
     assert intact == file.read_bytes()
     assert 0 == first.local_bytes()
 
-    await local_copies.trim(first.journal.engine, first.bucket, len(intact))
+    await local_segment_copies.trim(first.journal.engine, first.bucket, len(intact))
     assert len(intact) == first.local_bytes()
 
 

@@ -7,7 +7,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from common.errors import DamagedError, StoreError
-from nodes.storage.archive import archiver, checkpoints, local_copies, manifest
+from nodes.storage.archive import archiver, local_segment_copies, manifest, manifest_checkpoints
 from nodes.storage.archive.archiver import BEHIND_S, LATE_S, POLL_S, RECHECK_S, ArchiveLimits, Archiver, ArchiveRole
 from nodes.storage.archive.bucket import PROBE
 from nodes.storage.archive.manifest import CHECKPOINTS, ArchiveManifest, Head, Slot
@@ -122,7 +122,7 @@ async def test_damage_in_one_job_fails_a_round_only_if_no_other_job_has_work(mem
 
 
 async def test_jobs_go_on_when_a_trim_fails_which_is_reported_once_they_are_done(memory_node, jobs, monkeypatch):
-    monkeypatch.setattr(local_copies, "trim", AsyncMock(side_effect=StoreError("no trim")))
+    monkeypatch.setattr(local_segment_copies, "trim", AsyncMock(side_effect=StoreError("no trim")))
     first = memory_node("first", leads=True)
     jobs.merge.side_effect = [True, False]
     assert await first.archiver.step()
@@ -227,7 +227,7 @@ async def test_an_upload_is_due_early_if_files_fill_a_segment_or_half_of_the_dis
 async def test_copies_are_trimmed_on_a_change_above_the_limit_in_a_flush_and_else_at_intervals(
     memory_node, monkeypatch
 ):
-    monkeypatch.setattr(local_copies, "trim", trim := AsyncMock())
+    monkeypatch.setattr(local_segment_copies, "trim", trim := AsyncMock())
     first = memory_node("first", local_bytes=2_000)
     await add(first.journal, as_object(entry(0, 9)))
     first.journal.engine.segments.history_bytes = 1_000
@@ -288,7 +288,7 @@ async def test_a_node_whose_messages_are_in_a_vanished_archive_keeps_its_copies_
 
 
 async def test_a_checkpoint_is_made_after_enough_manifests_since_the_last_one_of_any_node(memory_node, monkeypatch):
-    monkeypatch.setattr(checkpoints, "LEAST_MANIFESTS", 2)
+    monkeypatch.setattr(manifest_checkpoints, "LEAST_MANIFESTS", 2)
     first = memory_node("first")
     lasts = []
     for number in range(1, 5):
@@ -296,7 +296,7 @@ async def test_a_checkpoint_is_made_after_enough_manifests_since_the_last_one_of
         await first.archiver.step()
         lasts.append(await first.archiver.checkpoint())
     assert [None, 2, 2, 4] == lasts
-    assert [2, 4] == checkpoints.numbers(first.bucket)
+    assert [2, 4] == manifest_checkpoints.numbers(first.bucket)
 
     commit_empty(first, 5)
     await first.archiver.step()

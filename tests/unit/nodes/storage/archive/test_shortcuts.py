@@ -6,11 +6,11 @@ from msgspec.structs import replace
 from common import ids
 from common.query.protocol.summary_requests import Classify, Count, Survey
 from common.query.protocol.tables import Answer, Tabulate
-from common.query.time_steps import ALL_MS, HOUR_MS
+from common.query.time_buckets import ALL_MS, HOUR_MS
 from nodes.query import shortcut_hooks
-from nodes.query.scanner import Scanner
-from nodes.query.shortcuts import kinds
-from nodes.storage.values import SegmentLimits
+from nodes.query.query_engine import Scanner
+from nodes.query.shortcuts import message_kind_counts
+from nodes.storage.value_types import SegmentLimits
 from tests.unit.nodes.query.small_logs import message, search_of, table_request
 from tests.unit.nodes.query.test_shortcuts import switched_off
 from tests.unit.nodes.query.test_stored_kinds import COUNTS, DURATIONS
@@ -34,7 +34,7 @@ async def test_stored_kinds_and_the_search_for_a_number_work_in_the_bucket(node,
         message(f"saved {10_000 + number} in {number % 7} ms", ms=START_MS + 20_000 * number, rt=number % 5)
         for number in range(1_200)
     ]
-    sizes = SegmentLimits(segment_rows=600, group_rows=100, kinds=kinds.INDEXER)
+    sizes = SegmentLimits(segment_rows=600, group_rows=100, kinds=message_kind_counts.INDEXER)
     host, _ = await archived(node, entries=entries, sizes=sizes)
     for limit in ("store.SMALL_BYTES", "file_reader.TAIL_BYTES"):
         monkeypatch.setattr(f"nodes.storage.segments.{limit}", 0)

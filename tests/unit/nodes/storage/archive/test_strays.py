@@ -8,7 +8,7 @@ import pytest
 
 from common.errors import DamagedError, FatalError
 from nodes.storage.archive import manifest
-from nodes.storage.db.files import segments_of
+from nodes.storage.db.locking_and_opening import segments_of
 from tests.support.disks import flip_bit
 from tests.support.nodes.journals import commit_own, expire, numbered_entries, range_of
 from tests.unit.nodes.storage.archive.nodes import objects

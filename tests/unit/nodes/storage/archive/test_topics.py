@@ -13,13 +13,13 @@ from common.errors import StoreError
 from common.protocol.read_position import Position
 from common.protocol.replication import Record
 from common.topics import key_prefix
-from nodes.storage.archive import archiver, checkpoints, manifest
+from nodes.storage.archive import archiver, manifest, manifest_checkpoints
 from nodes.storage.archive.bucket import Bucket
-from nodes.storage.db.files import segments_of
-from nodes.storage.recovery import snapshots
+from nodes.storage.db.locking_and_opening import segments_of
+from nodes.storage.recovery import copying_journal_files
 from nodes.storage.recovery.backups import incremental_file_updates
 from nodes.storage.segments.catalog import topic_of
-from nodes.storage.values import Range, SegmentLimits
+from nodes.storage.value_types import Range, SegmentLimits
 from tests.support.nodes.journals import ORIGIN, check_journal, claim_of_key, commit_own, range_of
 from tests.unit.nodes.storage.archive.nodes import GRACE_S, archived_ids, objects, restored_journal
 from tests.unit.nodes.storage.archive.test_archiver import restored
@@ -214,7 +214,7 @@ async def test_a_restore_refuses_an_archive_without_its_spool(node, tmp_path):
 @pytest.mark.slow
 async def test_a_restore_applies_a_cut_off_only_to_its_topic(memory_node, tmp_path, monkeypatch):
     """Also from a checkpoint, and if a later cut-off of another topic reaches further."""
-    monkeypatch.setattr(checkpoints, "LEAST_MANIFESTS", 1)
+    monkeypatch.setattr(manifest_checkpoints, "LEAST_MANIFESTS", 1)
     cluster = await TwoNodes.started(memory_node)
     sent, first = await cluster.send(["audit", "debug", "other"] * 2), cluster.first
     await first.settle()
@@ -292,7 +292,7 @@ async def test_a_backup_has_the_objects_files_and_rows_of_each_topic(node, tmp_p
     await cluster.flood("audit", "_internal")
     await cluster.first.journal.engine.sealer.seal("audit")
     incremental_file_updates.back_up(cluster.first.path, tmp_path / "backup")
-    restored_manifest = snapshots.copy_to_journal(tmp_path / "backup", tmp_path / "copy" / "journal.sqlite")
+    restored_manifest = copying_journal_files.copy_to_journal(tmp_path / "backup", tmp_path / "copy" / "journal.sqlite")
 
     assert len(cluster.sent) - 1 == restored_manifest.messages
     assert ["audit"] == list(map(topic_of, restored_manifest.segments))

@@ -10,7 +10,7 @@ from common import ids
 from common.cluster.cluster_ids import ClusterId
 from common.errors import DamagedError, StoreError
 from common.protocol.cluster_identity import Certainty
-from nodes.storage.archive import archiver, checkpoints, manifest, recent_messages_file, upload_plans
+from nodes.storage.archive import archiver, manifest, manifest_checkpoints, recent_messages_file, upload_plans
 from nodes.storage.archive.archiver import LATE_S, POLL_S, ArchiveLimits, Archiver, ArchiveRole
 from nodes.storage.archive.bucket import Bucket
 from nodes.storage.archive.manifest import ArchiveManifest, Head
@@ -202,7 +202,7 @@ async def test_one_expired_message_among_many_leaves_the_bucket_within_an_hour(m
 
 @in_virtual_time
 async def test_a_running_archiver_uploads_publishes_an_erasure_early_and_makes_checkpoints(memory_node, monkeypatch):
-    monkeypatch.setattr(checkpoints, "LEAST_MANIFESTS", 1)
+    monkeypatch.setattr(manifest_checkpoints, "LEAST_MANIFESTS", 1)
     first = memory_node("first")
     await first.journal.commit([sent(11, A)], None)
     role = ArchiveRole(is_in_sync=lambda: True, leads=lambda _vector: asyncio.sleep(0, result=True))
@@ -211,7 +211,7 @@ async def test_a_running_archiver_uploads_publishes_an_erasure_early_and_makes_c
         Archiver(first.journal, first.bucket, limits, role, clock=asyncio.get_running_loop().time).run()
     )
     await asyncio.sleep(POLL_S + 1)
-    assert [1] == checkpoints.numbers(first.bucket)
+    assert [1] == manifest_checkpoints.numbers(first.bucket)
 
     await erase(first.journal, [A])
     await asyncio.sleep(1)

@@ -6,7 +6,14 @@ from unittest.mock import AsyncMock
 import pytest
 
 from common.errors import DamagedError, StoreError
-from nodes.storage.archive import local_copies, manifest, manifest_state, recent_messages_file, upload_plans, uploader
+from nodes.storage.archive import (
+    local_segment_copies,
+    manifest,
+    manifest_state,
+    recent_messages_file,
+    upload_plans,
+    uploader,
+)
 from nodes.storage.archive.manifest import FORMAT, TOPICS_FORMAT, Head, Slot
 from nodes.storage.archive.manifest_state import PendingSlot
 from nodes.storage.archive.recent_messages_file import AHEAD, Unarchived
@@ -153,7 +160,7 @@ async def test_a_merged_duplicate_is_named_in_one_manifest(memory_node):
 @pytest.fixture
 def reading(monkeypatch):
     """Stands in for the download of a job's inputs, which finds them damaged."""
-    monkeypatch.setattr(local_copies, "read", read := AsyncMock(side_effect=DamagedError("rot")))
+    monkeypatch.setattr(local_segment_copies, "read", read := AsyncMock(side_effect=DamagedError("rot")))
     return read
 
 

@@ -6,10 +6,10 @@ from contextlib import closing
 from common import ids
 from common.protocol.log_message import Message
 from common.protocol.replication import ERASURE, Record
-from nodes.storage.db.files import segments_of
+from nodes.storage.db.locking_and_opening import segments_of
 from nodes.storage.db.segment_folder import Folder
 from nodes.storage.recovery import DATABASE
-from nodes.storage.values import HOUR_MS
+from nodes.storage.value_types import HOUR_MS
 from tests.unit.nodes.storage.segments.journals import BEGIN_S, messages
 from tests.unit.nodes.storage.tiers import holding
 

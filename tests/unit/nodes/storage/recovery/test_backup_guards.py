@@ -8,18 +8,18 @@ import pytest
 
 from common import ids
 from common.cluster.cluster_ids import ClusterId
-from common.data_folder import set_aside
+from common.data_folder import set_aside_old_data
 from common.errors import FatalError, StoreError
 from common.protocol.cluster_identity import Certainty
 from common.protocol.log_message import Message
 from nodes.storage.archive.bucket import Bucket
 from nodes.storage.db import metadata_tables
 from nodes.storage.db.connections import exclusive
-from nodes.storage.db.files import STAGING, segments_of
-from nodes.storage.maintenance import deletion_proof
-from nodes.storage.recovery import database_inspection, snapshots, wiping
+from nodes.storage.db.locking_and_opening import STAGING, segments_of
+from nodes.storage.maintenance import safe_to_delete_check
+from nodes.storage.recovery import copying_journal_files, database_inspection, wiping
 from nodes.storage.recovery.backups import incremental_file_updates, loss_check, restoring, saving
-from nodes.storage.values import HOUR_MS
+from nodes.storage.value_types import HOUR_MS
 from nodes.storage.write.retention import record_of
 from tests.support.nodes.journals import execute
 from tests.unit.nodes.storage.archive.nodes import objects
@@ -66,7 +66,7 @@ def assert_refused(path, backup, reason, error=incremental_file_updates.Occupied
     ("tier", "last"), [("rows", C), ("rows", FIRST_OF_HOUR), ("files", LAST_OF_HOUR), ("files", FIRST_OF_HOUR)]
 )
 async def test_an_update_misses_no_lost_message_in_a_later_batch_or_hour(tmp_path, monkeypatch, tier, last):
-    monkeypatch.setattr(deletion_proof, "BATCH_MESSAGES", 2)
+    monkeypatch.setattr(safe_to_delete_check, "BATCH_MESSAGES", 2)
     backup = written(await holding(tier, sent(11, A, B, last)), tmp_path / "backup")
     path = await on_disk(tmp_path / "data", sent(11, A, B, D))
 
@@ -117,7 +117,7 @@ async def test_a_partial_update_deletes_no_file_and_replaces_no_better_partial_o
 
 
 async def test_an_unlisted_file_is_deleted_only_if_it_is_readable_and_the_log_has_all_of_it(tmp_path, monkeypatch):
-    monkeypatch.setattr(deletion_proof, "BATCH_MESSAGES", 1)
+    monkeypatch.setattr(safe_to_delete_check, "BATCH_MESSAGES", 1)
     backup = await on_disk(tmp_path / "backup", files=[sent(11, A, B)])
     (segments_of(backup) / "1-0123456789abcdef.parquet").write_bytes(b"rot")
     needed = set(files(backup))
@@ -222,7 +222,7 @@ async def test_a_copy_replaces_no_journal_that_has_more(tmp_path, ranges):
     assert C in await served(path)
 
     path = await on_disk(tmp_path / "behind", sent(11, A))
-    snapshots.copy_to_journal(backup.parent, path)
+    copying_journal_files.copy_to_journal(backup.parent, path)
     assert [A, B] == await served(path)
 
 
@@ -241,7 +241,7 @@ async def test_a_faulty_backup_replaces_no_journal(tmp_path, fault):
     with pytest.raises(StoreError):
         await restore(backup, path, replace=True)
     with pytest.raises(StoreError):
-        snapshots.copy_to_journal(backup.parent, path)
+        copying_journal_files.copy_to_journal(backup.parent, path)
     assert before == path.read_bytes()
 
 
@@ -260,7 +260,7 @@ async def test_a_restore_refuses_a_journal_in_use_and_sets_all_files_of_a_closed
         await replace()
     await replace()
 
-    (aside,) = set_aside.folders(path.parent)
+    (aside,) = set_aside_old_data.folders(path.parent)
     assert [A, B, C] == await served(aside / path.name)
     assert [A] == await served(path)
 
@@ -287,7 +287,7 @@ async def test_a_segment_is_not_overwritten_with_damaged_bytes(tmp_path):
     (file,) = files(path)
     for name, data in ((file.name, b"rot"), (f"../{file.name}", file.read_bytes())):
         with pytest.raises(StoreError, match="damaged"):
-            snapshots.write_segment(path, name, data)
+            copying_journal_files.write_segment(path, name, data)
 
     assert [A] == await served(path)
 

@@ -10,8 +10,8 @@ import pytest
 
 from common.errors import DamagedError
 from nodes.storage.archive.bucket import Bucket
-from nodes.storage.db.files import STAGING, segments_of
-from nodes.storage.recovery import database_inspection, kept_erasures, wiping
+from nodes.storage.db.locking_and_opening import STAGING, segments_of
+from nodes.storage.recovery import database_inspection, preserving_erasures, wiping
 from nodes.storage.recovery.backups import incremental_file_updates, open_copied_database, restoring, saving
 from nodes.storage.recovery.backups.combine_backup_and_bucket import ArchiveError
 from nodes.storage.write.retention import record_of
@@ -55,7 +55,7 @@ async def test_a_plain_restore_names_the_erasures_that_it_undoes_and_they_stay_u
     assert {"": 1} == (await restore(backup, path)).erased
 
     shutil.copy(path, backup)
-    (path.parent / kept_erasures.FOLDER / "damaged.jsonl.gz").touch()
+    (path.parent / preserving_erasures.FOLDER / "damaged.jsonl.gz").touch()
     outcome = await restore(backup, path, replace=True)
     assert 2 == outcome.manifest.messages
     assert not outcome.erased
@@ -172,7 +172,7 @@ async def test_an_unchecked_restore_copies_all_files_and_keeps_the_erasures_of_t
 
     assert backup.read_bytes() == path.read_bytes()
     assert database_inspection.segment_names(backup) == database_inspection.segment_names(path)
-    assert [A.id] == [record.id for record in kept_erasures.read(path.parent)]
+    assert [A.id] == [record.id for record in preserving_erasures.read(path.parent)]
 
 
 async def test_an_update_verifies_the_segments_after_those_of_the_last_update_and_then_starts_over(

@@ -7,10 +7,10 @@ from msgspec.structs import replace
 
 from common.errors import StoreError
 from nodes.storage.archive import manifest
-from nodes.storage.recovery import database_inspection, snapshots
+from nodes.storage.recovery import copying_journal_files, database_inspection
 from nodes.storage.recovery.repair import RepairReport, RepairSources, planned
 from nodes.storage.recovery.repair.archive import ArchiveRepair, is_ahead
-from nodes.storage.recovery.repair.draft_journal import DraftJournal
+from nodes.storage.recovery.repair.replacement_journal import DraftJournal
 from nodes.storage.recovery.repair.salvage import Salvage
 from tests.unit.nodes.storage.archive.nodes import MemoryNode, objects, restored_journal, without_rewrites
 from tests.unit.nodes.storage.recovery.journals import A, B, C, on_disk, written
@@ -42,7 +42,9 @@ async def test_a_lost_object_is_uploaded_again(tmp_path, state, source):
     backups = []
     if source == "full backup":
         backups = [Salvage(await on_disk(tmp_path / name)) for name in ("empty", "full")]
-        snapshots.write_segment(backups[1].path, database_inspection.local_name(f"history/{file.name}"), intact)
+        copying_journal_files.write_segment(
+            backups[1].path, database_inspection.local_name(f"history/{file.name}"), intact
+        )
     file.unlink()
     if state == "damaged":
         file.write_bytes(b"rot")

@@ -10,18 +10,18 @@ from common.cluster.cluster_ids import ClusterId
 from common.errors import DamagedError, FatalError, StoreError
 from common.protocol.cluster_identity import Certainty
 from common.runtime.memory_budget import ROOMY
-from nodes.storage.archive import local_copies, manifest
+from nodes.storage.archive import local_segment_copies, manifest
 from nodes.storage.archive.bucket import Bucket
 from nodes.storage.db import metadata_tables
 from nodes.storage.db.connections import exclusive
 from nodes.storage.db.segment_folder import Folder
-from nodes.storage.maintenance import deletion_proof
+from nodes.storage.maintenance import safe_to_delete_check
 from nodes.storage.recovery import database_inspection
 from nodes.storage.recovery.repair import RepairReport, RepairSources, planned
-from nodes.storage.recovery.repair.draft_journal import DraftJournal
 from nodes.storage.recovery.repair.records_from_newer_backup import CatchUp
+from nodes.storage.recovery.repair.replacement_journal import DraftJournal
 from nodes.storage.recovery.repair.salvage import Salvage
-from nodes.storage.values import Stored
+from nodes.storage.value_types import Stored
 from tests.unit.nodes.storage.archive.nodes import objects
 from tests.unit.nodes.storage.recovery.journals import A, B, C, erasure, on_disk
 from tests.unit.nodes.storage.recovery.test_backup_guards import archive_of_cluster, content_of
@@ -81,7 +81,7 @@ async def test_only_a_damaged_object_leaves_the_bucket_and_only_after_it_is_save
     before = set(damaged.parent.iterdir())
     repair = await examined(host)
     with monkeypatch.context() as patch:
-        patch.setattr(deletion_proof, "lacking", Mock(side_effect=DamagedError("a segment is damaged")))
+        patch.setattr(safe_to_delete_check, "lacking", Mock(side_effect=DamagedError("a segment is damaged")))
         await repair.add_strays(has_peers=False)
         patch.setattr(Folder, "write", Mock(side_effect=OSError("no room")))
         with pytest.raises(OSError, match="no room"):
@@ -125,15 +125,15 @@ async def test_an_object_that_was_uploaded_again_is_not_taken_for_a_damaged_stra
 async def test_an_object_that_a_peer_replaces_during_the_check_is_not_given_up(tmp_path, monkeypatch):
     host = await archived(tmp_path, sent(11, A, B), sent(12, erasure(A)))
     earlier = objects(tmp_path)
-    read_sum = local_copies.read_sum
+    read_sum = local_segment_copies.read_sum
 
     async def read_and_be_overtaken(*arguments):
-        monkeypatch.setattr(local_copies, "read_sum", read_sum)
+        monkeypatch.setattr(local_segment_copies, "read_sum", read_sum)
         archive = await read_sum(*arguments)
         await host.settle()
         return archive
 
-    monkeypatch.setattr(local_copies, "read_sum", read_and_be_overtaken)
+    monkeypatch.setattr(local_segment_copies, "read_sum", read_and_be_overtaken)
     repair = await examined(host)
 
     assert set(earlier).isdisjoint(objects(tmp_path))
@@ -147,7 +147,7 @@ async def test_an_outage_of_the_bucket_is_no_reason_to_overwrite_manifests(tmp_p
         host.bucket.failure = "timed out"
         raise StoreError(host.bucket.failure)
 
-    monkeypatch.setattr(local_copies, "read_sum", fail)
+    monkeypatch.setattr(local_segment_copies, "read_sum", fail)
     with pytest.raises(StoreError, match="timed out"):
         await examined(host)
 

@@ -11,13 +11,13 @@ from common.cluster.cluster_ids import ClusterId
 from common.protocol.cluster_identity import Certainty
 from nodes.storage.db import metadata_tables
 from nodes.storage.db.packed_erasure_records import ErasureIndex, Tombstone
-from nodes.storage.recovery import database_inspection, kept_erasures, wiping
+from nodes.storage.recovery import database_inspection, preserving_erasures, wiping
 from nodes.storage.recovery.repair import Loss, RepairReport, external_segment_files, segments
 from nodes.storage.recovery.repair.database import DatabaseRebuild
-from nodes.storage.recovery.repair.draft_journal import DraftJournal
 from nodes.storage.recovery.repair.plan_and_apply import RepairSources, planned
+from nodes.storage.recovery.repair.replacement_journal import DraftJournal
 from nodes.storage.recovery.repair.salvage import Salvage
-from nodes.storage.values import HOUR_MS
+from nodes.storage.value_types import HOUR_MS
 from nodes.storage.write.retention import record_of
 from tests.support.nodes.journals import execute
 from tests.unit.nodes.storage.recovery.journals import START_MS, A, B, C, D, E, F, erasure, in_hour, on_disk, written
@@ -159,7 +159,7 @@ async def test_a_rejoining_node_warns_if_its_only_unreplicated_message_is_damage
 async def test_a_message_with_a_damaged_number_and_the_identity_of_the_log_are_kept(tmp_path, peer):
     original = await holding("rows", sent(11, A, B))
     await original.cluster.store_cluster_id(cluster_id := ClusterId("first", Certainty.COPIED))
-    metadata_tables.set_meta(original.tables.connection, {kept_erasures.UNDONE: "file"})
+    metadata_tables.set_meta(original.tables.connection, {preserving_erasures.UNDONE: "file"})
     path = written(original, tmp_path)
     execute(path, "UPDATE messages SET sequence = 0 WHERE sequence = 2")
     journal, _ = await rebuilt(path, peer=peer)
@@ -167,7 +167,7 @@ async def test_a_message_with_a_damaged_number_and_the_identity_of_the_log_are_k
     assert ([B] if peer else [A, B]) == await everything(journal)
     meta = metadata_tables.meta(journal.tables.connection)
     assert cluster_id == metadata_tables.cluster_id(meta)
-    assert "file" == meta[kept_erasures.UNDONE]
+    assert "file" == meta[preserving_erasures.UNDONE]
 
 
 async def test_a_rebuild_keeps_its_own_removals_and_takes_only_lost_messages_from_a_backup(tmp_path):
@@ -336,7 +336,7 @@ async def test_a_repair_that_was_interrupted_after_its_approval_is_finished_by_t
         assert [f"{file} is damaged"] == plan.report.damage
         with monkeypatch.context() as patch:
             patch.setattr(
-                "nodes.storage.recovery.repair.draft_journal.install", Mock(side_effect=OSError("interrupted"))
+                "nodes.storage.recovery.repair.replacement_journal.install", Mock(side_effect=OSError("interrupted"))
             )
             with pytest.raises(OSError, match="interrupted"):
                 plan.apply()

@@ -6,9 +6,9 @@ import pyarrow.parquet as pq
 
 from common import ids
 from common.protocol.log_message import Message, canonical
-from nodes.storage.db.files import segments_of
+from nodes.storage.db.locking_and_opening import segments_of
 from nodes.storage.journal import SqliteJournal
-from nodes.storage.values import SegmentLimits
+from nodes.storage.value_types import SegmentLimits
 from tests.support.nodes.entries import bare
 from tests.support.nodes.journals import commit_own
 

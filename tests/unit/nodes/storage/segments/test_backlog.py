@@ -1,10 +1,10 @@
-"""Tests of nodes.storage.maintenance.seal.backlog: which topic is sealed next, and when."""
+"""Tests of nodes.storage.maintenance.seal.unsealed_backlog: which topic is sealed next, and when."""
 
 import math
 
 import pytest
 
-from nodes.storage.maintenance.seal.backlog import (
+from nodes.storage.maintenance.seal.unsealed_backlog import (
     BEHIND,
     BUSY_S,
     LINGER_S,
@@ -15,7 +15,7 @@ from nodes.storage.maintenance.seal.backlog import (
     SealingSchedule,
     is_behind,
 )
-from nodes.storage.values import DEFAULT_LIMITS
+from nodes.storage.value_types import DEFAULT_LIMITS
 
 
 def waiting(messages=1, *, rows=0.0, blocks=0.0):

@@ -5,8 +5,8 @@ import itertools
 import pyarrow as pa
 import pytest
 
-from common.query.levels import level_of
-from nodes.storage.segments.arrow.levels import derived
+from common.query.log_levels import level_of
+from nodes.storage.segments.arrow.log_levels import derived
 
 TIMES = ("2026-01-02T03:04:05Z ", "2026-01-02 03:04:05,678  ", "2026-01-02T03:04:05.123456789-01:00 ", "user ")
 WORDS = ("INFO ", "[DEBUG] ", "WARN ", "WARNING  ", "ERROR ", "ERROR_CODE ", "INFO=", "TRACE ")
@@ -22,7 +22,7 @@ RESTS = (
 
 @pytest.mark.parametrize("few_lines", [0, 1_000])
 def test_lines_that_start_with_a_time_and_a_word_keep_their_levels(monkeypatch, few_lines):
-    monkeypatch.setattr("nodes.storage.segments.arrow.levels.FEW_LINES", few_lines)
+    monkeypatch.setattr("nodes.storage.segments.arrow.log_levels.FEW_LINES", few_lines)
     lines = list(map("".join, itertools.product(TIMES, WORDS, RESTS)))
     assert derived(len(lines), {}, lambda: pa.array(lines)).to_pylist() == [level_of(x, {}) or None for x in lines]
 

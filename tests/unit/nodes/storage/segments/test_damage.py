@@ -11,19 +11,19 @@ import pyarrow.parquet as pq
 import pytest
 from msgspec.structs import replace
 
-from common.alerts.protocol import Match, Watch
+from common.alerts.evaluator_protocol import Match, Watch
 from common.errors import StoreError
 from common.protocol.log_message import canonical
-from common.protocol.messages import BaseScanReply, Read, ReadSince
 from common.protocol.read_position import BEGINNING
+from common.protocol.requests_and_replies import BaseScanReply, Read, ReadSince
 from common.query.parser import parse
 from common.query.protocol.search import encoded_search
 from common.query.protocol.summary_requests import Classify, Count, Survey
-from nodes.query.scanner import Scanner
+from nodes.query.query_engine import Scanner
 from nodes.storage.segments import writer
 from nodes.storage.segments.arrow import merging
 from nodes.storage.segments.cache import Cache
-from nodes.storage.segments.index.layout import MAGIC
+from nodes.storage.segments.index.stored_format import MAGIC
 from tests.support.nodes.journals import ORIGIN, range_of
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
 from tests.unit.nodes.storage.segments.journals import BEGIN_S, LARGE, TINY, erase, everything, files, messages, sealing

@@ -12,13 +12,13 @@ from common.protocol.log_message import Message, canonical
 from common.query.parser import parse
 from common.query.protocol.search import encoded_search
 from common.query.protocol.summary_requests import Count
-from common.query.time_steps import ALL_MS
-from nodes.query.scanner import Scanner
-from nodes.storage.batch import Batch
+from common.query.time_buckets import ALL_MS
+from nodes.query.query_engine import Scanner
+from nodes.storage.arrow_batch_exports import Batch
 from nodes.storage.segments import writer
 from nodes.storage.segments.file_reader import FileReader
 from nodes.storage.segments.index import building
-from nodes.storage.values import SegmentLimits
+from nodes.storage.value_types import SegmentLimits
 from tests.support.nodes.journals import commit_own, range_of, search_page
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
 

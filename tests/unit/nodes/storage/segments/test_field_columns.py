@@ -7,9 +7,9 @@ import pyarrow as pa
 import pytest
 
 from common.protocol.log_message import canonical
-from nodes.storage.segments.arrow import fields
+from nodes.storage.segments.arrow import json_field_conversion
 from nodes.storage.segments.parquet import field_columns
-from tests.unit.nodes.storage.segments.test_fields import NUMBERS, PIECES
+from tests.unit.nodes.storage.segments.test_json_field_conversion import NUMBERS, PIECES
 
 NAMES = ["a", "A", "", "field.a", "layout", 'q"', "\\", "n\0", "é😀", ',"', '":']
 NOT_CANONICAL = ["{}", '{"a": 1}', '{"a":"\\u0041"}', '{"a":["b"]}', '{"a":1,"a":2}', '{"x":1,"x":"2"}']
@@ -51,7 +51,7 @@ def test_fields_come_back_exactly_after_any_change_of_columns(seed, monkeypatch)
     rng = random.Random(seed)
     texts, names = random_texts(rng), random_names(rng)
     array = pa.array(texts)
-    rows = as_read(rng, field_columns.encode(array, *fields.split(array), names))
+    rows = as_read(rng, field_columns.encode(array, *json_field_conversion.split(array), names))
 
     for _ in range(3):
         for few_layouts in (0, len(texts)):  # the long form, and the join by layout
@@ -81,7 +81,7 @@ def test_fields_of_many_layouts_come_back_exactly_without_the_empty_columns(name
     ]
     texts = ["", *map(canonical, objects), "", "", '{"a":1}', ""]
     array = pa.array(texts)
-    rows = as_read(random.Random(1), field_columns.encode(array, *fields.split(array), names))
+    rows = as_read(random.Random(1), field_columns.encode(array, *json_field_conversion.split(array), names))
 
     rows = field_columns.without_empty(rows)
 

@@ -11,12 +11,12 @@ import pytest
 
 from common.errors import DamagedError, StoreError
 from nodes.storage.db.segment_folder import Folder
-from nodes.storage.segments import bucket_range_reads, shared_file_state
+from nodes.storage.segments import bucket_range_reads, file_state_across_threads
 from nodes.storage.segments.bucket_range_reads import DAMAGED, FAILED, GAP_BYTES, Downloads, Fetch, NotFetchedError
 from nodes.storage.segments.catalog import HISTORY, ending_of
-from nodes.storage.segments.parquet import file_buffers
-from nodes.storage.segments.shared_file_state import MOST_RANGES, ChangedRanges, Segments
-from nodes.storage.values import IdRange
+from nodes.storage.segments.file_state_across_threads import MOST_RANGES, ChangedRanges, Segments
+from nodes.storage.segments.parquet import sparse_file_buffers
+from nodes.storage.value_types import IdRange
 from tests.unit.nodes.storage.segments.entries import entry, id_of
 
 DATA = b"0123456789"
@@ -144,7 +144,7 @@ def test_a_fetch_notices_a_damaged_object(segments, data, reason):
 
 
 def test_a_large_object_that_is_damaged_is_downloaded_once(segments, monkeypatch):
-    monkeypatch.setattr(shared_file_state, "SMALL_BYTES", 1)
+    monkeypatch.setattr(file_state_across_threads, "SMALL_BYTES", 1)
     segments.remote = bucket_with(DATA[::-1])
     for _ in range(2):
         with pytest.raises(DamagedError):
@@ -240,7 +240,7 @@ async def test_a_read_waits_for_its_read_ahead_first_and_fetches_the_missing_byt
 
 
 def test_an_object_is_damaged_if_any_of_its_parts_is_short(segments, monkeypatch):
-    monkeypatch.setattr(shared_file_state, "SMALL_BYTES", 0)
+    monkeypatch.setattr(file_state_across_threads, "SMALL_BYTES", 0)
     segments.remote = bucket_with(DATA[:-1])
     with pytest.raises(DamagedError, match="wrong size"):
         segments.fetch(listed(OBJECT), [(0, 2), (8, 10)])
@@ -256,13 +256,20 @@ def test_a_damaged_copy_that_cannot_be_renamed_is_still_reported_as_damage():
     ("size", "start", "end"),
     [
         (10, 2, 5),
-        (file_buffers.FILE_BYTES, 0, 1),
-        (3 * file_buffers.FILE_BYTES, 2 * file_buffers.FILE_BYTES, 2 * file_buffers.FILE_BYTES + 1),
+        (sparse_file_buffers.FILE_BYTES, 0, 1),
+        (
+            3 * sparse_file_buffers.FILE_BYTES,
+            2 * sparse_file_buffers.FILE_BYTES,
+            2 * sparse_file_buffers.FILE_BYTES + 1,
+        ),
     ],
     ids=["small", "the largest in a reused mapping", "larger"],
 )
 def test_images_of_a_file_have_its_size_and_do_not_share_memory_while_they_are_borrowed(size, start, end):
-    with file_buffers.borrowed(size, start, end) as first, file_buffers.borrowed(size, start, end) as second:
+    with (
+        sparse_file_buffers.borrowed(size, start, end) as first,
+        sparse_file_buffers.borrowed(size, start, end) as second,
+    ):
         first[start], second[start] = 1, 2
         assert size == len(first)
         assert 1 == first[start]

@@ -14,7 +14,7 @@ from nodes.storage.maintenance.compaction.compactor import BLOCKED_S, EXPIRED_S,
 from nodes.storage.maintenance.compaction.file_replacement import LargeMerger, Replacement
 from nodes.storage.maintenance.compaction.old_index_upgrades import UnindexedSegments
 from nodes.storage.maintenance.damage import file_checks
-from nodes.storage.maintenance.seal import backlog, sealer
+from nodes.storage.maintenance.seal import sealer, unsealed_backlog
 from nodes.storage.write.retention import record_of
 from tests.support.nodes.journals import ORIGIN, commit_own, range_of
 from tests.support.virtual_time import in_virtual_time
@@ -299,7 +299,7 @@ async def test_packing_is_repeated_after_a_failure():
 
 async def with_slow_sealer(monkeypatch, seal_s):
     """A journal whose sealer is always behind, and takes some seconds for each segment."""
-    monkeypatch.setattr(backlog, "BEHIND", 0)
+    monkeypatch.setattr(unsealed_backlog, "BEHIND", 0)
     journal = in_memory()
     await journal.commit([range_of(ENTRIES[:4])], None)
     monkeypatch.setattr(journal.engine.sealer, "seal", lambda _topic: asyncio.sleep(seal_s, result=True))
@@ -308,7 +308,7 @@ async def with_slow_sealer(monkeypatch, seal_s):
 
 @in_virtual_time
 async def test_a_trickle_is_measured_less_often_and_is_still_sealed_after_it_ends(monkeypatch):
-    monkeypatch.setattr(backlog, "measure", measure := Mock(wraps=backlog.measure))
+    monkeypatch.setattr(unsealed_backlog, "measure", measure := Mock(wraps=unsealed_backlog.measure))
     journal = in_memory(SIZES._replace(segment_rows=65_536))
     with in_background(journal.engine.sealer.run()):
         await asyncio.sleep(0.5)
@@ -318,7 +318,7 @@ async def test_a_trickle_is_measured_less_often_and_is_still_sealed_after_it_end
         assert 2 == measure.call_count
         assert not journal.maintenance.has_sealed
 
-        await asyncio.sleep(backlog.QUIET_S + 2)
+        await asyncio.sleep(unsealed_backlog.QUIET_S + 2)
         assert journal.maintenance.has_sealed
 
 
@@ -346,7 +346,7 @@ async def test_a_waiting_batch_goes_on_as_soon_as_the_sealer_has_caught_up(monke
     journal = await with_slow_sealer(monkeypatch, 5)
     with in_background(journal.engine.sealer.run()):
         await asyncio.sleep(8)
-        monkeypatch.setattr(backlog, "BEHIND", 100)
+        monkeypatch.setattr(unsealed_backlog, "BEHIND", 100)
         assert 2 == await waited_s(journal)
 
 
@@ -355,7 +355,7 @@ async def test_free_space_is_returned_after_a_pause_in_the_writes_until_that_suc
     journal, _ = await with_file(range_of(ENTRIES[:1]))
     monkeypatch.setattr(journal.engine, "scrub", scrub := AsyncMock(side_effect=[False, False, True]))
     with in_background(journal.engine.sealer.run(retries_s=1)):
-        await asyncio.sleep(backlog.PAUSE_S - 0.5)
+        await asyncio.sleep(unsealed_backlog.PAUSE_S - 0.5)
         assert 0 == scrub.await_count
 
         await asyncio.sleep(10)

@@ -17,10 +17,10 @@ from nodes.storage.maintenance.compaction import compactor, deferred_removals
 from nodes.storage.maintenance.compaction.file_replacement import RETRY_LARGE_S, LargeMerger, Replacement
 from nodes.storage.maintenance.compaction.merge_policy import Merge
 from nodes.storage.maintenance.damage import file_checks
-from nodes.storage.maintenance.seal import backlog, sqlite_to_segment_steps
+from nodes.storage.maintenance.seal import sqlite_to_segment_steps, unsealed_backlog
 from nodes.storage.segments import sealed_idempotency_keys
 from nodes.storage.segments.catalog import Span
-from nodes.storage.values import ALL_IDS, KEY_S, Range
+from nodes.storage.value_types import ALL_IDS, KEY_S, Range
 from nodes.storage.write.retention import record_of
 from tests.support.nodes.journals import ORIGIN, claim_of_key, commit_own, range_of
 from tests.support.nodes.memory import MemoryJournal
@@ -119,7 +119,7 @@ async def test_a_sealed_message_counts_as_recent_for_as_long_as_clients_may_repe
 
 @in_virtual_time
 async def test_batches_do_not_wait_for_a_sealer_that_fails(monkeypatch):
-    monkeypatch.setattr(backlog, "BEHIND", 0)
+    monkeypatch.setattr(unsealed_backlog, "BEHIND", 0)
     journal = in_memory()
     await journal.commit([range_of(ENTRIES[:4])], None)
     journal.tables.connection.full = True

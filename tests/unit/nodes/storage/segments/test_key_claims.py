@@ -10,7 +10,7 @@ from common.topics import key_prefix
 from nodes.storage.db import schema
 from nodes.storage.db.connections import UnusableError
 from nodes.storage.segments import sealed_idempotency_keys
-from nodes.storage.values import Claim
+from nodes.storage.value_types import Claim
 
 BEGIN_MS = 1_790_000_000_000
 RECORDS = [

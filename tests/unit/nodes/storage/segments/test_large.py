@@ -13,9 +13,9 @@ from nodes.replication.segment_repair import CompressedRecords
 from nodes.storage.maintenance.compaction import merge_planner
 from nodes.storage.maintenance.throttling import HEAVY_PAUSE_S, HEAVY_RATE, LargeMergePace
 from nodes.storage.segments import catalog
-from nodes.storage.segments.arrow import fields
+from nodes.storage.segments.arrow import json_field_conversion
 from nodes.storage.segments.file_reader import FileReader
-from nodes.storage.values import Range
+from nodes.storage.value_types import Range
 from tests.support.nodes.entries import bare
 from tests.support.nodes.journals import ORIGIN, check_journal, expire, range_of, sealed_texts
 from tests.unit.nodes.storage.segments.journals import BEGIN_S, LARGE, erase, everything, files, messages, sealing
@@ -130,7 +130,7 @@ async def test_a_large_merge_parses_no_json(path, monkeypatch):
     """That was most of its time."""
     with sealing(path, LARGE) as journal:
         await seal_each(journal, [ALL[:80]])
-        monkeypatch.delattr(fields, "split")
+        monkeypatch.delattr(json_field_conversion, "split")
         await journal.engine.compactor.merge(eager=True)
 
         assert [80] == await lengths(journal)

@@ -13,13 +13,13 @@ from common.protocol.replication import ERASURE, Record
 from common.protocol.search import Search
 from nodes.handlers import disk_forecast
 from nodes.logging_node import maintenance
-from nodes.storage import engine
+from nodes.storage import transaction_runner
 from nodes.storage.maintenance import journal_startup
 from nodes.storage.maintenance.compaction import compactor
 from nodes.storage.maintenance.damage import file_checks
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import Span, Tier
-from nodes.storage.values import ABOVE_ALL, HOUR_MS
+from nodes.storage.value_types import ABOVE_ALL, HOUR_MS
 from tests.support.nodes import long_log
 from tests.support.nodes.journals import commit_own, expire, range_of, search_page
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
@@ -144,7 +144,7 @@ async def test_damage_anywhere_in_a_long_log_is_found(monkeypatch):
 @pytest.mark.parametrize("damage", ["DELETE FROM spans WHERE after = 0", "UPDATE totals SET visible_bytes = 1e12"])
 async def test_a_damaged_long_catalog_reaches_no_peer(damage):
     """The opening does not read it, but the node neither sends records nor removes any."""
-    tables = await history(engine.START_SEGMENTS // long_log.RUNS + 1)
+    tables = await history(transaction_runner.START_SEGMENTS // long_log.RUNS + 1)
     for use in (
         lambda one: one.load(long_log.ORIGIN, 0, 9),
         lambda one: one.find_excess("", 10**9, seals=True),

@@ -10,7 +10,7 @@ from nodes.storage.log.writer import LogWriter
 from nodes.storage.maintenance.compaction import merge_planner
 from nodes.storage.maintenance.compaction.merge_planner import UNSEEN_S, MergePlanner
 from nodes.storage.segments.catalog import Tier
-from nodes.storage.values import hour_of
+from nodes.storage.value_types import hour_of
 from nodes.storage.write.retention import record_of
 from tests.support.nodes.journals import ORIGIN, commit_own, range_of
 from tests.support.virtual_time import in_virtual_time

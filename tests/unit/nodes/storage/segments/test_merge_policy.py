@@ -11,7 +11,7 @@ from nodes.storage.maintenance.compaction.merge_policy import (
     is_large,
     rewrite_of,
 )
-from nodes.storage.values import ALL_IDS, IdRange, SegmentLimits
+from nodes.storage.value_types import ALL_IDS, IdRange, SegmentLimits
 from tests.unit.nodes.storage.segments.entries import entry, id_of, neighbours
 
 LIMITS = SegmentLimits(segment_rows=100, segment_bytes=10_000, large_parts=4)

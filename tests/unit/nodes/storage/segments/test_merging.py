@@ -8,7 +8,7 @@ from common import ids
 from common.protocol.log_message import Message
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import Tier
-from nodes.storage.values import SegmentLimits
+from nodes.storage.value_types import SegmentLimits
 from tests.support.nodes.journals import check_journal, range_of
 from tests.unit.nodes.storage.segments.journals import BEGIN_S, everything, messages, sealing
 

@@ -9,17 +9,17 @@ import pytest
 
 from common import ids
 from common.protocol.log_message import Message, canonical
-from common.protocol.messages import ReadSince
 from common.protocol.read_position import BEGINNING
 from common.protocol.replication import Record
-from common.query.levels import level_of
+from common.protocol.requests_and_replies import ReadSince
+from common.query.log_levels import level_of
 from common.query.protocol.summary_requests import Count
-from common.query.text import as_text
-from nodes.query.scanner import Scanner
-from nodes.storage.log.scan_portions import portions
+from common.query.text_normalisation import as_text
+from nodes.query.query_engine import Scanner
+from nodes.storage.log.dividing_scans import portions
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import SEALED
-from nodes.storage.values import ABOVE_ALL, HOUR_MS, Range, SegmentLimits, checksum, hour_of
+from nodes.storage.value_types import ABOVE_ALL, HOUR_MS, Range, SegmentLimits, checksum, hour_of
 from tests.support.nodes import matching
 from tests.support.nodes.journals import check_journal, commit_own, expire, packed_range
 from tests.support.nodes.memory import MemoryJournal, MemoryTables

@@ -12,20 +12,20 @@ from common import ids
 from common.errors import DamagedError
 from common.protocol.log_message import canonical
 from common.protocol.replication import Record
-from common.query.dimensions import VALUE_CHARACTERS
-from nodes.storage.batch import Batch
+from common.query.group_by_dimensions import VALUE_CHARACTERS
+from nodes.storage.arrow_batch_exports import Batch
 from nodes.storage.db import schema
-from nodes.storage.segments import blocks, writer
-from nodes.storage.segments.arrow import merging, ordering
-from nodes.storage.segments.arrow.file_batch import FileBatch
+from nodes.storage.segments import compressed_sqlite_blocks, writer
+from nodes.storage.segments.arrow import merging, sorting_and_splitting
+from nodes.storage.segments.arrow.segment_file_batch import FileBatch
 from nodes.storage.segments.catalog import Span
 from nodes.storage.segments.file_reader import FileReader
-from nodes.storage.segments.index import building, id_filter, number_filter
-from nodes.storage.segments.index.layout import MAGIC, TRAILER
+from nodes.storage.segments.file_state_across_threads import Segments
+from nodes.storage.segments.index import building, digit_sequence_bitmap, id_bloom_filter
+from nodes.storage.segments.index.stored_format import MAGIC, TRAILER
 from nodes.storage.segments.parquet.columns import SIZE, records_of
 from nodes.storage.segments.reader_interface import Probe
-from nodes.storage.segments.shared_file_state import Segments
-from nodes.storage.values import ABOVE_ALL, RECORD_COLUMNS, Cutoff, SegmentLimits
+from nodes.storage.value_types import ABOVE_ALL, RECORD_COLUMNS, Cutoff, SegmentLimits
 from tests.support.nodes.journals import ORIGIN, packed_range
 from tests.support.nodes.memory import MemoryFolder, MemoryTables
 from tests.unit.nodes.storage.segments.journals import messages
@@ -68,8 +68,8 @@ def block_reader(records):
     connection, segments = sqlite3.connect(":memory:"), Segments(MemoryFolder(DISK))
     weakref.finalize(segments, connection.close)
     schema.upgrade(connection)
-    (entry,) = blocks.write(connection, segments, ORIGIN, [records], 1)
-    return blocks.BlockReader(connection, segments, entry.segment), entry.spans
+    (entry,) = compressed_sqlite_blocks.write(connection, segments, ORIGIN, [records], 1)
+    return compressed_sqlite_blocks.BlockReader(connection, segments, entry.segment), entry.spans
 
 
 @functools.cache
@@ -248,14 +248,19 @@ def test_a_file_without_checksums_of_its_columns_is_verified_whole():
 def test_a_merge_keeps_one_row_of_each_id_and_that_is_the_last_to_arrive():
     earlier = pa.record_batch({"id": IDS[:2], "arrival": [1, 2]})
     later = pa.record_batch({"id": IDS[1:3], "arrival": [3, 4]})
-    sources = [ordering.OrderedSource(IDS[1], iter([later])), ordering.OrderedSource(IDS[0], iter([earlier]))]
+    sources = [
+        sorting_and_splitting.OrderedSource(IDS[1], iter([later])),
+        sorting_and_splitting.OrderedSource(IDS[0], iter([earlier])),
+    ]
 
-    assert {"id": IDS[:3], "arrival": [1, 3, 4]} == pa.concat_batches(ordering.ascending(sources)).to_pydict()
+    assert {"id": IDS[:3], "arrival": [1, 3, 4]} == pa.concat_batches(
+        sorting_and_splitting.ascending(sources)
+    ).to_pydict()
 
 
 def test_rows_are_cut_at_the_limit_on_their_number_or_on_their_bytes():
     batches = [pa.record_batch({SIZE: sizes}) for sizes in ([1, 1, 1, 6], [4, 20, 1])]
-    groups = ordering.in_groups(batches, most_rows=3, most_bytes=10)
+    groups = sorting_and_splitting.in_groups(batches, most_rows=3, most_bytes=10)
 
     assert [[1, 1, 1], [6, 4], [20], [1]] == [group[SIZE].to_pylist() for group in groups]
 
@@ -293,12 +298,12 @@ def test_an_index_rules_out_no_field_if_it_cannot_list_all_names():
 
 
 def test_a_filter_that_is_too_small_for_its_keys_rules_out_nothing(monkeypatch):
-    monkeypatch.setattr(id_filter, "MOST_KEYS", 1)
+    monkeypatch.setattr(id_bloom_filter, "MOST_KEYS", 1)
     word = "0123456789abcdef01234567"
     (index,) = file_reader(encoded([RECORDS[0]._replace(msg=word)])).indexes
 
     assert index.may_contain("msg", word)
-    assert number_filter.may_have(number_filter.build(2**64 - 1, most_bytes=1), [7])
+    assert digit_sequence_bitmap.may_have(digit_sequence_bitmap.build(2**64 - 1, most_bytes=1), [7])
 
 
 @pytest.mark.parametrize("shortest", [32, 16])

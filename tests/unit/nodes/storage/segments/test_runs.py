@@ -8,17 +8,17 @@ import pytest
 
 from common import ids
 from common.protocol.log_message import canonical
-from common.query import tree
+from common.query import condition_tree
 from common.query.loki_labels import Label
 from common.query.parser import parse
 from common.query.protocol.search import encoded_search
 from common.query.service_and_host import DENIALS
-from common.query.text import SERVICE_NOTE
-from nodes.storage.maintenance.compaction.dividing_by_source import RunPlan
+from common.query.text_normalisation import SERVICE_NOTE
+from nodes.storage.maintenance.compaction.splitting_files_by_source import RunPlan
 from nodes.storage.read import lookups
 from nodes.storage.segments.arrow import merging
 from nodes.storage.segments.file_reader import FileReader
-from nodes.storage.values import SegmentLimits
+from nodes.storage.value_types import SegmentLimits
 from tests.support.nodes.entries import bare
 from tests.support.nodes.journals import ORIGIN, check_journal, range_of, search_page
 from tests.support.nodes.runs import divided_sets, merge_to_the_end, strings_in, with_wrong_sums
@@ -139,7 +139,7 @@ async def test_a_search_for_one_source_decodes_only_its_run(path, monkeypatch):
         return read(reader, *arguments, **options)
 
     monkeypatch.setattr(FileReader, "_verified", noting)
-    by_label = tree.Equals(Label("service_name").subject, "checkout")
+    by_label = condition_tree.Equals(Label("service_name").subject, "checkout")
     for condition in (*map(parse, ["service=checkout", "@service=checkout", "pod=checkout-7f9c"]), by_label):
         decoded.clear()
         with sealing(path, SIZES) as journal:

@@ -17,8 +17,8 @@ from common.protocol.log_message import Message, canonical
 from common.protocol.replication import ERASURE, Record
 from nodes.storage.db import metadata_tables
 from nodes.storage.maintenance.compaction import compactor
-from nodes.storage.maintenance.seal import backlog, sealer
-from nodes.storage.values import Range, SegmentLimits
+from nodes.storage.maintenance.seal import sealer, unsealed_backlog
+from nodes.storage.value_types import Range, SegmentLimits
 from tests.support.nodes.journals import ORIGIN, check_journal, claim_of_key, commit_own, execute, expire, range_of
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
 from tests.support.selection.cases import quick_only
@@ -77,7 +77,7 @@ async def test_rows_are_sealed_by_size_and_after_a_pause():
         journal.tables.connection.full = False
         assert 40 == await sealed_after(journal, sealer.RETRY_S + 1)
         assert "" == journal.engine.sealer.error
-        assert 45 == await sealed_after(journal, backlog.QUIET_S)
+        assert 45 == await sealed_after(journal, unsealed_backlog.QUIET_S)
 
 
 @in_virtual_time
@@ -99,7 +99,7 @@ async def test_erased_texts_leave_the_files_within_a_minute():
     entries, erased = messages(150), random.Random(1).sample(range(2, 150), 90)
     with running() as journal:
         await journal.commit([range_of(entries)], None)
-        assert 150 == await sealed_after(journal, backlog.QUIET_S + 2)
+        assert 150 == await sealed_after(journal, unsealed_backlog.QUIET_S + 2)
         journal.maintenance.sealing, kept = False, set(range(150))
         for numbers in (erased, [1]):
             await commit_own(journal, [Record(0, entries[n].id, "", term=ERASURE) for n in numbers])

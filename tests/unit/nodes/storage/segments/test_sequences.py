@@ -4,8 +4,8 @@ import random
 
 import pytest
 
-from common.protocol.messages import ReadSince
-from nodes.query.scanner import Scanner
+from common.protocol.requests_and_replies import ReadSince
+from nodes.query.query_engine import Scanner
 from nodes.storage.log import records_by_origin
 from nodes.storage.segments.file_reader import FileReader
 from tests.support.nodes.entries import bare

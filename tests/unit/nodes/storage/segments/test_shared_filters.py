@@ -3,9 +3,14 @@
 import pyarrow as pa
 import pytest
 
-from nodes.storage.segments.index import address_filter, layout, number_and_address_filters, number_filter
+from nodes.storage.segments.index import (
+    digit_sequence_bitmap,
+    ip_and_mac_bloom_filter,
+    number_and_address_builder,
+    stored_format,
+)
 from nodes.storage.segments.index.character_class_masks import ByteMasks
-from nodes.storage.segments.index.number_and_address_filters import SharedFilters
+from nodes.storage.segments.index.number_and_address_builder import SharedFilters
 
 
 def filters_of(*texts, rows=1_000):
@@ -16,19 +21,21 @@ def filters_of(*texts, rows=1_000):
 
 
 def may_have_address(sections, word):
-    return address_filter.may_have(sections[layout.ADDRESSES], address_filter.keys_of_word(word))
+    return ip_and_mac_bloom_filter.may_have(
+        sections[stored_format.ADDRESSES], ip_and_mac_bloom_filter.keys_of_word(word)
+    )
 
 
 def may_have_number(sections, word):
-    return number_filter.may_have(sections[layout.NUMBERS], number_filter.keys_of_word(word))
+    return digit_sequence_bitmap.may_have(sections[stored_format.NUMBERS], digit_sequence_bitmap.keys_of_word(word))
 
 
 @pytest.mark.parametrize("is_large_part", [False, True])
 def test_the_filters_have_the_words_of_all_texts_and_no_others(monkeypatch, is_large_part):
     """A large part adds its keys to the filters in several steps."""
     if is_large_part:
-        monkeypatch.setattr(number_and_address_filters, "EXCERPT_BYTES", 0)
-        monkeypatch.setattr(number_and_address_filters, "NUMBER_KEYS", 0)
+        monkeypatch.setattr(number_and_address_builder, "EXCERPT_BYTES", 0)
+        monkeypatch.setattr(number_and_address_builder, "NUMBER_KEYS", 0)
     sections = filters_of("from 110.1.2.34 order 12345678", "card aa:bb:cc:dd:ee:ff order 987654").sections()
 
     for word in ("110.1.2.34", "10.1.2.3", "bb:cc:dd:ee"):
@@ -56,8 +63,8 @@ def test_the_filter_of_long_numbers_tells_numbers_apart_whose_six_digits_all_occ
     sections = filters_of("block 1234560 and 9234567").sections(decimal_grams=1_000)
 
     def may_have_long_number(word):
-        keys = number_filter.keys_of_word(word, number_filter.LONG_DIGITS)
-        return number_filter.may_have(sections[layout.LONG_NUMBERS], keys)
+        keys = digit_sequence_bitmap.keys_of_word(word, digit_sequence_bitmap.LONG_DIGITS)
+        return digit_sequence_bitmap.may_have(sections[stored_format.LONG_NUMBERS], keys)
 
     assert may_have_long_number("1234560")
     assert not may_have_long_number("1234567")

@@ -10,11 +10,11 @@ import signal
 import pytest
 
 from common.errors import StoreError
-from nodes.storage.db.files import Files
+from nodes.storage.db.locking_and_opening import Files
 from nodes.storage.db.segment_folder import Folder
-from nodes.storage.maintenance.compaction import encode_visible_rows
+from nodes.storage.maintenance.compaction import write_surviving_rows
 from nodes.storage.maintenance.seal import sealer
-from nodes.storage.values import ABOVE_ALL
+from nodes.storage.value_types import ABOVE_ALL
 from tests.support.nodes.journals import check_journal, commit_own, range_of
 from tests.unit.nodes.storage.segments.journals import TINY, erase, everything, files, messages, sealed_ids, sealing
 
@@ -83,7 +83,7 @@ async def test_sigkill_at_each_step(tmp_path, job):
     """The next start finds every message once."""
     processes = multiprocessing.get_context("forkserver")
     processes.set_forkserver_preload(
-        [__name__, encode_visible_rows.__name__, sealer.__name__]
+        [__name__, write_surviving_rows.__name__, sealer.__name__]
     )  # imports take longer than a job
     for step in itertools.count():
         await prepare(path := tmp_path / str(step))

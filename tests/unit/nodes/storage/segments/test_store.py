@@ -5,10 +5,10 @@ import shutil
 import pytest
 
 from common.errors import FatalError, StoreError
-from common.protocol.messages import ReadSince
 from common.protocol.read_position import BEGINNING
-from nodes.query.scanner import Scanner
-from nodes.storage.log.scan_portions import portions
+from common.protocol.requests_and_replies import ReadSince
+from nodes.query.query_engine import Scanner
+from nodes.storage.log.dividing_scans import portions
 from nodes.storage.segments.cache import Cache
 from tests.support.nodes.journals import ORIGIN, check_journal, execute, expire, range_of
 from tests.unit.nodes.storage.segments.journals import TINY, erase, everything, files, messages, sealing

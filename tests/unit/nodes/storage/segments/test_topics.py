@@ -9,10 +9,10 @@ import pytest
 from common import ids
 from common.errors import StoreError
 from common.protocol.replication import ERASURE, PackedRecords, Record
-from nodes.storage.maintenance.seal import backlog
+from nodes.storage.maintenance.seal import unsealed_backlog
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import Tier
-from nodes.storage.values import ALL_IDS, Range, SegmentLimits
+from nodes.storage.value_types import ALL_IDS, Range, SegmentLimits
 from tests.support.nodes.journals import ORIGIN, check_journal, commit_own, execute, packed_of, range_of
 from tests.support.selection.cases import quick_only
 from tests.support.virtual_time import in_virtual_time
@@ -51,27 +51,32 @@ async def test_busy_topics_get_full_segments_that_are_never_merged(count):
         assert entries == await everything(journal)
 
 
-@pytest.mark.parametrize(("place", "most"), [("rows", backlog.MOST_ROW_SEGMENTS), ("blocks", backlog.MOST_SEGMENTS)])
+@pytest.mark.parametrize(
+    ("place", "most"), [("rows", unsealed_backlog.MOST_ROW_SEGMENTS), ("blocks", unsealed_backlog.MOST_SEGMENTS)]
+)
 def test_a_hundred_topics_do_not_make_the_journal_larger(place, most):
     """The largest topic is sealed as soon as all together reach the limit, and not before."""
 
     def next_at(share):
         sizes = {f"t{n}": share * most / 100 * (2 if n == 7 else 1) for n in range(100)}
         backlogs = {
-            topic: backlog.Backlog(2_000, size, 0, 0)._replace(**{place: size}) for topic, size in sizes.items()
+            topic: unsealed_backlog.Backlog(2_000, size, 0, 0)._replace(**{place: size})
+            for topic, size in sizes.items()
         }
-        return backlog.SealingSchedule().next(backlogs, 0, 0, has_topics=True)
+        return unsealed_backlog.SealingSchedule().next(backlogs, 0, 0, has_topics=True)
 
     assert (0, "t7") == next_at(1)
-    assert backlog.PAUSE_S == next_at(0.9)[0]
+    assert unsealed_backlog.PAUSE_S == next_at(0.9)[0]
 
 
-@pytest.mark.parametrize(("count", "due_s"), [(100, backlog.LINGER_S), (backlog.MANY, backlog.PAUSE_S)])
+@pytest.mark.parametrize(
+    ("count", "due_s"), [(100, unsealed_backlog.LINGER_S), (unsealed_backlog.MANY, unsealed_backlog.PAUSE_S)]
+)
 def test_a_pause_does_not_seal_a_few_internal_messages(count, due_s):
     """Else a cluster with alert rules would not be idle half a minute after their last change."""
-    backlogs = {"_alerts": backlog.Backlog(count, 0.1, 0.1, 0)}
+    backlogs = {"_alerts": unsealed_backlog.Backlog(count, 0.1, 0.1, 0)}
 
-    assert (due_s, "_alerts") == backlog.SealingSchedule().next(backlogs, 0, 0, has_topics=True)
+    assert (due_s, "_alerts") == unsealed_backlog.SealingSchedule().next(backlogs, 0, 0, has_topics=True)
 
 
 @pytest.mark.slow
@@ -80,7 +85,7 @@ def test_a_pause_does_not_seal_a_few_internal_messages(count, due_s):
 async def test_a_quiet_topic_gets_one_file_an_hour(flood, monkeypatch):
     """One message a minute, alone or beside a busy topic, whose sealing it does not hold up."""
     monkeypatch.setattr("nodes.storage.maintenance.seal.sealer.TICK_S", 10.0)
-    monkeypatch.setattr(backlog, "LINGER_S", 600.0)
+    monkeypatch.setattr(unsealed_backlog, "LINGER_S", 600.0)
     entries, written = spread(8 * (flood + 1), ["audit"] + ["debug"] * flood), set()
     with running(sizes=TINY) as journal:
         for after in range(0, len(entries), flood + 1):
@@ -88,7 +93,7 @@ async def test_a_quiet_topic_gets_one_file_an_hour(flood, monkeypatch):
             await asyncio.sleep(60)
             written |= journal.tables.folder.files.keys()
         assert Counter(audit=1, debug=8 if flood else 0) == Counter(map(catalog.topic_of, written))
-        await asyncio.sleep(backlog.LINGER_S)
+        await asyncio.sleep(unsealed_backlog.LINGER_S)
         assert [("audit", 1), ("audit", 7)] == [pair for pair in await listed(journal) if pair[0] == "audit"]
         assert entries == await everything(journal)
 

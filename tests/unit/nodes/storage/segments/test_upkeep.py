@@ -8,7 +8,7 @@ import pytest
 from common.errors import StoreError
 from common.protocol.log_message import canonical
 from nodes.storage.maintenance.compaction import compactor
-from nodes.storage.values import IdRange, SegmentLimits, hour_of
+from nodes.storage.value_types import IdRange, SegmentLimits, hour_of
 from nodes.storage.write.retention import record_of
 from tests.support.nodes.journals import ORIGIN, check_journal, commit_own, range_of
 from tests.support.nodes.memory import MemoryJournal, MemoryTables

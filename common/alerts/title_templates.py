@@ -1,0 +1,153 @@
+"""Validates and fills in the title of an alert rule, which is a text with placeholders.
+
+For example, `{@service}: {rate:%} of requests fail` becomes `shop: 5.3% of requests fail`. A title is filled in for
+each delivery, so nothing that it quotes is stored with it.
+"""
+
+import re
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from common.alerts.notifications import EXAMPLE_COLUMN, PROBLEM, REMEDY
+from common.alerts.rules import Rule, RuleKind
+from common.errors import RequestError
+from common.query.group_by_dimensions import RECORD_VALUES
+from common.query.protocol.tables import decoded_plan
+
+TITLE_CHARACTERS = 200
+EXAMPLE = "{@service}: {rate:%} of requests fail"
+STATUS_TITLE = "Threefold: {problem}"  # for a status rule without a title
+IN_ENVIRONMENT = "in_environment"  # stands for a text such as " in production", or for nothing
+BUILT_IN_PLACEHOLDERS = {
+    RuleKind.ANY: ("count", "error", IN_ENVIRONMENT),
+    RuleKind.NEW: ("count", "error", IN_ENVIRONMENT),
+    RuleKind.ABOVE: ("count", "error", "duration", IN_ENVIRONMENT),
+    RuleKind.COMPUTED: ("duration", IN_ENVIRONMENT),
+    RuleKind.ABSENT: ("duration", IN_ENVIRONMENT),
+    RuleKind.CHANGES: ("count", "changes"),
+}
+
+_TOKEN = re.compile(r"\{\{|\}\}|\{(?P<name>[^{}]+?)(?P<percent>:%)?\}|[{}]")
+
+Cell = int | float | str | None
+
+
+class SetupTitle(NamedTuple):
+    """The title for a rule of this kind whose query, up to its `where`, is this one."""
+
+    kind: RuleKind
+    query: str
+    title: str
+
+
+# The setup of release 0.7.0 has stored these rules without titles.
+SETUP_TITLES = {
+    "failed-requests": SetupTitle(
+        RuleKind.COMPUTED,
+        "status>=100 status<600 | stats count() as requests, count() if (status>=500) as failed,"
+        " last(status) if (status>=500) as threefold.example by @service | math failed / requests as rate",
+        "{@service}: {rate:%} of requests fail ({failed} of {requests})",
+    ),
+    "collectors": SetupTitle(
+        RuleKind.ABSENT,
+        "@service=threefold-heartbeat behind_s<300",
+        "{@host}: no current logs for {duration}, so its errors raise no alerts;"
+        " the machine or its collector is down, or far behind",
+    ),
+    "log-backup": SetupTitle(
+        RuleKind.ABSENT, "@service=threefold-backup", "Threefold: no backup of the log for {duration}"
+    ),
+    "digest": SetupTitle(RuleKind.CHANGES, "", "Daily digest: {changes}"),
+}
+
+
+def template_of(rule: Rule) -> str:
+    """Return a rule's title with its placeholders, or "". Rules that an older setup created get a default title."""
+    if rule.title:
+        return rule.title
+    if rule.status_ms:
+        return STATUS_TITLE
+
+    # The default fits only if the user has changed nothing but the threshold, which comes after `where`.
+    known = SETUP_TITLES.get(rule.name)
+    if known and known.kind is rule.kind and known.query == rule.query.partition(" | where ")[0]:
+        return known.title
+    return ""
+
+
+def check(rule: Rule) -> None:
+    """Raise RequestError unless the rule has a value for each placeholder of its title."""
+    if len(rule.title) > TITLE_CHARACTERS or not rule.title.isprintable():
+        raise RequestError(f"title must be one line of up to {TITLE_CHARACTERS} characters, such as {EXAMPLE}")
+    names = _columns(rule) + built_in_names(rule) + names_from_lines(rule)
+
+    # A token is a placeholder such as `{count}`, a doubled brace, which stands for itself, or a stray single brace.
+    for token in _TOKEN.finditer(rule.title):
+        if token[0] in ("{", "}"):
+            raise RequestError(f"the title has a single {token[0]}; double it, or write a placeholder as in {EXAMPLE}")
+        if token["name"] and token["name"] not in names:
+            known = ", ".join(f"{{{name}}}" for name in names)
+            raise RequestError(f"the title has {token[0]}, but this rule has only {known}; {{NAME:%}} is a percentage")
+
+
+def built_in_names(rule: Rule) -> list[str]:
+    """The built-in placeholders of a rule. A column or a dimension with the same name takes precedence."""
+    if rule.status_ms:
+        return []
+    columns = _columns(rule)
+    return [name for name in BUILT_IN_PLACEHOLDERS[rule.kind] if name not in columns]
+
+
+def names_from_lines(rule: Rule) -> list[str]:
+    """The placeholders such as `{@record(release)}` that `by` lacks, and that the example lines fill."""
+    has_lines = rule.kind in (RuleKind.ANY, RuleKind.NEW, RuleKind.ABOVE)
+    return [name for name in RECORD_VALUES if name not in rule.by] if has_lines else []
+
+
+def placeholders(template: str) -> set[str]:
+    return {token["name"] for token in _TOKEN.finditer(template) if token["name"]}
+
+
+def filled(template: str, values: Mapping[str, Cell]) -> str:
+    """Fill in a title's placeholders. Return "" if a value is missing, as after an erasure.
+
+    The values are inserted as they are, so braces in them are not interpreted.
+    """
+
+    def replacement(token: re.Match[str]) -> str:
+        """Return the text for one token: a single brace for a doubled one, or the formatted value."""
+        name = token["name"]
+        if not name:
+            return token[0][0]
+        value = values[name]
+        if value is None:
+            # The messages lack this field, so `{@host}` becomes "(no host)", and `{@record(release)}` "(no release)".
+            noun = name.removeprefix("@record(").removesuffix(")") if name in RECORD_VALUES else name.removeprefix("@")
+            return f"(no {noun})"
+        if isinstance(value, str):
+            return value
+        return _percentage(value) if token["percent"] else _number(value)
+
+    return _TOKEN.sub(replacement, template) if placeholders(template) <= values.keys() else ""
+
+
+def _columns(rule: Rule) -> list[str]:
+    if rule.status_ms:
+        return [*rule.by, PROBLEM, REMEDY]
+    names = decoded_plan(rule.plan).schema().shown if rule.plan else rule.by
+    return [name for name in names if name != EXAMPLE_COLUMN]
+
+
+def _percentage(share: float) -> str:
+    """Format a share as a percentage such as 5.3%, with more decimals where it would round to 0% or 100%."""
+    for decimals in range(1, 10):
+        text = f"{share * 100:,.{decimals}f}".rstrip("0").removesuffix(".")
+        if text not in ("0", "-0", "100"):
+            break
+    return f"{text}%"
+
+
+def _number(value: float) -> str:
+    if isinstance(value, int):
+        return f"{value:,}"
+    return f"{value:.4g}" if abs(value) < 1 else f"{value:,.2f}".rstrip("0").removesuffix(".")

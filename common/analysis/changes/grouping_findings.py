@@ -1,0 +1,176 @@
+"""Groups the findings that describe the same event, and selects the rows of a report of changes.
+
+One incident usually causes many findings. A *row* is the most important of them, with the rest in its `others`.
+"""
+
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from functools import lru_cache
+
+from common.analysis.changes.baseline_periods import SECOND_MS
+from common.analysis.changes.time_series import Deviation, Severity
+from common.query.message_kinds import classify_record
+from common.query.reducers.message_templates import Paced
+
+MAX_ROWS = 15
+RESERVED_RARE_ROWS = 5
+MAX_RARE_ROWS = 8  # if the other findings leave room
+COMPARED_ROWS = 200  # A finding can join only so many of the top rows, which keeps the work linear.
+OUTAGE_SERVICES = 5
+SIMULTANEOUS_MS = 2 * SECOND_MS
+
+_request_of = lru_cache(4 * COMPARED_ROWS)(classify_record.request_of)
+
+
+def group_into_rows(findings: Iterable[Deviation], step_ms: int, paced: Paced) -> list[Deviation]:
+    """Group findings into rows, by descending priority. A row is its top finding, with the rest in `others`."""
+    return _merge_outages(group_in_order(sorted(findings, key=_priority, reverse=True), step_ms, paced), step_ms)
+
+
+def group_in_order(findings: Iterable[Deviation], step_ms: int, paced: Paced) -> list[Deviation]:
+    """Add each finding to the first row that describes the same event, or else begin a row with it."""
+    rows: list[Deviation] = []
+    for finding in paced(findings):
+        row = next((row for row in rows[:COMPARED_ROWS] if _belongs_to_row(row, finding, step_ms)), None)
+        if not row:
+            rows.append(finding)
+            continue
+        row.others.append(finding)
+    return rows
+
+
+def _merge_outages(rows: list[Deviation], step_ms: int) -> list[Deviation]:
+    """Merge the rows of services that fell silent together, as at a shutdown, into one row.
+
+    It takes at least OUTAGE_SERVICES services that stopped within `step_ms` of one of them. That one keeps its row, and
+    lists the rest in its `others`.
+    """
+    # A series without a key counts all lines of its service.
+    stops = [row for row in rows if row.type == "stopped" and row.series.key is None][:COMPARED_ROWS]
+    absorbed = set[Deviation]()
+    for row in stops:
+        others = [
+            stop
+            for stop in stops
+            if stop is not row and stop not in absorbed and abs(stop.began_ms - row.began_ms) <= step_ms
+        ]
+        if row not in absorbed and 1 + len(others) >= OUTAGE_SERVICES:
+            row.others[:0] = others
+            absorbed.update(others)
+    return [row for row in rows if row not in absorbed]
+
+
+def interleave_services(rows: Sequence[Deviation]) -> list[Deviation]:
+    """Order rows round-robin by service, so that no service fills the report.
+
+    The earliest important row comes first. Unimportant rows are moved back by two rounds.
+    """
+    earliest = min((row for row in rows if row.is_important), key=lambda row: row.began_ms, default=None)
+
+    # A row's round is the number of earlier rows of its service. Falls are counted apart from other rows.
+    seen = Counter[tuple[str | None, bool]]()
+    turns = {}
+    for row in rows:
+        turns[row] = seen[row.series.service, row.is_fall]
+        seen[row.series.service, row.is_fall] += 1
+    return sorted(rows, key=lambda row: (row is not earliest, turns[row] + (0 if row.is_important else 2)))
+
+
+def select_rows(rows: Sequence[Deviation], rare_rows: Sequence[Deviation]) -> tuple[list[Deviation], int]:
+    """Select up to MAX_ROWS rows, with places reserved for rare lines. Both arguments must have the best first.
+
+    Returns: the rows in chronological order, and the number of omitted ones.
+    """
+    listed = [*rare_rows[:RESERVED_RARE_ROWS], *rows, *rare_rows[RESERVED_RARE_ROWS:MAX_RARE_ROWS]][:MAX_ROWS]
+    listed.sort(key=lambda row: row.began_ms)
+    return listed, len(rows) + len(rare_rows) - len(listed)
+
+
+def _priority(finding: Deviation) -> tuple[float, ...]:
+    """Return the sort key of a finding, in which higher is more important.
+
+    The key is (severity, tie-breaker, size). At equal severity, the tie-breaker puts a drop on a single host below
+    everything else. Rare lines are only compared with each other, by their strength.
+    """
+    series = finding.series
+    if finding.type == "rare":
+        return (finding.strength, -finding.began_ms)
+    if finding.slowdown:
+        return (series.severity, True, finding.slowdown.worst / finding.slowdown.limit)
+    if finding.is_fall:
+        # A drop in a whole service (no key) ranks like a warning. A drop in one kind of message ranks between a warning
+        # and a harmless line.
+        return (Severity.TROUBLE if series.key is None else Severity.TROUBLE / 2, series.host is None, finding.usual)
+    return (series.severity, True, finding.lines - finding.usual, -finding.began_ms)
+
+
+def _belongs_to_row(row: Deviation, finding: Deviation, step_ms: int) -> bool:
+    """Check whether a finding describes the same event as a row of higher priority, and so should join it.
+
+    A row is itself a finding, with those that have joined it in `others`. Equal keys mean the same kind of message.
+    `step_ms` is the length of a time bucket, and so the precision of the times.
+    """
+    apart_ms = abs(row.began_ms - finding.began_ms)
+    is_same_service = row.series.service == finding.series.service
+    if finding.type == "rare":
+        return apart_ms <= SIMULTANEOUS_MS and (is_same_service or row.series.key == finding.series.key)
+    if apart_ms > step_ms and not row.overlaps(finding):
+        return False
+    if finding.is_fall:
+        return _explains_fall(row, finding, step_ms)
+
+    # What is left is a rise or a slowdown. It joins only a row of its own sort, and not if it began clearly earlier,
+    # because then it may be the cause.
+    began_earlier = finding.began_ms < row.began_ms - 2 * step_ms
+    if began_earlier or row.is_fall or (row.type == "slower") != (finding.type == "slower"):
+        return False
+    if finding.type == "slower":
+        return is_same_service or any(other.series.key == finding.series.key for other in (row, *row.others))
+    return _is_same_rise(row, finding, step_ms)
+
+
+def _is_same_rise(row: Deviation, finding: Deviation, step_ms: int) -> bool:
+    """Check whether two rises probably have one cause, and so should share a row.
+
+    Requests do if they have the same status, and are from one service or logged by two. Other lines do if they have the
+    same service and severity, and either began together in similar numbers, or are a burst of harmless lines.
+    """
+    apart_ms = abs(row.began_ms - finding.began_ms)
+    is_same_service = row.series.service == finding.series.service
+    request, other_request = _request_of(row.series.key or ""), _request_of(finding.series.key or "")
+    if request and other_request:  # A proxy logs the requests of its backend too.
+        is_logged_twice = any(other.series.key == finding.series.key for other in (row, *row.others[:MAX_ROWS]))
+        return request.status == other_request.status and (is_same_service or is_logged_twice)
+    # One event may write several lines, which then come equally often.
+    is_one_event = apart_ms <= SIMULTANEOUS_MS and abs(row.lines - finding.lines) <= row.lines / 10
+    is_alike = row.series.severity is finding.series.severity and not (request or other_request)
+    is_harmless_burst = row.series.severity is Severity.HARMLESS and apart_ms <= step_ms
+    return is_same_service and is_alike and (is_one_event or is_harmless_burst)
+
+
+def _explains_fall(row: Deviation, fall: Deviation, step_ms: int) -> bool:
+    """Return True if a row of the report already accounts for `fall`, a drop in the count of some series.
+
+    A row that is itself a fall does so if both began at about the same time, and concern the same host, service or HTTP
+    request. An important rise does so if it is about requests for the same path: more "GET /cart 500" explains fewer
+    "GET /cart 200".
+    """
+    row_request, fall_request = _request_of(row.series.key or ""), _request_of(fall.series.key or "")
+    if row.is_fall:
+        is_same_host = row.series.host is not None and row.series.host == fall.series.host
+        is_same_request = row_request is not None and row_request == fall_request
+
+        # A row without a host is about all hosts of its service.
+        is_same_service = row.series.host is None and row.series.service == fall.series.service
+        row_delay_ms = row.began_ms - fall.began_ms
+        # The two must begin within two steps of each other. But a row about a whole service (it has no key) also
+        # includes any fall that begins later, which makes `row_delay_ms` negative.
+        distance_ms = row_delay_ms if row.series.key is None else abs(row_delay_ms)
+        is_together = distance_ms <= 2 * step_ms + fall.uncertainty_ms
+        return is_together and (is_same_host or is_same_request or is_same_service)
+
+    # The row is a rise. Look for the path of the fall in it, and in the findings that are grouped under it.
+    if not (row_request and fall_request and row.is_important):
+        return False
+    risen_requests = (_request_of(other.series.key or "") for other in (row, *row.others[:COMPARED_ROWS]))
+    return any(other and other.path == fall_request.path for other in risen_requests)

@@ -1,0 +1,77 @@
+"""Decides which kinds of messages a ranked report of changes hides, because people have marked them as ignored.
+
+The report counts the lines of all topics and environments together, but a mark applies to one topic, and perhaps to one
+environment. So a kind is hidden only if it is ignored in every such *place* in which it occurs. Otherwise a token for
+one topic could hide the errors of another, and a mark for staging those of production.
+"""
+
+from collections import defaultdict
+from collections.abc import Sequence
+from dataclasses import replace
+
+from common.analysis.changes.baseline_periods import Timeline
+from common.analysis.changes.log_queries import MAX_GROUPS, LogReader, RequestGenerator
+from common.analysis.error_marks.mark_storage import MarkIndex, MarkScope, StoredMark
+from common.query.group_by_dimensions import ENVIRONMENT, RECORD_KIND
+from common.query.message_kinds import classify_record
+
+_Place = tuple[MarkScope, str | None]  # The second member is the environment.
+
+
+class IgnoredKinds:
+    """Looks up the marks that ignore a kind. Run `read_topics` first; until then, nothing counts as ignored."""
+
+    def __init__(self, marks: Sequence[StoredMark]) -> None:
+        ignores = [mark for mark in marks if mark.state == "ignored"]
+        self._marks = MarkIndex(ignores)
+        self._services = {mark.scope.service for mark in ignores}
+        self._places_by_service = defaultdict[str | None, set[_Place]](set)
+        self._places_by_kind = defaultdict[tuple[str | None, str], set[_Place]](set)
+
+    def read_topics(self, reader: LogReader, timeline: Timeline) -> RequestGenerator[None]:
+        """Query in which places the services with an "ignored" mark log, and remember them for `marks_of`.
+
+        A *place* is a topic and service, perhaps with an environment. A mark covers one place, and a kind of message is
+        hidden only if it is ignored in all of its places.
+        """
+        if not self._services:
+            return
+
+        # Group by environment only if some mark names one, because that is slower, and nodes of 0.8.0 refuse it.
+        by = f"@topic, @service, {ENVIRONMENT}" if self._marks.reads_record_values else "@topic, @service"
+        for period in (timeline.range, *timeline.history):
+            rows = yield from reader.rows(replace(period, step_ms=0), "", f"| stats count() by {by}")
+            for topic, service, *optional_environment, _count in rows:
+                scope, environment = _place_of(topic, service, *optional_environment)
+                if scope.service in self._services:
+                    self._places_by_service[service].add((scope, environment))
+
+        # If a service logs in several places, each of its kinds may occur in only some of them.
+        if any(len(places) > 1 for places in self._places_by_service.values()):
+            yield from self._read_places_of_kinds(reader, timeline, by)
+
+    def _read_places_of_kinds(self, reader: LogReader, timeline: Timeline, by: str) -> RequestGenerator[None]:
+        """Remember in which places each kind occurs in the report's range. `by` lists the columns of a place."""
+        table = f"| stats count() by {by}, {RECORD_KIND} | limit {MAX_GROUPS}"
+        rows = list((yield from reader.rows(replace(timeline.range, step_ms=0), "", table)))
+        if len(rows) >= MAX_GROUPS:  # A truncated table may lack a place.
+            return
+        for topic, service, *optional_environment, key, _count in reader.paced(rows):
+            place = _place_of(topic, service, *optional_environment)
+            self._places_by_kind[service, classify_record.listed(key or "")].add(place)
+
+    def marks_of(self, service: str | None, key: str) -> list[StoredMark]:
+        """Return the marks with which people ignore a kind of message, or [] unless it is ignored wherever it occurs.
+
+        For example, a mark for staging does not hide an error that also occurs in production. `key` identifies the
+        kind.
+        """
+        # If the kind's own places (topics and environments) are unknown, assume all places of its service.
+        places = self._places_by_kind.get((service, key)) or self._places_by_service.get(service, set())
+        kind = classify_record.spelled(key)
+        marks = [mark for scope, environment in places if (mark := self._marks.find(scope, kind, environment))]
+        return marks if len(marks) == len(places) else []
+
+
+def _place_of(topic: str, service: str | None, environment: str | None = None) -> _Place:
+    return MarkScope.of(topic, service), environment

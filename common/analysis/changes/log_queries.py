@@ -1,0 +1,188 @@
+"""Builds the requests with which the detectors of changes read the log, and decodes the responses.
+
+It does no I/O. Its methods are generators that yield each request and are sent the response. So both a facade and a
+messages node can run them, each with its own transport.
+"""
+
+from collections.abc import Callable, Generator, Iterator, Mapping
+from functools import lru_cache
+from typing import Any, TypeVar, cast
+
+import msgspec
+from msgspec.structs import replace
+
+from common import ids
+from common.analysis.changes.baseline_periods import SteppedPeriod, Timeline
+from common.analysis.changes.time_series import ActiveSteps, StepsByPeriod
+from common.protocol.log_message import Message
+from common.protocol.requests_and_replies import Page, Read
+from common.protocol.search import NO_SEARCH, Search
+from common.query import parser
+from common.query.expressions import Dimension, Value
+from common.query.group_by_dimensions import RECORD_KEY, RECORD_KIND
+from common.query.message_kinds import time_series_query_stages
+from common.query.pipeline_plans import SEARCH_STAGES, combined
+from common.query.protocol.search import encoded_search, staged_of
+from common.query.protocol.tables import Answer, Tabulate, encoded_plan
+from common.query.reducers.message_templates import Paced
+from common.query.stages.stats import Stats
+from common.query.stages.where import Where
+
+ResultT = TypeVar("ResultT")
+
+LogRequest = Tabulate | Read
+# The caller sends back the whole `Answer` for a Tabulate, and one `Page` for a Read. It throws a
+# NotUpgradedError into the generator, which may be able to do without that request.
+RequestGenerator = Generator[LogRequest, Any, ResultT]
+CountsByGroup = dict[tuple[Any, ...], StepsByPeriod]
+
+MAX_GROUPS = 20_000  # in one period
+MAX_ACTIVE_STEPS = 1_500_000  # of all groups and periods; each takes 24 bytes
+
+
+class LogReader:
+    """Builds the queries of the detectors, restricted to one search, and decodes their responses.
+
+    Attributes:
+        truncated: the periods that had over MAX_GROUPS groups.
+        skipped: the earlier days for which time or memory ran out.
+        lacks_durations: a limit has left some durations unread.
+    """
+
+    def __init__(self, search: Search, paced: Paced, is_late: Callable[[], bool]) -> None:
+        self.paced = paced
+        self.truncated = set[SteppedPeriod]()
+        self.skipped = set[SteppedPeriod]()
+        self.lacks_durations = False
+        self._search = search
+        self._is_late = is_late
+        self._active_steps = 0
+
+    @property
+    def has_search(self) -> bool:
+        return bool(self._search)
+
+    def without_search(self) -> "LogReader":
+        return LogReader(NO_SEARCH, self.paced, self._is_late)
+
+    @property
+    def spare_stages(self) -> int:
+        """How many stages, besides filters, a query may add to the search."""
+        return SEARCH_STAGES - sum(not isinstance(stage, Where) for stage in staged_of(self._search).stages)
+
+    def days_within_budget(self, days: Mapping[int, SteppedPeriod]) -> Iterator[tuple[int, SteppedPeriod]]:
+        """Yield earlier days to count, as long as there is time and memory."""
+        for days_ago, day in days.items():
+            if self._is_late() or self._active_steps > MAX_ACTIVE_STEPS:
+                self.skipped.add(day)
+            else:
+                yield days_ago, day
+
+    def oldest_ms(self) -> RequestGenerator[int | None]:
+        """The time of the oldest message, whether it matches or not."""
+        messages = yield from _read(Read(after="", limit=1))
+        return ids.time_ms(messages[0].id) if messages else None
+
+    def may_have_several_hosts(self, start_ms: int, end_ms: int) -> RequestGenerator[bool]:
+        """Return False if the lines in a span of time name at most one host.
+
+        Indexes can tell that quickly only for the whole log, so with a search the result is always True.
+        """
+        if self._search:
+            return True
+        after, before = _id_bounds(start_ms, end_ms)
+        plan = _plan_of("| stats count() by @host | limit 3", step_ms=0)  # One row may be for lines without a host.
+        answer: Answer = yield Tabulate(after=after, before=before, plan=plan)
+        return sum(host is not None for host, _lines in answer.rows()) > 1
+
+    def messages(self, start_ms: int, end_ms: int, query: str, limit: int) -> RequestGenerator[list[Message]]:
+        after, before = _id_bounds(start_ms, end_ms)
+        return (yield from _read(Read(after=after, before=before, limit=limit, search=self._narrowed(query))))
+
+    def message_at(self, time_ms: int, query: str) -> RequestGenerator[Message | None]:
+        messages = yield from self.messages(time_ms, time_ms + 1, query, 1)
+        return messages[0] if messages else None
+
+    def message_before(self, message_id: str, query: str) -> RequestGenerator[Message | None]:
+        """The newest match of `query` before a message."""
+        request = Read(after="", before=message_id, limit=1, newest_first=True, search=self._narrowed(query))
+        messages = yield from _read(request)
+        return messages[0] if messages else None
+
+    def totals(self, start_ms: int, end_ms: int, query: str, table: str) -> RequestGenerator[list[list[Any]]]:
+        """Like `rows`, for a small table without steps of time."""
+        after, before = _id_bounds(start_ms, end_ms)
+        plan = _plan_of(table, step_ms=0)
+        answer: Answer = yield Tabulate(after=after, before=before, search=self._narrowed(query), plan=plan)
+        return list(self.paced(answer.rows()))
+
+    def rows(self, period: SteppedPeriod, query: str, table: str) -> RequestGenerator[Iterator[list[Any]]]:
+        """Run the pipeline `table`, which begins with `stats`, on a period's matches of `query`, and return its rows.
+
+        A column RECORD_KIND holds the key of each kind, instead of its display text.
+        """
+        after, before = _id_bounds(period.start_ms, period.end_ms)
+        plan = _plan_of(table, period.step_ms)
+        answer: Answer = yield Tabulate(after=after, before=before, search=self._narrowed(query), plan=plan)
+        return iter(self.paced(answer.rows()))
+
+    def count(self, counts: CountsByGroup, period: SteppedPeriod, by: str, query: str = "") -> RequestGenerator[None]:
+        """Count a period's lines per step (time bucket) and group, and store the result in `counts`.
+
+        With `by="@service, @host"`, `counts["shop", "web1"][period]` then holds the non-empty steps of that service on
+        that host. If the limit on groups is reached, the period is added to `self.truncated`.
+        """
+        stages = time_series_query_stages.stages(
+            by, period.step_ms, time_series_query_stages.origin_of(period.start_ms, period.step_ms)
+        )
+        rows = yield from self.rows(period, query, f"{stages} | sort lines desc | limit {MAX_GROUPS}")
+
+        # A row has the group's values, and then three JSON lists with an item for each non-empty step: the time of its
+        # first line, the time of its last line, and its packed count.
+        for number, (*group, firsts, lasts, packed, _) in enumerate(rows, 1):
+            # Each number packs a step and its count, as step * PACKING_BASE + count. Only the count is needed.
+            lines = [cell % time_series_query_stages.PACKING_BASE for cell in msgspec.json.decode(packed)]
+            active = ActiveSteps.of(msgspec.json.decode(firsts), msgspec.json.decode(lasts), lines)
+            counts.setdefault(tuple(group), {})[period] = active
+            self._active_steps += len(active.lines)
+            if number == MAX_GROUPS:
+                self.truncated.add(period)
+
+    def count_days(self, counts: CountsByGroup, timeline: Timeline, by: str) -> RequestGenerator[Timeline]:
+        """Run `count` for each earlier day while time and memory last, and return a timeline of the counted days."""
+        days = {}
+        for days_ago, day in self.days_within_budget(timeline.days):
+            yield from self.count(counts, day, by)
+            days[days_ago] = day
+        return timeline._replace(days=days)
+
+    def _narrowed(self, query: str) -> Search:
+        if not query:
+            return self._search
+        return encoded_search(combined([staged_of(self._search), parser.parse(query)]))
+
+
+@lru_cache(maxsize=32)
+def _plan_of(table: str, step_ms: int) -> str:
+    """Parse a `| stats ...` pipeline into an encoded plan that groups kinds by their keys, not their display texts."""
+    plan = parser.parse_table(table, step_ms=step_ms).plan
+    stats = cast("Stats", plan.stages[0])
+    by = tuple(Dimension(by.name, Value(RECORD_KEY)) if by.name == RECORD_KIND else by for by in stats.by)
+    return encoded_plan(replace(plan, stages=(replace(stats, by=by), *plan.stages[1:])))
+
+
+def _read(request: Read) -> RequestGenerator[list[Message]]:
+    """Follow the cursor of a read until it has `request.limit` messages, or the range ends."""
+    messages: list[Message] = []
+    while True:
+        page: Page = yield request
+        messages += page.entries
+        if len(page.entries) >= request.limit or page.next is None:
+            return messages
+        cursor = {"before" if request.newest_first else "after": page.next}
+        request = replace(request, **cursor, limit=request.limit - len(page.entries))
+
+
+def _id_bounds(start_ms: int, end_ms: int) -> tuple[str, str]:
+    """The exclusive ids `after` and `before` that select the times in [start_ms, end_ms)."""
+    return ids.last_id(start_ms - 1) if start_ms else "", ids.first_id(end_ms)

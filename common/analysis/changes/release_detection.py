@@ -1,0 +1,187 @@
+"""Finds the new releases of services in a range of time, for the markers on charts and for ranked Changes.
+
+A release (`@record(release)`) is *new* at its first stored line in a service and an environment, if that service had
+another release there before. So replicas that alternate during a deployment give one marker, and a rollback gives none.
+
+Most ranges have no new release, so that case is cheap. One table has the first time of each release, in the range and
+just before it. Nodes answer it from their indexes, and skip every file that has no field with a release. Single lines
+are read only for the releases that the time before does not have.
+"""
+
+from collections import defaultdict
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from common import ids
+from common.analysis.changes.baseline_periods import HOUR_MS
+from common.analysis.changes.log_queries import LogReader, RequestGenerator
+from common.errors import NotUpgradedError
+from common.protocol.log_message import Message, fields_of
+from common.query.derived_record_values import ENVIRONMENT, RELEASE, value_of
+from common.query.syntax.quoting import quoted
+from common.text import times
+
+BEFORE_MS = HOUR_MS  # The releases of this time before the range are known without a look at the whole log.
+# A service with more values than these is not naming its releases, but perhaps the versions of documents or clients.
+MAX_IN_RANGE = 100
+MAX_IN_HOUR = 10
+MAX_EXAMINED = 100  # Each examined release takes one or two small reads.
+MAX_ROWS = 5_000
+NAME_CHARACTERS = 120  # Tables may truncate longer values, and no query would then find their lines.
+
+NOT_UPGRADED = "New releases are not listed until a logging node is upgraded."
+TOO_MANY = "Some new releases may be missing, because there are too many; narrow the range."
+
+_SIGHTINGS = (
+    f"| stats min(@time) as oldest, count() as lines by @service, {ENVIRONMENT}, {RELEASE} | sort lines desc"
+    f" | limit {MAX_IN_RANGE + 1} by @service, {ENVIRONMENT} | limit {MAX_ROWS}"
+)
+
+
+class Deployment(NamedTuple):
+    """A service in one environment. Either is None for the lines that name none."""
+
+    service: str | None
+    environment: str | None
+
+    @property
+    def query(self) -> str:
+        return f"{_term('@service', self.service)} {_term(ENVIRONMENT, self.environment)}"
+
+
+class NewRelease(NamedTuple):
+    """A release that has replaced the `previous` one. It has so many `lines` in the range."""
+
+    deployment: Deployment
+    name: str
+    previous: str
+    first_line: Message
+    lines: int
+
+    @property
+    def began_ms(self) -> int:
+        return ids.time_ms(self.first_line.id)
+
+    @property
+    def query(self) -> str:
+        return f"{self.deployment.query} {_term(RELEASE, self.name)}"
+
+
+class NewReleases(NamedTuple):
+    """The new releases, the oldest first, and sentences about what may be missing.
+
+    `others` is the number of new releases whose services have no match of the search.
+    """
+
+    releases: list[NewRelease]
+    notes: list[str]
+    others: int = 0
+
+
+class _Sighting(NamedTuple):
+    """A release of one deployment, with its first time and its number of lines in the table."""
+
+    first_ms: int
+    name: str
+    lines: int
+
+
+def find_releases(reader: LogReader, since_ms: int, until_ms: int) -> RequestGenerator[NewReleases]:
+    """Find the releases whose first line is in a range.
+
+    The reader's search only chooses the services and environments. It does not move a release to its first match, or a
+    search for errors would date each release by its first error.
+    """
+    whole_log = reader.without_search()
+    try:
+        found = yield from _new_releases(whole_log, since_ms, until_ms)
+        if not (found.releases and reader.has_search):
+            return found
+        table = f"| stats count() as lines by @service, {ENVIRONMENT} | sort lines desc | limit {MAX_ROWS}"
+        rows = yield from reader.totals(since_ms, until_ms, "", table)
+    except NotUpgradedError:
+        return NewReleases([], [NOT_UPGRADED])
+    matching = {(service, environment) for service, environment, _lines in rows}
+
+    def matches_search(release: NewRelease) -> bool:
+        # A line without an environment, such as a crash on stderr, may belong to any of them.
+        return release.deployment in matching or (release.deployment.service, None) in matching
+
+    releases = [release for release in found.releases if matches_search(release)]
+    return found._replace(releases=releases, others=len(found.releases) - len(releases))
+
+
+class _Candidate(NamedTuple):
+    """A release that may be new. `predecessor` names the release that was sighted before it, or is empty."""
+
+    deployment: Deployment
+    sighting: _Sighting
+    predecessor: str
+
+
+def _new_releases(reader: LogReader, since_ms: int, until_ms: int) -> RequestGenerator[NewReleases]:
+    """Find the releases, of all services, whose very first line lies in the range and that replace another release.
+
+    A *deployment* is a service in one environment. One table query gives the *sightings*: when each release of each
+    deployment first logged, in the range or the hour before it. Those first sighted in the range are candidates, and
+    are then verified against the whole log.
+    """
+    rows = yield from reader.totals(max(since_ms - BEFORE_MS, 0), until_ms, f"{RELEASE} = *", _SIGHTINGS)
+    sightings = defaultdict[Deployment, list[_Sighting]](list)
+    for service, environment, name, oldest, lines in rows:
+        sighting = _Sighting(times.ns_of_text(oldest) // 1_000_000, str(name), lines)
+        sightings[Deployment(service, environment)].append(sighting)
+
+    candidates = _candidates(sightings, since_ms)
+
+    releases = []
+    for deployment, (first_ms, name, lines), predecessor in candidates[:MAX_EXAMINED]:
+        # A candidate is new if its very first line is in the range, and an earlier line of its deployment has a
+        # release.
+        first_lines = yield from reader.messages(0, first_ms + 1, f"{deployment.query} {_term(RELEASE, name)}", 1)
+        if not first_lines or ids.time_ms(first_lines[0].id) < first_ms:
+            continue
+        previous: str | None = predecessor
+        if len(sightings[deployment]) != 2 or not previous:  # noqa: PLR2004 (only the old and the new release)
+            # The table does not show which release ran last: the service was silent, or it may have been rolled back.
+            # So read the preceding line.
+            earlier = yield from reader.message_before(first_lines[0].id, f"{deployment.query} {RELEASE} = *")
+            previous = value_of(RELEASE, fields_of(earlier.fields)) if earlier else None
+        if previous:
+            releases.append(NewRelease(deployment, name, previous[:NAME_CHARACTERS], first_lines[0], lines))
+    releases.sort(key=lambda release: release.first_line.id)
+    is_incomplete = len(candidates) > MAX_EXAMINED or len(rows) == MAX_ROWS
+    return NewReleases(releases, [TOO_MANY] if is_incomplete else [])
+
+
+def _candidates(sightings: dict[Deployment, list[_Sighting]], since_ms: int) -> list[_Candidate]:
+    """Return the releases that were first sighted at or after `since_ms`, in the order in which to verify them."""
+    candidates = []
+    for deployment, unordered in sightings.items():
+        chronological = sorted(unordered)
+        if _is_flood(chronological):  # A field with very many values does not really hold releases.
+            continue
+        predecessor = ""
+        for sighting in chronological:
+            names = (deployment.service, deployment.environment, sighting.name)
+            is_searchable = all(len(name or "") <= NAME_CHARACTERS for name in names)
+            if sighting.first_ms >= since_ms and is_searchable:
+                candidates.append(_Candidate(deployment, sighting, predecessor))
+            predecessor = sighting.name
+
+    # Only MAX_EXAMINED are verified, so put the latest first. A candidate without a predecessor goes last, because it
+    # is probably an old release of a service that was merely silent for a while.
+    candidates.sort(key=lambda candidate: (not candidate.predecessor, -candidate.sighting.first_ms))
+    return candidates
+
+
+def _is_flood(seen: Sequence[_Sighting]) -> bool:
+    """True if a deployment has too many values for them to be releases. `seen` is in the order of time."""
+    pairs = zip(seen, seen[MAX_IN_HOUR:], strict=False)
+    return len(seen) > MAX_IN_RANGE or any(later.first_ms - earlier.first_ms < HOUR_MS for earlier, later in pairs)
+
+
+def _term(name: str, value: str | None) -> str:
+    if name == "@service":  # With spaces, it would be a search for text.
+        return "-@service=*" if value is None else f"@service={quoted(value)}"
+    return f"-{name} = *" if value is None else f"{name} = {quoted(value)}"

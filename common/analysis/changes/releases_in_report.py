@@ -1,0 +1,144 @@
+"""Adds the new releases of services to the rows of a ranked report, each below the errors that began with it.
+
+A release is not a problem, so its row is never `important`, and never displaces the likely origin of an incident from
+the first place.
+"""
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from common import ids
+from common.analysis.changes import report_schema
+from common.analysis.changes.baseline_periods import MINUTE_MS, SteppedPeriod
+from common.analysis.changes.grouping_findings import MAX_ROWS
+from common.analysis.changes.log_queries import LogReader, RequestGenerator
+from common.analysis.changes.query_for_series import query_of
+from common.analysis.changes.release_detection import NewRelease
+from common.analysis.changes.report_schema import ChangeRow
+from common.analysis.changes.time_series import Deviation
+from common.protocol.log_message import fields_of
+from common.query.derived_record_values import ENVIRONMENT, RELEASE, value_of
+from common.text.plurals import counted
+
+MAX_RELEASE_ROWS = 5
+SOON_MS = 15 * MINUTE_MS  # A rise, or an error whose line names no release, must follow a release within this time.
+
+
+class Blamed(NamedTuple):
+    """An error that began with a release, and the index of its row."""
+
+    row: int
+    release: NewRelease
+
+
+def errors_of_releases(
+    rows: Sequence[Deviation], releases: Sequence[NewRelease], reader: LogReader, period: SteppedPeriod
+) -> RequestGenerator[list[Blamed]]:
+    """Find the errors that began with a new release of their service, and return each as (row index, release).
+
+    It examines each row's main finding, and the other findings listed in that row. If the error's example line names a
+    release, only that release can be blamed, because during a rolling deployment the line may still come from the old
+    one.
+    """
+    services = {release.deployment.service for release in releases}
+    blamed = []
+    for index, row in enumerate(rows):
+        for finding in (row, *row.others[: report_schema.LISTED_OTHERS]):
+            is_error = finding.type in ("new", "rose") and finding.is_important
+            if not is_error or finding.series.service not in services:
+                continue
+            line = yield from reader.message_at(finding.example_ms, query_of(finding.series))
+            fields = fields_of(line.fields) if line else {}
+            release = _release_to_blame(
+                finding, releases, period, name=value_of(RELEASE, fields), environment=value_of(ENVIRONMENT, fields)
+            )
+            if release is not None:
+                blamed.append(Blamed(index, release))
+    return blamed
+
+
+def _release_to_blame(
+    error: Deviation,
+    releases: Sequence[NewRelease],
+    period: SteppedPeriod,
+    *,
+    name: str | None,
+    environment: str | None,
+) -> NewRelease | None:
+    """Return the latest release of an error's service with which that error began, if any.
+
+    `name` and `environment` are the release and the environment in the error's example line, or None if it has none.
+    """
+    uncertainty_ms = period.step_ms if error.type == "rose" else 0  # The start of a rise is only an estimate.
+    for release in reversed(releases):
+        if release.deployment.service != error.series.service:
+            continue
+        fits_line = name in (None, release.name) and environment in (None, release.deployment.environment)
+        if not fits_line:
+            continue
+
+        delay_ms = error.began_ms - release.began_ms
+        began_soon_after = -uncertainty_ms <= delay_ms <= SOON_MS + uncertainty_ms
+        is_new_in_named_release = bool(name) and error.type == "new" and delay_ms >= 0
+        if began_soon_after or is_new_in_named_release:
+            return release
+    return None
+
+
+def with_releases(
+    rows: Sequence[ChangeRow], releases: Sequence[NewRelease], blamed: Sequence[Blamed], until_ms: int
+) -> tuple[list[ChangeRow], int]:
+    """Insert a row for each new release into a report. Return at most MAX_ROWS rows, and the number left out.
+
+    `blamed` has a (row index, release) for each error that began with a release. Such a release is listed right after
+    its first error. Releases without errors go to the end, but only the latest one of each deployment, which is a
+    service in one environment.
+    """
+    first_rows: dict[str, int] = {}  # by the id of a release's first line
+    for row, release in blamed:
+        first_rows.setdefault(release.first_line.id, row)
+    with_errors = [release for release in releases if release.first_line.id in first_rows]
+    with_errors.sort(key=lambda release: first_rows[release.first_line.id])
+
+    # `releases` is in chronological order, so later ones overwrite earlier ones here.
+    latest = {release.deployment: release for release in releases}.values()
+    harmless = [release for release in latest if release not in with_errors]
+    harmless.sort(key=lambda release: release.began_ms, reverse=True)
+
+    # Each entry is (position, is a release, row), so sorting puts a release right after the row at its position.
+    placed = [(index, False, row) for index, row in enumerate(rows)]
+    for release in [*with_errors, *harmless][:MAX_RELEASE_ROWS]:
+        errors = sum(error.release is release for error in blamed)
+        position = first_rows.get(release.first_line.id, len(rows))
+        placed.append((position, True, _row_of(release, errors, until_ms)))
+    placed.sort(key=lambda entry: entry[:2])
+    listed = [row for _index, _is_release, row in placed[:MAX_ROWS]]
+    return listed, len(rows) + len(releases) - len(listed)
+
+
+def _row_of(release: NewRelease, errors: int, until_ms: int) -> ChangeRow:
+    """Build the row of a release. Its query selects all its lines, whatever the user has searched for."""
+    service, environment = release.deployment
+    began = ids.text_of_ms(release.began_ms)
+    summary = f"replaces {release.previous}"
+    if errors:
+        summary = f"{counted(errors, 'error')} began with it; {summary}"
+    title = f"{release.name} in {environment}" if environment else release.name
+    return ChangeRow(
+        began=began,
+        finding="release",
+        service=service,
+        host=None,
+        title=title[: report_schema.TITLE_CHARACTERS],
+        summary=summary,
+        messages=release.lines,
+        usual=0,
+        since=began,
+        until=ids.text_of_ms(until_ms),
+        important=False,
+        query=release.query,
+        example=report_schema.example_of(release.first_line),
+        also=[],
+        more_also=0,
+        preceded_by=[],
+    )

@@ -1,0 +1,132 @@
+"""Decides which lines of an error are hidden, and whether the error is open, back, resolved or ignored.
+
+The input is a table of *occurrences*, which has a row for each kind, topic, service, environment and release. Errors
+and an error's page both judge such a table with `MarkVerdicts`, so they cannot disagree.
+"""
+
+import functools
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any, Literal, NamedTuple
+
+from common.analysis.error_marks.mark_storage import MarkIndex, MarkScope, StoredMark
+from common.query.column_types import ID, TIME
+from common.query.expressions import Aggregate, Dimension, Value
+from common.query.group_by_dimensions import ENVIRONMENT, LEVEL, RECORD_KEY, RELEASE, TOPIC
+from common.query.message_kinds import classify_record
+from common.query.pipeline_plans import Plan
+from common.query.stages.math import Math
+from common.query.stages.stats import Stats
+
+ErrorState = Literal["open", "back", "resolved", "ignored"]
+
+
+class Occurrences(NamedTuple):
+    """The lines that have the same scope, environment, release and kind. `key` identifies the kind (`kinds.keys`).
+
+    In a table with steps, they also have the same level and step of time, and only then are the last two members set.
+    """
+
+    scope: MarkScope
+    environment: str | None
+    release: str | None
+    key: str
+    messages: int
+    last_ms: int
+    first_ms: int = 0
+    level: str | None = None
+    last_id: str = ""
+
+    @property
+    def kind(self) -> str:
+        """The value of `@record(kind)`."""
+        return classify_record.spelled(self.key)
+
+
+def occurrences_plan(step_ms: int = 0, *, with_record_values: bool = True) -> Plan:
+    """Build the table query that counts lines by topic, service and kind, with their first and last times.
+
+    `with_record_values` also groups them by environment and release, which nodes of 0.8.0 refuse. With `step_ms`, they
+    are also grouped by level and time bucket, and have their newest id, so that any part of a kind can be listed with
+    its own trend and example.
+    """
+    names = {"topic": TOPIC, "service": "@service", "key": RECORD_KEY}
+    if with_record_values:
+        names |= {"environment": ENVIRONMENT, "release": RELEASE}
+    columns = [Aggregate("n", "count"), Aggregate("first", "min", Value(TIME)), Aggregate("last", "max", Value(TIME))]
+    if step_ms:
+        names |= {"severity": LEVEL, TIME: TIME}
+        columns.append(Aggregate("newest", "last", Value(ID)))
+    stats = Stats(tuple(columns), tuple(Dimension(name, Value(source)) for name, source in names.items()))
+
+    # `math first as first` converts a time to a number of milliseconds.
+    as_numbers = (Math(name, Value(name)) for name in ("first", "last"))
+    return Plan((stats, *as_numbers), step_ms=step_ms or 1)
+
+
+def occurrences_in(plan: Plan, rows: Iterable[Sequence[Any]]) -> Iterator[Occurrences]:
+    """Convert the rows of the table that `occurrences_plan` has built."""
+    columns = plan.stages[0].writes()
+    scope_of, key_of = functools.cache(MarkScope.of), functools.cache(classify_record.listed)  # Most rows repeat these.
+    for cells in rows:
+        row = dict(zip(columns, cells, strict=True))
+        yield Occurrences(
+            scope=scope_of(row["topic"], row["service"]),
+            environment=row.get("environment"),
+            release=row.get("release"),
+            key=key_of(row["key"] or ""),
+            messages=int(row["n"]),
+            last_ms=int(row["last"]),
+            first_ms=int(row["first"]),
+            level=row.get("severity"),
+            last_id=row.get("newest", ""),
+        )
+
+
+class MarkVerdicts:
+    """Applies marks to occurrences. Pass all occurrences to `observe` before you ask for any state.
+
+    A resolution ends as a whole: one later line brings back all lines that its mark covers, including the earlier ones.
+    """
+
+    def __init__(self, marks: Iterable[StoredMark]) -> None:
+        self._index = MarkIndex(marks)
+        self._marks: dict[tuple[MarkScope, str, str | None], StoredMark | None] = {}  # the lookups so far
+        self._ended = set[StoredMark]()
+
+    def observe(self, occurrences: Iterable[Occurrences]) -> None:
+        """Note which resolved kinds these lines bring back."""
+        for lines in occurrences:
+            mark = self.mark_of(lines)
+            if mark and mark.is_ended_by(lines.last_ms, lines.release):
+                self._ended.add(mark)
+
+    def mark_of(self, lines: Occurrences) -> StoredMark | None:
+        place = lines.scope, lines.key, lines.environment
+        if place not in self._marks:
+            self._marks[place] = self._index.find(lines.scope, lines.kind, lines.environment)
+        return self._marks[place]
+
+    def state_of(self, lines: Occurrences) -> ErrorState:
+        mark = self.mark_of(lines)
+        if mark is None:
+            return "open"
+        return "back" if mark in self._ended else mark.state
+
+    def is_hidden(self, lines: Occurrences) -> bool:
+        return self.state_of(lines) in ("ignored", "resolved")
+
+
+def state_and_marks(
+    marks: Iterable[StoredMark], occurrences: Sequence[Occurrences]
+) -> tuple[ErrorState, set[StoredMark]]:
+    """Return the state of one error and the marks that apply to it, given all of its occurrences.
+
+    If its parts differ, as when it is ignored in only one environment, the state that needs most attention counts. So
+    it is "back" or "open" exactly if Errors lists some of its lines. An error without lines is open.
+    """
+    verdicts = MarkVerdicts(marks)
+    verdicts.observe(occurrences)
+    states = set(map(verdicts.state_of, occurrences))
+    by_urgency: tuple[ErrorState, ...] = "back", "open", "resolved", "ignored"
+    state = next((state for state in by_urgency if state in states), by_urgency[1])
+    return state, set(filter(None, map(verdicts.mark_of, occurrences)))

@@ -1,0 +1,184 @@
+"""Defines how marks are stored in internal topics, and finds the mark that applies to a kind of error.
+
+A mark is a person's decision to ignore or to resolve a kind. It applies to one service in one topic, its *scope*. A
+*narrow* mark also has an environment, excepted kinds, or the releases that do not bring its kind back.
+
+Release 0.8.0 ignores the members of a mark that it does not know, so it would read a narrow mark as a wider one. Its
+compaction also erases any other type of entry in `_marks`. So narrow marks have their own topic, which 0.8.0 neither
+reads nor compacts. A removal applies only within its topic. If a mark is in force in both, its later version counts.
+"""
+
+import hashlib
+from collections import defaultdict
+from collections.abc import Iterable
+from typing import Literal, NamedTuple
+
+import msgspec
+from msgspec import Struct
+
+from common import ids
+from common.analysis.error_marks.message_kind_hashes import (
+    HashedKinds,
+    Wildcards,
+    hash_of,
+    masked_kind,
+    release_hash_of,
+)
+from common.client.replicated_objects import KEEP_MS, ObjectKind
+from common.query.group_by_dimensions import VALUE_CHARACTERS
+from common.query.text_normalisation import folded
+from common.topics import Topics, stored_name
+
+TOPIC = "_marks"
+NARROW_TOPIC = "_narrow_marks"
+ID_CHARACTERS = 16
+# With these limits on its excepted kinds and on its releases, a mark fits into one message.
+MOST_EXCEPTIONS = 500
+MOST_RELEASES = 1_000
+
+MarkState = Literal["ignored", "resolved"]
+
+
+class MarkScope(NamedTuple):
+    """A topic as users name it, and a `@service`, which is None for lines without one."""
+
+    topic: str
+    service: str | None
+
+    @classmethod
+    def of(cls, topic: object, service: object) -> "MarkScope":
+        """From the cells of a table. A long service is truncated, as in the groups of a rule."""
+        return cls(str(topic), None if service is None else str(service)[:VALUE_CHARACTERS])
+
+
+class StoredMark(Struct, frozen=True, kw_only=True, omit_defaults=True, cache_hash=True):
+    """A decision about one kind.
+
+    Attributes:
+        until_ms: when an ignore ends; 0 for never.
+        environment: the only `@record(environment)` to which it applies; None for all, and "" for lines without one.
+        excepted: the kinds to which it does not apply, although they fit its wildcards.
+        releases: for "resolved in the next release", the hashes of the releases that had the error until then. They
+            are stored because retention may remove the lines that show them.
+    """
+
+    scope: MarkScope
+    kind_hash: str
+    wildcards: Wildcards
+    state: MarkState
+    author: str | None
+    at_ms: int
+    until_ms: int = 0
+    environment: str | None = None
+    excepted: HashedKinds | None = None
+    releases: frozenset[str] | None = None
+
+    @property
+    def id(self) -> str:
+        """The same for all decisions about a kind in a scope and environment, so that a later one replaces the last."""
+        identity: tuple[object, ...] = self.scope, self.kind_hash
+        if self.environment is not None:
+            identity += (environment_key(self.environment),)
+        return hashlib.sha256(msgspec.json.encode(identity)).hexdigest()[:ID_CHARACTERS]
+
+    @property
+    def reads_record_values(self) -> bool:
+        """True if the mark can be applied to a line only if the line's environment and release are known."""
+        return self.environment is not None or self.releases is not None
+
+    @property
+    def is_narrow(self) -> bool:
+        return self.reads_record_values or self.excepted is not None
+
+    def has_expired(self, now_ms: int) -> bool:
+        return 0 < self.until_ms <= now_ms
+
+    def is_ended_by(self, time_ms: int, release: str | None) -> bool:
+        """Check whether a line of the marked kind, with this time and release, brings a resolved kind back."""
+        if self.state != "resolved" or time_ms <= self.at_ms:
+            return False
+        return not (self.releases and release and release_hash_of(release) in self.releases)
+
+
+class MarkEntry(Struct, frozen=True, tag="mark"):
+    """One version of a mark, named by its id. `mark` is None if it was removed."""
+
+    name: str
+    version: str
+    mark: StoredMark | None
+
+
+def _is_tombstone(entry: MarkEntry) -> bool:
+    return entry.mark is None or entry.mark.has_expired(ids.now_ms() - KEEP_MS)
+
+
+MARKS = ObjectKind(TOPIC, MarkEntry, is_tombstone=_is_tombstone)
+NARROW_MARKS = ObjectKind(NARROW_TOPIC, MarkEntry, is_tombstone=_is_tombstone)
+MARK_STORES = (MARKS, NARROW_MARKS)
+
+
+def store_of(mark: StoredMark) -> ObjectKind[MarkEntry]:
+    return NARROW_MARKS if mark.is_narrow else MARKS
+
+
+def environment_key(environment: str | None) -> str:
+    """The form in which environments are compared. Like a filter, it ignores case. It is "" for no environment."""
+    return folded((environment or "")[:VALUE_CHARACTERS])
+
+
+def marks_in_force(entries: Iterable[MarkEntry], topics: Topics, now_ms: int) -> list[StoredMark]:
+    """Return the marks in some topics that are neither removed nor expired, given the entries of all MARK_STORES."""
+    oldest_first = sorted(entries, key=lambda entry: entry.version)
+    marks = {entry.name: entry.mark for entry in oldest_first if entry.mark and not entry.mark.has_expired(now_ms)}
+    return [mark for mark in marks.values() if topics is None or stored_name(mark.scope.topic) in topics]
+
+
+class MarkIndex:
+    """Finds the mark of a kind. A lookup computes one hash for each distinct set of wildcards, not for each mark.
+
+    Attributes:
+        reads_record_values: True if lookups need the environment or the release of a line, because some mark does.
+    """
+
+    def __init__(self, marks: Iterable[StoredMark]) -> None:
+        self.reads_record_values = False
+        self._marks = defaultdict[tuple[MarkScope, str], list[StoredMark]](list)
+        self._wildcards = defaultdict[MarkScope, set[Wildcards]](set)
+        for mark in marks:
+            self.reads_record_values |= mark.reads_record_values
+            self._marks[mark.scope, mark.kind_hash].append(mark)
+            self._wildcards[mark.scope].add(mark.wildcards)
+        all_wildcards = frozenset[Wildcards]().union(*self._wildcards.values())
+        self._kinds = HashedKinds(frozenset(kind_hash for _, kind_hash in self._marks), all_wildcards)
+
+    def find(self, scope: MarkScope, kind: str, environment: str | None = None) -> StoredMark | None:
+        """Return the mark (a decision to ignore or resolve) that applies to a kind of error, or None.
+
+        `scope` is the lines' topic and service, and `environment` is None if they have none. Among several marks, an
+        ignore wins, and then the latest one.
+        """
+        # A mark stores only the hash of its template, such as "user <*> left", and the positions of its wildcards. So
+        # mask the kind at each known set of positions, and look up those hashes.
+        hashes = {hash_of(masked_kind(kind, wildcards)) for wildcards in self._wildcards.get(scope, ())}
+        applying = (
+            mark
+            for kind_hash in hashes
+            for mark in self._marks.get((scope, kind_hash), ())
+            if mark.environment is None or environment_key(mark.environment) == environment_key(environment)
+            if not (mark.excepted and mark.excepted.covers(kind))
+        )
+        return max(applying, key=_precedence, default=None)
+
+    def is_ignored(self, scope: MarkScope, kind: str, environment: str | None) -> bool:
+        """Check whether a `@record(kind)` is ignored for a topic, a service and an environment (None for no value)."""
+        mark = self.find(scope, kind, environment)
+        return mark is not None and mark.state == "ignored"
+
+    def has_kind(self, kind: str) -> bool:
+        """True if a kind may be marked in some scope and environment."""
+        return self._kinds.covers(kind)
+
+
+def _precedence(mark: StoredMark) -> tuple[bool, int, str, bool]:
+    """The last two members only break ties, so that every process chooses the same mark."""
+    return mark.state == "ignored", mark.at_ms, mark.kind_hash, mark.environment is not None

@@ -1,0 +1,55 @@
+"""Builds search conditions that select the messages to which marks can apply.
+
+A mark (a decision to ignore or resolve a kind of error) has a *scope*, which is one service in one topic.
+"""
+
+from collections.abc import Iterable
+
+from common.protocol.search import Search
+from common.query.condition_tree import And, Condition, Or, subjects
+from common.query.derived_record_values import FIELDS
+from common.query.group_by_dimensions import ENVIRONMENT, RECORD_KIND, RECORD_VALUES, VALUE_CHARACTERS
+from common.query.parser import parse
+from common.query.pipeline_plans import StagedQuery
+from common.query.protocol.search import encoded_search, staged_of
+from common.query.stages.where import Where
+from common.query.syntax.quoting import quoted
+
+
+def value_term(name: str, value: str | None) -> str:
+    """The term for the lines in which a dimension has a value, or for those that lack it if the value is None.
+
+    Counts and marks keep only the start of a long value, so a value of that length selects all that begin with it.
+    """
+    equals = " = " if name in RECORD_VALUES else "="  # Without spaces, a test of a derived value would be a word.
+    if value is None:
+        return f"-{name}{equals}*"
+    may_be_truncated = len(value) >= VALUE_CHARACTERS
+    return f"{name}{equals}{quoted(value[:VALUE_CHARACTERS])}{'*' if may_be_truncated else ''}"
+
+
+def service_term(service: str | None) -> str:
+    return value_term("@service", service)
+
+
+def in_services(services: Iterable[str | None]) -> Condition:
+    return Or(tuple(staged_of(encoded_search(parse(service_term(service)))).condition for service in services))
+
+
+def of_error(kind: str, service: str | None) -> Condition:
+    """Select the lines of a service whose kind fits `kind`. They include all lines that a mark on it can cover."""
+    of_kind = staged_of(encoded_search(parse(f"{RECORD_KIND} = {quoted(kind)}"))).condition
+    return And((in_services([service]), of_kind))
+
+
+def narrowed_search(search: Search, condition: Condition) -> Search:
+    """Add a condition. It follows the stages, because they may set the service."""
+    staged = staged_of(search)
+    if staged.stages:
+        return encoded_search(StagedQuery(staged.condition, (*staged.stages, Where(condition))))
+    return encoded_search(And((staged.condition, condition)))
+
+
+def names_environment(search: Search) -> bool:
+    """Check whether a search has a condition on `@record(environment)`, or on a field from which that is derived."""
+    return not {ENVIRONMENT, *FIELDS[ENVIRONMENT]}.isdisjoint(subjects(staged_of(search).conditions))

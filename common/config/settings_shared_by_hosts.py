@@ -1,0 +1,104 @@
+"""Lists the settings that the hosts of a cluster share, for the status and for `threefold setup --settings`.
+
+Every setting is shared, unless it describes one machine (`is_own`). A secret counts by its content, so it makes no
+difference whether a host has it in config.toml, in a file or in a variable.
+"""
+
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import msgspec
+
+from common.cluster.settings_comparison import NOT_SET, UNREADABLE, as_written, digest_of
+from common.config.schema import Config, by_heading
+from common.file_helpers import read_text
+
+# What each host decides for itself: its addresses, its identity, and what depends on its hardware or its installation.
+OWN_TABLES = ("service_ips", "registry", "serve", "hazelcast", "metrics", "memory", "security")
+OWN_KEYS = {
+    "facade": ("address", "hosts", "tls_cert", "tls_key", "cluster_https", "server", "threads", "workers", "streams"),
+    "storage": ("directory", "engine"),
+    "archive": ("local_gb",),
+    "logs": ("writes",),
+}
+WITHOUT_EFFECT = ("allow_rollback", "hot_messages")  # keys of [storage]
+SECRETS = ("url", "heartbeat_url", "token", "password")  # Each may also be given as NAME_file or NAME_env.
+GUESSABLE = ("password", "secret_sha256")  # People choose these, so even a digest could give them away.
+
+
+class SettingKey(NamedTuple):
+    """A key of config.toml, and the heading of its table, such as `notify.ops`."""
+
+    heading: str
+    name: str
+
+    def __str__(self) -> str:
+        return f"[{self.heading}] {self.name}"
+
+
+def is_own(heading: str, name: str) -> bool:
+    """True for a setting that is never copied to an existing host."""
+    return heading in OWN_TABLES or name in OWN_KEYS.get(heading, ())
+
+
+def shared_values(settings: Config, secrets: "SecretSources") -> dict[SettingKey, Any]:
+    """Return the value of every shared setting, including defaults and secrets.
+
+    For example, `url_file = "ops-url"` in `[notify.ops]` becomes the key `url` with the text of that file.
+    """
+    values: dict[SettingKey, Any] = {}
+    for heading, table in by_heading(msgspec.to_builtins(settings)).items():
+        for name, value in table.items():
+            key = SettingKey(heading, name)
+            secret, _, source = name.rpartition("_")
+            if secret in SECRETS and source in ("file", "env"):
+                key = SettingKey(heading, secret)
+                values.setdefault(key, "")
+                if value:
+                    values[key] = secrets.file(value) if source == "file" else secrets.variable(value)
+            elif not is_own(heading, name) and name not in WITHOUT_EFFECT:
+                values[key] = value
+    values[SettingKey("archive", "url")] = settings.archive.url.rstrip("/")
+    return values
+
+
+def compared_values(settings: Config, secrets: "SecretSources") -> dict[str, str]:
+    """Return what a logging node reports of each shared setting: a number or a switch as it is, else only a digest.
+
+    For example: {"[limits] queued": "256", "[notify.ops] url": "version 5d41402a", "[notify.ops] token": "not set"}.
+    """
+    compared = {}
+    for key, value in shared_values(settings, secrets).items():
+        may_leak = key.name in GUESSABLE and not settings.security.keys  # Without keys, anybody can ask a node.
+        # In a cluster that is configured by hand, only the machines of the messages nodes need the secrets.
+        is_elsewhere = value == UNREADABLE and not settings.serve.host
+        if may_leak or is_elsewhere or key.name == "ca_file":  # That is a path, which may differ.
+            continue
+        if isinstance(value, int | float):
+            compared[str(key)] = as_written(value)
+        elif not value or value == UNREADABLE:
+            compared[str(key)] = value or NOT_SET
+        else:
+            is_unordered = isinstance(value, tuple | list) and not key.heading.startswith("formats.")
+            compared[str(key)] = digest_of({str(key): sorted(value) if is_unordered else value})
+    return compared
+
+
+class SecretSources:
+    """Reads the files and the variables that settings name. `folder` is that of config.toml."""
+
+    def __init__(self, folder: Path, environ: Mapping[str, str]) -> None:
+        self._folder = folder
+        self._environ = environ
+
+    def file(self, name: str) -> str:
+        """The text of a file without outer whitespace, or UNREADABLE."""
+        path = self._folder / name
+        try:
+            return read_text(path).strip() if path.is_file() else UNREADABLE  # A pipe could block forever.
+        except (OSError, ValueError):
+            return UNREADABLE
+
+    def variable(self, name: str) -> str:
+        return self._environ.get(name, "").strip() or UNREADABLE

@@ -1,0 +1,212 @@
+"""Finds the root cause of an error in a log message: the original exception, from which any others followed.
+
+`root_cause` returns its type, its message and the application's innermost frame. From these comes the error's kind,
+such as `KeyError at cart.py:total: vat`, by which occurrences of one bug are grouped.
+
+A text is examined only if it matches the cheap pattern CLUE, and another field only if `is_clue` or `is_companion`
+accepts its name. So a scan can skip most messages and columns (`nodes.query.evaluation.error_dimensions`).
+"""
+
+from collections.abc import Collection, Mapping
+from typing import NamedTuple
+
+from common.formats import sentry_fields
+from common.formats.ansi_colours import without_colours
+from common.formats.exceptions import error_codes, escaped_newlines, from_fields, sentry_events, stable_message_parts
+from common.formats.exceptions import from_text as printed
+from common.formats.exceptions.from_text import Raised
+from common.formats.exceptions.identifying_stack_frame import innermost_among, is_of_application
+from common.formats.stack_trace_languages.catalog import LANGUAGES
+from common.formats.stack_trace_languages.language_interface import any_of
+from common.formats.unwrap_inner_message import as_unicode, unwrapped
+from common.text.lazy_regex import lazy_regex
+
+CAUSE_CHARACTERS = 300
+ERROR_FIELDS = ("error", "err", "error.message", "err.message", "exception.message")  # the first that exists counts
+# A prefilter for texts that may mention an exception. It is also valid for RE2. It must match equally in a lower-case
+# text and in the index's normalised text, where hexadecimal digits become 0, so that "2error" reads "0rror".
+CLUE = any_of(
+    [
+        r'\n|\\n|[a-z0-9_.:\\]error|0rror|xception|^\[["{]',
+        "#0(?:12)? +at ",  # a frame behind rsyslog's escape of a line break
+        "column|relation|no such|undefined|attribute|property|constraint",
+        *(language.clue for language in LANGUAGES.values()),
+    ]
+)
+
+_CLUE = lazy_regex(CLUE)
+_MESSAGE_FIELDS = ("panic", *ERROR_FIELDS)
+_NESTED_MESSAGE_FIELDS = tuple(f".{name}" for name in _MESSAGE_FIELDS)  # as in `attr.error`
+# A parser of JSON words its message by the input.
+_PARSER_ERRORS = ("SyntaxError", "JSONDecodeError", "JsonParseException", "JsonReaderException", "ParserError")
+
+
+class RootCause(NamedTuple):
+    """The exception behind an error. It has a type or a frame, and any other part may be empty.
+
+    Attributes:
+        line: the type and the message, as they were printed.
+        frame: the innermost one of the application, without its line number and its release's folder.
+        printed: `line`, with any time or thread that stands before it in the trace.
+        trace: the text that has the frames.
+        declared_code: the error code in a field, such as `err.code`.
+        language, is_minified: see `Raised`.
+        in_library: `frame` is a library's, because the trace has no frame of the application.
+        fingerprint: the one that a program has chosen for its Sentry event, or "".
+    """
+
+    type: str
+    message: str
+    line: str
+    frame: str
+    printed: str
+    trace: str
+    declared_code: str = ""
+    language: str = ""
+    is_minified: bool = False
+    in_library: bool = False
+    fingerprint: str = ""
+
+    @property
+    def code(self) -> str:
+        """The error code or the HTTP status, such as `ECONNREFUSED` or `401`; or "". It is no part of `kind`."""
+        return error_codes.in_line(self.line) or error_codes.in_properties(self.trace, self.line) or self.declared_code
+
+    @property
+    def summary(self) -> str:
+        """One line for people."""
+        return f"{self.line} at {self.frame}".lstrip() if self.frame else self.line
+
+    @property
+    def kind(self) -> str:
+        """The text that all occurrences of one bug share. It is `default_kind`, unless there is a fingerprint."""
+        return sentry_events.kind_with(self.fingerprint, self.default_kind) if self.fingerprint else self.default_kind
+
+    @property
+    def default_kind(self) -> str:
+        """The kind that follows from the exception, as in `KeyError at cart.py:total: vat`; "" without a type.
+
+        It has the type, the frame and a detail. The detail is the first of these that exists: the identifiers in the
+        message, a missing key that may be a user's value (only without a frame), or the gist of the message, such as
+        "not found".
+        """
+        if not self.type:
+            return ""
+        place = f"{self.type} at {self.frame}" if self.frame else self.type
+
+        # A JSON parser's wording depends on its input, so it would split one bug into many.
+        gist = "" if self.type.endswith(_PARSER_ERRORS) else stable_message_parts.gist_of(self.message)
+        detail = self.names or ("" if self.frame else self.doubtful_key) or gist
+        return f"{place}: {detail}" if detail else place
+
+    @property
+    def names(self) -> str:
+        """The identifiers in the message, such as a missing attribute. A missing key counts only if it is a literal."""
+        key = stable_message_parts.missing_key(self.line)
+        if not key:
+            return stable_message_parts.names_in(self.message, self.language, is_minified=self.is_minified)
+        return key if stable_message_parts.is_literal(key, self.trace) else ""
+
+    @property
+    def doubtful_key(self) -> str:
+        """The missing key in the message, if no source line tells whether the code or a user has chosen it."""
+        key = stable_message_parts.missing_key(self.line)
+        return key if key and stable_message_parts.is_literal(key, self.trace) is None else ""
+
+
+def root_cause(text: str, fields: Mapping[str, object], *, as_earlier: bool = False) -> RootCause | None:
+    """Find the original exception in a message's text, or else in its fields. Return None if there is none.
+
+    It first looks for printed stack traces. If these give no type or no message, it adds what dedicated fields such as
+    `err.type` declare, or what the text mentions. With `as_earlier`, it reproduces the result of release 0.7.0.
+    """
+    if sentry_events.is_event(fields):
+        return _cause_of_event(text, fields)
+
+    # Collect the texts that may hold an exception: the message, and then the fields, with `err.cause.stack` before
+    # `err.stack`. `has_clue` is a cheap test that rules out most texts.
+    text, members = unwrapped(text) if has_clue(text) else ("", {})
+    values = dict(from_fields.flattened({**members, **fields}))
+    clues = {name: value for name, value in values.items() if has_clue(value)}
+    texts = [without_colours(value) for value in (text, *map(clues.get, from_fields.causes_first(clues))) if value]
+
+    # An exception and its causes may have a trace each, and a logger may add that of its own call.
+    trace_in = escaped_newlines.earlier_trace_in if as_earlier else escaped_newlines.trace_in
+    traces = list(filter(None, map(trace_in, texts)))
+
+    # The first trace that names a type gives the root cause.
+    traces.sort(key=lambda candidate: not candidate[0].type)
+    root, trace = traces[0] if traces else (Raised(), "")
+    exceptions = [raised for raised, _ in traces]
+
+    # If the traces lack a type or a message, look for an exception in dedicated fields or named in a text. Failing
+    # that, frames alone still count, with the message of a field such as `error`.
+    if not (root.type and root.line):
+        named = from_fields.declared_in(values) or next(filter(None, map(printed.mentioned_in, texts)), None)
+        if named:
+            root = named._replace(type=root.type or named.type)
+            exceptions.insert(0, named)
+        elif not any(raised.frames for raised in exceptions):
+            return None
+        elif not root.line:
+            message = _message_in_fields(values)
+            root = root._replace(message=message, line=message)
+
+    line = root.line or root.type
+    parts = root.type, root.message, line, innermost_among(exceptions), root.printed or line
+    name, message, line, frame, printed_line = (as_unicode(part.strip()[:CAUSE_CHARACTERS]) for part in parts)
+    in_library = bool(frame) and not any(
+        is_of_application(call, raised.language) for raised in exceptions for call in raised.frames
+    )
+    code = error_codes.in_fields(values)
+    return RootCause(name, message, line, frame, printed_line, trace, code, root.language, root.is_minified, in_library)
+
+
+def _cause_of_event(text: str, fields: Mapping[str, object]) -> RootCause | None:
+    """Find the root cause of a Sentry event. One without an exception is read like a line with only that text."""
+    fingerprint = sentry_events.custom_fingerprint(fields)
+    trace = without_colours(str(fields.get(sentry_fields.STACKTRACE, "")))
+    root = sentry_events.raised_in(trace, str(fields.get(sentry_fields.PLATFORM, "")))
+    if not root.type:
+        in_text = root_cause(text, {})
+        return in_text._replace(fingerprint=fingerprint) if in_text else None
+
+    chosen_frame = str(fields.get(sentry_fields.FRAME, ""))  # It is missing if no frame is the application's.
+    parts = root.type, root.message, root.line or root.type, chosen_frame or innermost_among([root])
+    name, message, line, frame = (as_unicode(part.strip()[:CAUSE_CHARACTERS]) for part in parts)
+    cause = RootCause(name, message, line, frame, line, trace, language=root.language, is_minified=root.is_minified)
+    return cause._replace(in_library=bool(frame) and not chosen_frame, fingerprint=fingerprint)
+
+
+def _message_in_fields(values: Mapping[str, str]) -> str:
+    """Return the first line of the first field that holds an error's message, such as `error`, or "" if none does."""
+    nested = sorted(name for name in values if name.endswith(_NESTED_MESSAGE_FIELDS))
+    for name in (*_MESSAGE_FIELDS, *nested):
+        if message := values.get(name):
+            return message.partition("\n")[0]
+    return ""
+
+
+def cause_of(text: str, fields: Mapping[str, object]) -> str:
+    """The printed line of the root cause; "" if there is none. It stays for programs that import it."""
+    cause = root_cause(text, fields)
+    return cause.printed if cause else ""
+
+
+def has_clue(text: str) -> bool:
+    """False for a text that says nothing about an exception, nor names an attribute or a column."""
+    return "\n" in text or bool(_CLUE.search(text.lower()))
+
+
+def is_clue(field: str) -> bool:
+    """True if a field counts whatever its value is."""
+    return field == sentry_fields.FINGERPRINT or from_fields.declares_type(field)
+
+
+def is_companion(field: str, clues: Collection[str]) -> bool:
+    """True if a field may complete an exception that is in the text, or in some fields with clues."""
+    if field in sentry_events.FIELDS and sentry_fields.FINGERPRINT in clues:
+        return True
+    owner, _ = from_fields.member_of(field)
+    is_message = f".{field}".endswith(_NESTED_MESSAGE_FIELDS)
+    return is_message or error_codes.is_field(field) or (owner, "type") in map(from_fields.member_of, clues)

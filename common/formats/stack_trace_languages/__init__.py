@@ -1,0 +1,8 @@
+"""Describes how each programming language prints stack traces. Each language is one file in `builtin`.
+
+- `language_interface` says what such a file contains, and `line_joining_rules` explains its patterns for the lines of a
+  trace.
+- `parsing_helpers` has the functions that several of these files share.
+- `catalog` finds the files. With them, `trace_blocks` joins lines, `crashes` assigns levels, and `causes` reads
+  exceptions.
+"""

@@ -1,0 +1,226 @@
+"""Derives the environment, the release, the HTTP status, the user and the trace id of a record from its fields.
+
+Queries spell them `@record(environment)` and so on. Nothing is stored for them, so they work for all records. Each has
+a list of *sources*: fields, each with a test that tells a real value from a placeholder or from another meaning of the
+same name. The first source that gives a value decides.
+
+Nodes apply the same sources to whole columns (`nodes.query.evaluation.derived_record_values`), and `make docs` writes
+them into the web UI. So the expressions use only the syntax that RE2 and JavaScript share. They ignore case.
+"""
+
+import functools
+import re
+from collections.abc import Iterable, Mapping
+from typing import NamedTuple
+
+from common.formats.ansi_colours import without_colours
+from common.protocol.log_message import FieldValue
+from common.query.condition_tree import compiled
+from common.query.group_by_dimensions import ENVIRONMENT, RELEASE, STATUS, TRACE, USER
+from common.query.message_kinds import http_requests as requests
+from common.query.text_normalisation import as_text
+
+__all__ = ["ENVIRONMENT", "FIELDS", "RELEASE", "STATUS", "TRACE", "USER", "ValueSource", "source_of", "value_of"]
+
+COLLECTOR_ENVIRONMENT = "collector.environment"  # `threefold setup --environment` makes the collector add this field.
+
+# What programs write when they have no value. An array or an object is not a value either.
+PLACEHOLDER = r"^(?:[ \t\r\n]*|-|\"\"|null|nil|<nil>|none|\(none\)|undefined|unknown|n/a|true|false)$|^[\[{]"
+
+
+class ValueSource(NamedTuple):
+    """A field that may give a derived value.
+
+    Attributes:
+        accepts: if given, the field's value must match this expression.
+        rejects: the field's value must not match this expression.
+        is_piece: the result is not the whole value, but the group `v` of `accepts`.
+        needs: if given, the field counts only in a record in which one of these sources gives a value.
+        unless: the field does not count in a record in which one of these sources gives a value.
+    """
+
+    field: str
+    accepts: str = ""
+    rejects: str = PLACEHOLDER
+    is_piece: bool = False
+    needs: "tuple[ValueSource, ...]" = ()
+    unless: "tuple[ValueSource, ...]" = ()
+
+    def read(self, stored: str) -> str | None:
+        """Return what a value of the field gives, regardless of the record's other fields."""
+        value = without_colours(stored)
+        if compiled(f"(?i){self.rejects}").search(value):
+            return None
+        if not self.accepts:
+            return value
+        match = compiled(f"(?i){self.accepts}", captures=True).search(value)
+        if not match:
+            return None
+        return str(match[1]) if self.is_piece else value
+
+    def value_in(self, fields: Mapping[str, FieldValue]) -> str | None:
+        """Return the value that this field gives in a record, or None if it is absent, unusable or overruled."""
+        if self.field not in fields:
+            return None
+        if self.needs and not any(other.value_in(fields) for other in self.needs):
+            return None
+        if any(other.value_in(fields) for other in self.unless):
+            return None
+        return self.read(as_text(fields[self.field]))
+
+
+def _plain(*fields: str, rejects: str = PLACEHOLDER) -> tuple[ValueSource, ...]:
+    return tuple(ValueSource(field, rejects=rejects) for field in fields)
+
+
+def _pod_label(label: str) -> tuple[str, ...]:
+    """The fields in which Fluent Bit, Fluentd, Beats, Vector, OpenTelemetry and Loki's agents put a pod's label."""
+    names = (
+        f"kubernetes.labels.{label}",
+        f"kubernetes.labels.{label.replace('.', '_')}",
+        f"kubernetes.pod_labels.{label}",
+        f"resource.k8s.pod.label.{label}",
+        f"resource.k8s.pod.labels.{label}",
+        re.sub("[./]", "_", label),
+    )
+    return tuple(dict.fromkeys(names))
+
+
+# Laravel names Monolog's channel after the environment. Symfony names it after a component, such as `request`.
+_LARAVEL_CHANNEL = ValueSource(
+    "channel", accepts="^(?:production|prod|staging|stage|local|development|dev|testing|qa|uat)$"
+)
+# The application knows best, then what runs it, then what has shipped its log.
+_ENVIRONMENT = (
+    *_plain("sentry.environment", "resource.deployment.environment.name", "resource.deployment.environment"),
+    *_plain("deployment.environment.name", "deployment.environment"),
+    *_plain("deployment_environment_name", "deployment_environment", "service.environment", "dd.env", "dd_env"),
+    # A program that starts another one may log its variables under these names, as in `env="PATH=/bin"`.
+    *_plain("environment", "Environment", "EnvironmentName", "env", "_environment", "_env", rejects=f"{PLACEHOLDER}|="),
+    *_plain("app.env", "app_env", "APP_ENV", "NODE_ENV", "context.environment", "context.env"),
+    *_plain("extra.environment", "extra.env", "labels.environment", "labels.env", "fields.environment", "fields.env"),
+    _LARAVEL_CHANNEL,
+    *_plain(*_pod_label("tags.datadoghq.com/env")),
+    # Loki's agents call these two labels `environment` and `env`, which are listed above.
+    *_plain(*_pod_label("environment")[:-1], *_pod_label("env")[:-1], COLLECTOR_ENVIRONMENT),
+)
+
+# Helm labels pods with the name of an installation, as in `release=my-shop`. A real release has a number or a hash.
+_NUMBER_OR_HASH = "(?:^|[^a-z0-9])(?:(?:v|r|rc|b|build)?[0-9]|[a-f0-9]{7,}(?:$|[^a-z0-9]))"
+_KERNEL = (
+    r"^[0-9]+\.[0-9]+\.[0-9]+[-+.](?:.*[-+._])?"
+    r"(?:generic|amd64|arm64|x86_64|aarch64|aws|azure|gcp|gke|pve|linuxkit|wsl2|(?:el|fc|amzn|arch)[0-9]+)(?:$|[-+._])"
+)
+# Syslog has `version=1`, GELF has `version=1.1`, and access logs have the version of HTTP or TLS.
+_PROTOCOL = r"^(?:[0-9]|1\.[01]|[23]\.0)$|^(?:http|tls|ssl)"
+_RELEASE = (
+    *_plain("sentry.release", "resource.service.version", "service.version", "service_version", "serviceVersion"),
+    *_plain("serviceContext.version", "dd.version", "dd_version"),
+    *(
+        ValueSource(field, _NUMBER_OR_HASH, f"{PLACEHOLDER}|{_KERNEL}", unless=_plain("chart", "heritage", "sysname"))
+        for field in ("release", "Release", "_release", "context.release", "extra.release")
+    ),
+    *_plain("app.version", "app_version", "appVersion", "application.version", "APP_VERSION"),
+    *(
+        ValueSource(field, _NUMBER_OR_HASH, f"{PLACEHOLDER}|{_KERNEL}|{_PROTOCOL}", unless=_plain("package", "plugin"))
+        for field in ("version", "Version")
+    ),
+    *_plain(*_pod_label("tags.datadoghq.com/version"), *_pod_label("app.kubernetes.io/version")),
+    *_plain("extra.git.commit"),  # Monolog's GitProcessor
+)
+
+# An id comes before an address or a name, so that a user whose lines have both is counted once.
+_NO_USER = f"{PLACEHOLDER}|^anonymous(?:user)?$"
+_USER = _plain(
+    *("sentry.user.id", "user.id", "enduser.id", "usr.id", "user_id", "userId", "userID", "UserId", "enduser_id"),
+    *("_user_id", "req.user.id", "context.userId", "context.user_id", "extra.user_id"),
+    *("sentry.user.email", "user.email", "usr.email", "user_email"),
+    *("sentry.user.username", "user.name", "user.username", "usr.name", "user_name", "username", "userName"),
+    *("UserName", "extra.token.user_identifier", "user", "remote_user", "ClientUsername"),
+    rejects=_NO_USER,
+)
+
+# Outside a trace, OpenTelemetry and Datadog write an id that has only zeros.
+_NO_TRACE = f"{PLACEHOLDER}|^[0-]+$"
+_TRACE = (
+    *_plain("sentry.trace_id", "trace_id", "trace.id", "traceId", "traceID", "TraceId", "TraceID", rejects=_NO_TRACE),
+    *_plain("traceid", "otelTraceID", "@tr", "_trace_id", "attributes.trace_id", "mdc.traceId", rejects=_NO_TRACE),
+    *_plain("mdc.trace_id", "context.trace_id", "extra.trace_id", "dd.trace_id", "dd_trace_id", rejects=_NO_TRACE),
+    ValueSource("logging.googleapis.com/trace", "(?:^|/)(?P<v>[a-f0-9]{32})$", "0{32}", is_piece=True),
+    *(
+        ValueSource(field, "^[a-f0-9]{2}-(?P<v>[a-f0-9]{32})-", "0{32}", is_piece=True)
+        for field in ("traceparent", "http_traceparent", "req.headers.traceparent")
+    ),
+)
+
+# The fields of the status are not listed: they are those from which the kind of a request takes it (`requests.STATUS`).
+# Unlike a kind, the status must be one that HTTP uses, which rules out exit codes such as 137 and 255.
+HTTP_STATUS = r"^(?P<v>10[0-3]|20[0-8]|226|30[0-8]|[45][0-9][0-9])(?:$|\.0$| [a-z])"
+# These names need no further evidence. Others, such as `code` or `job.status`, count only beside an HTTP method.
+STATUS_BY_ITSELF = (
+    r"^_?status(?:[_-]?code)?$"
+    r"|(?:^|[._-])(?:http|res|resp|response|req|request|sc|downstream|edge)[a-z]*[._-]?status(?:[_-]?code)?$"
+    r"|(?:^|[._-])http[._-]?(?:response[._-]?)?code$"
+)
+_USUAL_STATUS_FIELDS = (
+    *("status", "StatusCode", "statusCode", "http.status", "status_code", "res.statusCode", "http.status_code"),
+    *("DownstreamStatus", "httpRequest.status", "http.response.status_code", "http_response_status_code"),
+    *("code", "response", "response_code"),
+)
+
+LISTED_SOURCES = {ENVIRONMENT: _ENVIRONMENT, RELEASE: _RELEASE, USER: _USER, TRACE: _TRACE}
+# The names of the fields of each value, in order of precedence. For STATUS, these are only the usual ones.
+FIELDS: dict[str, tuple[str, ...]] = {
+    **{spelling: tuple(source.field for source in sources) for spelling, sources in LISTED_SOURCES.items()},
+    STATUS: tuple(requests.STATUS.fields_among(_USUAL_STATUS_FIELDS)),
+}
+
+
+def value_of(spelling: str, fields: Mapping[str, FieldValue]) -> str | None:
+    """Return a derived value of a record, such as its RELEASE, or None if it has none. A value is never empty."""
+    return next(iter(source_of(spelling, fields).values()), None)
+
+
+def source_of(spelling: str, fields: Mapping[str, FieldValue]) -> dict[str, str]:
+    """Return {field: value} for the field that gives a record a derived value, or {} if none does."""
+    for source in sources_among(spelling, fields):
+        if value := source.value_in(fields):
+            return {source.field: value}
+    return {}
+
+
+def sources_among(spelling: str, names: Iterable[str]) -> tuple[ValueSource, ...]:
+    """The sources that may give a derived value to records with these fields, in order of precedence."""
+    return _sources_among(spelling, tuple(names))
+
+
+@functools.lru_cache(maxsize=1_024)
+def _sources_among(spelling: str, names: tuple[str, ...]) -> tuple[ValueSource, ...]:
+    """Return the fields from which a value such as `@record(release)` may come, in a record with these field names.
+
+    `spelling` names that value. Each source's `unless` lists other fields that would overrule it, and is reduced to
+    those that are present. The result is cached, because most records have the same fields as others.
+    """
+    if spelling == STATUS:
+        return _status_sources(names)
+    present = set(names)
+    return tuple(
+        source._replace(unless=tuple(other for other in source.unless if other.field in present))
+        for source in LISTED_SOURCES[spelling]
+        if source.field in present
+    )
+
+
+def _status_sources(names: tuple[str, ...]) -> tuple[ValueSource, ...]:
+    """Return the fields among `names` from which a record's HTTP status may come.
+
+    A name such as `status_code` is evidence enough. A vague one such as `code` counts only beside an HTTP method.
+    """
+    methods = tuple(ValueSource(field, requests.METHOD_NAME) for field in requests.METHOD.fields_among(names))
+    sources = []
+    for field in requests.STATUS.fields_among(names):
+        if compiled(f"(?i){STATUS_BY_ITSELF}").search(field):
+            sources.append(ValueSource(field, HTTP_STATUS, is_piece=True))
+        elif methods:
+            sources.append(ValueSource(field, HTTP_STATUS, is_piece=True, needs=methods))
+    return tuple(sources)

@@ -1,0 +1,71 @@
+"""Names the dimensions that counts can group by, and encodes the values of a group as a single string.
+
+A dimension is a field, `@shape(NAME)`, or one of COMPUTED, such as `@level`. `@service` and `@host` count as fields
+here, because a stored field may supply them, and so do RECORD_VALUES. A group has one value for each dimension. Nodes
+and facades add up groups by their *key*, which joins these values (`key_of`).
+
+To add a dimension, name it in COMPUTED, and give its column in `nodes.query.evaluation.group_by_dimensions`.
+"""
+
+import re
+from collections.abc import Iterable
+
+DIMENSIONS = 4  # limit on the dimensions of one count
+LEVEL = "@level"  # the normalised level; plain `level` is the field as it is stored
+PATTERN = (
+    "@pattern"  # nodes count by the forms of `common.query.masking_for_patterns`, and the facade merges similar ones
+)
+TOPIC = "@topic"  # the name by which users know the topic
+ERROR_PARTS = {f"@error({part})": part for part in ("type", "frame", "message", "kind")}  # of a `RootCause`
+RECORD_KIND = "@record(kind)"  # see `common.query.message_kinds`
+# These are derived from the usual fields of loggers and shippers; see `common.query.derived_record_values`.
+ENVIRONMENT, RELEASE, STATUS = "@record(environment)", "@record(release)", "@record(status)"
+USER, TRACE = "@record(user)", "@record(trace)"
+RECORD_VALUES = (ENVIRONMENT, RELEASE, STATUS, USER, TRACE)
+RECORD_VALUE_NAME = f"(?:{'|'.join(map(re.escape, RECORD_VALUES))})"
+ERROR_NAME = rf"(?:@error\((?:{'|'.join(ERROR_PARTS.values())})\)|@record\(kind\))"  # These share their syntax.
+KIND, KIND_PER_FRAME = (
+    "@error(\0kind)",
+    "@error(\0kind per frame)",
+)  # only for rules; see `exception_dimensions.kind_text`
+RECORD_KEY = "@record(\0kind)"  # only for rules: the key behind RECORD_KIND
+OF_ERRORS = (*ERROR_PARTS, KIND, KIND_PER_FRAME, RECORD_KIND, RECORD_KEY)
+COMPUTED = (LEVEL, PATTERN, TOPIC, *OF_ERRORS)
+TEXT = "msg"  # in `@shape(msg)`, the text of a message
+VALUE_CHARACTERS = 100  # values are counted by this many of their first characters
+COMPUTED_CHARACTERS = 1_000  # values that are not those of a field are counted by this many of their first characters
+KEY_CHARACTERS = DIMENSIONS * (2 * COMPUTED_CHARACTERS + 2)
+
+# In a key, each value is PRESENT, its text with ESCAPES, and END. An absent value is END alone.
+PRESENT, END = "=", "\x1f"
+ESCAPES = (("\x1e", "\x1e0"), (END, "\x1e1"))
+
+
+def shape_field(dimension: str) -> str:
+    """The NAME in `@shape(NAME)`, which groups by the shapes of that field; "" for any other dimension."""
+    match = re.fullmatch(r"(?s)@shape\((.+)\)", dimension)
+    return match[1] if match else ""
+
+
+def is_field(dimension: str) -> bool:
+    return dimension not in COMPUTED and not shape_field(dimension)
+
+
+def characters_of(dimension: str) -> int:
+    """The length to which the values of a dimension are truncated."""
+    return VALUE_CHARACTERS if is_field(dimension) else COMPUTED_CHARACTERS
+
+
+def key_of(values: Iterable[str | None]) -> str:
+    return "".join(END if value is None else PRESENT + _replaced(value, ESCAPES) + END for value in values)
+
+
+def values_of(key: str) -> list[str | None]:
+    unescapes = [(escaped, plain) for plain, escaped in reversed(ESCAPES)]
+    return [_replaced(part[1:], unescapes) if part else None for part in key.split(END)[:-1]]
+
+
+def _replaced(text: str, replacements: Iterable[tuple[str, str]]) -> str:
+    for old, new in replacements:
+        text = text.replace(old, new)
+    return text

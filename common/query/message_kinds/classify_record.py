@@ -1,0 +1,201 @@
+"""Computes the kind of a record, which is the class of similar messages that users see as `@record(kind)`.
+
+Internally, a kind is a *key*: a *form*, a tab and a *signature*, of which either may be missing. The form is the text
+with its varying values masked, and similar forms may be merged into a template. The signature must match exactly.
+
+| the record has | form               | signature                                 | users see                  |
+| -------------- | ------------------ | ----------------------------------------- | -------------------------- |
+| a failed unit  |                    | its name                                  | `shop.service failed`      |
+| a fingerprint  |                    | that of a Sentry event                    | `[bank, timeout]`          |
+| an exception   |                    | `@error(kind)` with its code              | `Error at a.js:f (EPIPE)`  |
+| a request      |                    | the method, the path's shape, the status  | `POST /cart/* 500`         |
+| anything else  | `took 0 ms`        | for rules, the columns that it names      | `took <#> ms`              |
+"""
+
+import functools
+import re
+from collections.abc import Iterable, Mapping
+from typing import Literal
+
+from common.formats import root_cause_exception, sentry_fields
+from common.formats.exceptions import sentry_events, stable_message_parts
+from common.protocol.log_message import FieldValue
+from common.query import exception_dimensions, masking_for_patterns
+from common.query.exception_dimensions import (
+    AFTER_DOUBTFUL_NAME,
+    BEFORE_NAMES,
+    BEFORE_SIGNATURE,
+    CACHED_FORMS,
+    ErrorFeatures,
+)
+from common.query.message_kinds import http_requests
+from common.query.message_kinds.http_requests import ABSENT, Request
+from common.query.text_normalisation import FAILED_UNIT, as_text
+from common.text.lazy_regex import lazy_regex
+
+SIGNATURE_CHARACTERS = masking_for_patterns.FORM_CHARACTERS - len(BEFORE_SIGNATURE)
+
+Category = Literal["exception", "request", "pattern"]
+
+_ERROR_FIELD = lazy_regex(r"(?i)(?:^|\.)(?:err(?:or)?|exception)(?:[._]?(?:message|msg|errmsg))?$")
+_CODE = lazy_regex(r" \(([^()]+)\)$")
+_MADE_UP_ERROR = lazy_regex(r"failed with status code \d+")  # pino-http adds this exception to each 5xx.
+_WRAPPER_TYPE = lazy_regex(r"\.(?:[a-z]+Error|errorString)$")  # Go's generic types, such as `fmt.wrapError`
+
+# An error may name the affected user, as in "tariff of ann: connection refused" or "user ann not found".
+_PERSON = r"(?:user|customer|account|member|tenant|patient|client|guest) "
+_NAME = rf"(?!{stable_message_parts.TROUBLE}|(?:not|is|was|has|does)\b)[^\W\d][\w.-]*+"
+_SUBJECT = lazy_regex(
+    rf"\b(?:\w++ (?:of|for) |{_PERSON}){_NAME}(?=(?: failed)?: )"
+    rf"|\b{_PERSON}{_NAME}(?= (?:not|is|was|has|does|already)\b)"
+)
+# In "health check for redis failed", that place names a part of the system instead, which tells problems apart.
+_SYSTEM_PART = lazy_regex(
+    r"^(?:out|wait|(?:health)?check|probe|ping|connect|pool|client|lookup|backup|job|task|start|init|deploy|config)"
+    r"\w* (?:of|for) "
+    r"|(?:sql|db|database|postgres|redis|kafka|mongo|mq|search|cache|queue|smtp|ldap|storage|service|server|api)$"
+)
+
+
+def key_of(text: str, fields: Mapping[str, FieldValue], *, as_earlier: bool = False) -> str:
+    """Return the key that identifies a record's kind (class of similar messages), given its text and its fields.
+
+    The key comes from the record's exception, its HTTP request, or the *forms* of its text and its error field. A form
+    is a text with its varying values masked, such as "took 0 ms". With `as_earlier`, exceptions are read as release
+    0.7.0 did.
+    """
+    features = features_of(text, fields, as_earlier=as_earlier)
+    error = next((as_text(fields[name]) for name in error_fields(fields)), "")
+    error_form = masking_for_patterns.form_of(error) if error else ""
+    if not error_form and features.cause:
+        error_form = masking_for_patterns.form_of(features.cause)
+    return combined(features, http_requests.request_in(fields), masking_for_patterns.form_of(text), error_form)
+
+
+def features_of(text: str, fields: Mapping[str, FieldValue], *, as_earlier: bool = False) -> ErrorFeatures:
+    """Work out what a failed systemd unit or an exception in a record contributes to its key.
+
+    A failed unit or an exception with a type identifies the kind by itself, so the record's text does not count.
+    """
+    if unit := as_text(fields.get(FAILED_UNIT, "")):
+        return ErrorFeatures(" ".join([*unit.split(), "failed"])[:SIGNATURE_CHARACTERS], counts_text=False)
+    cause = root_cause_exception.root_cause(text, fields, as_earlier=as_earlier)
+    code = f" ({cause.code})" if cause and cause.code else ""
+    if fingerprint := sentry_events.custom_fingerprint(fields):
+        return exception_dimensions.fingerprint_features(fingerprint, cause.default_kind + code if cause else "")
+    if not (cause and cause.type):
+        return exception_dimensions.untyped_features(text, fields, cause, per_frame=False)
+
+    # A made-up error, or a mere wrapper without a stack frame, does not identify the problem, so it adds nothing.
+    if _MADE_UP_ERROR.fullmatch(cause.message) or (not cause.frame and _WRAPPER_TYPE.search(cause.type)):
+        return ErrorFeatures()
+    return ErrorFeatures(
+        exception_dimensions.signature_of(cause, code)[:SIGNATURE_CHARACTERS],
+        counts_text=False,
+        has_trace=bool(cause.frame),
+    )
+
+
+def with_code(line: str, key: str) -> str:
+    """The printed line of an exception, with the code in its key if the line does not show that."""
+    code = _CODE.search(spelled(key))
+    return line + code[0] if code and code[1] not in line else line
+
+
+def error_fields(names: Iterable[str]) -> list[str]:
+    """The fields that may have the text of an error: ERROR_FIELDS first, then nested ones like `attr.error`."""
+    present = set(filter(_ERROR_FIELD.search, names)) - {sentry_fields.EXCEPTION}  # That one holds frames as JSON.
+    usual = [name for name in root_cause_exception.ERROR_FIELDS if name in present]
+    return usual + sorted(present.difference(usual))
+
+
+def combined(features: ErrorFeatures, request: Request | None, form: str, error_form: str) -> str:
+    """Build the key of a record's kind from its error, its HTTP request, and the forms of its text and error field.
+
+    A *form* is a text with its varying values masked. `features.signature` names the error, and identifies the kind by
+    itself if `counts_text` is False, as for an exception with a type. Next comes the request, as "GET /cart 500", if
+    the text says nothing more. Otherwise the key is the pattern of the text.
+    """
+    # In an access log line, an exception without a trace is only a word in a visitor's URL.
+    is_visitors_text = request is not None and not features.has_trace and http_requests.is_access_line(form)
+    if not features.counts_text and not is_visitors_text:
+        return exact(features.signature)
+    if request and _text_adds_nothing(request, form):
+        if not http_requests.names_cause(error_form):
+            return exact(request.kind)
+        # The error field names a cause. Use that alone, because with the whole line each browser would be a kind.
+        if http_requests.is_access_line(form) or form.startswith("{"):
+            form = error_form
+    pattern = _pattern(form, error_form)
+    return f"{pattern}{BEFORE_SIGNATURE}{features.signature}" if pattern and features.signature else pattern
+
+
+def exact(kind: str) -> str:
+    """The key for the kind of an exception or a request, or for a template of requests."""
+    return BEFORE_SIGNATURE + kind
+
+
+def listed(key: str) -> str:
+    """Reduce a key to what `@record(kind)` distinguishes, by removing the details that only alert rules need."""
+    form, _, signature = key.partition(BEFORE_SIGNATURE)
+    if form or not signature:
+        return form
+    return exact(signature.removesuffix(AFTER_DOUBTFUL_NAME).replace(BEFORE_NAMES, ""))
+
+
+def spelled(key: str) -> str:
+    """The value of `@record(kind)` for a key, or for a template of keys."""
+    form, _, kind = listed(key).partition(BEFORE_SIGNATURE)
+    return kind or masking_for_patterns.spelled(form)
+
+
+def shown(key: str, example: str = "") -> str:
+    """A key for people; see `masking.shown`."""
+    form, _, kind = listed(key).partition(BEFORE_SIGNATURE)
+    return kind or masking_for_patterns.shown(form, example)
+
+
+def request_of(key: str) -> Request | None:
+    return Request.parse(key.removeprefix(BEFORE_SIGNATURE)) if key.startswith(BEFORE_SIGNATURE) else None
+
+
+def category_of(key: str) -> Category:
+    if not key.startswith(BEFORE_SIGNATURE):
+        return "pattern"
+    return "request" if request_of(key) else "exception"
+
+
+def _text_adds_nothing(request: Request, form: str) -> bool:
+    """True if the form of a text says no more than the fields of its request."""
+    if request.path == ABSENT:  # Many other records have a field such as `status` or `code`.
+        return http_requests.is_access_line(form)
+    return not http_requests.says_more(form)
+
+
+@functools.lru_cache(CACHED_FORMS)
+def _pattern(form: str, error_form: str) -> str:
+    """Combine the forms (texts with masked values) of a message and of its error field into the pattern of its kind.
+
+    If the message reports an error, users' names and quoted values are masked too, so that "user ann not found" and
+    "user bob not found" are one kind.
+    """
+    full_form = masking_for_patterns.with_error(form, error_form)
+
+    # It is an error if the error field added something, or the text has "err" or a phrase such as "not found".
+    is_error = full_form != form or "err" in full_form or bool(stable_message_parts.gist_of(full_form))
+
+    # Quotes stay if they hold identifiers, such as a column's name, and in JSON, where everything is quoted.
+    masks_quotes = is_error and not stable_message_parts.names_in(full_form) and not full_form.startswith("{")
+    if is_error:
+        full_form = _SUBJECT.sub(_without_name, full_form)
+    return exception_dimensions.without_values(full_form, masks_quotes=masks_quotes)[
+        : masking_for_patterns.FORM_CHARACTERS
+    ]
+
+
+def _without_name(subject: re.Match[str]) -> str:
+    return (
+        subject[0]
+        if _SYSTEM_PART.search(subject[0])
+        else f"{subject[0].rpartition(' ')[0]} {masking_for_patterns.VALUE}"
+    )

@@ -1,0 +1,188 @@
+"""Merges similar kinds of messages into the rows that a list of kinds or patterns shows.
+
+A kind is identified by its *key* (see `classify_record`). A row is a *template*, such as `GET /products/<*> 500`, with
+the keys that it covers. A *flood* is a row for very many paths with one status, as a scanner or an outage causes, and
+has the path `/<*>`. A plain form is a key too, so this module also serves for patterns.
+"""
+
+import itertools
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterable, Iterator, Mapping
+
+from common.query import masking_for_patterns
+from common.query.condition_tree import compiled
+from common.query.message_kinds import classify_record, merging_url_paths
+from common.query.message_kinds.http_requests import Request
+from common.query.message_kinds.wildcard_matching import ANY, ANY_PATH, expression_of
+from common.query.reducers import message_templates
+from common.query.reducers.message_templates import Paced, Seen
+
+# The query of a flood excludes the other rows with its status, and a query has limits. Further rows join the flood.
+ROWS_BESIDE_FLOOD = 40
+CHARACTERS_BESIDE_FLOOD = 2_500
+
+Row = tuple[str, list[str]]  # a template, and its keys
+
+
+def merged(counts: Mapping[str, int], paced: Paced = iter) -> Iterator[Row]:
+    """Yield (template, keys) for each row, given the number of messages of each key.
+
+    An exception is always its own row. Similar text patterns are merged, and so are similar requests with the same
+    status. `paced` wraps long loops, so that other work can run in between.
+    """
+    forms = []
+    by_status = defaultdict[str, dict[Request, int]](dict)
+    for key in paced(counts):
+        if request := classify_record.request_of(key):
+            by_status[request.status][request] = counts[key]
+        elif classify_record.category_of(key) == "exception":
+            yield key, [key]
+        else:
+            forms.append(key)
+    yield from message_templates.merged(forms, paced)
+    for of_status in paced(by_status.values()):
+        for template, members in paced(_merged_requests(of_status).items()):
+            yield classify_record.exact(template.kind), [classify_record.exact(member.kind) for member in members]
+
+
+def new_among(recent: Mapping[str, Seen], earlier: Mapping[str, Seen], paced: Paced = iter) -> Iterator[Row]:
+    """Yield (template, keys) for the `recent` kinds of messages that are new, because nothing like them came `earlier`.
+
+    A key identifies a kind, and a template such as `GET /products/<*> 500` merges similar keys. A request is not new if
+    it would share a template with an earlier one. Neither is a *flood*, the row `/<*>` for very many paths with one
+    status, if scanners had already caused one with that status.
+    """
+
+    def patterns(seen: Mapping[str, Seen]) -> dict[str, Seen]:
+        return {key: seen[key] for key in paced(seen) if classify_record.category_of(key) == "pattern"}
+
+    # Text patterns have their own test of similarity.
+    recent_patterns = patterns(recent)
+    yield from message_templates.new_among(recent_patterns, patterns(earlier), paced)
+
+    # Of the other unseen keys, drop the requests that share a template with an earlier request.
+    unseen = {key: recent[key].messages for key in paced(recent) if key not in earlier and key not in recent_patterns}
+    old_requests = set(_requests_among(paced(earlier)))
+    for key in _keys_merging_with(old_requests, _requests_among(unseen)):
+        unseen.pop(key, None)
+
+    # Merge the rest into rows, and leave out a flood if its status had a flood's worth of paths before.
+    old_paths = Counter(
+        request.status for request in old_requests if request.status in merging_url_paths.SCANNER_STATUSES
+    )
+    for template, its_keys in merged(unseen, paced):
+        if old_paths[_flood_status(template)] < merging_url_paths.FLOOD_PATHS:  # A further scanner is no news.
+            yield template, its_keys
+
+
+def _requests_among(keys: Iterable[str]) -> Iterator[Request]:
+    """Yield the request of each key that identifies a kind of HTTP request."""
+    return filter(None, map(classify_record.request_of, keys))
+
+
+def _keys_merging_with(old_requests: set[Request], new_requests: Iterable[Request]) -> Iterator[str]:
+    """Merge old and new requests into templates, and yield the keys of all that share a template with an old one."""
+    members_by_template = merging_url_paths.by_values([*old_requests, *new_requests])
+    for members in members_by_template.values():
+        if not old_requests.isdisjoint(members):
+            for member in members:
+                yield classify_record.exact(member.kind)
+
+
+def family_of(key: str) -> str:
+    """A key can fit only the templates of its own family."""
+    request = classify_record.request_of(key)
+    return request.status if request else message_templates.punctuation(key)
+
+
+def is_template(key: str) -> bool:
+    return (masking_for_patterns.ANY_WORD if classify_record.category_of(key) == "pattern" else ANY) in key
+
+
+def fits(key: str, template: str) -> bool:
+    """Check whether a key is covered by a template. A template without wildcards covers only itself."""
+    if not is_template(template):
+        return key == template
+    if classify_record.category_of(template) == "pattern":
+        return classify_record.category_of(key) == "pattern" and masking_for_patterns.fits(key, template)
+    return bool(compiled(expression_of(classify_record.spelled(template))).search(classify_record.spelled(key)))
+
+
+def first_of(template: str, oldest_first: Iterable[str]) -> str | None:
+    """The key with which a template began. A flood takes several paths, or one old 502 would hide a new outage."""
+    fitting = (key for key in oldest_first if fits(key, template))
+    return next(
+        itertools.islice(fitting, merging_url_paths.FLOOD_PATHS - 1 if _flood_status(template) else 0, None), None
+    )
+
+
+def excluded_from(template: str, rows: Mapping[str, Collection[str]], all_keys: Iterable[str]) -> list[str]:
+    """Return the keys and templates that the query for one row of a list of kinds must exclude.
+
+    A row's template, such as the *flood* `GET /<*> 404` for a scanner's many paths, may also match requests that have
+    rows of their own. `rows` has the keys of each template, where a key identifies one kind of request. Only templates
+    of requests with a wildcard (ANY) need exclusions.
+    """
+    request = classify_record.request_of(template)
+    if not request or ANY not in template:
+        return []
+
+    # Find the keys that match the template, but belong to other rows.
+    members = set(rows[template])
+    others = {key for key in all_keys if key.endswith(request.status) and key not in members and fits(key, template)}
+    if request.path != ANY_PATH:
+        return sorted(others)
+
+    # A flood may match very many keys. To keep the query short, name their rows instead where they have one.
+    covering_rows = [row for row, row_keys in rows.items() if not others.isdisjoint(row_keys)]
+    keys_without_row = others.difference(*(rows[row] for row in covering_rows))
+    return sorted([*covering_rows, *keys_without_row])
+
+
+def _flood_status(template: str) -> str:
+    """The status of a flood; "" for any other template."""
+    request = classify_record.request_of(template)
+    return request.status if request and request.path == ANY_PATH else ""
+
+
+def _merged_requests(counts: Mapping[Request, int]) -> dict[Request, list[Request]]:
+    """Group requests that have the same status into rows, and return the requests of each row's template.
+
+    Similar paths are merged first, as in `/products/<*>`. If many rows remain, as after a scanner or an outage, most of
+    them become one *flood* row, `/<*>`. Only those that stand out keep their own row.
+    """
+    rows = merging_url_paths.by_values(counts)
+    totals = {template: sum(map(counts.__getitem__, members)) for template, members in rows.items()}
+    flood = merging_url_paths.flood_among(totals)
+    if not flood:
+        return rows
+
+    flood.update(_rows_beyond_query_limits(rows.keys() - flood, totals))
+    # Excluding `/products/<*>` from the flood's query also excludes `/products/search`, so that keeps its own row.
+    for template in rows.keys() - flood:
+        if ANY in template.path:
+            flood -= _rows_matching(template, flood)
+
+    # Replace the flood's rows by a single one.
+    if flood:
+        members = [member for template in flood for member in rows.pop(template)]
+        rows.setdefault(merging_url_paths.flood_template(flood), []).extend(members)
+    return rows
+
+
+def _rows_beyond_query_limits(rows: set[Request], totals: Mapping[Request, int]) -> list[Request]:
+    """Return the least frequent `rows`, which must join a flood because its query cannot exclude so many rows."""
+    most_frequent_first = sorted(rows, key=lambda row: (-totals[row], row))
+    characters = 0
+    for index, row in enumerate(most_frequent_first):
+        characters += len(row.kind)
+        if index >= ROWS_BESIDE_FLOOD or characters > CHARACTERS_BESIDE_FLOOD:
+            return most_frequent_first[index:]
+    return []
+
+
+def _rows_matching(template: Request, rows: Iterable[Request]) -> set[Request]:
+    """Return those of `rows` that a template with a wildcard matches."""
+    expression = compiled(expression_of(template.kind))
+    fixed_prefix, _, _ = template.path.partition(ANY)
+    return {row for row in rows if row.path.startswith(fixed_prefix) and expression.search(row.kind)}

@@ -1,0 +1,194 @@
+"""Tells an alert rule which kinds of HTTP requests are new, so that a scanner's thousand paths do not each notify.
+
+Many rare paths with one status are a *flood* (see `merging_url_paths`). The rule does not remember these paths, which
+would fill its memory. It remembers one *stand-in* for them, the flood's template such as `<*> /<*> 404`. So a path of a
+flood is still reported when it recurs often enough to stand out.
+"""
+
+from collections import defaultdict
+from collections.abc import Iterator, Mapping
+from typing import NamedTuple
+
+from common.query.message_kinds import classify_record, merging_url_paths
+from common.query.message_kinds.http_requests import Request
+from common.query.message_kinds.wildcard_matching import ANY, ANY_PATH
+from common.query.reducers.seen_message_kinds import TEMPLATE_FORMS, FormRow, GroupForm, KnownKinds, MessageKind
+
+RECENT_MS = 600_000  # The count of an unknown request ends when it has not occurred for this long.
+COUNTED_REQUESTS = 3_000  # limit on the unknown requests that are counted
+
+_Group = tuple[str | None, ...]
+
+
+class _Recent(NamedTuple):
+    request: Request
+    messages: int
+    last_ms: int
+
+
+class NewRequests:
+    """Adds the rules for requests to those of a `KnownKinds`. All other keys pass through unchanged."""
+
+    def __init__(self, known: KnownKinds) -> None:
+        self._known = known
+        self._recent: dict[GroupForm, _Recent] = {}  # ordered by their last arrival
+        self._stand_ins: dict[GroupForm, list[GroupForm]] = {}  # for the keys of the last `new_kinds`
+
+    def count(self, key: GroupForm, messages: int, time_ms: int) -> None:
+        """Count newly arrived messages of an unknown kind of request. Other kinds are ignored.
+
+        It first evicts the counts that have been idle for RECENT_MS, or the oldest ones if there are too many.
+        """
+        request = _request_of(key)
+        if not request:
+            return
+        self._evict_counts(time_ms)
+
+        # Removing and inserting the key moves it to the end, so the dict stays ordered from oldest to newest.
+        earlier = self._recent.pop(key, None)
+        self._recent[key] = _Recent(request, messages + (earlier.messages if earlier else 0), time_ms)
+
+    def _evict_counts(self, now_ms: int) -> None:
+        """Drop the oldest counts until there is room for another one, and none has been idle for RECENT_MS."""
+        while self._recent:
+            oldest = next(iter(self._recent))
+            has_room = len(self._recent) < COUNTED_REQUESTS
+            is_fresh = now_ms - self._recent[oldest].last_ms < RECENT_MS
+            if has_room and is_fresh:
+                break
+            del self._recent[oldest]
+
+    def new_kinds(self, first_ms: Mapping[GroupForm, int]) -> list[MessageKind]:
+        """Return the kinds of messages that are new among some keys, oldest first.
+
+        `first_ms` has the time of each key's first message. Requests are grouped by status and merged into templates.
+        Other keys are judged by `KnownKinds`.
+
+        A scanner's many paths form one *flood*. They would fill the rule's memory, so `make_known` later remembers a
+        single *stand-in* key for them, which is chosen here.
+        """
+        self._stand_ins = {}
+        others = {}
+        unseen = defaultdict[tuple[_Group, str], dict[Request, int]](dict)
+        for key, time_ms in first_ms.items():
+            if not (request := _request_of(key)):
+                others[key] = time_ms
+            elif not self._known.has(key, time_ms):
+                unseen[key.group, request.status][request] = time_ms
+
+        # The floods of several statuses may share a stand-in. They are then one kind, with the first one's template.
+        by_stand_in: dict[GroupForm, MessageKind] = {}
+        for (group, status), times_ms in unseen.items():
+            for stand_in, kind in self._new_with_status(group, status, times_ms):
+                by_stand_in.setdefault(stand_in, MessageKind(kind.template, [])).forms.extend(kind.forms)
+        kinds = [*self._known.new_kinds(others), *by_stand_in.values()]
+        return sorted(kinds, key=lambda kind: (first_ms[kind.forms[0]], kind.template))
+
+    def make_known(self, key: GroupForm, time_ms: int) -> None:
+        """Add a key that has been judged, or its stand-in, to the known kinds."""
+        for known in self._stand_ins.get(key, [key]):
+            self._known.add(known, time_ms)
+
+    def _new_with_status(
+        self, group: _Group, status: str, first_ms: Mapping[Request, int]
+    ) -> Iterator[tuple[GroupForm, MessageKind]]:
+        """Yield (stand-in, kind) for each new kind among the unknown requests that have one group and status.
+
+        The requests are merged into templates such as `/products/<*>`. Very many rare paths, as from a scanner, form
+        the *flood* `/<*>`. A *stand-in* is the key that is remembered in place of a request, to save memory; they are
+        recorded in `self._stand_ins`. A flood is new unless its stand-in is already known. Any other template is new
+        unless one of its requests is known. `group` has the values of the rule's `by`.
+        """
+        for template, members in self._rows(group, status, first_ms).items():
+            unseen = sorted(filter(first_ms.__contains__, members), key=first_ms.__getitem__)
+            if not unseen:
+                continue
+            forms = [_key(group, request) for request in unseen]
+            began_ms = first_ms[unseen[0]]
+
+            if template.path == ANY_PATH:
+                stand_in = _flood_key(group, status)
+                is_new = self._judge_flood(stand_in, forms, status, began_ms)
+            else:
+                stand_in = forms[0]
+                is_new = self._judge_template([_key(group, member) for member in members], forms, began_ms)
+            if is_new:
+                yield stand_in, MessageKind(classify_record.exact(_shown_request(template, unseen).kind), forms)
+
+    def _judge_flood(self, stand_in: GroupForm, unseen: list[GroupForm], status: str, began_ms: int) -> bool:
+        """Record `stand_in` as the key to remember for the `unseen` requests of a flood. Return whether it is new."""
+        self._stand_ins |= {key: [stand_in] for key in unseen}
+        self._known.recognise(stand_in)
+        if self._known.has(stand_in, began_ms):
+            return False
+        # A proxy's status means an outage of real pages. Also remember some of those, or they would be reported again,
+        # one by one.
+        if status in merging_url_paths.PROXY_STATUSES:
+            self._stand_ins |= {key: [stand_in, key] for key in unseen[:TEMPLATE_FORMS]}
+        return True
+
+    def _judge_template(self, members: list[GroupForm], unseen: list[GroupForm], began_ms: int) -> bool:
+        """Return whether a template is new, which it is if none of its `members` is known.
+
+        If enough are known to recognise further paths, they are recorded as the keys to remember for the `unseen` ones.
+        """
+        known = [key for key in members if self._known.has(key, began_ms)]
+        if len(known) >= TEMPLATE_FORMS:
+            self._stand_ins |= dict.fromkeys(unseen, known[:TEMPLATE_FORMS])
+        return not known
+
+    def _rows(self, group: _Group, status: str, unseen: Mapping[Request, int]) -> dict[Request, list[Request]]:
+        """Merge the unseen, recent and known requests with one status into templates, and return the requests of each.
+
+        Unseen requests are being judged now, recent ones are unknown but were counted lately, and known ones are in the
+        rule's memory. The known ones only help to recognise which segments of a path vary. The result always has an
+        entry for the *flood* `/<*>`, which collects the many rare paths of a scanner, and may be empty.
+        """
+
+        def is_alike(key: GroupForm) -> bool:
+            return key.signature.endswith(status) and key.group == group
+
+        # An unseen request counts once, unless it has a recent count. Known requests join the templates without a
+        # count.
+        counts = dict.fromkeys(unseen, 1)
+        counts |= {recent.request: recent.messages for key, recent in self._recent.items() if is_alike(key)}
+        known = filter(None, map(_request_of, filter(is_alike, self._known.last_ms)))
+        rows = merging_url_paths.by_values([*counts, *known])
+
+        # Move the rows that form a flood, or are noise, into the flood's entry.
+        totals = {template: sum(counts.get(member, 0) for member in members) for template, members in rows.items()}
+        totals = {template: total for template, total in totals.items() if total}
+        noise = {row for row, total in totals.items() if merging_url_paths.is_noise(row, total)}
+        flood = merging_url_paths.flood_among(totals) | noise
+        rows[Request(ANY, ANY_PATH, status)] = [member for template in flood for member in rows.pop(template)]
+        return rows
+
+
+def _shown_request(template: Request, requests: list[Request]) -> Request:
+    """Return what a notification shows for some new requests: a single one as itself, and several by a template."""
+    if len(requests) == 1:
+        return requests[0]
+    if template.path == ANY_PATH:
+        return merging_url_paths.flood_template(requests)
+    return template
+
+
+def with_stand_in(row: FormRow) -> FormRow:
+    """Return a row of past messages as a rule should learn it: a scanner's path is replaced by its stand-in."""
+    request = _request_of(row.key)
+    if request and merging_url_paths.is_noise(request, row.messages):
+        return row._replace(key=_flood_key(row.key.group, request.status))
+    return row
+
+
+def _flood_key(group: _Group, status: str) -> GroupForm:
+    """The stand-in of a flood. One scanner gets several statuses, so these share one."""
+    return _key(group, Request(ANY, ANY_PATH, "404" if status in merging_url_paths.SCANNER_STATUSES else status))
+
+
+def _request_of(key: GroupForm) -> Request | None:
+    return None if key.form else Request.parse(key.signature)
+
+
+def _key(group: _Group, request: Request) -> GroupForm:
+    return GroupForm(group, "", request.kind)

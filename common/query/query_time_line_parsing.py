@@ -1,0 +1,147 @@
+"""Applies a line format to one stored message at query time, as ingestion would have done with that format.
+
+It serves the stage `| format NAME`. A stored message has the fields of its sender, and those that ingestion has
+*guessed* from its text. The format's values replace the guesses that they contradict, but never the sender's fields. In
+that case the format's value is named NAME_extracted.
+"""
+
+import itertools
+import json
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from typing import Any
+
+from common.formats.ansi_colours import without_colours
+from common.formats.line_prefixes import Hosts
+from common.formats.lines.builtin.access import access_line
+from common.formats.lines.compile_and_parse import CompiledFormat
+from common.formats.lines.format_schema import FORMAT_FIELD
+from common.formats.lossless_values import unique
+from common.formats.timestamps import Timestamps
+from common.formats.unwrap_inner_message import CRI, JSON, Layer, as_unicode, layers
+from common.protocol.log_message import FieldValue
+from common.query import line_format_to_record
+from common.query.log_levels import level_of
+from common.query.text_normalisation import EXTRACTED, GUESS_END, as_text, composed
+
+MOST_PAIRS = 1_000  # limit on the fields that one line names itself
+
+Fields = dict[str, FieldValue]
+
+_decode = json.JSONDecoder(strict=False, parse_constant=str, object_pairs_hook=unique).decode
+
+
+def given_fields(line_format: CompiledFormat, text: str, stored: Mapping[str, FieldValue]) -> Fields | None:
+    """Parse a stored message with a line format, for `| format NAME`, and return the fields to add or to replace.
+
+    `stored` has the fields that the message already has. The format's values replace those that ingestion only
+    *guessed* from the text, but never those from the sender. A *layer* is one level of wrapping around the message,
+    such as Docker's JSON. The result is None if the text does not match the format. A format without a pattern only
+    adds its `extras` and its level.
+    """
+    if text.isspace():
+        return None
+    hosts = Hosts({as_text(stored["host"])} if "host" in stored else set())
+    all_layers = layers(text, _json_in, hosts, skips_colours=True)
+    if not line_format.has_pattern:
+        inner = next((layer.message for layer in reversed(all_layers) if layer.message), text)
+        return _extras_and_level(line_format, inner, stored)
+
+    # Match the format against the innermost message of a container's or a JSON wrapper, or else the whole text.
+    wrappers = [layer for layer in all_layers if layer.syntax in (CRI, JSON) and layer.message]
+    line = as_unicode(wrappers[-1].message) if wrappers else text
+    fit = line_format.fit(line, Timestamps(), hosts)
+    if not fit:
+        return None
+
+    innermost = all_layers[-1]
+    # Set aside the stored values that the format contradicts, if ingestion had only guessed them.
+    named = line_format_to_record.named_fields(fit)
+    pairs = line_format_to_record.inner_fields(fit, _json_in)
+    contradicted = [name for name, value in (pairs | named).items() if stored.get(name, value) != value]
+    guesses = _guessed_fields(contradicted, line, innermost, stored) if contradicted else ()
+    known = {name: value for name, value in stored.items() if name not in guesses}
+
+    # Build the result: the format's name, the displaced fields of the prefix, the named fields, and the pairs.
+    given: dict[str, Any] = {FORMAT_FIELD: line_format.name}
+    for name, value in innermost.prefix.items():
+        # If a stored field came from a prefix such as syslog's, and the format finds another value in the line, the
+        # stored one moves to `prefix.NAME`.
+        is_stored = stored.get(name) == value
+        is_contradicted = named.get(name, value) != value
+        if name != "time" and is_stored and is_contradicted:
+            given[f"prefix.{name}"] = known.pop(name, value)
+    given |= _new_fields(known, named)
+    if pairs:
+        given |= line_format_to_record.pairs_beside(text, known | given, pairs, MOST_PAIRS, _as_json_text)
+    return _as_stored(given)
+
+
+def _extras_and_level(line_format: CompiledFormat, message: str, stored: Mapping[str, FieldValue]) -> Fields:
+    """Return the fields that a format without a pattern gives a message: its `extras`, and a corrected level."""
+    extras = line_format_to_record.typed_fields(line_format.extras_in(without_colours(message)))
+    given = _new_fields(stored, extras)
+    level = line_format_to_record.level_correction(line_format, {**stored, **given}, has_level=False)
+    return _as_stored(given | level)
+
+
+def _new_fields(known: Mapping[str, Any], fields: Mapping[str, Any]) -> dict[str, Any]:
+    """The fields that say something new, under names that are free."""
+    renamed = {
+        line_format_to_record.free_name(known, name, value, _as_json_text): value for name, value in fields.items()
+    }
+    return {name: value for name, value in renamed.items() if name not in known}
+
+
+def _guessed_fields(names: Sequence[str], line: str, innermost: Layer, stored: Mapping[str, FieldValue]) -> set[str]:
+    """Return those of `names` whose stored values ingestion has parsed from the text, rather than got from the sender.
+
+    Nothing records that for most fields, so the default parsers are run again, and their results are compared with
+    `stored`. `innermost` is the innermost layer of the text, inside any JSON wrappers.
+    """
+    request = access_line(innermost.source.partition("\n")[0])
+    guessed = dict(request[0]) if request else line_format_to_record.logged_pairs(innermost.message or innermost.source)
+    if innermost.syntax is not JSON:
+        guessed |= innermost.members
+    # 6 (info) is the journal's default priority, in which case ingestion takes the level from the text.
+    if stored.get("PRIORITY") == "6":
+        guessed["level"] = level_of(line, {})
+
+    of_earlier_format = _fields_of_ingestion_format(line, stored)
+
+    parsed_names = set()
+    for name in names:
+        if name + EXTRACTED in stored:  # The parsed value went there, so this field is the sender's.
+            continue
+        if name in of_earlier_format or guessed.get(name) == stored[name]:
+            parsed_names.add(name)
+    return parsed_names
+
+
+def _fields_of_ingestion_format(line: str, stored: Mapping[str, FieldValue]) -> list[str]:
+    """Return the names of the stored fields that a line format made at ingestion, if one was applied."""
+    # They are stored between FORMAT_FIELD and GUESS_END.
+    following = list(itertools.dropwhile(lambda name: name != FORMAT_FIELD, stored))
+    if GUESS_END in following:
+        return following[: following.index(GUESS_END)]
+    # Without GUESS_END the sender's fields may follow too, so only those whose values occur in the line count.
+    return [name for name in following if name == "level" or as_text(stored[name]) in line]
+
+
+def _as_stored(fields: Mapping[str, Any]) -> Fields:
+    """A message has no lists, and no halves of surrogate pairs, which JSON may escape."""
+    return {
+        composed(as_unicode(name)): value if isinstance(value, int | float) else as_unicode(_as_json_text(value))
+        for name, value in fields.items()
+    }
+
+
+def _as_json_text(value: object) -> str:
+    return value if isinstance(value, str) else json.dumps(value, ensure_ascii=False, separators=(",", ":"))
+
+
+def _json_in(text: str) -> object:
+    if (text := text.strip()).startswith("{"):
+        with suppress(ValueError, RecursionError):
+            return _decode(text)
+    return None

@@ -1,0 +1,62 @@
+"""Reads the marks, and the occurrences to which they apply, on behalf of a request.
+
+The functions here raise ServiceError if no node answers.
+"""
+
+from collections.abc import Callable, Iterable, Sequence
+
+from common import ids
+from common.analysis.error_marks.error_states import Occurrences, occurrences_in, occurrences_plan
+from common.analysis.error_marks.mark_storage import MARK_STORES, StoredMark, marks_in_force
+from common.errors import NotUpgradedError
+from common.protocol.search import Search
+from common.query.protocol.tables import Tabulate, encoded_plan
+from common.telemetry.metrics import Timing
+from facade.client import replicated_objects
+from facade.client.client import Client
+from facade.query.client.table_queries import tabulate
+
+WITHOUT_RECORD_VALUES = (
+    "Environments and releases are missing, and marks that depend on them hide nothing, until the upgrade is finished."
+)
+
+
+def read_marks(client: Client, timing: Timing) -> list[StoredMark]:
+    """Return the marks that are in force in the topics of a client."""
+    entries = (entry for store in MARK_STORES for entry in replicated_objects.read(client, store, timing).values())
+    return marks_in_force(entries, client.topics, ids.now_ms())
+
+
+class OccurrenceReader:
+    """Reads tables of occurrences for one request.
+
+    Attributes:
+        has_record_values: False once `read_if_possible` has had to do without environments and releases.
+    """
+
+    def __init__(self, client: Client, timing: Timing, must_end: Callable[[], bool]) -> None:
+        self.has_record_values = True
+        self._client = client
+        self._timing = timing
+        self._must_end = must_end
+
+    def read(self, search: Search, after: str = "", before: str = "", step_ms: int = 0) -> Sequence[Occurrences]:
+        """Return the occurrences of a search's matches between two ids, or in the whole log."""
+        plan = occurrences_plan(step_ms, with_record_values=self.has_record_values)
+        request = Tabulate(after=after, before=before, search=search, plan=encoded_plan(plan))
+        with tabulate(self._client, request, self._timing, self._must_end) as table:
+            return list(occurrences_in(plan, self._client.scheduler.paced(table.rows())))
+
+    def read_if_possible(
+        self, search: Search, after: str = "", before: str = "", step_ms: int = 0
+    ) -> Sequence[Occurrences]:
+        """Like `read`, but leave out environments and releases if only nodes of 0.8.0 answer."""
+        try:
+            return self.read(search, after, before, step_ms)
+        except NotUpgradedError:
+            self.has_record_values = False
+            return self.read(search, after, before, step_ms)
+
+    def applicable(self, marks: Iterable[StoredMark]) -> list[StoredMark]:
+        """Return the marks that can be applied to the occurrences that were read."""
+        return [mark for mark in marks if self.has_record_values or not mark.reads_record_values]

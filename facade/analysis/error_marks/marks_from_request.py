@@ -1,0 +1,169 @@
+"""Turns the body of `POST /v1/marks` into the marks to store, which should hide no more than the user has pointed at.
+
+A mark can be limited to an environment and can except kinds. It cannot express any other condition of the user's query,
+because it must hold no text of a message. So the lines that it covers beyond that query are counted and reported.
+"""
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from common.analysis.error_marks.error_states import MarkVerdicts, Occurrences
+from common.analysis.error_marks.mark_storage import (
+    MOST_EXCEPTIONS,
+    MOST_RELEASES,
+    MarkIndex,
+    StoredMark,
+    environment_key,
+)
+from common.analysis.error_marks.message_kind_hashes import HashedKinds, release_hash_of
+from common.analysis.error_marks.search_conditions import names_environment, narrowed_search, of_error
+from common.errors import RequestError
+from common.protocol.search import NO_SEARCH, Search
+from common.query.group_by_dimensions import VALUE_CHARACTERS
+from common.text.plurals import counted
+from facade.analysis.error_marks.lookup import OccurrenceReader
+from facade.analysis.error_marks.schema import MarkRequest
+
+MOST_ENVIRONMENTS = 20  # One request makes marks for at most this many environments.
+
+
+class MarkDraft(NamedTuple):
+    """The marks to store, the number of lines that they cover although the query excludes them, and any warnings."""
+
+    marks: list[StoredMark]
+    outside_query: int
+    notes: list[str]
+
+
+def draft_marks(
+    body: MarkRequest,
+    query: Search | None,
+    wide_marks: list[StoredMark],
+    present: Mapping[str, StoredMark],
+    reader: OccurrenceReader,
+) -> MarkDraft:
+    """Build the marks that a request asks for, as narrow as its query allows.
+
+    Raises RequestError if that is impossible.
+
+    A *mark* is a decision to ignore or resolve a kind of error in one service. If the user was looking at
+    `environment=staging`, the mark must not hide the error in production. So the query is run, and the marks are
+    limited to the environments and kinds that it finds.
+
+    Args:
+        body: the request.
+        query: the parsed `body.query`, if there is one.
+        wide_marks: a mark on the whole kind for each topic of the request.
+        present: the marks in force, by id.
+        reader: reads the lines of the error, which only `query` and `next_release` need.
+    """
+    if HashedKinds.of(body.excepted).covers(body.kind):
+        raise RequestError("except covers the kind itself, so the mark would apply to nothing")
+    marks = _excepting(wide_marks, body.excepted)
+    if query is None and not body.next_release:
+        marks = _in_environment(marks, body.environment)
+        return MarkDraft(marks, 0, _overruled(marks, body.kind, present))
+
+    # Count all lines of the error, whatever the query says. Old nodes cannot report environments and releases. `read`
+    # then fails, while `read_if_possible` does without them.
+    has_environments = body.environment is not None or (query is not None and names_environment(query))
+    read = reader.read if has_environments or body.next_release else reader.read_if_possible
+    condition = of_error(body.kind, body.service)
+    all_lines = _covered(marks, read(narrowed_search(NO_SEARCH, condition)))
+    marks = _in_environment(marks, body.environment)
+    found: list[Occurrences] = []
+    outside_query = 0
+    notes = []
+    if query is not None:
+        # This is read second, so that a line which arrives in between does not seem to be outside the query.
+        found = _covered(marks, reader.read(narrowed_search(query, condition)))
+        if not found:
+            raise RequestError("the query finds no line of this kind and service, so nothing was marked")
+        if has_environments and body.environment is None:
+            marks = [mark for name in _environments(found) for mark in _in_environment(marks, name)]
+
+        # A kind with wildcards covers several exact kinds. Except those that the query does not find.
+        unfound = {lines.kind for lines in _covered(marks, all_lines)} - {body.kind, *(lines.kind for lines in found)}
+        if len(unfound) + len(body.excepted) <= MOST_EXCEPTIONS:
+            marks = _excepting(marks, [*body.excepted, *unfound])
+        outside_query = max(_count(_covered(marks, all_lines)) - _count(found), 0)
+    if outside_query:
+        notes.append(
+            f"The mark also covers {counted(outside_query, 'line')} that the query excludes, because it applies to the "
+            "whole kind in its service, and can be limited only to an environment."
+        )
+
+    if body.next_release:
+        # Releases count from all environments: one that had the error in staging does not fix it in production.
+        known = _known_releases([*_covered(_in_environment(marks, None), all_lines), *found], marks, present)
+        if len(known) > MOST_RELEASES:
+            notes.append(f"The mark remembers only the latest {MOST_RELEASES:,} releases; an older one counts as new.")
+        marks = [replace(mark, releases=frozenset(known[:MOST_RELEASES])) for mark in marks]
+    return MarkDraft(marks, outside_query, [*notes, *_overruled(marks, body.kind, present)])
+
+
+def _overruled(marks: Sequence[StoredMark], kind: str, present: Mapping[str, StoredMark]) -> list[str]:
+    """Return a warning if one of the new `marks` resolves an error that an existing mark in `present` ignores.
+
+    A resolved error is meant to come back when it occurs again, but the other mark would keep it hidden.
+    """
+    resolutions = [mark for mark in marks if mark.state == "resolved"]
+    if not resolutions:
+        return []
+    replaced = {mark.id for mark in marks}
+    others = MarkIndex(mark for mark_id, mark in present.items() if mark_id not in replaced)
+    for mark in resolutions:
+        other = others.find(mark.scope, kind, mark.environment)
+        if other and other.state == "ignored":
+            return [f"The mark {other.id} ignores this error, so it cannot come back until you remove that mark."]
+    return []
+
+
+def _excepting(marks: Iterable[StoredMark], kinds: Sequence[str]) -> list[StoredMark]:
+    excepted = HashedKinds.of(kinds) if kinds else None
+    return [replace(mark, excepted=excepted) for mark in marks]
+
+
+def _in_environment(marks: Iterable[StoredMark], name: str | None) -> list[StoredMark]:
+    return [replace(mark, environment=name and name[:VALUE_CHARACTERS]) for mark in marks]
+
+
+def _covered(marks: Iterable[StoredMark], occurrences: Iterable[Occurrences]) -> list[Occurrences]:
+    return list(filter(MarkVerdicts(marks).mark_of, occurrences))
+
+
+def _count(occurrences: Iterable[Occurrences]) -> int:
+    return sum(lines.messages for lines in occurrences)
+
+
+def _environments(found: Iterable[Occurrences]) -> list[str]:
+    """Return the distinct environments of some lines, with "" for those that have none."""
+    names = {environment_key(lines.environment): lines.environment or "" for lines in found}
+    if len(names) > MOST_ENVIRONMENTS:
+        raise RequestError(
+            f"the query finds the error in over {MOST_ENVIRONMENTS} environments; name fewer, or none to mark all"
+        )
+    return sorted(names.values())
+
+
+def _known_releases(
+    occurrences: Iterable[Occurrences], marks: Iterable[StoredMark], present: Mapping[str, StoredMark]
+) -> list[str]:
+    """Return the hashes of the releases that have had an error, the latest first. Raises RequestError if there is none.
+
+    They include those that the replaced marks remember, because retention may have removed their lines since.
+    """
+    newest_first = sorted(occurrences, key=lambda lines: -lines.last_ms)
+    known = [release_hash_of(lines.release) for lines in newest_first if lines.release]
+    for mark in marks:
+        if replaced := present.get(mark.id):
+            known += sorted(replaced.releases or ())
+    if not known:
+        raise RequestError(
+            "no line of this error has a release, so it cannot be resolved in the next one; "
+            "resolve it without that option, or log the release in a field such as release, service.version or "
+            "app_version (a plain version=1.1 does not count, because it may be the version of a protocol)"
+        )
+    return list(dict.fromkeys(known))

@@ -1,0 +1,195 @@
+"""Writes the page of an error as Markdown, for a ticket or a coding agent. It does no I/O.
+
+Anybody who can cause a log line controls its text. So everything from the log stands in a code span or a fenced block,
+whose delimiter is longer than any run of backticks in it. There it cannot become a link, an image, HTML or a heading.
+"""
+
+import re
+from collections.abc import Iterable, Iterator
+
+from msgspec import json
+
+from common.formats import sentry_fields
+from common.formats.ansi_colours import without_colours
+from common.query.text_normalisation import HIDDEN, NOTES
+from facade.analysis.error_page.schema import (
+    AffectedValue,
+    Breadcrumb,
+    ErrorPage,
+    Occurrence,
+    RaisedException,
+    RelatedLines,
+    StackFrame,
+)
+from facade.query.schema import KindMark, MessageBody
+
+NAMED_VALUES = 10  # A list of releases, environments or hosts names this many.
+NAMED_FRAMES = 10  # The summary of an exception names this many frames. The whole trace follows it.
+DETAILED_FRAMES = 3  # The source code and the variables of this many frames of the application are shown.
+BLOCK_CHARACTERS = 20_000
+VALUE_CHARACTERS = 500  # of a field, of an exception's message, and of a related line
+
+# Control characters, and those that separate lines or change the direction of text, but not tabs and line feeds
+_INVISIBLE = re.compile("[\x00-\x08\x0b-\x1f\x7f-\x9f\u2028\u2029\u202a-\u202e\u2066-\u2069]")
+
+
+def markdown_of(page: ErrorPage) -> str:
+    """The whole page as one document."""
+    blocks = [f"# {_code(page.title)}", *(f"> {note}" for note in page.notes), _bullets(_facts(page))]
+    if page.occurrence:
+        blocks += _occurrence(page.occurrence)
+    if page.related:
+        blocks += _related(page.related)
+    return "\n\n".join(blocks) + "\n"
+
+
+def _facts(page: ErrorPage) -> Iterator[str]:
+    """Yield a line for each fact that is known about the error as a whole."""
+    yield f"State: {page.state}" + "".join(f"; {_mark(mark)}" for mark in page.marks[:NAMED_VALUES])
+    if services := list(dict.fromkeys(source.service for source in page.sources if source.service)):
+        yield f"Services: {_listed(list(map(_code, services)))}"
+    yield f"Messages: {page.messages:,}" + (f", from {page.first} to {page.last}" if page.messages else "")
+    if page.trend:
+        counts = " ".join(map(str, page.trend.counts))
+        yield f"Trend, in steps of {page.trend.step_s:,} s from {page.trend.start}: {counts}"
+    if page.users is not None:
+        yield f"Users: {page.users:,}"
+    for label, values in (("Releases", page.releases), ("Environments", page.environments), ("Hosts", page.hosts)):
+        if values:
+            yield f"{label}: {_listed(list(map(_counted, values)))}"
+    yield f"Query: {_code(page.query)}"
+
+
+def _occurrence(occurrence: Occurrence) -> Iterator[str]:
+    """Yield the blocks about one message: its values, its causes in short, its text, its trace and its fields."""
+    message = occurrence.message
+    values = {name: getattr(occurrence.values, name) for name in occurrence.values.__struct_fields__}
+    yield f"## Occurrence at {message.time}"
+    yield _bullets([f"Id: {message.id}", *(f"{name.title()}: {_code(text)}" for name, text in values.items() if text)])
+    if occurrence.shortened:
+        yield f"This event was shortened to fit. It has lost some of: {_code(', '.join(occurrence.shortened))}"
+    stack = occurrence.stack
+    if stack:
+        yield "### Exceptions, the root cause first"
+        yield _fenced("\n".join(line for exception in stack.exceptions for line in _summary(exception)))
+    yield "### Message"
+    yield _fenced(message.msg)
+    if stack and stack.text not in message.msg:
+        yield "### Stack trace"
+        yield _fenced(stack.text)
+    if stack:
+        yield from _frame_details(stack.exceptions)
+    if occurrence.breadcrumbs:
+        yield "### Breadcrumbs, the oldest first"
+        yield _fenced("\n".join(map(_breadcrumb_line, occurrence.breadcrumbs)))
+    # The fields may be held as raw JSON bytes. Encoding and decoding them gives a plain dictionary.
+    fields = json.decode(json.encode(message.fields or {}))
+
+    # Leave out Threefold's internal fields (HIDDEN and NOTES), and the fields whose content is already shown.
+    shown = (sentry_fields.EXCEPTION, sentry_fields.BREADCRUMBS) if sentry_fields.FINGERPRINT in fields else ()
+    lines = [
+        f"{_one_line(name)} = {_one_line(value if isinstance(value, str) else json.encode(value).decode())}"
+        for name, value in fields.items()
+        if name not in HIDDEN and name not in NOTES and name not in shown and not (stack and value == stack.text)
+    ]
+    if lines:
+        yield "### Fields"
+        yield _fenced("\n".join(lines))
+
+
+def _frame_details(exceptions: list[RaisedException]) -> Iterator[str]:
+    """Yield the source code and the local variables of the application's innermost frames, if an event has them."""
+    frames = [frame for exception in exceptions for frame in exception.frames if frame.source or frame.variables]
+    for frame in [frame for frame in frames if frame.in_app][:DETAILED_FRAMES] or frames[:1]:
+        source = [f"{'>' if line.line == frame.line else ' '} {line.line:>4}  {line.text}" for line in frame.source]
+        variables = [f"{variable.name} = {variable.value}" for variable in frame.variables]
+        yield f"### In {_code(_place(frame))}"
+        yield from (_fenced("\n".join(map(_one_line, lines))) for lines in (source, variables) if lines)
+
+
+def _breadcrumb_line(breadcrumb: Breadcrumb) -> str:
+    details = (f"{detail.name}={detail.value}" for detail in breadcrumb.data)
+    parts = breadcrumb.time, breadcrumb.level, breadcrumb.category, breadcrumb.message, *details
+    return _one_line(" ".join(filter(None, parts)))
+
+
+def _summary(exception: RaisedException) -> Iterator[str]:
+    """Yield the line of an exception, and below it the application's frames, or else its innermost frame."""
+    yield _one_line(": ".join(filter(None, (exception.type, exception.message))) or "(no message)")
+    calls = [frame for frame in exception.frames if frame.path or frame.function]
+    named = [frame for frame in calls if frame.in_app][:NAMED_FRAMES] or calls[:1]
+    yield from (f"    at {_one_line(_place(frame))}{'' if frame.in_app else ' (library)'}" for frame in named)
+    if others := len(calls) - len(named):
+        yield f"    and {others:,} more {'frame' if others == 1 else 'frames'}"
+
+
+def _place(frame: StackFrame) -> str:
+    file = f"{frame.path}:{frame.line}" if frame.path and frame.line is not None else frame.path
+    return " in ".join(filter(None, (file, frame.function)))
+
+
+def _related(related: RelatedLines) -> Iterator[str]:
+    yield "## Lines of the same request" if related.by == "trace" else "## Lines before it from the same source"
+    yield _fenced("\n".join(map(_related_line, related.messages)), limit=None)
+    yield f"{'There are more lines. ' if related.more else ''}Query: {_code(related.query)}"
+
+
+def _related_line(message: MessageBody) -> str:
+    """One line for a message. An exception is named, because its trace is cut off or stands in a field."""
+    text = (message.text or message.msg).strip().partition("\n")[0]
+    parts = [message.time, message.service or "-", message.level or "-", text]
+    if message.error and message.error.summary not in text:
+        parts.append(f"[{message.error.summary}]")
+    return " ".join(map(_one_line, parts))
+
+
+def _mark(mark: KindMark) -> str:
+    author = f" by {_code(mark.author)}" if mark.author else ""
+    until = f" until {mark.until}" if mark.until else ""
+    state: str = "resolved in the next release" if mark.next_release else mark.state
+    if mark.environment is not None:
+        state += f" for {_code(mark.environment)}" if mark.environment else " for lines without an environment"
+    return f"{state} at {mark.time}{author}{until}"
+
+
+def _counted(entry: AffectedValue) -> str:
+    return f"{_code(entry.value)} ({entry.messages:,})"
+
+
+def _listed(items: list[str]) -> str:
+    more = f", and {len(items) - NAMED_VALUES:,} more" if len(items) > NAMED_VALUES else ""
+    return ", ".join(items[:NAMED_VALUES]) + more
+
+
+def _bullets(items: Iterable[str]) -> str:
+    return "\n".join(f"- {item}" for item in items)
+
+
+def _code(text: str) -> str:
+    """Put a text into a code span. It stays on one line, because a blank line or a heading would end the span."""
+    text = _visible(text).replace("\n", "\\n") or " "
+    delimiter = "`" * (_longest_backticks(text) + 1)
+    padding = " " if "`" in text else ""
+    return f"{delimiter}{padding}{text}{padding}{delimiter}"
+
+
+def _fenced(text: str, limit: int | None = BLOCK_CHARACTERS) -> str:
+    """Put a text into a fenced block. A longer one than `limit` keeps both ends, where a trace has its causes."""
+    text = _visible(text.replace("\r\n", "\n"))
+    if limit and len(text) > limit:
+        text = f"{text[: limit // 2]}\n[{len(text) - limit:,} characters are left out]\n{text[-limit // 2 :]}"
+    fence = "`" * max(_longest_backticks(text) + 1, 3)
+    return f"{fence}text\n{text}\n{fence}"
+
+
+def _one_line(text: str) -> str:
+    shortened = text if len(text) <= VALUE_CHARACTERS else f"{text[:VALUE_CHARACTERS]}…"
+    return shortened.replace("\n", "\\n")
+
+
+def _visible(text: str) -> str:
+    return _INVISIBLE.sub(lambda match: match[0].encode("unicode_escape").decode(), without_colours(text))
+
+
+def _longest_backticks(text: str) -> int:
+    return max(map(len, re.findall("`+", text)), default=0)

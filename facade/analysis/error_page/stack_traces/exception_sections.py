@@ -1,0 +1,110 @@
+"""Defines `TraceSection`, which collects the lines of one exception while a stack trace is being read.
+
+A reader puts each line of a trace into a section, either as part of a frame or as one of its other lines. So no text is
+lost, even if the reader does not understand it.
+"""
+
+import re
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+
+from msgspec.structs import replace
+
+from common.formats.exceptions.from_text import LINE_CHARACTERS
+from common.formats.exceptions.identifying_stack_frame import is_of_application
+from common.formats.stack_trace_languages.catalog import LANGUAGES
+from common.formats.stack_trace_languages.language_interface import Frame, Raised
+from facade.analysis.error_page.schema import RaisedException, StackFrame
+
+LINE_NUMBER = r"(?P<line>\d{1,9}+)(?!\d)"  # for the patterns of frames
+
+
+@dataclass
+class TraceSection:
+    """One exception of a trace.
+
+    Attributes:
+        head: the lines above its first frame.
+        frames: the innermost first, once the section is complete.
+        tail: the lines below its last frame so far.
+    """
+
+    type: str = ""
+    message: str = ""
+    head: list[str] = field(default_factory=list)
+    frames: list[StackFrame] = field(default_factory=list)
+    tail: list[str] = field(default_factory=list)
+
+    def add_line(self, line: str) -> None:
+        """Keep a line that is not a frame."""
+        (self.tail if self.frames else self.head).append(line)
+
+    def add_frame(self, frame: StackFrame) -> None:
+        """Append a frame. Any lines between it and the previous frame keep their place, as a frame with only a text."""
+        if any(map(str.strip, self.tail)):
+            self.frames.append(remark("\n".join(self.tail)))
+        self.tail = []
+        self.frames.append(frame)
+
+    def continue_frame(self, line: str) -> None:
+        """Add a line, such as one of source code, to the text of the last frame."""
+        self.frames[-1] = replace(self.frames[-1], text=f"{self.frames[-1].text}\n{line}")
+
+    def name(self, raised: Raised, *, until: str = "(?!)") -> None:
+        """Set this exception's type and its whole message, given `raised`, which has only the start of the message.
+
+        The rest is taken from `head`, the lines above the first frame. The message ends before the first line in which
+        the regular expression `until` is found. The default never matches, so it takes all lines, and "" takes none.
+        """
+        self.type = raised.type
+        self.message = raised.message
+
+        # Find the line on which the message begins. A logger may repeat it, so prefer the last one that has the type
+        # too.
+        lines_with_message = (index for index, line in enumerate(self.head) if raised.message in line)
+        index = max(lines_with_message, key=lambda index: (raised.type in self.head[index], index), default=None)
+        if not raised.message or index is None:
+            return
+        line = self.head[index]
+
+        # The parser saw only the first LINE_CHARACTERS of a long line, so restore the part that it cut off.
+        if len(line) > LINE_CHARACTERS and line[:LINE_CHARACTERS].rstrip().endswith(raised.message):
+            self.message = line[line.index(raised.message) :]
+        lines = [self.message]
+        for line in self.head[index + 1 :]:
+            if re.search(until, line[:LINE_CHARACTERS]):
+                break
+            lines.append(line)
+        self.message = "\n".join(lines).rstrip()
+
+    def read_as(self, language_name: str) -> Raised:
+        """Let the reader of a language find the exception in this section's lines, as it does for a kind."""
+        language = LANGUAGES[language_name]
+        shorten = language.shorten or (lambda line, characters: line[:characters])
+        lines = "\n".join([*self.head, *(frame.text for frame in self.frames)]).split("\n")
+        lines = [shorten(line, LINE_CHARACTERS) if len(line) > LINE_CHARACTERS else line for line in lines]
+        return language.read([line.rstrip() for line in lines])
+
+    def presented(self) -> RaisedException:
+        text = "\n".join([*self.head, *self.tail]).strip("\n")
+        return RaisedException(self.type, self.message, self.frames, text)
+
+
+def frame_of(path: str | None, function: str | None, line: str | int | None, text: str, language: str) -> StackFrame:
+    """Build a frame, and decide by the same rules as for a kind whether it is the application's."""
+    in_app = is_of_application(Frame(path or "", function or ""), language)
+    return StackFrame(path or None, function or None, None if line is None else int(line), in_app, text)
+
+
+def frame_in(line: str, patterns: Iterable[re.Pattern[str]], language: str) -> StackFrame | None:
+    """Parse a line with the first pattern that matches. Its groups may be `path`, `function` and `line`."""
+    for pattern in patterns:
+        if match := pattern.match(line[:LINE_CHARACTERS].rstrip()):
+            groups = match.groupdict()
+            return frame_of(groups.get("path"), groups.get("function"), groups.get("line"), line, language)
+    return None
+
+
+def remark(text: str) -> StackFrame:
+    """A frame for lines such as `... 12 more`, which stand among the frames but name no call."""
+    return StackFrame(None, None, None, in_app=False, text=text)

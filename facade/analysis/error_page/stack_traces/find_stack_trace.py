@@ -1,0 +1,139 @@
+"""Finds the stack trace of a message, in its text or in its fields, and assembles its exceptions.
+
+A structured logger may spread one chain over many fields: `err.stack` and `err.cause.stack`, or Monolog's
+`context.exception.class`, `.file`, `.trace` and `.previous.class`. So the fields are grouped by their *depth*, which is
+the number of words such as `cause` in their names. Each depth gives the exceptions that have caused those above it.
+"""
+
+from collections import defaultdict
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from common.formats import root_cause_exception
+from common.formats.ansi_colours import without_colours
+from common.formats.exceptions import escaped_newlines, from_fields
+from common.formats.stack_trace_languages.catalog import LANGUAGES
+from common.formats.unwrap_inner_message import as_unicode, unwrapped
+from common.text.lazy_regex import lazy_regex
+from facade.analysis.error_page.schema import StackTraceBody
+from facade.analysis.error_page.stack_traces import json_array_traces, parse_printed_traces
+from facade.analysis.error_page.stack_traces.exception_sections import TraceSection, frame_in
+
+_TEXT = ""  # stands for the message's text among the names of its fields
+_NESTING = lazy_regex(r"(?i)cause|previous|inner")
+_TRACE_FIELD = lazy_regex(r"(?i)(?:^|[._])(?:stack(?:_?trace)?|backtrace|traceback)$")
+
+
+class _Trace(NamedTuple):
+    """The exceptions in one field, or in the message's text. `text` has them with any escapes undone."""
+
+    field: str
+    text: str
+    language: str
+    sections: list[TraceSection]
+
+
+def stack_of(text: str, fields: Mapping[str, object]) -> StackTraceBody | None:
+    """Return the stack trace of a message, or None if it has neither an exception nor a field that holds a trace."""
+    # Treat the text as one more field, named _TEXT. If the text is a structured record, its members count as fields
+    # too.
+    inner_text, members = unwrapped(text)
+    values = {_TEXT: inner_text, **dict(from_fields.flattened({**members, **fields}))}
+
+    # Group the fields by their depth in the chain of causes: 0 for `err.stack`, 1 for `err.cause.stack`. Each depth may
+    # give a trace, and the deepest comes first.
+    by_depth = defaultdict[int, dict[str, str]](dict)
+    for name in from_fields.causes_first(values):
+        by_depth[len(_NESTING.findall(name))][name] = as_unicode(without_colours(values[name]))
+    traces = list(filter(None, map(_trace_among, by_depth.values())))
+
+    # Join the traces into one list with a section for each exception, the root cause first. A logger may both print a
+    # cause in the outer trace and give it fields of its own, so skip an exception that is already at the front.
+    sections: list[TraceSection] = []
+    for trace in reversed(traces):
+        printed = {(section.type, section.message) for section in sections[:1]}
+        sections[:0] = [section for section in trace.sections if (section.type, section.message) not in printed]
+
+    # The root cause by which the message was classified may be known even without a trace, from a line such as
+    # `KeyError: 7`.
+    cause = root_cause_exception.root_cause(text, fields)
+    if not traces:
+        if not cause:
+            return None
+        traces = [_Trace(_TEXT, cause.printed, cause.language, [])]
+        sections = [TraceSection(head=[cause.printed])]
+    root = sections[0]
+    # Complete the root's type and message from that cause, because Go's loggers, for example, keep them apart from the
+    # frames. A section with a type prefers its own message, and one without prefers that of the cause.
+    if cause and root.type in ("", cause.type):
+        root.message = (root.message or cause.message) if root.type else (cause.message or root.message)
+        root.type = cause.type
+    return StackTraceBody(
+        language=next((trace.language for trace in traces if trace.language), None) or _language_of(sections),
+        field=traces[-1].field or None,
+        exceptions=[section.presented() for section in sections],
+        text="\n".join(trace.text for trace in reversed(traces)),
+    )
+
+
+def _trace_among(values: dict[str, str]) -> _Trace | None:
+    """Read the exceptions from the fields of one level of a chain of causes. Return None if they have none.
+
+    A trace that is printed in a field such as `err.stack` is preferred. If there is none, or its outermost exception
+    has no type, the exception that separate fields such as `err.type` and `err.message` *declare* fills the gap.
+    """
+    trace = _printed_trace(values)
+    if trace and trace.sections[-1].type:
+        return trace
+    declared = from_fields.declared_in(values)
+    if not declared:
+        return trace
+    if not trace:
+        field = next(name for name, value in values.items() if value == declared.type)
+        trace = _Trace(field, declared.line, "", [TraceSection(head=[declared.line])])
+
+    section = trace.sections[-1]
+    section.type = declared.type
+
+    # `declared.message` is only the first line, so look for the field that has all of it. A field's role is "type",
+    # "message" or "file", according to its name.
+    members = [(from_fields.member_of(name)[1], value) for name, value in values.items()]
+    messages = (value for role, value in members if role == "message" and value.startswith(f"{declared.message}\n"))
+    section.message = next(messages, declared.message)
+    # Monolog has the place of the exception in a field of its own, and only the callers in the trace.
+    places = (frame_in(value, [json_array_traces.PHP_PLACE], "php") for role, value in members if role == "file")
+    if declared.frames and (place := next(filter(None, places), None)):
+        section.frames.insert(0, place)
+    return trace
+
+
+def _printed_trace(values: dict[str, str]) -> _Trace | None:
+    """Find a stack trace in the values of some fields, and divide it into exceptions. Return None if there is none.
+
+    The first trace that names its exception's type wins, or else the first of any. The same rule gives a message its
+    kind, so the page shows the trace by which the error was grouped.
+    """
+    # `has_clue` is a cheap test that spares most fields the parser. Each trace is a pair (root cause, unescaped text).
+    found = [
+        (name, trace)
+        for name, text in values.items()
+        if root_cause_exception.has_clue(text) and (trace := escaped_newlines.trace_in(text))
+    ]
+    if found:
+        name, (raised, text) = min(found, key=lambda candidate: not candidate[1][0].type)
+        sections = json_array_traces.sections_of(text, raised) or parse_printed_traces.sections_of(text, raised)
+        return _Trace(name, text, raised.language, sections)
+
+    # No known language was found. A field such as `exception.stacktrace` with several lines is still shown, as plain
+    # text.
+    for name, text in values.items():
+        if _TRACE_FIELD.search(name) and "\n" in text.strip():
+            return _Trace(name, text, "", [TraceSection(head=text.split("\n"))])
+    return None
+
+
+def _language_of(sections: list[TraceSection]) -> str | None:
+    """Tell the language of frames that were not printed by the extension of a file."""
+    paths = (frame.path for section in sections for frame in section.frames if frame.path)
+    names = (name for path in paths for name, language in LANGUAGES.items() if path.endswith(language.extensions))
+    return next(names, None)

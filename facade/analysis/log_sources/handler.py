@@ -1,0 +1,368 @@
+"""Handles `GET /v1/sources`, which lists the log sources and says how well their lines are parsed.
+
+A *source* is the lines of one service from one file or container. One table query counts the lines of all sources. The
+newest lines of each listed source are then fetched and parsed again with the current configuration, to find a *remedy*:
+a change of settings that would extract more from them.
+"""
+
+import time
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Annotated, Any, Literal, NamedTuple
+
+import falcon
+import msgspec
+from msgspec import Meta, Struct
+from msgspec.structs import replace
+
+from common import ids
+from common.formats.lines.format_schema import FORMAT_FIELD
+from common.formats.site_name_from_path import site_of
+from common.protocol.log_message import Message
+from common.protocol.requests_and_replies import Page
+from common.query import parser
+from common.query.pipeline_plans import combined
+from common.query.protocol.search import encoded_search, staged_of
+from common.query.protocol.tables import Tabulate, encoded_plan
+from common.query.syntax.quoting import quoted
+from common.telemetry.metrics import Timing
+from common.text import times
+from facade.analysis.compare.findings_to_query_terms import Terms
+from facade.analysis.compare.significance import DimensionValue
+from facade.analysis.log_sources.declined_items import DeclinedTotal, find_declined
+from facade.analysis.log_sources.parsing_remedies import (
+    Remedy,
+    RemedyFinder,
+    SourceSample,
+    again_command,
+    format_query,
+    has_wrong_boundaries,
+    lacking_parts,
+)
+from facade.analysis.log_sources.reparse_sample_lines import CONTAINER_FIELDS, FILE_FIELDS, SampledLine, sampled_lines
+from facade.analysis.log_sources.sender_remedies import (
+    daily_pattern,
+    misdated_lines,
+    service_remedy,
+    site_remedy,
+    zone_remedy,
+)
+from facade.analysis.log_sources.uncollected_files import UncollectedLog, find_uncollected
+from facade.api import query_string
+from facade.ingest.cooperative_yielding import Turns
+from facade.query import paging, search_params
+from facade.query.advisor import query_checks, suggestions
+from facade.query.advisor.findings import members_of
+from facade.query.advisor.query_checks import SearchOutcome
+from facade.query.client.parallel_scans import DividedScan
+from facade.query.client.table_queries import tabulate
+from facade.query.handler_dependencies import QueryServices
+from facade.query.schema import Advised
+
+PARAMETERS = ("top", "from", "to", *search_params.SEARCH)
+TOP = 100  # A response lists this many sources by default.
+SAMPLE_LINES = 50
+SAMPLES_AT_ONCE = 4
+SAMPLES_S = 20.0  # No further sample is read after this time.
+SIBLINGS = 10  # A drafted `start` is tried on the samples of this many sources of its service, the largest first.
+USUAL_SHARE = 0.8  # By chance, a format's share of all lines may be this fraction of its share in the sample.
+MOST_ROWS = 10_000  # A row of the table is a source and a stored format.
+
+_ORIGIN_FIELDS = (*FILE_FIELDS, *CONTAINER_FIELDS)  # The first one that a line has names its source.
+_TABLE = (
+    "| stats count() as lines, count() if (level=*) as with_level, max(@time) as newest"
+    f" by @service, {FORMAT_FIELD}, {', '.join(_ORIGIN_FIELDS)}"
+    f" | sort lines desc | limit {MOST_ROWS // 5} by @service | limit {MOST_ROWS}"
+)
+_Share = Annotated[float, Meta(ge=0, le=1)]
+
+
+class ListedSource(Struct, frozen=True):
+    """The lines of one service from one file or container, or those of it that name neither."""
+
+    service: Annotated[str | None, Meta(description="Its `@service`")]
+    file: Annotated[str | None, Meta(description="The path of its file")]
+    container: Annotated[str | None, Meta(description="The name of its container, if it has no file")]
+    query: Annotated[str, Meta(description="The terms that select its lines")]
+    lines: Annotated[int, Meta(description="Number of its stored records")]
+    last_seen: Annotated[str, Meta(description="The time of the newest one")]
+    level_share: Annotated[_Share, Meta(description="The share of them that is stored with a level")]
+    sampled: Annotated[int, Meta(description="Number of its newest records that were read again")]
+    time_share: Annotated[_Share | None, Meta(description="The share of these that is stored with a time of its own")]
+    format: Annotated[str | None, Meta(description="What reads most of these now; `auto` for the usual rules")]
+    remedy: Annotated[Remedy | None, Meta(description="Null if nothing would read the sample better")]
+    older_query: Annotated[str, Meta(description="If older lines lack `format`: a query that applies it")]
+    older_command: Annotated[str, Meta(description="For wrong times or boundaries: the command that reads them again")]
+    lacks: Annotated[list[Literal["level", "time"]], Meta(description="What is not found in many sampled lines")]
+
+
+class SourceList(Advised, frozen=True):
+    """The sources of the matching messages."""
+
+    sources: Annotated[list[ListedSource], Meta(description="At most `top`, by service, the largest of each first")]
+    messages: Annotated[int, Meta(description="Number of matching messages")]
+    more_sources: Annotated[bool, Meta(description="Smaller sources were left out")]
+    notes: Annotated[list[str], Meta(description="What was left out, in sentences for people")]
+    uncollected: Annotated[list[UncollectedLog], Meta(description="By host; of the parameters, only `topic` applies")]
+    declined: Annotated[list[DeclinedTotal], Meta(description="By service; only `topic`, `from` and `to` apply")]
+
+
+class _SourceKey(NamedTuple):
+    """A service, and the field that names the file or the container. Each is "" if the lines have none."""
+
+    service: str
+    field: str
+    value: str
+
+
+@dataclass(slots=True)
+class _SourceCounts:
+    lines: int = 0
+    with_level: int = 0
+    newest_ms: int = 0
+    formats: Counter[str | None] = field(default_factory=Counter)
+
+
+@suggestions.corrects_errors
+def list_sources(services: QueryServices, request: falcon.Request, response: falcon.Response) -> None:
+    """Handle `GET /v1/sources`: validate the parameters, survey the sources, and respond with JSON."""
+    context = request.context
+    query_string.refuse_unknown(request.params, PARAMETERS)
+    top = query_string.number(search_params.options(request.params), "top", TOP)
+    selection = {name: value for name, value in request.params.items() if name != "top"}
+    query = search_params.parse(selection, has_topics=services.has_topics, formats=services.formats)
+    answer = SourceSurvey(services, query, context.timing, context.must_end).answer(top)
+    advice = query_checks.for_search(services, query, SearchOutcome(answer.messages > 0), context.must_end)
+    response.data = msgspec.json.encode(replace(answer, **members_of(advice)))
+
+
+class SourceSurvey:
+    """Collects the answer to one `GET /v1/sources` request. Its methods raise UnavailableError and RequestError."""
+
+    def __init__(
+        self, services: QueryServices, query: search_params.Query, timing: Timing, must_end: Callable[[], bool]
+    ) -> None:
+        self._services = services
+        self._client = services.client
+        self._catalog = services.formats
+        self._terms = Terms(has_topics=services.has_topics)
+        self._selection = query
+        self._timing = timing
+        self._must_end = must_end
+        self._counts = defaultdict[_SourceKey, _SourceCounts](_SourceCounts)
+        # For each service, the fields such as `container` that name its sources.
+        self._origin_fields = defaultdict[str, set[str]](set)
+
+    def answer(self, top: int) -> SourceList:
+        """Count the lines of all sources, sample up to `top` of them, and list those with their remedies."""
+        messages = self._count()
+        uncollected, notes = find_uncollected(self._services, self._selection, self._timing, self._must_end)
+        declined, declined_notes = find_declined(self._services, self._selection, self._timing)
+        notes += declined_notes
+        chosen = _round_robin_by_service(self._counts, top)
+        samples = dict(self._samples(chosen))
+
+        # List the sources by service, those without one last, and within a service the largest first.
+        keys = sorted(chosen, key=lambda key: (not key.service, key.service.lower(), -self._counts[key].lines))
+        finder = RemedyFinder(self._catalog)
+        samples_by_service = defaultdict[str, list[list[SampledLine]]](list)
+        for key, lines in samples.items():
+            samples_by_service[key.service].append(lines)
+
+        # Describe each source, and give it to the finder, along with the samples of its service (its siblings).
+        listed = []
+        for key in keys:
+            with self._turns():
+                siblings = samples_by_service[key.service][:SIBLINGS]
+                source = SourceSample(key.service, self._query(key), samples.get(key, ()), siblings)
+                finder.add(source)
+                listed.append(self._describe(key, source))
+
+        # Say what the answer lacks.
+        if left_out := len(self._counts) - len(keys):
+            notes.append(f"Smaller sources that are not listed: {left_out}. Ask for more, or narrow the query.")
+        if uncounted := messages - sum(counts.lines for counts in self._counts.values()):
+            notes.append(f"There are too many sources, so {uncounted} lines of the smallest ones are not counted.")
+        if unsampled := sum(not source.sampled for source in listed):
+            notes.append(f"Sources that were not sampled in time, and may need a remedy: {unsampled}.")
+        return SourceList(
+            sources=[_with_remedy(source, remedy) for source, remedy in zip(listed, finder.remedies(), strict=True)],
+            messages=messages,
+            more_sources=bool(left_out or uncounted),
+            notes=notes,
+            uncollected=uncollected,
+            declined=declined,
+        )
+
+    def _count(self) -> int:
+        """Fill `_counts` and `_origin_fields` from one table query, and return the total number of matching lines."""
+        query = self._selection
+        plan = encoded_plan(parser.parse_table(_TABLE).plan)
+        request = Tabulate(after=query.after, before=query.before, search=query.search, plan=plan)
+        with tabulate(self._client, request, self._timing, self._must_end) as answer:
+            rows = self._client.scheduler.paced(answer.rows())
+
+            # A source has one row for each format in which its lines were stored, so add its rows up.
+            for service, stored_format, *origins, lines, with_level, newest in rows:
+                key = _key_of(service, origins)
+                self._origin_fields[key.service].add(key.field)
+                counts = self._counts[key]
+                counts.lines += lines
+                counts.with_level += with_level
+                counts.newest_ms = max(counts.newest_ms, times.ns_of_text(newest) // 1_000_000)
+                counts.formats[stored_format] += lines
+            return answer.messages
+
+    def _samples(self, keys: Sequence[_SourceKey]) -> Iterator[tuple[_SourceKey, list[SampledLine]]]:
+        """Fetch and parse the newest lines of each source, several at a time, until SAMPLES_S have passed."""
+        deadline_s = time.monotonic() + SAMPLES_S
+        for start in range(0, len(keys), SAMPLES_AT_ONCE):
+            if time.monotonic() >= deadline_s or self._must_end():
+                return
+            group = keys[start : start + SAMPLES_AT_ONCE]
+            pages = self._client.scheduler.all(partial(self._newest_messages, key) for key in group)
+            for key, messages in zip(group, pages, strict=True):
+                with self._turns():
+                    lines = sampled_lines(messages, self._catalog)
+                yield key, lines
+
+    def _newest_messages(self, key: _SourceKey) -> Sequence[Message]:
+        """Fetch the newest SAMPLE_LINES messages of one source that also match the request's query."""
+        query = self._selection
+
+        # Combine the user's search with the query that selects this source.
+        condition = parser.parse(self._query(key), has_topics=self._terms.has_topics)
+        staged = staged_of(query.search)
+        search = encoded_search(combined([staged if staged.stages else staged.condition, condition]))
+
+        # Start the scan at the source's newest line, so that it skips all later messages.
+        before = ids.first_id(self._counts[key].newest_ms + 1)
+
+        # The user's own end still applies if it is earlier. `query.before` is "" if there is none.
+        newest = search_params.Query(query.after, min(before, query.before or before), newest_first=True, search=search)
+        with DividedScan(self._client, newest.request(SAMPLE_LINES), Page, self._timing, wanted=SAMPLE_LINES) as scan:
+            return paging.fill_page(scan, SAMPLE_LINES, self._must_end).entries
+
+    def _query(self, key: _SourceKey) -> str:
+        """Build the query that selects exactly one source, such as `@service=web container=web-1`.
+
+        A line belongs to the first of _ORIGIN_FIELDS that it has. So the query also excludes the lines that have an
+        earlier one of those fields, if the service has such lines.
+        """
+        terms = [self._terms.query((DimensionValue("@service", key.service),)) if key.service else "-@service=*"]
+        in_use = self._origin_fields[key.service]
+        for name in _ORIGIN_FIELDS:
+            if name == key.field:
+                terms.append(self._terms.query((DimensionValue(name, key.value),)))
+                break
+            if name in in_use:
+                # `filename` names a source only if it is an absolute path, so only such lines are excluded.
+                terms.append(f"-{name}={quoted('/')}*" if name in FILE_FIELDS[1:] else f"-{name}=*")
+        return " ".join(terms)
+
+    def _describe(self, key: _SourceKey, source: SourceSample) -> ListedSource:
+        """Build the response's entry for one source from its counts and its sample.
+
+        Each sampled line is known in two states: `stored_fields` is how it was stored, and `reading` is how today's
+        configuration parses its text. If older lines were stored without the format that reads the source now, the
+        entry gets a query that applies the format to them. No query can repair a wrong time or a record that was split,
+        so for those it also gets a command that reads the file again.
+        """
+        counts = self._counts[key]
+        lines = source.lines
+
+        # Find the format that reads the source now, and the sampled lines that it parses.
+        format_name = _most_common(line.reading.format for line in lines)
+        parsed = [line for line in lines if line.reading.fields.get(FORMAT_FIELD) == format_name]
+        # If the format's share of all lines is clearly below its share of the sample, older lines lack it. The two
+        # shares are cross-multiplied, because the sample may be empty.
+        is_rarer = counts.formats[format_name] * len(lines) < USUAL_SHARE * len(parsed) * counts.lines
+        has_unparsed_history = is_rarer or any(line.stored_fields.get(FORMAT_FIELD) != format_name for line in parsed)
+
+        # Find the lines that only reading the file again would repair: their time or their boundaries are wrong.
+        misread = [line for line in parsed if line.reading.has_time and not line.was_dated]
+        if format_name and parsed and not misread:
+            older = [line for line in lines if FORMAT_FIELD not in line.stored_fields]
+            misread = older if has_wrong_boundaries(self._catalog.named(format_name), older) else []
+
+        # Count the lines that were stored with their own time, except those whose time is wrong.
+        dated_count = sum(line.was_dated for line in lines) - sum(line.was_dated for line in misdated_lines(lines))
+        return ListedSource(
+            service=key.service or None,
+            file=key.value if key.field in FILE_FIELDS else None,
+            container=key.value if key.field in CONTAINER_FIELDS else None,
+            query=source.query,
+            lines=counts.lines,
+            last_seen=ids.text_of_ms(counts.newest_ms),
+            level_share=counts.with_level / counts.lines,
+            sampled=len(lines),
+            time_share=dated_count / len(lines) if lines else None,
+            format=format_name,
+            remedy=zone_remedy(source) or self._service_remedy(key, source),
+            older_query=format_query(source.query, format_name) if format_name and has_unparsed_history else "",
+            older_command=again_command(misread[0]) if has_unparsed_history and misread else "",
+            # Threefold's own reports need no format.
+            lacks=[] if key.service.startswith("threefold-") else lacking_parts(lines),
+        )
+
+    def _service_remedy(self, key: _SourceKey, source: SourceSample) -> Remedy | None:
+        """Advise setting the service's name, if a log is split among several services, or shares one with other sites.
+
+        A file whose lines have three services is listed as three sources. Only the one with the newest line gets the
+        advice. Once the user has followed it, that is the source with the new name, so the advice disappears.
+        """
+        # These lines name neither a file nor a container.
+        if not key.field:
+            return None
+        siblings = [other for other in self._counts if other.value == key.value]
+        newest = max(siblings, key=lambda other: (self._counts[other].newest_ms, other))
+        if key != newest:
+            return None
+        return service_remedy(source, {other.service for other in siblings}) or self._site_remedy(key, source)
+
+    def _site_remedy(self, key: _SourceKey, source: SourceSample) -> Remedy | None:
+        """The remedy for a website's log. Of daily files, only the newest gets it, because its pattern covers all."""
+        if not site_of(key.value):
+            return None
+        files = [other for other in self._counts if daily_pattern(other.value) == daily_pattern(key.value)]
+        if key != max(files, key=lambda other: (self._counts[other].newest_ms, other)):
+            return None
+        return site_remedy(source, [other.value for other in self._counts if other.service == key.service])
+
+    def _turns(self) -> Turns:
+        """Lets other requests run while lines are read."""
+        return Turns(self._client.scheduler, lambda: False)
+
+
+def _with_remedy(source: ListedSource, format_remedy: Remedy | None) -> ListedSource:
+    """Attach a format remedy to a source, unless it already has an important one about its time zone or service."""
+    is_kept = not format_remedy or (source.remedy and source.remedy.is_important)
+    return source if is_kept else replace(source, remedy=format_remedy)
+
+
+def _key_of(service: str | None, origins: Sequence[Any]) -> _SourceKey:
+    """Identify a source by its service and its first usable origin. `origins` has the values of _ORIGIN_FIELDS."""
+    for name, value in zip(_ORIGIN_FIELDS, origins, strict=True):
+        needs_absolute_path = name in FILE_FIELDS[1:]  # A relative `filename` is likely a source code file.
+        if value and (not needs_absolute_path or value.startswith("/")):
+            return _SourceKey(service or "", name, value)
+    return _SourceKey(service or "", "", "")
+
+
+def _round_robin_by_service(counts: dict[_SourceKey, _SourceCounts], top: int) -> list[_SourceKey]:
+    """Choose `top` sources: the largest of each service, then the second largest of each, and so on.
+
+    That way, a service with many files cannot crowd out the other services.
+    """
+    seen = Counter[str]()
+    ranks = {}
+    for key in sorted(counts, key=lambda key: -counts[key].lines):
+        ranks[key] = seen[key.service]
+        seen[key.service] += 1
+    return sorted(ranks, key=ranks.__getitem__)[:top]
+
+
+def _most_common(names: Iterable[str]) -> str | None:
+    return next((name for name, _ in Counter(names).most_common(1)), None)

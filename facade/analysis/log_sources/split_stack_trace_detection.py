@@ -1,0 +1,145 @@
+"""Detects stack traces that were stored as one record per line, and drafts a `start` expression to join them.
+
+A *fragment* is a record that is really a continuation line of the error above it. `start` is the key of a line format
+that matches the first line of each record.
+
+A false positive would suggest a `start` that joins unrelated lines. So a record counts as a fragment only if it looks
+like a stack frame, or if it lacks the timestamp that the log's other lines have and most such records directly follow
+an error. This module does no I/O.
+"""
+
+import itertools
+import re
+from collections.abc import Sequence
+
+from common.formats.line_joiner import EntryJoiner, shows_time
+from common.formats.lines.compile_and_parse import CompiledFormat
+from common.formats.lines.format_schema import FormatDescription
+from common.query.log_level_from_fields import ERROR, FATAL, WARN
+from common.query.log_levels import level_of
+from facade.analysis.log_sources.line_format_guessing import first_line_of, time_near_start
+from facade.analysis.log_sources.reparse_sample_lines import SampledLine
+from facade.ingest.cooperative_yielding import checkpoint
+from facade.ingest.parsing.dry_run import PLAIN_TEXT
+from facade.ingest.parsing.format_choice import FormatChoice
+
+FEWEST_FRAGMENTS = 5  # Fewer may be the end of one entry that a rotation or a restart has cut.
+FEWEST_ERRORS = 2  # Undated lines below a single error may be there by chance.
+MAJORITY = 2 / 3  # the share of lines that counts as "most"
+SAME_ERROR_MS = 1_000  # The lines of one error are written within this time.
+FRAME_CHARACTERS = 400  # Only this much of a line is searched for a frame.
+
+_LOCATION = r"\.[A-Za-z]\w{0,5}(?::\d++|\(\d++\))"  # a file extension and a line number
+_FRAME = re.compile(
+    rf"(?:^|\t|  |#011)at \S.*(?:\)|{_LOCATION}(?::\d++)?|:line \d++)$"  # Java, JavaScript and .NET
+    r'|(?:^|\s)File "[^"]++", line \d++'  # Python
+    r"|:\d++:in [`'][^']*+'$"  # Ruby
+    rf"|(?:^|\s)#\d++ ++\S*{_LOCATION}"  # PHP
+    rf"|^ *+(?:#|\[)?\d{{1,3}}[.:)\]]? ++\S*{_LOCATION}:? \S++\("  # numbered, with the location first
+    rf"|(?:^|\s)#?\d{{1,3}}[.:] \S.*\) \S*{_LOCATION}$"  # numbered, with the location last
+    rf"|^\s++\S.*{_LOCATION}"  # any indented line with a source location
+)
+_RUNS = ("[A-Za-z]+", r"\d+", r"\s+", "[+-]")  # The last is for the sign of a zone's offset.
+_LEVEL_AT_START = r"\W?(?i:trace|debug|info|notice|warn|warning|error|severe|critical|fatal)\b"
+
+
+def find_fragments(lines: Sequence[SampledLine]) -> list[SampledLine]:
+    """Return the sampled lines that seem to continue an earlier record. `lines` are ordered newest first.
+
+    Stack frames always count. Undated lines below an error count only if there are many frames too, or if most undated
+    lines follow errors. The result is empty if there are fewer than FEWEST_FRAGMENTS.
+    """
+    frames = []
+    undated_below_errors = []
+    errors_with_undated = set()
+    error = None  # the dated line that the current one may continue
+
+    # Go through the lines from the oldest, each with the line above it.
+    for above, line in itertools.pairwise([None, *reversed(lines)]):
+        checkpoint()
+        is_frame = _FRAME.search(first_line_of(line.text)[:FRAME_CHARACTERS].rstrip())
+        if is_frame and above and _are_close(above, line):
+            frames.append(line)
+        elif not _is_undated_text(line):
+            # This line begins a record. Only a dated warning or error can be continued by the lines below it.
+            error = line if _has_timestamp(line) and line.level in (WARN, ERROR, FATAL) else None
+        elif error and _are_close(error, line) and line.level in ("", WARN, ERROR, FATAL):
+            undated_below_errors.append(line)
+            errors_with_undated.add(id(error))
+        else:
+            error = None
+
+    # Undated lines are evidence only if most of those that are not frames follow errors, and do so after several
+    # errors.
+    undated_count = sum(map(_is_undated_text, lines)) - sum(map(_is_undated_text, frames))
+    follow_errors = len(errors_with_undated) >= FEWEST_ERRORS and len(undated_below_errors) >= MAJORITY * undated_count
+    fragments = frames + undated_below_errors if follow_errors or len(frames) >= FEWEST_FRAGMENTS else frames
+    return fragments if len(fragments) >= FEWEST_FRAGMENTS else []
+
+
+def first_lines(lines: Sequence[SampledLine]) -> list[SampledLine]:
+    """The lines of a sample that evidently begin a record, because they have a timestamp, a level or a format."""
+    fragments = set(map(id, find_fragments(lines)))
+    return [line for line in lines if id(line) not in fragments and (line.level or not _is_undated_text(line))]
+
+
+def are_joined_by(formats: FormatChoice, lines: Sequence[SampledLine], fragment_count: int) -> bool:
+    """Check whether these formats would join most of the fragments if the sample were read from a file."""
+    joiner = EntryJoiner(None, level_of=level_of, formats=formats.within(lines[0].source_fields))
+    entry_count = 0
+    for line in reversed(lines):
+        for text in line.text.split("\n"):
+            checkpoint()
+            entry_count += len(joiner.add(text))
+    entry_count += len(joiner.flush())
+    return len(lines) - entry_count >= MAJORITY * fragment_count
+
+
+def draft_start(record_starts: Sequence[SampledLine], fragments: Sequence[SampledLine]) -> str:
+    """Return a regular expression that matches the first line of each record and no continuation line, or "".
+
+    `record_starts` are the first lines, and `fragments` the continuation lines. Three candidates are tried: the shape
+    of the first line up to the end of its timestamp, the same followed by an unindented text, and a level at the start
+    of the line.
+    """
+    if not record_starts:
+        return ""
+    candidates = [_LEVEL_AT_START]
+    if time := time_near_start(record_starts[0].text):
+        up_to_time = _generalised(time.string[: time.end()])
+        # The second is for a logger that puts its timestamp before each line, including the indented ones.
+        candidates = [up_to_time, rf"{up_to_time}[^\w\s]* \S", *candidates]
+    for start in candidates:
+        line_format = CompiledFormat("draft", FormatDescription(start=start))
+        if starts_all(line_format, record_starts) and not any(starts_all(line_format, [line]) for line in fragments):
+            return start
+    return ""
+
+
+def starts_all(line_format: CompiledFormat, lines: Sequence[SampledLine]) -> bool:
+    return all(line_format.starts_record(first_line_of(line.text)) for line in lines)
+
+
+def _generalised(text: str) -> str:
+    """Return a regular expression for all texts that differ from `text` only in words, numbers and padding."""
+    parts = []
+    for part in re.findall(r"[A-Za-z]+|[0-9]+|\s+|.", text):
+        # Letters, digits, blanks or a sign become the pattern in _RUNS for any such run. Other punctuation stays
+        # literal.
+        matching = (run for run in _RUNS if re.fullmatch(run, part, re.ASCII))
+        parts.append(next(matching, re.escape(part)))
+    return "".join(parts)
+
+
+def _has_timestamp(line: SampledLine) -> bool:
+    """True if a line shows a time, whether or not that is readable."""
+    return line.reading.has_time or shows_time(first_line_of(line.text)) or bool(time_near_start(line.text))
+
+
+def _is_undated_text(line: SampledLine) -> bool:
+    return line.reading.format == PLAIN_TEXT and not _has_timestamp(line)
+
+
+def _are_close(above: SampledLine, line: SampledLine) -> bool:
+    is_same_stream = above.stored_fields.get("stream") == line.stored_fields.get("stream")
+    return is_same_stream and line.time_ms - above.time_ms <= SAME_ERROR_MS

@@ -1,0 +1,95 @@
+"""Defines `Services`, the bundle of dependencies that every request handler receives as its first argument."""
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field, replace
+from typing import NamedTuple, Protocol, Self
+
+import falcon
+from msgspec import UNSET, UnsetType
+
+from common.cluster.host_roster import RosterFile
+from common.protocol.log_message import Message
+from common.topics import DEFAULT, Topics, TopicSettings
+from facade.api.responses import CHECK_INTERVAL_S, KEEP_ALIVE_S, MakeDocument, StreamSemaphore
+from facade.api.running_queries import RunningQueries
+from facade.auth.access import Access
+from facade.auth.cluster_token_sync import ClusterTokens
+from facade.auth.sentry_dsn_keys import DsnKeys
+from facade.client.client import Client
+from facade.client.declined_item_counts import DeclinedCounts
+from facade.client.write_outcomes import Dropped
+from facade.status.metrics import FacadeMetrics
+
+
+class ClusterHttps(NamedTuple):
+    """The certificate of the cluster's CA, and the hosts that serve HTTPS with it."""
+
+    ca_pem: str
+    hosts: RosterFile
+
+
+class Intake(Protocol):
+    """Turns the body of a single post into a message. Ingestion provides this, with its formats, masks and drops."""
+
+    def message_of(self, request: falcon.Request) -> Message | Dropped:
+        """The message with a new id, its topic and its key; raises RequestError if the request is not valid."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Services:
+    """The first argument of every handler. Its client reaches only the topics of the request.
+
+    A feature adds what it needs in a subclass.
+
+    Attributes:
+        client: sends requests to the other services.
+        intake: makes the messages of `POST /facade`.
+        streams: limits how many streamed responses are open.
+        documents: functions that make complete (not streamed) responses, by path.
+        metrics: counts requests; served at `/metrics`.
+        queries: tracks the read requests, for the status.
+        access: decides which requests are allowed. By default, all are.
+        cluster_tokens: keeps the tokens of `access` up to date; None if there are no tokens.
+        dsn_keys: the keys with which Sentry's SDKs send events.
+        declined: counts the items that senders offer but Threefold does not store.
+        cluster_https: what clients may learn under `[facade] cluster_https`; None if that is off.
+        doubt: why this host must not write to its archive; see `common.data_folder.copy_detection`.
+        has_peers: returns whether the cluster has other hosts.
+        topics: the settings of the declared topics by their stored names, beginning with "" for `default`.
+    """
+
+    client: Client
+    intake: Intake
+    streams: StreamSemaphore
+    documents: Mapping[str, MakeDocument]
+    metrics: FacadeMetrics
+    topics: Mapping[str, TopicSettings]
+    dsn_keys: DsnKeys
+    declined: DeclinedCounts
+    queries: RunningQueries = field(default_factory=RunningQueries)
+    access: Access = field(default_factory=Access)
+    cluster_tokens: ClusterTokens | None = None
+    cluster_https: ClusterHttps | None = None
+    doubt: str = ""
+    has_peers: Callable[[], bool] = field(default=lambda: False)
+
+    @property
+    def check_interval_s(self) -> float:
+        """How often an idle event stream wakes up. With tokens, it must notice soon that its own was revoked."""
+        return CHECK_INTERVAL_S if self.access.may_be_revoked else KEEP_ALIVE_S
+
+    @property
+    def default_topic(self) -> str | UnsetType:
+        """The `topic` member to show for a message in the default topic. It is omitted unless topics are declared."""
+        return DEFAULT if self.has_topics else UNSET
+
+    @property
+    def has_topics(self) -> bool:
+        """True if topics are declared. Until then, `@topic` in a query is the name of a field."""
+        return len(self.topics) > 1
+
+    def within(self, topics: Topics) -> Self:
+        """Return a copy whose client can reach only `topics`. None means no restriction."""
+        if topics is None:
+            return self
+        return replace(self, client=self.client.within(topics))

@@ -1,0 +1,92 @@
+"""Keeps the cluster's DSN keys for one facade, together with what each key has used of its rate limit.
+
+`facade.api.sentry_sender_auth.admit_sender` checks a request against these keys.
+"""
+
+import time
+from collections import defaultdict
+from collections.abc import Callable, Collection
+from pathlib import Path
+
+from common.client.token_cache_file import DSN_KEYS
+from common.errors import UnauthenticatedError
+from common.security.sentry_dsn_keys import DsnKey, DsnKeyEntry
+from common.security.tokens import digest_of
+from facade.auth.cluster_token_sync import CredentialLog
+from facade.auth.sentry_rate_limits import KeyQuota
+from facade.client.client import Client
+
+
+class DsnKeys:
+    """The valid and the revoked DSN keys, as one facade knows them.
+
+    Args:
+        copy: the file that keeps the entries across restarts; None for no file.
+        clock: seconds from any start.
+
+    Attributes:
+        log: reads and stores the entries that add and revoke keys.
+    """
+
+    def __init__(self, client: Client, copy: Path | None, *, clock: Callable[[], float] = time.monotonic) -> None:
+        self._clock = clock
+        self._latest: dict[str, DsnKeyEntry] = {}  # by the hash of the key
+        self._by_project: dict[str, list[DsnKey]] = {}
+        self._quotas: dict[str, KeyQuota] = {}  # by the hash of the key
+        self.log = CredentialLog(client, DSN_KEYS, copy, noun="DSN key", on_change=self._index, clock=clock)
+
+    def poll(self) -> None:
+        """Read new entries in the background. A facade that has never had to do with a key saves this work."""
+        if self.log.entries or self.log.has_tried_reading:
+            self.log.poll()
+
+    def latest_entries(self) -> list[DsnKeyEntry]:
+        """Return one entry for each known key: its revocation if there is one, and otherwise its addition."""
+        return list(self._latest.values())
+
+    def names_added_by(self, author: str) -> list[str]:
+        """Return the names of the valid keys that a token has added. Raises ServiceError if no node answers."""
+        self.log.require_current()
+        valid = [entry for entry in self._latest.values() if not entry.is_revoked]
+        return sorted(entry.key.name for entry in valid if entry.author == author)
+
+    def authenticate(self, sent_key: str, project: str) -> DsnKey:
+        """Look up the key that an SDK has sent for a project.
+
+        Raises:
+            UnauthenticatedError: the key is unknown, is revoked, or belongs to another project.
+            ServiceError: no node answers, so a recent revocation might be missing.
+        """
+        self.log.require_current()
+        entry = self._latest.get(digest_of(sent_key))
+        if entry is None:
+            raise UnauthenticatedError("the key of this Sentry DSN is not known; `threefold dsn add SERVICE` makes one")
+        if entry.is_revoked:
+            raise UnauthenticatedError("the key of this DSN was revoked; `threefold dsn add SERVICE` creates a new DSN")
+        if entry.key.project != project:
+            raise UnauthenticatedError(
+                f"the key of this DSN belongs to another project; the DSN must end in /{entry.key.project}"
+            )
+        return entry.key
+
+    def allows_origin(self, project: str, origin: str) -> bool:
+        """Check whether pages of `origin` may read the responses for a project. Raises ServiceError if no node answers.
+
+        Revoked keys count too, so that a browser's console shows the refusal instead of a misleading CORS error.
+        """
+        self.log.require_current()
+        return any(key.allows_origin(origin) for key in self._by_project.get(project, ()))
+
+    def quota(self, key: DsnKey) -> KeyQuota:
+        """Return the state of a key's rate limit at this facade."""
+        if key.sha256 not in self._quotas:
+            self._quotas[key.sha256] = KeyQuota(key, self._clock)
+        return self._quotas[key.sha256]
+
+    def _index(self, entries: Collection[DsnKeyEntry]) -> None:
+        """Rebuild the lookup tables after the entries have changed."""
+        revocations_last = sorted(entries, key=lambda entry: entry.is_revoked)
+        self._latest = {entry.key.sha256: entry for entry in revocations_last}
+        self._by_project = defaultdict(list)
+        for entry in self._latest.values():
+            self._by_project[entry.key.project].append(entry.key)

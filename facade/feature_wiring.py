@@ -1,0 +1,63 @@
+"""Assembles the features of a facade: their routes, their handlers' dependencies, and their parts of the status.
+
+Routing, permissions, load exemptions, metrics and the OpenAPI document are derived from `ROUTES`. A new route belongs
+in the `routes.py` of its feature, and needs no change here.
+"""
+
+from dataclasses import dataclass
+
+from facade.alerts.cluster_status_section import AlertStatusPart
+from facade.alerts.handler_dependencies import AlertServices
+from facade.alerts.routes import ALERT_ROUTES
+from facade.analysis.error_marks.routes import MARK_ROUTES
+from facade.analysis.routes import ANALYSIS_ROUTES
+from facade.api.core_routes import SERVER_ROUTES
+from facade.api.route_types import Route, Routes
+from facade.api.sentry_dsn_keys import DSN_KEY_ROUTES
+from facade.api.tokens import TOKEN_ROUTES
+from facade.api.topics import TOPIC_ROUTES
+from facade.client.client import Client
+from facade.ingest.api.handler_dependencies import IngestServices
+from facade.ingest.api.routes import ELASTIC_ROUTES, INGEST_ROUTES, POST_MESSAGES, SENTRY_ROUTES
+from facade.invitations.handler_dependencies import InvitationServices
+from facade.invitations.routes import INVITATION_ROUTES
+from facade.loki.handler_dependencies import LokiServices
+from facade.loki.routes import LOKI_ROUTES
+from facade.plain_text_endpoint import PLAIN_ROUTES
+from facade.query.erasure.routes import ERASURE_ROUTES
+from facade.query.handler_dependencies import QueryServices
+from facade.query.routes import LIST_MESSAGES, QUERY_ROUTES
+from facade.query.saved_searches.routes import HAND_OVER_ROUTES, SAVED_SEARCH_ROUTES
+from facade.status.feature_interface import StatusPart
+
+# The OpenAPI document and the page /api list the routes in this order.
+ROUTES: Routes = {
+    **PLAIN_ROUTES,
+    "/v1/messages": Route(in_history=True, for_shippers="msg_field", post=POST_MESSAGES, get=LIST_MESSAGES),
+    **QUERY_ROUTES,
+    **ANALYSIS_ROUTES,
+    **MARK_ROUTES,
+    **TOPIC_ROUTES,
+    **ERASURE_ROUTES,
+    **SAVED_SEARCH_ROUTES,
+    **ALERT_ROUTES,
+    **INGEST_ROUTES,
+    **LOKI_ROUTES,
+    **TOKEN_ROUTES,
+    **HAND_OVER_ROUTES,
+    **DSN_KEY_ROUTES,
+    **INVITATION_ROUTES,
+    **ELASTIC_ROUTES,
+    **SENTRY_ROUTES,
+    **SERVER_ROUTES,
+}
+
+
+@dataclass(frozen=True, kw_only=True)
+class AllServices(InvitationServices, IngestServices, AlertServices, LokiServices, QueryServices):
+    """What every handler is called with. A handler declares only the class of its own feature."""
+
+
+def status_parts(client: Client) -> list[StatusPart]:
+    """What the features add to the status of the cluster."""
+    return [AlertStatusPart(client)]

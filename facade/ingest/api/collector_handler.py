@@ -1,0 +1,78 @@
+"""Handles `POST /v1/collect`, to which `threefold collect` sends chunks of the log files that it follows.
+
+Each chunk carries idempotency keys, so the collector can repeat a request without storing any line twice.
+"""
+
+from typing import Annotated
+
+import falcon
+import msgspec
+from msgspec import UNSET, Meta, Struct, UnsetType
+
+from common.errors import KeyConflictError
+from common.text.durations import NS_PER_MS
+from facade.api import query_string
+from facade.api.write_route_helpers import set_dropped_header
+from facade.ingest.api.autodetect_handler import added_fields, timestamps_of
+from facade.ingest.api.handler_dependencies import IngestServices
+from facade.ingest.api.http_upload_adapter import drop_conditions, open_upload_with_random_keys, other_parameters
+from facade.ingest.api.schema import DroppedCount
+from facade.ingest.protocols.body_formats import Format, FormatOptions
+from facade.ingest.protocols.collector_chunks import ChunkReader, ChunkResult
+
+
+class CollectResult(Struct, frozen=True):
+    """The response to `POST /v1/collect`."""
+
+    stored: Annotated[int, Meta(description="Number of records that this attempt or an earlier one has stored")]
+    chunks: list[ChunkResult]
+    differing: Annotated[int, Meta(description="Those that were stored in another form")] | UnsetType = UNSET
+    dropped: DroppedCount | UnsetType = UNSET
+
+
+def post(services: IngestServices, request: falcon.Request, response: falcon.Response) -> None:
+    """Store the complete log entries of each chunk, and respond with a result for each chunk.
+
+    After a 503, the collector repeats the same request, which stores whatever was still missing.
+
+    A *chunk* is a piece of one log file that the collector has read. Its records get idempotency keys, so those that an
+    earlier attempt has stored are not stored twice.
+    """
+    params = other_parameters(services.topics, request, repeatable="drop")
+    query_string.refuse_unknown(params, ("field.NAME", "tz", "drop", "since", "parse"))
+    since_ns = query_string.ms_of(params["since"], "since", None) * NS_PER_MS if "since" in params else 0
+    options = FormatOptions(
+        default_fields=added_fields(request),
+        timestamps=timestamps_of(params),
+        drop=drop_conditions(services, request),
+    )
+
+    # The body has a format of its own, whose reader also collects the result of each chunk.
+    chunks = Format(
+        lambda body, given, _: ChunkReader(body, given.timestamps, given.default_fields, since_ns, given.formats)
+    )
+
+    earlier_records = 0  # in the batches before the current one
+    stored = 0
+    differing = 0
+    with open_upload_with_random_keys(services, request, chunks, options) as (upload, reader):
+        # Each `batch` is the outcome of some consecutive records. Its indexes start at 0, whereas the reader numbers
+        # the records of the whole request.
+        for batch in upload.store_keyed(upload.pipeline.collected_parts(reader)):
+            for index, reason in batch.refused.items():
+                if isinstance(batch.outcomes[index], KeyConflictError):
+                    # The key is already stored, with different content. Keys are random, so that is this same record
+                    # from an earlier attempt, when it was parsed differently, for example because its time was still in
+                    # the future. It is counted separately, because another release may have given the key to a
+                    # different record, and the collector must then warn of a possible loss.
+                    differing += 1
+                else:
+                    reader.reject(earlier_records + index, reason)
+            earlier_records += batch.count
+            stored += batch.stored
+
+    # A differing record also counts as stored. UNSET leaves a number out of the response if it is 0.
+    dropped = upload.pipeline.dropped
+    set_dropped_header(response, dropped)
+    result = CollectResult(stored + differing, reader.results, differing or UNSET, dropped or UNSET)
+    response.data = msgspec.json.encode(result)

@@ -1,0 +1,223 @@
+"""Applies *drop queries*: searches whose matching messages are discarded instead of being stored.
+
+Messages are tested in the form in which they would be stored, with the same matcher that live searches use. Dropping
+cannot be undone, so a message is kept if it matches only because of a guess: a detected line format, lines that were
+joined by a heuristic, or a level that is only a lower bound.
+"""
+
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from itertools import dropwhile, groupby
+
+from common.errors import CostlyQueryError, OverrunError
+from common.formats.line_joiner import EntryJoiner, doubtful_parts
+from common.formats.lines.format_schema import FORMAT_FIELD
+from common.protocol.log_message import fields_of
+from common.query.condition_tree import Builtin, Condition, Or, subjects
+from common.query.log_levels import level_of
+from common.query.message_matching import DecodedMessage
+from common.query.search_cost_limits import INLINE_WORK, TimeBudget, cost_of
+from common.query.text_normalisation import BY_NAME, GUESS_END
+from facade.client.write_outcomes import Dropped
+from facade.ingest.cooperative_yielding import checkpoint
+from facade.ingest.encoding.fields import json_of
+from facade.ingest.encoding.message_maker import EncodedBatch
+from facade.ingest.encoding.record_splitting import PART
+from facade.ingest.parsing.format_choice import AUTOMATIC
+from facade.ingest.parsing.record_text_parser import LineReader
+from facade.ingest.record_types import LogRecord
+
+BUDGET_S = 30.0  # of processor time for one upload; usual queries take under 5 s for the largest one
+SMALL_WORK = INLINE_WORK // 50  # less is neither timed nor followed by a checkpoint, which would cost more than it does
+PART_MEMBER = f'"{PART}":'  # in the encoded fields of a part
+
+Offload = Callable[[int, Callable[[], bool]], bool]  # see `facade.regex_thread.offloaded`
+
+
+class Dropper:
+    """Applies drop queries to the messages of one upload in one topic.
+
+    With `whole_entries`, an entry of several lines is tested as one text, as a search would.
+
+    Attributes:
+        count: the number of dropped records.
+        spared: by line format, the number of matching records that were kept because that format was only guessed.
+    """
+
+    def __init__(
+        self,
+        conditions: Sequence[Condition],
+        topic: str,
+        offload: Offload = lambda _, call: call(),
+        *,
+        whole_entries: bool = False,
+    ) -> None:
+        """Combine the queries, so that a message is dropped if any of them matches.
+
+        `offload(work, call)` returns the result of `call`, and may run it in another thread if the estimated work is
+        large. By default it is called directly.
+        """
+        self._whole_entries = whole_entries
+        self._condition = Or(tuple(conditions))
+        self._cost = cost_of(self._condition)
+        self._tests_level = Builtin.LEVEL in subjects(self._condition)
+        self._topic = topic
+        self._offload = offload
+        self._budget = TimeBudget(BUDGET_S)
+        self.count = 0
+        self.spared = Counter[str]()
+
+    def drops(self, text: str, fields: str) -> bool:
+        """Check whether a message must be dropped, and count it if so. `fields` are its encoded fields.
+
+        If its line format was guessed, the queries must also match without that format's fields. Raises
+        CostlyQueryError.
+        """
+        is_logged = FORMAT_FIELD in fields
+        if not self._matches_each_part(text, fields, is_logged=is_logged):
+            return False
+        if GUESS_END in fields and not self._matches_without_guess(text, fields):
+            if name := fields_of(fields).get(FORMAT_FIELD):
+                self.spared[str(name)] += 1
+            return False
+        self.count += 1
+        return True
+
+    def sifted(self, batch: EncodedBatch, *, keeps_parts: bool = False) -> Iterator[EncodedBatch | Dropped]:
+        """Yield the messages of a batch in order: runs of kept ones as batches, and a Dropped for each other one.
+
+        With `keeps_parts`, the parts of a split record are not tested, because the whole record already was.
+        """
+        verdicts = [
+            not (keeps_parts and PART_MEMBER in fields) and self.drops(text, fields)
+            for text, fields in zip(batch.texts, batch.fields, strict=True)
+        ]
+
+        # Walk through the runs of messages with the same verdict. `type(batch)` keeps the batch's subclass.
+        end = 0
+        for is_dropped, group in groupby(verdicts):
+            start = end
+            end += len(list(group))
+            rows = slice(start, end)
+            if is_dropped:
+                yield from map(Dropped, batch.ids[rows])
+            else:
+                yield type(batch)(batch.ids[rows], batch.texts[rows], batch.fields[rows], batch.keys[rows], batch.topic)
+
+    def _matches_without_guess(self, text: str, fields: str) -> bool:
+        """Check whether the drop queries would still match the message if its line format had not been guessed.
+
+        A format is *guessed* if nobody has configured it for this log. A wrong guess must never cause a message to be
+        dropped. `fields` is JSON, in which the format's fields stand between the markers FORMAT_FIELD and GUESS_END.
+        """
+        # First test the message without the fields that the guessed format has added.
+        certain_fields = _without_guessed(fields)
+        if not self._matches_each_part(text, certain_fields, is_logged=FORMAT_FIELD in fields):
+            return False
+        if fields_of(fields).get(GUESS_END) != BY_NAME:
+            return True
+        # BY_NAME says that the format was guessed from the name of the source. Such a format may also have joined lines
+        # and replaced `name=value` pairs, so the text is split into entries and parsed again without it.
+        joiner = EntryJoiner(None, level_of=level_of, formats=AUTOMATIC)
+        entries = [entry.text for line in text.split("\n") for entry in joiner.add(line)]
+        entries += (entry.text for entry in joiner.flush())
+
+        # Each of those entries must match too, with its own fields and those that did not come from the line.
+        source_fields = fields_of(_without_fields_from_line(text, certain_fields))
+        for entry in entries:
+            checkpoint()
+            reparsed = LineReader().read(LogRecord(entry, {}))
+            entry_fields = fields_of(_without_guessed(json_of(dict(reparsed.fields))))
+            if not self._matches_each_part(entry, json_of(entry_fields | source_fields), is_logged=False):
+                return False
+        return True
+
+    def _matches_each_part(self, text: str, fields: str, *, is_logged: bool) -> bool:
+        """Check whether the queries match the message, and also each part of it that may be a separate record.
+
+        Lines that were joined by a heuristic may be unrelated, and must not be dropped because of their neighbour.
+        `is_logged` says that the first line was recognised by a line format.
+        """
+        if not self._matches(text, fields):
+            return False
+        if self._whole_entries or "\n" not in text:
+            return True
+        # Split the text wherever the joining was only a guess. A level that is only a lower bound, like that of
+        # Celery's lines, is ignored here, or a query for such a line would also drop the traceback below it.
+        first, *others = doubtful_parts(text, partial(level_of, uses_minimum=False), is_logged=is_logged)
+        if not others:
+            return True
+
+        # Fields that were parsed from the first part say nothing about the others. Those get only the source's fields,
+        # such as the host.
+        fields_of_source = _without_fields_from_line(first, fields)
+        return self._matches(first, fields) and all(self._matches(part, fields_of_source) for part in others)
+
+    def _matches(self, text: str, fields: str) -> bool:
+        """Check whether the queries match a text with its encoded fields.
+
+        Some lines, such as Celery's, state only a minimum level. They must match both with and without that level.
+        """
+        message = DecodedMessage(text, fields, self._topic)
+        if not self._satisfies(message):
+            return False
+        if not self._tests_level:
+            return True
+        level = level_of(text, message.fields, uses_minimum=False)
+        if level == message.level:
+            return True
+        without_minimum = DecodedMessage(text, fields, self._topic)
+        without_minimum.level = level
+        return self._satisfies(without_minimum)
+
+    def _satisfies(self, message: DecodedMessage) -> bool:
+        """Evaluate the queries on a message.
+
+        Expensive evaluations count against a time budget, and may be offloaded.
+        """
+        work = self._cost * message.characters
+        if work < SMALL_WORK:
+            return message.satisfies(self._condition)
+        is_found = self._offload(work, partial(self._satisfies_in_time, message))
+        checkpoint()
+        return is_found
+
+    def _satisfies_in_time(self, message: DecodedMessage) -> bool:
+        """Evaluate the queries on a message, and raise CostlyQueryError if the upload's time budget runs out."""
+        try:
+            with self._budget:
+                return message.satisfies(self._condition)
+        except OverrunError as error:
+            raise CostlyQueryError("the drop queries take too long") from error
+
+
+def _without_guessed(fields: str) -> str:
+    """Remove the fields that a guessed format has added, which stand from FORMAT_FIELD to GUESS_END."""
+    decoded = fields_of(fields)
+    if FORMAT_FIELD in decoded and GUESS_END in decoded:
+        names = list(decoded)
+        for name in names[names.index(FORMAT_FIELD) : names.index(GUESS_END) + 1]:
+            del decoded[name]
+    return json_of(decoded)
+
+
+def _without_fields_from_line(line: str, fields: str) -> str:
+    """Remove the fields that were parsed from `line`, so that only those of the log's source remain.
+
+    Both the argument `fields` and the result are encoded as JSON.
+    """
+    decoded = fields_of(fields)
+    names_from_line = set(LineReader().read(LogRecord(line, {})).fields)
+    if "PRIORITY" in decoded:  # an entry of the journal gets the level in its text as a field
+        names_from_line.add("level")
+
+    # FORMAT_FIELD names the line format that parsed the line. That format's fields follow it, and then those of the
+    # source, with no marker between them. So a later field is attributed to the line if it is a level, or if its value
+    # occurs in the line.
+    if FORMAT_FIELD in decoded:
+        later_names = dropwhile(lambda name: name != FORMAT_FIELD, decoded)
+        names_from_line.update(
+            name for name in later_names if name in ("level", "levelname") or str(decoded[name]) in line
+        )
+    return json_of({name: value for name, value in decoded.items() if name not in names_from_line})

@@ -1,0 +1,275 @@
+"""Finds secrets that follow their name in a text, as in `password=x`, `--api-key x` and `Cookie: sid=x`.
+
+This is part of the built-in masks. It recognises the same syntaxes as the user's own masks (`named_values`), but
+matches any name. `secret_names` then decides whether the name implies a secret, and `secret_values` whether the value
+looks like one. Each result is an `Edit`: the range to mask, and the position (`origin`) at which its name begins.
+
+An unquoted value is one word. After a colon, that word may instead start a sentence, as in `cannot reset password: user
+not found`, and in a stack trace it may be source code. Neither is masked.
+"""
+
+import re
+from collections.abc import Iterator
+
+from common.text.lazy_regex import lazy_regex
+from facade.ingest.cooperative_yielding import checkpoint
+from facade.ingest.filters import find_secrets_by_name, harmless_secret_like_names
+from facade.ingest.filters.secret_detection.secret_names import NAME_CHARACTERS, SecretKind, kind_of
+from facade.ingest.filters.secret_detection.secret_values import EXAMINED_CHARACTERS, Span, looks_random, secret_spans
+from facade.ingest.filters.secret_search import Edit
+
+NAMES_PER_CHECKPOINT = 32
+WORDS_CHARACTERS = 32  # How far before a name to look for the two words that precede it.
+BEFORE_CHARACTERS = 160  # This much of the line before a name is examined.
+TOKEN_CHARACTERS = 16  # The name of a user or a resource is usually shorter than this, and a token is not.
+
+_ANY_NAME = r"[\w-]{1,64}+"
+_NAME_IN_TEXT = lazy_regex(find_secrets_by_name.name_in_text(_ANY_NAME), re.IGNORECASE)
+_NAME_IN_LIST = lazy_regex(find_secrets_by_name.name_in_list(r"[\w.-]{1,64}+"), re.IGNORECASE)
+_SINGLE_DASH_OPTION = lazy_regex(r"(?<!\S)-(?P<name>[A-Za-z][\w.-]{3,63}+) ++(?!-)")  # `keytool -storepass x`
+_DOTTED_NAME = lazy_regex(r"[\w.-]++")
+_WORD_BEFORE_KEY = lazy_regex(r"(?i)\b(?:api|secret|access|private|license|master|encryption) \Z")  # `API key: x`
+_LAST_STRING = lazy_regex(r"""(?P<name>[\w.-]++)["'],?\s*+(?:["']?value\W++)?\Z""", re.IGNORECASE)
+
+# The ends of unquoted values.
+_SCHEME = r"(?:(?i:bearer|basic|token)[ +]++)?"
+_NEXT_PARAMETER = r"(?:&amp;|[&,;])[\w.%\[\]-]{1,64}=|;[A-Z][a-z]++ [A-Z][a-z]++="
+_WORD = lazy_regex(rf"""{_SCHEME}(?>(?:(?!{_NEXT_PARAMETER}|\\[nrt"']|</)[^\s"'`])*)""")
+_CLOSERS = ",;)]}>\\"
+_HEADER_WITH_PARAMETERS = lazy_regex(
+    r"""(?i:digest|oauth|aws4-[\w-]++|signature) (?>(?:\w++=(?:"[^"]*+"|[^\s,"']*+),? ?)+)"""
+)
+_CREDENTIALS = lazy_regex(r"""(?:[A-Za-z-]{3,12}+[ +](?![\w-]++=\w))?[^\s,;&"'`\\)\[\]}]*+""")
+_COOKIES = lazy_regex(
+    r"""(?>(?:
+        [^\s;"'\\\]}]++ | ;[ ]?
+        | (?<==)"[^\s;"]++"                                       # a quoted value
+        | (?<=[a-z],)[ ]\d\d[ -]\w{3}[ -]\d++[ ][\d:]++[ ]GMT      # the date of Expires
+    )*)""",
+    re.VERBOSE,
+)
+_LIST_START = lazy_regex(r"""\[(?=b?["'])|\[(?=[^\n\[\]]++\])|\{(?=[^\s{}:="']++\};)""")
+
+# An object, a list, a placeholder or an escape. In `password=[a1 user=b`, the bracket is only a part of the password.
+_STRUCTURE = lazy_regex(r"""\\|[{\[<](?![A-Za-z\d!#$%&*+?@^_~-]{4,}+(?:\Z|\s++(?![^\n\]}>]{0,64}+[\]}>])))""")
+_SOURCE_CODE = lazy_regex(
+    r"""[A-Za-z_$][A-Za-z_.>:$-]{2,}+[(\[](?!.*[)\]]\w)(?:[A-Za-z_$)"']|\Z)  # a call or an index
+    | (?:self|this|cls|settings|config|conf|request|req|os|process|env|args|options|form|data|user)
+        \.[A-Za-z_.]++[,;)]*+\Z                               # an attribute of a commonly used object
+    """,
+    re.VERBOSE,
+)
+_IDENTIFIER = lazy_regex(r"[A-Za-z_][A-Za-z_.]*+\Z")
+_INDENTED_LINE = lazy_regex(r"(?:\A|\n)(?: {4}|\t|\s*+>? *+\d++ ?[|:])[^\n]*\Z")
+_NOT_ONLY_LETTERS = lazy_regex(r"[^A-Za-z._'-]")
+_REST_OF_MESSAGE = lazy_regex(
+    r"""[a-z_]++=[^=] | HTTP/ | E[A-Z_]++\Z         # a pair, a protocol, or a code such as ENOENT
+    | [^@]++@[\w-]++\.\w | \d++\.[\d.:]++\Z | \d++m?s\Z  # an address or a duration
+    | .*:\Z | [(\[]                                 # the next part of a chain of errors; a remark
+    """,
+    re.VERBOSE,
+)
+_ACTION_ON_SECRET = lazy_regex(
+    r"(?i)\b(?:reset|resetting|change|changing|forgot|update|updating|verify|check|read|reading|get|fetch|load|parse"
+    r"|refresh|validate|decode|hash|revoke|revoked|delete|deleted|create|created|sync|syncing) (?:the |a |an |user )?\Z"
+)
+_WORD_OF_SENTENCE = lazy_regex(r"(?<![:=,] )(?<!\S)(?!(?:with|and|using|default|admin|root|new) )[A-Za-z][a-z]++ \Z")
+_END_OF_VALUE = lazy_regex(r"""[ \t]*+(?:\Z|[\r\n,;)\]}"']|\\n)| [\w-]++[:=]""")
+
+
+def secrets_in(text: str) -> Iterator[tuple[str, Edit]]:
+    """Yield (name, edit) for each secret in the text that follows its name. An edit is the range to mask.
+
+    It finds `password=x` and similar syntaxes, options such as `-storepass x`, and pairs such as `("password", "x")`.
+    """
+    yield from _after_names(_NAME_IN_TEXT, text)
+    yield from _after_names(_SINGLE_DASH_OPTION, text)
+
+    yield from _after_listed_names(text)
+
+
+def _after_listed_names(text: str) -> Iterator[tuple[str, Edit]]:
+    """Yield (name, edit) for each secret whose name is a string itself, as in `("password", "x")`."""
+    for listed in _NAME_IN_LIST.finditer(text):
+        # The match ends just before the value, so the name is the last string in it.
+        last_string = _LAST_STRING.search(listed[0])
+        if not last_string:
+            continue
+        name = last_string["name"]
+        kind = kind_of(name)
+        if not kind:  # the name implies no secret
+            continue
+        quoted = find_secrets_by_name.QUOTED.match(text, listed.end())
+        if quoted:
+            for edit in _edits(kind, text, quoted.span("value"), listed.start()):
+                yield name, edit
+
+
+def name_before(text: str, position: int) -> str:
+    """The name whose value begins at a position, such as `order` in `order=4711`; "" if there is none."""
+    before = text[max(position - NAME_CHARACTERS, 0) : position]
+    name = before.rstrip("\\\"' :=>#")
+    return _trailing_dotted_name(name) if name != before else ""
+
+
+def _trailing_dotted_name(before: str) -> str:
+    """The letters, digits, dots and dashes with which a text ends."""
+    ending = _DOTTED_NAME.match(before[::-1])
+    return ending[0][::-1] if ending else ""
+
+
+def _after_names(expression: re.Pattern[str], text: str) -> Iterator[tuple[str, Edit]]:
+    """Yield (name, edit) for each secret that follows a name matched by the regular expression `expression`."""
+    position = count = 0
+    while match := expression.search(text, position):
+        position = match.end()
+        count += 1
+        if not count % NAMES_PER_CHECKPOINT:
+            checkpoint()
+
+        # Skip a name that implies no secret.
+        name = _whole_name(match)
+        kind = kind_of(name)
+        if not kind:
+            continue
+
+        # Mask the secret parts of its value. `origin` is where the name begins, including an opening quote or `<`.
+        start, end = _value_after(match, kind)
+        origin = match.start()
+        if text.endswith(('"', "'", "<"), 0, origin):
+            origin -= 1
+        edits = list(_edits(kind, text, (start, end), origin))
+        yield from ((name, edit) for edit in edits)
+        # The search normally goes on inside the value, because a harmless one may contain another name. Skip the value
+        # if it was masked, or if it is so long that rescanning it would take quadratic time.
+        if edits or end - start > EXAMINED_CHARACTERS:
+            position = max(position, end)
+
+
+def _edits(kind: SecretKind, text: str, span: Span, origin: int) -> Iterator[Edit]:
+    start, end = span
+    for secret_start, secret_end in secret_spans(kind, text[start:end]):
+        yield Edit(start + secret_start, start + secret_end, origin)
+
+
+def _whole_name(match: re.Match[str]) -> str:
+    """Return the full name for a match of its last word, or "" if the match does not begin with a name.
+
+    For the match `password=` in `db.password=x`, that is `db.password`. For `key: ` in `API key: x`, it is `API key`.
+    """
+    name = _DOTTED_NAME.match(match[0])
+    before = match.string[max(match.start() - NAME_CHARACTERS, 0) : match.start()]
+    if not name:
+        return ""
+    if name[0].lower() == "key" and (word := _WORD_BEFORE_KEY.search(before)):
+        return word[0] + name[0]
+    return _trailing_dotted_name(before) + name[0]
+
+
+def _value_after(name: re.Match[str], kind: SecretKind) -> Span:
+    """Return the start and end of the value after a matched name, whichever syntax the name was matched in.
+
+    The range is empty if there is no value, or if source code, prose or a nested structure follows instead.
+    """
+    text, start = name.string, name.end()
+
+    # The named group that took part in the match tells the syntax, and `sign` is the `=` or `:` after the name.
+    syntax = name.groupdict()
+
+    # PHP's `var_dump`, XML elements and the parts of a form each have their own way to end a value.
+    if syntax.get("dump"):
+        return find_secrets_by_name.dumped_value(text, start)
+    if syntax.get("element") or syntax.get("form_part"):
+        start, end = find_secrets_by_name.value_after(name, text)
+        is_closed = not syntax["element"] or text.startswith("</", end)  # `<token>` alone need not be XML.
+        return start, end if is_closed else start
+
+    # A comparison, as in `password == x`, assigns no value.
+    sign = syntax.get("sign") or ""
+    if sign.strip() in ("==", "===", "!=", "!==") or (sign and find_secrets_by_name.has_no_value(name, text)):
+        return start, start
+
+    # Skip a wrapper such as `Some(` in `Some("x")`, or the bracket of a list, as in Go's `Authorization:[Bearer x]`.
+    start = find_secrets_by_name.end_of(find_secrets_by_name.LEAD_IN, text, start)
+    start = find_secrets_by_name.end_of(_LIST_START, text, start)
+    if quoted := find_secrets_by_name.QUOTED.match(text, start):
+        return quoted.span("value")
+    if _STRUCTURE.match(text, start):  # An object, a list or an escape is searched separately.
+        return start, start
+    return _unquoted_value(name, kind, start)
+
+
+def _unquoted_value(name: re.Match[str], kind: SecretKind, start: int) -> Span:
+    """Return the range of the unquoted value at `start`, or an empty range if it should not be masked.
+
+    Cookies and Authorization headers have their own syntax. Any other value is one word without trailing punctuation,
+    and is skipped if it looks harmless, like source code, or like the start of a sentence.
+    """
+    text = name.string
+    if kind is SecretKind.COOKIES:
+        return start, find_secrets_by_name.end_of(_COOKIES, text, start)
+    if kind is SecretKind.AUTHORIZATION:
+        # Take the longer of the two forms, `Digest a="b", c=d` and `Bearer x`.
+        end_of_parameters = find_secrets_by_name.end_of(_HEADER_WITH_PARAMETERS, text, start)
+        end_of_credentials = find_secrets_by_name.end_of(_CREDENTIALS, text, start)
+        return start, max(end_of_parameters, end_of_credentials)
+
+    # Take one word. A very long one is masked without further tests. Only a password keeps a final full stop.
+    word = text[start : find_secrets_by_name.end_of(_WORD, text, start)]
+    if len(word) > EXAMINED_CHARACTERS:
+        return start, start + len(word.rstrip(_CLOSERS))
+    value = word.rstrip(_CLOSERS)
+    if kind is not SecretKind.PASSWORD:
+        value = value.rstrip(".")
+    if not any(secret_spans(kind, value)):  # This is much faster than the tests below.
+        return start, start
+
+    # The word looks like a secret, but the text around it may show that it is not one.
+    end = start + len(value)
+    before = text[max(name.start() - BEFORE_CHARACTERS, 0) : name.start()]
+    counts_passed_tests = name[0].lower() == "pass=" and value.isdigit()
+    if counts_passed_tests or _is_source_code(name, word, before) or _is_message(name, value, end, before):
+        return start, start
+    return start, end
+
+
+def _is_source_code(name: re.Match[str], word: str, before: str) -> bool:
+    """True for a value such as `self.password`, or a variable in a source line of a stack trace."""
+    if _SOURCE_CODE.match(word):
+        return True
+
+    # A plain name counts as a variable only where it is assigned or passed, in an indented or numbered line.
+    sign = name.groupdict().get("sign") or ""
+    is_argument = word.endswith((",", ")", ";")) or sign == " = "
+    is_variable = bool(_IDENTIFIER.match(word.rstrip(_CLOSERS)))
+    return is_variable and is_argument and bool(_INDENTED_LINE.search(before))
+
+
+def _is_message(name: re.Match[str], value: str, end: int, before: str) -> bool:
+    """Check whether the word after `name:` continues a sentence, as in `cannot read password: no such file`.
+
+    `value` is that word, `end` is its end in the text, and `before` is the text before the name.
+    """
+    # Only a colon is ambiguous. Nobody writes a sentence after `password=`.
+    if (name.groupdict().get("sign") or "").strip() != ":":
+        return False
+
+    # The word is typical of a message, or the name is only the end of a path, as in `POST /oauth/token: 502`.
+    if _REST_OF_MESSAGE.match(value) or harmless_secret_like_names.ends_path(name):
+        return True
+
+    key = name[0].partition(":")[0].lower().strip("\"'")
+    if key == "pass":  # `pass: x` is usually a test's result, unless a user is named before it
+        return "user" not in before.lower()
+
+    # `last_words_start` is the position in `before` from which the words just before the name are searched.
+    last_words_start = max(len(before) - WORDS_CHARACTERS, 0)
+    if _ACTION_ON_SECRET.search(before, last_words_start):
+        # After `reset password:`, the value names a user or a resource, unless it is as long as a token.
+        return len(value) < TOKEN_CHARACTERS
+    if _NOT_ONLY_LETTERS.search(value) or looks_random(value):
+        return False
+    # The value is an ordinary word. It is a secret only if no sentence leads up to the name or follows the word, as in
+    # a list of settings. But `passwd: ...` is how the program passwd begins its messages.
+    stands_alone = _END_OF_VALUE.match(name.string, end) and not _WORD_OF_SENTENCE.search(before, last_words_start)
+    return not stands_alone or key.startswith("passwd")

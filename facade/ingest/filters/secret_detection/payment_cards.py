@@ -1,0 +1,86 @@
+"""Finds the numbers of payment cards.
+
+One number in ten has a valid check digit by chance, and many order numbers and ids have sixteen digits. So a number
+must also be grouped as on a card, or appear near a word such as "card". After a name such as `order`, it is kept.
+"""
+
+from collections.abc import Iterator
+
+from common.text.lazy_regex import lazy_regex
+from facade.ingest.filters.secret_detection.name_value_secrets import name_before
+from facade.ingest.filters.secret_search import Edit
+
+CONTEXT_CHARACTERS = 60  # A word about cards counts within this distance from the number.
+
+_GAP = "(?:[ +-]|%20)"
+CLUE = (
+    r"(?:^|[^\w.-]|\\[nt]|%[0-9A-Fa-f]{2}|\dm)"  # It may follow an escape or a colour code.
+    rf"(?:[2-6]\d{{15}}|3\d{{13,14}}|[2-6]\d{{3}}{_GAP}(?:\d{{4}}{_GAP}\d{{4}}|\d{{6}}){_GAP}\d{{4,5}})\b"
+)
+
+_NUMBER = lazy_regex(
+    r"(?<![\w.+/-])(?<!\d )"
+    r"(?:[2-6]\d{13,15}|[2-6]\d{3}(?P<gap>[ -])(?:\d{4}(?P=gap)\d{4}(?P=gap)\d{4}|\d{6}(?P=gap)\d{4,5}))"
+    r"(?![\w-]|\.\d)"
+)
+# Visa, Mastercard, Discover, UnionPay and JCB have 16 digits, American Express 15, and Diners Club 14.
+_ISSUED = lazy_regex(r"(?:4\d|5[1-5]|2[2-7]|6[0245]|35)\d{14}\Z|3[47]\d{13}\Z|3[068]\d{12}\Z")
+_CARD_NAME = lazy_regex(
+    r"(?i)(?:(?<!gift.)(?<!gift)(?<!loyalty.)(?<!sim.)card|(?<![a-z])(?:cc|pan|visa|amex))"
+    r"[ _.-]?(?:number|num|no|nr)?(?:_\d++|_extracted)?\W++\Z"
+)
+_FURTHER_GROUP = lazy_regex(r" \d{4}\b")  # It makes the number a part of a longer one, or is the card's expiry date.
+_ABOUT_CARDS = lazy_regex(
+    r"(?i)card|visa\b|amex|\bcc\b|\bpan\b|cv[vc]|\bexp|payment|charg|declin|checkout|billing|paid"
+)
+# The words that may come between a word about cards and the number. Any other word labels it as something else.
+_LINKING_WORD = lazy_regex(
+    r"(?i)(?:number|num|for|with|using|on|of|from|is|was|declined|rejected|invalid|charging|charged)?\Z"
+)
+_OTHER_NUMBER = lazy_regex(
+    r"(?i)(?<![a-z])(?:order|invoice|tracking|account|serial|ticket|ref|reference|transaction|loyalty|gift|sim)"
+    r"[ _.-]?(?:number|num|no|nr|id|card)?\W*+\Z"
+)
+
+
+def cards_in(text: str, path: str) -> Iterator[Edit]:
+    """Yield an edit that masks each payment card number in a text. `path` is the name of its field, or ""."""
+    for number in _NUMBER.finditer(text):
+        digits = number[0].replace(" ", "").replace("-", "")
+
+        # A card number has the prefix and the length of a known issuer, and a valid check digit.
+        if not _ISSUED.match(digits) or not _has_check_digit(digits):
+            continue
+        start, end = number.span()
+
+        # If the number begins a field's value, the field's name serves as the text before it.
+        before = text[max(start - CONTEXT_CHARACTERS, 0) : start] if start else f"{path[-CONTEXT_CHARACTERS:]} "
+        if _is_card(before, text[end : end + CONTEXT_CHARACTERS], is_grouped=bool(number["gap"])):
+            yield Edit(start, end, start)
+
+
+def _is_card(before: str, after: str, *, is_grouped: bool) -> bool:
+    """Decide from the surrounding text whether a number with a valid check digit is a card number.
+
+    `is_grouped` says that the digits are written as on a card, like `4111 1111 1111 1111`.
+    """
+    # A name such as `card_number=` settles it. So does one such as `order`, or a further group of digits.
+    if _CARD_NAME.search(before):
+        return True
+    if _OTHER_NUMBER.search(before) or _FURTHER_GROUP.match(after):
+        return False
+
+    # Otherwise look at the word before the number. If there is none, or a neutral one such as `with`, a nearby word
+    # such as `payment` is enough. Any other word labels the number, which must then be grouped and not be an id.
+    name = name_before(before, len(before))
+    is_about_cards = bool(_ABOUT_CARDS.search(before) or _ABOUT_CARDS.search(after))
+    if _LINKING_WORD.match(name):
+        return is_grouped or is_about_cards
+    return is_grouped and not name.lower().endswith("id")
+
+
+def _has_check_digit(digits: str) -> bool:
+    """The Luhn algorithm: every second digit from the right counts as the sum of the digits of its double."""
+    plain = sum(map(int, digits[-1::-2]))
+    doubled = sum(sum(divmod(2 * int(digit), 10)) for digit in digits[-2::-2])
+    return (plain + doubled) % 10 == 0

@@ -1,0 +1,139 @@
+"""Applies the built-in masks for passwords, tokens and keys to the records of an upload.
+
+New hosts have these masks on, and few records contain a secret. So a whole batch is first searched for *clues*: cheap
+patterns that match wherever a secret is possible. Only the records with a clue are then masked one by one.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+from common.text.lazy_regex import lazy_regex
+from facade.ingest.cooperative_yielding import checkpoint
+from facade.ingest.encoding.fields import encode_spelled_lines, json_of
+from facade.ingest.filters.masking import Masker, pushed_columns
+from facade.ingest.filters.secret_detection.patterns import KEY_START
+from facade.ingest.filters.secret_detection.run_all_searches import BuiltInMasks, clue_end
+from facade.ingest.record_types import DecodedBatch, LogRecord, ParsedBatch
+
+KEY_GAP = 20  # A private key has ended if this many other records follow one of its lines.
+
+_KEY_END = "-----END "
+# A key is open if its BEGIN, or any lines of Base64 after that, end the record.
+_OPEN_KEY = lazy_regex(rf"{KEY_START.pattern}(?>(?:\s++[A-Za-z\d+/]{{40,}}+)*)\s*+\Z")
+_LINE_OF_KEY = lazy_regex(
+    r"(?<![^\s:])(?![a-f\d]++\s*+\Z)(?:[A-Za-z\d+/]{40,76}+={0,2}|[A-Za-z\d+/]{2,76}+={1,2})\s*+\Z"
+)
+_LAST_WORD = lazy_regex(r"(?<![^\s:])[A-Za-z\d+/]{4,76}+\s*+\Z")
+
+
+class BuiltInMasker(Masker):
+    """A Masker that also hides a private key whose lines are separate records."""
+
+    def __init__(self, masks: BuiltInMasks, defaults: Mapping[str, Any]) -> None:
+        super().__init__(masks, defaults, are_read=True)
+        self._key_lines_left = 0  # It is positive between the BEGIN and the END of a private key.
+        self._key_column = -1  # where the previous line of that key began in its record
+
+    def may_change(self, parts: str) -> bool:
+        """False if the next record has no secret, given all of its texts and encoded fields in one string."""
+        return bool(self._key_lines_left) or self._masks.may_match(parts)
+
+    def masked_records(self, batch: DecodedBatch, *, has_random_keys: bool = False) -> list[LogRecord] | None:
+        """Return all records of the batch with their secrets masked, or None if none of them changes.
+
+        To save time, only two sorts of records are examined: those with a *clue*, which is a match of a cheap pattern
+        that every secret matches, and those that may continue a private key. With `has_random_keys`, the idempotency
+        keys cannot contain a secret, and are not searched.
+        """
+        # Any record may repeat a secret of the shared or default fields without a clue, so all are then examined.
+        # `masked_shared` returns the same object if it masks nothing.
+        has_secret_in_common = self.masked_shared(batch.shared) is not batch.shared or self._copies_of_shared.values
+        if has_secret_in_common:
+            return super().masked_records(batch, has_random_keys=has_random_keys)
+
+        # Find the rows with a clue. `_key_lines_left` is positive while a private key from an earlier record is open.
+        rows_with_clue = {
+            row for column in _columns(batch, has_random_keys=has_random_keys) for row in _rows_with_clue(column)
+        }
+        if not rows_with_clue and not self._key_lines_left:
+            return None
+
+        records = list(batch.records())
+        is_changed = False
+        for row, record in enumerate(records):
+            if row in rows_with_clue or self._key_lines_left:
+                checkpoint()
+                records[row] = self.masked(record, has_random_key=has_random_keys)
+                is_changed = is_changed or records[row] != record
+        return records if is_changed else None
+
+    def _known_secrets(self, text: str) -> Sequence[str]:
+        """Return the end of `text` as a secret if it is a line of a private key that began in an earlier record.
+
+        This tracks whether a key is open: from its BEGIN line until its END line, or until KEY_GAP unrelated records.
+        """
+        # A BEGIN line opens a key, and an END line closes it. -1 means that no line of this key has been seen yet.
+        is_open = "-----BEGIN " in text and bool(_OPEN_KEY.search(text))
+        if is_open or _KEY_END in text:
+            self._key_lines_left = KEY_GAP if is_open else 0
+            self._key_column = -1
+            return ()
+        if not self._key_lines_left:
+            return ()
+
+        # A key is open. Its line would be at the end of the text, after any prefix, so search the last 100 characters.
+        self._key_lines_left -= 1
+        tail_start = max(len(text) - 100, 0)
+        line = _LINE_OF_KEY.search(text, tail_start)
+        if not line:  # The last line of a key is shorter, but begins where the others do.
+            line = _LAST_WORD.search(text, tail_start)
+            if not line or line.start() != self._key_column:
+                return ()
+
+        # This is a line of the key. Remember where it begins, and keep the key open for further records.
+        self._key_column = line.start()
+        self._key_lines_left = KEY_GAP
+        return (line[0].strip(),)
+
+
+def _columns(batch: DecodedBatch, *, has_random_keys: bool) -> Iterator[Sequence[str]]:
+    """Yield each part of the records that may hold a secret, such as their texts, with one string per record."""
+    yield batch.texts
+    if isinstance(batch, ParsedBatch) and batch.encoded:
+        yield batch.encoded
+    elif any(batch.fields):
+        yield _as_json(batch.fields)
+    if not has_random_keys:
+        yield batch.keys
+    yield [time if isinstance(time, str) else "" for time in batch.times]
+    yield from pushed_columns(batch)
+
+
+def _as_json(objects: list[Mapping[str, Any]]) -> list[str]:
+    """Each object as JSON. One call encodes them all, unless one has a value that only `json_of` can encode."""
+    try:
+        return encode_spelled_lines(list(map(dict, objects))).decode().split("\n")[:-1]
+    except (TypeError, ValueError, RecursionError):
+        return [json_of(dict(members)) for members in objects]
+
+
+def _rows_with_clue(texts: Sequence[str]) -> Iterator[int]:
+    """Yield the index of each text that has a *clue*: a match of a cheap pattern that every secret matches.
+
+    All texts are joined and searched in one pass, which is much faster than a search in each.
+    """
+    # Each text becomes one line, so that line numbers are indexes. Line breaks within a text are replaced by tabs,
+    # which the clues treat like any other white space.
+    data = "\n".join(texts)
+    if data.count("\n") >= len(texts):
+        data = "\n".join(text.replace("\n", "\t") for text in texts)
+    encoded = data.encode(errors="replace")
+    position = row = 0
+    while (end := clue_end(encoded, position)) >= 0:
+        # Count the lines up to the clue's last character. One clue is enough, so then go on at the next line, if any.
+        row += encoded.count(b"\n", position, end - 1)
+        yield row
+        position = encoded.find(b"\n", end - 1) + 1
+        if not position:
+            return
+        row += 1

@@ -1,0 +1,169 @@
+"""Runs all built-in searches for secrets on one text, skipping the names that the user has exempted.
+
+Each search has a *clue*: a cheap RE2 expression that matches every text in which the search could succeed. Only the
+searches whose clue matches are run. Their results are *edits*, which are ranges of the text with a replacement.
+"""
+
+import re
+from collections.abc import Iterator, Sequence
+from functools import cache
+from typing import Any
+
+import re2
+
+from common.query import log_level_from_fields, service_and_host
+from common.query.log_levels import stated_by_line
+from common.topics import BUILT_IN_MASK
+from facade.ingest.cooperative_yielding import SLICE_ITEMS, checkpoint
+from facade.ingest.filters.find_secrets_by_name import Names
+from facade.ingest.filters.secret_detection import name_value_secrets, payment_cards, secret_names
+from facade.ingest.filters.secret_detection.patterns import PATTERNS
+from facade.ingest.filters.secret_detection.secret_values import secret_spans
+from facade.ingest.filters.secret_search import MASK, Edit, Masks, edited
+
+RE2_BYTES = 16 << 20  # With much less memory, RE2 cannot use its DFA for the clues, and is many times slower.
+
+_CLUES = (*(pattern.clue for pattern in PATTERNS), secret_names.CLUE, payment_cards.CLUE)
+_NAMES_CLUE, _CARDS_CLUE = len(PATTERNS), len(PATTERNS) + 1  # their indexes
+# Some programs have a member such as `"Cookie": ["REDACTED"]` in every line, which would make every line slow.
+_EMPTY_MEMBER = re.compile(
+    rb"""\\*+"[ ]?:[ ]?(?: null | true | false | \[\] | \\*+"\\*+"[,}]
+    | (?:\\*+["\[]){1,3} (?i:redacted|filtered) \]?\\*+" )""",
+    re.VERBOSE,
+)
+_SOURCE_FIELDS = frozenset(name for fields in service_and_host.FIELDS.values() for name in fields)
+
+
+class BuiltInMasks(Masks):
+    """The masks of `mask_secrets`. `exempt` are the names of `mask_secrets_except`, written as those of `mask_keys`."""
+
+    is_built_in = True
+
+    def __init__(self, exempt: Sequence[str] = ()) -> None:
+        super().__init__((), ())
+        self._exempt = Names(exempt)
+
+    def may_match(self, text: str, path: str = "") -> bool:
+        return bool(path and secret_names.kind_of(path)) or super().may_match(text)
+
+    def protects(self, name: str) -> bool:
+        """A service named `postgres` stays even if that is also the password, and so do hosts and levels."""
+        return name in _SOURCE_FIELDS or log_level_from_fields.is_read(name) or self._exempt.has(name)
+
+    def edits(self, text: str, found: list[str], path: str = "", depth: int = 0) -> list[Edit]:
+        """Return the edits that mask the secrets in a text, and append the secret values to `found`.
+
+        `path` is the name of the field that has this text, or "". If that name implies a secret, the value itself is
+        tested too.
+        """
+        if path and self._exempt.has(path):
+            return []
+
+        # First search inside the text. `depth` counts the layers of escapes that have been decoded so far.
+        edits = super().edits(text, found, path, depth)
+
+        # Then test the whole value if its field has a name such as `password`. A value that is JSON is left out,
+        # because the search above has covered its members.
+        kind = secret_names.kind_of(path) if path else None
+        if kind and not text.startswith(('["', '{"', "[{", "[]", "{}")):
+            spans = list(secret_spans(kind, text))
+            found += (text[start:end] for start, end in spans)
+            edits += (Edit(start, end, 0) for start, end in spans)
+        return edits
+
+    def applied(self, text: str, edits: Sequence[Edit]) -> str:
+        """Return the text with the built-in mask in place of each edit, without changing the level that it states.
+
+        Each edit is a range to mask. For example, `password=hunter2` becomes `password=*masked-v1*`.
+        """
+        edits = [_without_padding(text, edit) for edit in edits]
+        masked = edited(text, (_with_mask(edit, BUILT_IN_MASK) for edit in edits))
+        if edits and stated_by_line(masked) != stated_by_line(text):
+            # A level such as ERROR counts only near the start of a text, and the mask has moved a word into or out of
+            # that range. Use masks as long as the secrets instead, so that nothing moves.
+            return edited(text, (_with_mask(edit, _mask_of_length(edit.end - edit.start)) for edit in edits))
+        return masked
+
+    def _has_clue(self, text: str) -> bool:
+        return clue_end(text.encode(errors="replace"), 0) >= 0
+
+    def _found_in(self, text: str, path: str) -> tuple[list[Edit], list[Edit]]:
+        """Search the text as it is, and return two lists of edits: secrets found by name, and by pattern."""
+        # Each search has a clue: a cheap expression that must match for the search to succeed. One pass gives the
+        # indices of the matching clues: first one for each of PATTERNS, then _NAMES_CLUE and _CARDS_CLUE.
+        clues = _clue_set().Match(text.encode(errors="replace")) or ()
+        named = []
+        if _NAMES_CLUE in clues:
+            named = [edit for name, edit in name_value_secrets.secrets_in(text) if not self._exempt.has(name)]
+        matched: list[Edit] = []
+        for index in clues:
+            if index < len(PATTERNS):
+                matched += _matches(index, text)
+        if _CARDS_CLUE in clues:
+            matched += payment_cards.cards_in(text, path)
+
+        # An exempt name also protects a value that was found by its pattern.
+        return named, [
+            edit for edit in matched if not self._exempt.has(name_value_secrets.name_before(text, edit.origin))
+        ]
+
+
+def clue_end(data: bytes, position: int) -> int:
+    """Return the end of the first *clue* at or after a position, or -1.
+
+    A clue is a match of a cheap pattern, which every line with a secret has. One whose value is evidently empty or
+    masked already, as in `"Cookie": ["REDACTED"]`, is skipped.
+    """
+    while clue := _any_clue().search(data, position):
+        position = clue.end()
+        if not _EMPTY_MEMBER.match(data, position - 1):
+            return position
+    return -1
+
+
+@cache
+def _any_clue() -> Any:
+    return re2.compile(("(?m)" + "|".join(f"(?:{clue})" for clue in _CLUES)).encode(), _options())
+
+
+@cache
+def _clue_set() -> Any:
+    """Tells in one pass which of the clues a text matches."""
+    clues = re2.Set.SearchSet(_options())
+    for clue in _CLUES:
+        clues.Add(f"(?m){clue}".encode())
+    clues.Compile()
+    return clues
+
+
+def _options() -> Any:
+    options = re2.Options()
+    options.encoding = re2.Options.Encoding.LATIN1  # The clues are ASCII, and this makes the automaton smaller.
+    options.never_capture = True
+    options.max_mem = RE2_BYTES
+    return options
+
+
+def _matches(index: int, text: str) -> Iterator[Edit]:
+    """Yield an edit for each secret in the text that `PATTERNS[index]` finds and confirms."""
+    pattern = PATTERNS[index]
+    for count, match in enumerate(pattern.expression.finditer(text), 1):
+        if pattern.is_secret(match["value"]):
+            yield Edit(*match.span("value"), match.start())
+        if not count % SLICE_ITEMS:
+            checkpoint()
+
+
+def _without_padding(text: str, edit: Edit) -> Edit:
+    """Keep Base64's trailing `=` padding. It reveals nothing, and is part of the record's pattern."""
+    last = text[max(edit.end - 2, edit.start + 1) : edit.end]
+    return edit._replace(end=edit.end - (len(last) - len(last.rstrip("="))))
+
+
+def _with_mask(edit: Edit, mask: str) -> Edit:
+    return edit._replace(replacement=edit.replacement.replace(MASK, mask))
+
+
+def _mask_of_length(length: int) -> str:
+    """A mask such as `***1` or `*masked-v1*****`. It has a digit for the same reason as BUILT_IN_MASK."""
+    return BUILT_IN_MASK.ljust(length, "*") if length >= len(BUILT_IN_MASK) else "1".rjust(length, "*")

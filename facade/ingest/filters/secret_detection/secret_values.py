@@ -1,0 +1,170 @@
+"""Decides whether the value that follows a sensitive name is really a secret, and which parts of it to mask.
+
+secret_spans(SecretKind.TOKEN, "512")                           # nothing
+secret_spans(SecretKind.AUTHORIZATION, "Bearer k3Jd8sLq0")      # (7, 16), so the scheme stays
+secret_spans(SecretKind.COOKIES, "theme=dark; sid=k3Jd8sLq0")   # (16, 25)
+"""
+
+import re
+from collections.abc import Iterator
+
+from common.text.lazy_regex import lazy_regex
+from facade.ingest.filters.secret_detection.secret_names import SecretKind, kind_of
+
+EXAMINED_CHARACTERS = 256  # The start of a longer value is enough to judge it.
+SHORTEST_TOKEN = 8
+SHORTEST_NUMBER = 4  # A number with fewer digits is a count or a status, not a password.
+
+Span = tuple[int, int]
+
+# What programs print in place of a secret, or say about one.
+_STATUS_WORDS = (
+    "true|false|yes|no|on|off|null|none|nil|undefined|n/a|ok|empty|blank|set|unset|not set|present|absent|unknown"
+    "|required|optional|missing|invalid|valid|wrong|incorrect|expired|enabled|disabled|provided|configured|changed"
+    "|unchanged|updated|failed|failure|success|error|timeout|denied|mismatch|forbidden|unauthorized|eof|auto|default"
+    "|string|str|text|varchar|bytes|bool|boolean|int|object|object object|array|function|prompt|stdin"
+    "|redacted|filtered|masked|hidden|censored|scrubbed|protected|sensitive|removed|omitted|obfuscated|encrypted"
+    "|not_logging_password|not_logging_parameter|value_specified_in_no_log_parameter"
+)
+_PLACEHOLDER = lazy_regex(
+    rf"""[\W_]*+ (?: (?-x:{_STATUS_WORDS}) | x{{3,}}+ | \d? ) [\W_]*+\Z
+    | .*?(?:\*\*\*|\*masked|\[masked\]|redacted)                        # Somebody has masked it already.
+    | \$[{{(] | \$(?-i:[A-Z_]++|[a-z_]++)\Z                             # a shell variable
+    | \{{\{{ | \{{\w*+\}}\Z | %(?:\(\w++\))?[sdvq]\Z | <.*>\Z | (?-i:\[[A-Z_ ]++\])\Z  # a template placeholder
+    | \$\d\d?\Z | [:@](?:p\d++|[a-z_]++)\Z                              # an SQL parameter
+    | \$(?:2[aby]|[156y]|argon2\w++|scrypt|pbkdf2[\w-]*+)\$             # a crypt hash
+    | (?:pbkdf2_\w++|argon2|bcrypt\w*+|scram-sha-256)\$                 # a Django or PostgreSQL hash
+    | (?:~|\.\.?)?/(?-i:[A-Za-z._][a-z_.-]{{2,}}+\d?)(?:/|\Z) | [a-z]:[\\/]   # the file that holds the secret
+    | [a-z]++:// | arn:                                                 # the service that holds it
+    """,
+    re.VERBOSE | re.IGNORECASE | re.DOTALL,
+)
+_PATH = lazy_regex(r"/(?:[\w.@-]++/)+[\w.@ -]*+\Z")
+# Validators put their message under the field's name, as in {"password": ["This field is required."]}.
+_MESSAGE = lazy_regex(
+    r"(?i)(?=\S++ \S).*?\b(?:must|required|should|cannot|can't|too (?:short|long|common|weak)|at least|invalid"
+    r"|incorrect|(?:is|are|do|does|may|was) not|doesn't|has expired)\b"
+)
+
+_TOKEN_CHARACTERS = lazy_regex(r"[\w+/=.~%:|$!@#*^&-]++\Z")
+_NOT_RANDOM = lazy_regex(
+    r"""0x[\da-fA-F]++\Z                                 # an address in memory
+    | \d{4}-\d\d-\d\d | (?:[\d.]++[a-zµ]{1,2})+\Z        # a date; a duration
+    | (?:[a-z]\w*+\.)+[A-Z][\w$]*+(?:@[\da-f]++|:)?\Z    # a Java class or object
+    | [^@]++@[\w-]++(?:\.[\w-]++)+\Z                     # an e-mail address
+    | sha\d++:
+    """,
+    re.VERBOSE,
+)
+_WORD = lazy_regex(r"[A-Za-z\d]++")
+_LETTER_BESIDE_DIGIT = lazy_regex(r"[A-Za-z](?=\d)|\d(?=[A-Za-z])")
+_CAPITAL_IN_WORD = lazy_regex(r"[a-z][A-Z]|[A-Z][A-Z](?=[a-z])")
+_RESOURCE_NAME = lazy_regex(r"[a-z]{3,}+[-/.]")  # `default-token-x7k2p`
+_PIN = lazy_regex(r"\d{3,8}\Z")
+
+_SCHEME = lazy_regex(r"(?i:bearer|basic|token|negotiate|ntlm|api-?key|key|bot|jwt|splunk|ssws|client-id|oauth)[ +]++")
+_PLAIN_WORD = lazy_regex(r"[A-Za-z][a-z]{0,14}[.:]?\Z")
+# Digest, OAuth 1 and AWS put parameters into the header. Only these prove who the sender is.
+_PROOF = lazy_regex(r"""(?i:response|signature|token)=\\?"?(?P<value>[^\s,"\\]{8,}+)""")
+
+_COOKIE = lazy_regex(r"""(?:\A|; ?|, )(?P<name>[^\s=;,"']{1,128}+)=(?P<quote>"?)(?P<value>[^\s;,"'\\]++)""")
+# The attributes of Set-Cookie, and the cookies by which Google and Facebook count visitors.
+_HARMLESS_COOKIE = lazy_regex(
+    r"(?i)(?:path|domain|expires|max-age|samesite|priority|_gid|_fbp)\Z|_gat?(?:_|\Z)|_gcl_|__utm"
+)
+_SETTING = lazy_regex(r"[A-Za-z]{1,12}+(?:[-_/][A-Za-z]{1,12}+){0,3}\Z|[\d.]{1,7}\Z")  # `dark`, `en-GB`, `1`
+
+
+def secret_spans(kind: SecretKind, value: str) -> Iterator[Span]:
+    """Yield the (start, end) of each part of a value that must be masked, or nothing if the value is harmless.
+
+    `kind` is the type of secret that the value's name implies. A scheme is kept: in `Bearer k3Jd8sLq0`, only the second
+    word is masked.
+    """
+    if kind is SecretKind.COOKIES:
+        yield from _in_cookies(value)
+    elif kind is SecretKind.AUTHORIZATION:
+        yield from _in_authorization(value)
+    else:
+        scheme = _SCHEME.match(value)  # as in `token: "Bearer x"`
+        start = scheme.end() if scheme else 0
+        if _is_secret(kind, value[start : start + EXAMINED_CHARACTERS]):
+            yield start, len(value)
+
+
+def is_placeholder(value: str) -> bool:
+    """True for what stands in place of a secret, such as `null`, `***`, `${DB_PASSWORD}` or the path of a file."""
+    return bool(_PLACEHOLDER.match(value[:EXAMINED_CHARACTERS]))
+
+
+def looks_random(value: str) -> bool:
+    """True for a value that looks like a generated token or a strong password, unlike a word, a number or a name."""
+    value = value[:EXAMINED_CHARACTERS]
+    if len(value) < SHORTEST_TOKEN or not _TOKEN_CHARACTERS.match(value) or _NOT_RANDOM.match(value):
+        return False
+    if is_placeholder(value):
+        return False
+    if any(map(_is_random_word, _WORD.findall(value))):
+        return True
+    return bool(_LETTER_BESIDE_DIGIT.search(value)) and not _RESOURCE_NAME.match(value)
+
+
+def _is_random_word(word: str) -> bool:
+    """Check whether a long word mixes letters and digits, or changes case too often to be a CamelCase name."""
+    if len(word) < SHORTEST_TOKEN:
+        return False
+    if not word.isalpha():
+        return not word.isdigit()
+    # A name in CamelCase has a capital every five letters or so, and random letters have one much more often.
+    return len(_CAPITAL_IN_WORD.findall(word)) * 4 >= len(word) >= 2 * SHORTEST_TOKEN
+
+
+def _is_secret(kind: SecretKind, value: str) -> bool:
+    """Check whether a value is plausible as a secret of this type, rather than a placeholder or a setting."""
+    if kind is SecretKind.PIN:
+        return bool(_PIN.match(value))
+    if kind is SecretKind.TOKEN:
+        return looks_random(value)
+    if is_placeholder(value):
+        return False
+    if kind is SecretKind.COOKIE:
+        # Cookies also hold settings, such as `dark` or `en-GB`.
+        return not _SETTING.match(value)
+
+    # The name says that this is a password. Only a count, the path of a file, or a validator's message such as "is too
+    # short" is kept. A random value in Base64 may resemble a path.
+    is_small_number = value.isdigit() and len(value) < SHORTEST_NUMBER
+    is_path = _PATH.match(value) and not looks_random(value.replace("/", "-"))
+    return not (is_small_number or is_path or _MESSAGE.match(value))
+
+
+def _in_authorization(header: str) -> Iterator[Span]:
+    """Yield the ranges of the credentials in an Authorization header. The scheme, such as `Bearer`, is kept."""
+    # Digest, OAuth 1 and AWS have parameters. Only `response=`, `signature=` and `token=` are secret.
+    proofs = [proof.span("value") for proof in _PROOF.finditer(header) if not is_placeholder(proof["value"])]
+    if proofs:
+        yield from proofs
+    elif scheme := _SCHEME.match(header):
+        # After a known scheme, everything is secret, unless it is a placeholder or begins with an ordinary word.
+        credentials = header[scheme.end() :]
+        if not is_placeholder(credentials) and not _PLAIN_WORD.match(credentials.partition(" ")[0]):
+            yield scheme.end(), len(header)
+    else:
+        start = header.rfind(" ") + 1  # The scheme is unknown or absent.
+        if header.count(" ") <= 1 and looks_random(header[start:]):
+            yield start, len(header)
+
+
+def _in_cookies(header: str) -> Iterator[Span]:
+    """Yield the ranges of the cookie values in a header that may be secrets. Names and settings are kept."""
+    if "=" not in header.rstrip("=") and looks_random(header):  # a cookie's value without its name
+        yield 0, len(header)
+    for cookie in _COOKIE.finditer(header):
+        # Skip attributes such as `Path`, and the cookies that only count visitors.
+        if _HARMLESS_COOKIE.match(cookie["name"]):
+            continue
+
+        # An ordinary word is a setting, as in `theme=dark`, unless the cookie's name says that it is a password.
+        is_password = kind_of(cookie["name"]) is SecretKind.PASSWORD
+        if _is_secret(SecretKind.PASSWORD if is_password else SecretKind.COOKIE, cookie["value"][:EXAMINED_CHARACTERS]):
+            yield cookie.span("value")

@@ -1,0 +1,67 @@
+"""Parses the lines of a Loki push, and gives each JSON line a *signature* that describes all but its values.
+
+`fields_to_restore_lines` must record how to restore each line. Lines with equal signatures need that work only once.
+"""
+
+from collections.abc import Iterable
+from itertools import compress, repeat
+from operator import not_
+from typing import Any
+
+from facade.ingest.bulk_json_helpers import rows_where
+from facade.ingest.loki.pushed_record_types import ParsedStream
+from facade.ingest.parsing.batch_parsing import BatchReader, JsonColumns
+from facade.ingest.record_types import ParsedBatch, lines_of
+
+
+class PushReader(BatchReader):
+    """Reads the records of a push."""
+
+    keeps_precise_times = True  # the pushed times order a stream
+    describes_json = True
+
+    def _read_json(self, batch: ParsedBatch, texts_to_parse: list[str], are_json: list[bool]) -> JsonColumns | None:
+        columns = super()._read_json(batch, texts_to_parse, are_json)
+        if columns and isinstance(batch, ParsedStream):
+            _add_signatures(batch, columns)
+        return columns
+
+
+def _add_signatures(batch: ParsedStream, columns: JsonColumns) -> None:
+    """Give each JSON line of a batch a *signature*: a tuple that is equal for lines that differ only in their values.
+
+    Lines with one signature share the hidden field that restores them, so that is computed only once. This also sets
+    `batch.line_times` to each line's timestamp. In `columns`, `texts` and `times` have the name and the value of the
+    member with each line's text and time, and `other_rows` are the lines that were parsed individually.
+    """
+    lines, members, texts, times, other_rows = columns
+
+    # `ends` is what each pushed line has after its JSON text, such as a line break. Usually that is nothing.
+    sent = [push.line for push in batch.pushes]
+    ends = repeat("") if sent == lines.texts else map(str.removeprefix, sent, lines.texts)
+    separators = lines.separators()
+    time_types = map(type, times.values)
+    # The order of these columns is that of LineSignature.
+    batch.signatures = list(zip(texts.names, times.names, separators, ends, time_types, *members, strict=False))
+    batch.line_times = times.values
+
+    for row in _rows_without_signature(batch, texts.values, separators, other_rows):
+        batch.signatures[row] = None
+
+
+def _rows_without_signature(
+    batch: ParsedStream, inner_texts: list[Any], separators: list[str], parsed_individually: Iterable[int]
+) -> list[int]:
+    """Return the rows whose lines cannot be rebuilt from their stored values.
+
+    `inner_texts` has the text inside each JSON line, or None. A separator is "" for unusual spacing or escapes.
+    """
+    rows = list(parsed_individually)
+    if not all(separators):
+        rows += rows_where(map(not_, separators))
+
+    # A stored text may have lost its final line break. `lines_of` returns the same list if no text has one.
+    present_texts = list(filter(None, inner_texts))
+    if lines_of(present_texts) is not present_texts:
+        rows += (row for row in compress(range(len(batch.pushes)), inner_texts) if inner_texts[row] != batch.texts[row])
+    return rows

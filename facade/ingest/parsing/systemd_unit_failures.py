@@ -1,0 +1,177 @@
+"""Raises the failure of a systemd unit to an error, although systemd logs it as a warning.
+
+This applies only with `detect_formats`. One crash leaves several lines, from the kernel, systemd and systemd-coredump.
+Each gets the unit's name in the field FAILED_UNIT, so that they count as one kind of error. They are recognised by
+their text, because syslog files have no message ids. A container counts as a unit of its own; see `container_failures`.
+
+systemd also says that a unit has failed if it was told to stop, and then exited with 143 or took too long. Such a
+failure is *excused*. Only the neighbouring lines show the difference: those before it in the same upload, or the next
+one (`protocols.unit_stops`). A *manager* is one systemd process, and `known` are a record's existing fields.
+"""
+
+from collections.abc import Mapping
+from typing import Any
+
+from common.formats.lines.compile_and_parse import LineFit
+from common.query.text_normalisation import FAILED_UNIT
+from common.text.lazy_regex import lazy_regex
+from facade.ingest.parsing import container_failures
+from facade.ingest.parsing.raise_level_to_error import error_level, is_error
+
+FORMATS = ("systemd", "kernel", "dockerd")
+STOP_REQUESTED = "stop_requested"  # the field of a failure that only ended a stop
+REMEMBERED = 10_000  # limit on the units and processes that one upload remembers
+UNIT_CHARACTERS = 255  # systemd's limit on a name
+
+_OUT_OF_MEMORY = (
+    "A process of this unit has been killed by the OOM killer",
+    "The kernel OOM killer killed some processes",
+    "systemd-oomd killed ",
+)
+_OLD_FAILURE = "entered failed state"  # systemd 219 logs no result
+_SYSLOG_TAG = lazy_regex(r"systemd\[(\d{1,10})\]: ")
+_ANY_RESULT = "*"
+# In a syslog file, "Stopping" may lack the unit's name, or be in an earlier upload. These lines then excuse a result.
+_SIGNS_OF_STOP = {
+    "Main process exited, code=exited, status=143": "exit-code",
+    "Main process exited, code=killed, status=15/": "signal",
+    "State 'stop-sigterm' timed out": "timeout",
+    "Stopping timed out": "timeout",
+    "start operation timed out": "",  # systemd stops the unit because it has failed, so nothing is excused
+    "Service reached runtime time limit": "",
+}
+# The part of a name that is new for each session, command, container or connection
+_GENERATED = lazy_regex(
+    r"(?<=^session-)c?\d+(?=\.scope)|(?<=^run-)[upr][\da-f]+(?:-i\d+)?(?=\.)|(?<=-)\d+(?=\.scope)"
+    r"|[\da-f]{32,}(?:-[\da-f]+)?|[\da-f]{8}(?:-[\da-f]{4}){3}-[\da-f]{12}|(?<=@)\d+-(?:\d+-|.*:).*(?=\.service)"
+)
+
+
+class FailureReader:
+    """Reads the lines of FORMATS in one upload, in their order."""
+
+    def __init__(self) -> None:
+        self._excused: dict[tuple[str, str], str] = {}  # by manager and unit, the result that its stop may have
+        self._last_failed: dict[str, str] = {}  # the unit, by manager
+        self._victims: dict[tuple[str, str], str] = {}  # by host and pid, the unit of a process that is to be killed
+
+    def added_fields(self, text: str, fit: LineFit, known: Mapping[str, Any]) -> dict[str, Any]:
+        """Return the fields to add to a line of the kernel, dockerd or systemd. Most lines get none.
+
+        `fit` is the line parsed by one of FORMATS. Fields that are already in `known` are never replaced.
+        """
+        # Bound what is remembered about earlier lines.
+        for memory in (self._excused, self._last_failed, self._victims):
+            if len(memory) > REMEMBERED:
+                memory.clear()
+
+        host = str(known.get("_HOSTNAME") or known.get("host"))
+        if fit.format.name == "kernel":
+            added = self._kernel_fields(fit.values, host, known)
+        elif fit.format.name == "dockerd":
+            added = _docker_restart_fields(fit.values, known)
+        else:
+            # Units are tracked for each systemd process (a *manager*). Its pid is in the syslog tag or a journal field.
+            tag = _SYSLOG_TAG.search(text)
+            manager = f"{host} {tag[1] if tag else known.get('_PID')}"  # Each user has a systemd of their own.
+            added = self._systemd_fields(fit.values, manager, known)
+        return {name: value for name, value in added.items() if name not in known}
+
+    def _kernel_fields(self, values: Mapping[str, str], host: str, known: Mapping[str, Any]) -> dict[str, Any]:
+        """Return the fields for the kernel's line about a process that it killed for lack of memory.
+
+        An earlier line names the control group of that process. Its unit is remembered until then.
+        """
+        process = (host, values.get("pid", ""))
+
+        # The kernel first logs `oom-kill:...,task_memcg=CGROUP,...,pid=N`, and then `Out of memory: Killed process N`.
+        # The second line may also say `Memory cgroup out of memory`, so the first letter is not compared.
+        if "cgroup" in values:
+            units = [name for name in values["cgroup"].split("/") if name.endswith((".service", ".scope"))]
+            self._victims[process] = _reported_name(units[-1] if units else "", known, cgroup=values["cgroup"])
+        elif "ut of memory" in values.get("msg", ""):
+            return _with_unit(self._victims.pop(process, ""), known)
+        return {}
+
+    def _systemd_fields(self, values: Mapping[str, str], manager: str, known: Mapping[str, Any]) -> dict[str, Any]:
+        """Return the fields for a line of systemd, and keep track of the units that are being stopped.
+
+        A failure becomes an error of its unit, or gets STOP_REQUESTED if it only ended a requested stop. Other lines
+        that were logged as errors get the name of their unit, if it can be found.
+
+        systemd also says that a unit has failed if it was told to stop and then exited with 143 or took too long. So a
+        stop *excuses* the next failure, and `_excused` has the result that it excuses. `values` were parsed from the
+        line, `known` are the record's fields, and `manager` identifies the systemd process.
+        """
+        journal_unit = known.get("USER_UNIT") or known.get("UNIT")
+        unit = str(journal_unit or values.get("unit", ""))[:UNIT_CHARACTERS]
+        message = values.get("msg", "")
+        action = values.get("action", "")
+        result = values.get("result")
+        key = (manager, unit)
+
+        # The line reports a failure. It is excused if a stop was requested, and that stop allows this result.
+        if result or message == _OLD_FAILURE:
+            excused_result = self._excused.pop(key, "")
+            if excused_result in (_ANY_RESULT, result) or known.get(STOP_REQUESTED):
+                return {STOP_REQUESTED: True}
+            self._last_failed[manager] = unit
+            return _as_error(unit, known)
+
+        if message.startswith(_OUT_OF_MEMORY):
+            is_parent = unit.endswith(".slice") or unit.startswith("user@")  # It repeats the line of a unit inside it.
+            return {} if is_parent else _as_error(unit, known)
+
+        # Track the stops. "Stopping" excuses any result, and another action ends the excuse. A line without the
+        # journal's name of the unit may show a stop by its text, which excuses only a particular result.
+        if action == "Stopping":
+            self._excused[key] = _ANY_RESULT
+        elif action:
+            self._excused.pop(key, None)
+        elif not journal_unit:
+            for sign in filter(message.startswith, _SIGNS_OF_STOP):
+                self._excused.setdefault(key, _SIGNS_OF_STOP[sign])
+
+        if not is_error(known):
+            return {}
+        return _as_error(self._unit_of_error(unit, action or message, manager, known), known)
+
+    def _unit_of_error(self, unit: str, message: str, manager: str, known: Mapping[str, Any]) -> str:
+        """Return the name of the unit whose crash a line with the level `error` reports, or "" if there is none."""
+        if message.startswith("Failed to start"):  # Older versions give only the unit's description.
+            return unit or self._last_failed.pop(manager, "")
+
+        # A report of systemd-coredump names the unit that crashed in a field of the journal.
+        dumped_unit = str(known.get("COREDUMP_USER_UNIT") or known.get("COREDUMP_UNIT"))
+        if dumped_unit.endswith(".service"):
+            return dumped_unit
+
+        # An invocation id shows that the error concerns a run of the unit, and not a mistake in its unit file.
+        is_of_run = "INVOCATION_ID" in known or "USER_INVOCATION_ID" in known
+        return unit if is_of_run or message.startswith(("Failed at step ", "Watchdog timeout")) else ""
+
+
+def _docker_restart_fields(values: Mapping[str, str], known: Mapping[str, Any]) -> dict[str, Any]:
+    """The fields for Docker's line about a restart by policy, which it does not log after `docker stop`."""
+    if known.get(STOP_REQUESTED) or known.get("manualRestart") in (True, "true"):
+        return {}
+    status = container_failures.status_in(values["exit_status"])
+    return container_failures.failure_fields(
+        str(known.get("container")), known, status, is_restarted=True, is_out_of_memory=False
+    )
+
+
+def _as_error(unit: str, known: Mapping[str, Any]) -> dict[str, Any]:
+    """The fields that make a record an error of a unit, which is "" if unknown."""
+    return _with_unit(_reported_name(unit, known), known)
+
+
+def _with_unit(reported_name: str, known: Mapping[str, Any]) -> dict[str, Any]:
+    return error_level(known) | ({FAILED_UNIT: reported_name} if reported_name else {})
+
+
+def _reported_name(unit: str, known: Mapping[str, Any], cgroup: str = "") -> str:
+    """The value of FAILED_UNIT. A container inside the control group of a service is reported as that service."""
+    if container_id := container_failures.id_in(unit or cgroup):
+        return container_failures.unit_of(container_id, known)
+    return _GENERATED.sub("*", unit[:UNIT_CHARACTERS])

@@ -1,0 +1,104 @@
+"""Counts the spans or metric points in an OTLP request by service. Threefold declines them, so it decodes no more.
+
+As with logs, a request has resources, each with scopes, each with a list of spans or metrics. A metric has one kind of
+data, such as a gauge, which has the list of its points.
+"""
+
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from typing import Any, NamedTuple
+
+from common.errors import TooLargeError
+from common.query.condition_tree import Builtin
+from common.query.service_and_host import FIELDS, name_in
+from facade.compression_and_charsets import JSON
+from facade.ingest import json_decoding
+from facade.ingest.json_decoding import Raw
+from facade.ingest.protocols import otlp, protobuf
+from facade.ingest.record_types import RECORDS
+
+MAX_NESTED = 2 * RECORDS  # The limit on the resources, scopes and items of one request, which bounds its time.
+
+Level = Mapping[str, int]  # The fields that lead one level down in a request: their numbers by their names in JSON.
+
+
+class Signal(NamedTuple):
+    """A kind of telemetry other than logs.
+
+    Attributes:
+        name: as in the path of its route.
+        item: what is counted.
+        resources: the name of the request's list in JSON.
+        levels: the path from a resource to the items.
+    """
+
+    name: str
+    item: str
+    resources: str
+    levels: tuple[Level, ...]
+
+
+_METRIC_DATA = {"gauge": 5, "sum": 7, "histogram": 9, "exponentialHistogram": 10, "summary": 11}
+TRACES = Signal("traces", "span", "resourceSpans", ({"scopeSpans": 2}, {"spans": 2}))
+METRICS = Signal(
+    "metrics", "metric point", "resourceMetrics", ({"scopeMetrics": 2}, {"metrics": 2}, _METRIC_DATA, {"dataPoints": 1})
+)
+
+
+def count_by_service(signal: Signal, content_type: str | None, body: bytes) -> Counter[str]:
+    """Count the items of a request, as in `{"shop": 12}`. A resource that names no service counts under "".
+
+    Raises the same errors as `otlp.parse`.
+    """
+    is_json = otlp.media_type_of(content_type) == JSON
+    counter = _ItemCounter(is_json=is_json)
+    counts = Counter[str]()
+    with otlp.explaining_errors(signal.name):
+        resources: Iterator[Raw]
+        if is_json:
+            resources = otlp.json_resources(body, signal.resources)
+            fields_of = otlp.json_resource_fields
+        else:
+            resources = protobuf.fields(body, 1)
+            fields_of = otlp.protobuf_resource_fields
+        for resource in resources:
+            counts[_service_of(fields_of(resource))] += counter.count(resource, signal.levels)
+    return counts
+
+
+class _ItemCounter:
+    """Walks through the nested messages of one request, without decoding them."""
+
+    def __init__(self, *, is_json: bool) -> None:
+        self._is_json = is_json
+        self._visited = 0
+
+    def count(self, message: Raw, levels: tuple[Level, ...]) -> int:
+        """Count the messages at the end of the path `levels`. Raises RequestError."""
+        self._visited += 1
+        if self._visited > MAX_NESTED:
+            raise TooLargeError(f"the body is over the limit of {MAX_NESTED} items; send smaller batches")
+        if not levels:
+            return 1
+        level = levels[0]
+        children = _json_children(message, level) if self._is_json else protobuf.fields(message, *level.values())
+        return sum(self.count(child, levels[1:]) for child in children)
+
+
+def _json_children(message: Raw, level: Level) -> Iterator[Raw]:
+    """Yield the messages in some members of a JSON object. Each member is a single message, or a list of them."""
+    spellings = dict.fromkeys([*level, *map(otlp.snake_case, level)])
+    for member in json_decoding.members(message, *spellings).values():
+        if json_decoding.kind(member) == b"{" and level is _METRIC_DATA:
+            yield member
+        else:
+            yield from json_decoding.items(member)
+
+
+def _service_of(resource: Mapping[str, Any]) -> str:
+    """Return the `@service` that a log record with these resource fields has, or "" if it has none."""
+    for field in FIELDS[Builtin.SERVICE]:
+        value = resource.get(field)
+        if isinstance(value, str) and (name := name_in(field, value)):
+            return name
+    return ""

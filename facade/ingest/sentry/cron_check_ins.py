@@ -1,0 +1,39 @@
+"""Makes the draft of a record from a check-in, by which a cron job says that it has started, succeeded or failed."""
+
+from common.errors import RequestError
+from common.formats import sentry_fields as names
+from common.query.log_level_from_fields import ERROR, INFO
+from facade.ingest.sentry.draft_to_record import RecordDraft
+from facade.ingest.sentry.lenient_value_readers import as_object, as_text, as_uuid
+from facade.ingest.sentry.payload_decoding import Payload
+
+_VERB_OF_STATUS = {"in_progress": "started", "ok": "succeeded", "error": "failed"}
+
+
+def check_in_draft(payload: Payload) -> RecordDraft:
+    """Make the draft of a check-in. Raises RequestError if it lacks its monitor or a known status."""
+    check_in = payload.members
+    monitor = as_text(check_in.get("monitor_slug"))
+    status = as_text(check_in.get("status"))
+    if not monitor or status not in _VERB_OF_STATUS:
+        raise RequestError("a check-in needs a monitor_slug, and the status in_progress, ok or error")
+
+    check_in_id = as_uuid(check_in.get("check_in_id"))
+    duration = check_in.get("duration")
+    trace = as_object(as_object(check_in.get("contexts")).get("trace"))
+    return RecordDraft(
+        text=f"cron job {monitor} {_VERB_OF_STATUS[status]}",
+        level=ERROR if status == "error" else INFO,
+        timestamp=None,
+        fields={
+            names.MONITOR: monitor,
+            names.CHECK_IN_STATUS: status,
+            names.CHECK_IN_ID: check_in_id,
+            names.CHECK_IN_DURATION: duration if type(duration) in (int, float) else None,
+            names.RELEASE: as_text(check_in.get("release")),
+            names.ENVIRONMENT: as_text(check_in.get("environment")),
+            names.TRACE_ID: as_text(trace.get("trace_id")),
+        },
+        # The start and the end of one run have the same id.
+        key=check_in_id and f"sentry-check-in-{check_in_id}-{status}",
+    )

@@ -1,0 +1,107 @@
+"""Turns the draft of an event, a log or a check-in into a record that fits into a message.
+
+The steps are: mask, derive the fields that group an event, and shorten. Masking comes first, because it could not
+recognise a truncated secret, and because the derived fields must not reveal one.
+"""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any, NamedTuple
+
+from common.config import Limits
+from common.formats import sentry_fields as names
+from common.query.condition_tree import Builtin
+from common.query.service_and_host import DENIALS, name_in_text
+from common.query.text_normalisation import HOST_NOTE
+from facade.ingest.encoding.fields import truncated
+from facade.ingest.parsing.record_times import ns_of
+from facade.ingest.record_types import LogRecord, Reading
+from facade.ingest.sentry.exception_validation import Json, valid_breadcrumbs, valid_exceptions
+from facade.ingest.sentry.grouping_fields import grouping_of
+from facade.ingest.sentry.lenient_value_readers import as_list, without_empty
+from facade.ingest.sentry.truncating_fields import EventContent, fitted_fields
+
+GIVEN_FINGERPRINT = "sentry.given_fingerprint"  # This field of a draft is masked and used for grouping, but not stored.
+TOLERATED_DRIFT_NS = 60 * 10**9  # A smaller difference between two clocks may be only the time in transit.
+
+_TEXT = "msg"
+
+
+class RecordDraft(NamedTuple):
+    """A record as its sender has described it.
+
+    Attributes:
+        level: one of our own levels.
+        timestamp: any JSON value, by the sender's clock.
+        fields: by their stored names. They may be nested or empty.
+        key: its idempotency key, or "".
+        event_id: "" unless it is an event.
+        shortened: the parts that have already lost something.
+    """
+
+    text: str
+    level: str
+    timestamp: object
+    fields: dict[str, Any]
+    key: str = ""
+    event_id: str = ""
+    shortened: frozenset[str] = frozenset()
+
+
+@dataclass(frozen=True, kw_only=True)
+class RecordMaker:
+    """Makes the records of one envelope.
+
+    Attributes:
+        service: that of the sender's key.
+        trusts_host: the sender may name its host. A web page may not, because anybody can use its key.
+        mask: returns a copy of nested fields, with the topic's masks and the built-in ones applied.
+        received_ns: when the envelope arrived.
+        sent_ns: when it was sent, by the sender's clock. It is not positive if that is unknown.
+    """
+
+    service: str
+    trusts_host: bool
+    mask: Callable[[Json], Json]
+    limits: Limits
+    received_ns: int
+    sent_ns: int
+
+    def record(self, draft: RecordDraft, stacktrace: str = "") -> LogRecord:
+        """Mask and shorten a draft, so that it fits into a message. `stacktrace` is a masked one for a log."""
+        masked = self.mask(without_empty({_TEXT: draft.text, **draft.fields}))
+        whole_text = masked.pop(_TEXT)
+        text = truncated(whole_text, self.limits.message_bytes)
+        shortened = draft.shortened if text == whole_text else draft.shortened | {"message"}
+
+        trusted = {names.SERVICE: self.service, names.LEVEL: draft.level, names.EVENT_ID: draft.event_id}
+        trusted |= self._host_fields(masked.pop(names.HOST, ""), text)
+
+        # A mask may have replaced a number with a string, so the types are checked again.
+        exceptions = valid_exceptions(as_list(masked.pop(names.EXCEPTION, None)))
+        breadcrumbs = valid_breadcrumbs(as_list(masked.pop(names.BREADCRUMBS, None)))
+        if draft.event_id:
+            fingerprint = masked.pop(GIVEN_FINGERPRINT, [])
+            grouping = grouping_of(text, draft.level, masked, exceptions, fingerprint)
+            trusted |= grouping.fields
+            stacktrace = grouping.stacktrace
+
+        content = EventContent(masked, stacktrace, exceptions, breadcrumbs)
+        fields = fitted_fields(without_empty(trusted), content, shortened, self.limits)
+        return LogRecord(text, fields, self._time_ns(draft.timestamp), key=draft.key, reading=Reading.VERBATIM)
+
+    def _host_fields(self, claimed_host: str, text: str) -> dict[str, str]:
+        """Return the field that decides `@host`. Without one, a text that looks like syslog could name any host."""
+        if self.trusts_host and claimed_host:
+            return {names.HOST: claimed_host}
+        return {HOST_NOTE: DENIALS[HOST_NOTE]} if name_in_text(Builtin.HOST, text) else {}
+
+    def _time_ns(self, timestamp: object) -> int:
+        """Convert the sender's time to our clock. A time that is missing or in the future becomes that of arrival."""
+        time_ns = ns_of(timestamp)
+        if time_ns <= 0:
+            return self.received_ns
+        drift_ns = self.received_ns - self.sent_ns
+        if self.sent_ns > 0 and abs(drift_ns) > TOLERATED_DRIFT_NS:
+            time_ns += drift_ns
+        return time_ns if 0 < time_ns <= self.received_ns else self.received_ns

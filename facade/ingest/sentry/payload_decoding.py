@@ -1,0 +1,133 @@
+"""Decodes the JSON of an event, a log or a check-in, in limited time and memory.
+
+A payload may have many megabytes, but a message holds only about 64 KiB of it. Decoding and masking all of it would be
+wasted work, so a large payload is *pruned* while it is decoded: each object or array divides its budget of bytes among
+its values. What remains is still several times what a message holds, so `truncating_fields` decides what is finally
+kept.
+"""
+
+import json
+import re
+from collections import deque
+from itertools import islice
+from typing import Any, NamedTuple
+
+from common.errors import RequestError, TooLargeError
+from common.formats.unwrap_inner_message import as_unicode
+from facade.ingest import json_decoding
+from facade.ingest.cooperative_yielding import checkpoint
+from facade.ingest.encoding.fields import GAP
+from facade.ingest.json_decoding import LENIENT, Raw
+from facade.ingest.sentry.truncating_fields import fair_shares
+
+PAYLOAD_BYTES = 196_608  # A larger payload is pruned to about this size.
+MAX_DEPTH = 16  # The variables of a frame begin at depth 7. Values below this depth are replaced by GAP.
+MAX_VALUES = 250  # of a pruned object or array
+SMALLEST_SHARE_BYTES = 32  # An object or array keeps only as many values as can have this much of its budget.
+SCANNED_ITEMS = 100_000  # The rest of a longer array is not even searched for its last items.
+MAX_CONTAINERS = 500_000  # objects and arrays in a payload; even skipping more would take seconds
+
+_WHOLE_ESCAPES = re.compile(rb'"(?:[^"\\]++|\\u[0-9a-fA-F]{4}|\\["\\/bfnrt])*+')
+_LONGEST_SECRET = 256  # in characters
+
+
+class Payload(NamedTuple):
+    """A decoded JSON object. `pruned` has the names of the members that have lost something."""
+
+    members: dict[str, Any]
+    pruned: set[str]
+
+
+def decode_payload(raw: Raw, what: str) -> Payload:
+    """Decode a JSON object of any size. Raises RequestError, which calls it `what`, if it is not a valid object."""
+    if json_decoding.kind(raw) != b"{":
+        raise RequestError(f"{what} must be a JSON object")
+    check_container_count(raw, what)
+    decoder = _PruningDecoder()
+    try:
+        members = decoder.decode(raw, PAYLOAD_BYTES, ())
+    except RequestError as error:
+        reason = str(error).removeprefix("the body is ").partition(";")[0]
+        raise type(error)(f"{what} cannot be read: {reason}") from error
+    return Payload(members, decoder.pruned)
+
+
+def check_container_count(raw: Raw, what: str) -> None:
+    """Raise TooLargeError for JSON with too many objects and arrays. To be quick, it counts brackets in strings too."""
+    if len(raw) <= MAX_CONTAINERS:
+        return
+    data = bytes(raw)
+    if data.count(b"{") + data.count(b"[") > MAX_CONTAINERS:
+        raise TooLargeError(f"{what} is over the limit of {MAX_CONTAINERS} objects and arrays")
+
+
+class _PruningDecoder:
+    """Decodes one payload. In its methods, `path` has the names and indexes that lead to the current value.
+
+    Attributes:
+        pruned: the names of the payload's members that have lost something.
+    """
+
+    def __init__(self) -> None:
+        self.pruned: set[str] = set()
+
+    def decode(self, raw: Raw, budget_bytes: int, path: tuple[str, ...]) -> Any:
+        """Decode a value, keeping about `budget_bytes` of its JSON."""
+        if len(raw) <= max(budget_bytes, SMALLEST_SHARE_BYTES):
+            return self._normalised(LENIENT.decode(raw), path)
+
+        self.pruned.update(path[:1])
+        if len(path) >= MAX_DEPTH:
+            return GAP
+        most_values = min(MAX_VALUES, budget_bytes // SMALLEST_SHARE_BYTES)
+        match json_decoding.kind(raw):
+            case b"{":
+                members = dict(islice(json_decoding.each_member(raw), most_values))
+                return self._decode_each(members, budget_bytes, path)
+            case b"[":
+                items = {str(index): item for index, item in enumerate(_items_at_both_ends(raw, most_values))}
+                return list(self._decode_each(items, budget_bytes, path).values())
+            case b'"':
+                return _start_of_string(raw, budget_bytes) + GAP
+            case _:
+                return GAP
+
+    def _decode_each(self, members: dict[str, Raw], budget_bytes: int, path: tuple[str, ...]) -> dict[str, Any]:
+        shares = fair_shares({name: len(raw) for name, raw in members.items()}, budget_bytes)
+        return {as_unicode(name): self.decode(raw, shares[name], (*path, name)) for name, raw in members.items()}
+
+    def _normalised(self, value: Any, path: tuple[str, ...]) -> Any:
+        """Copy a decoded value, so that it has valid Unicode, ordinary finite numbers and a limited depth."""
+        if isinstance(value, str):
+            return as_unicode(value)
+        if isinstance(value, float):  # It may be a Numeral, which remembers its spelling.
+            return float(value) if abs(value) < float("inf") else str(float(value))
+        if not isinstance(value, dict | list):
+            return value
+        if len(path) >= MAX_DEPTH:
+            self.pruned.add(path[0])
+            return GAP
+        checkpoint()
+        if isinstance(value, list):
+            return [self._normalised(item, (*path, "")) for item in value]
+        return {as_unicode(name): self._normalised(member, (*path, name)) for name, member in value.items()}
+
+
+def _items_at_both_ends(raw: Raw, most: int) -> list[Raw]:
+    """Select items of an array, mostly from its end, which has the innermost frames or the newest breadcrumbs."""
+    items = islice(json_decoding.each_item(raw), SCANNED_ITEMS)
+    first = list(islice(items, most // 5))
+    return [*first, *deque(items, maxlen=most - len(first))]
+
+
+def _start_of_string(raw: Raw, most_bytes: int) -> str:
+    """Decode the start of a JSON string.
+
+    The last word is left out, because it may be the first half of a secret, which the masks would not recognise.
+    """
+    start = _WHOLE_ESCAPES.match(bytes(raw[:most_bytes]).lstrip())
+    if not start:
+        return ""
+    text = as_unicode(json.loads(start[0].decode(errors="ignore") + '"', strict=False))
+    last_space = max(text.rfind(" "), text.rfind("\n"))
+    return text[: max(last_space + 1, len(text) - _LONGEST_SECRET)]

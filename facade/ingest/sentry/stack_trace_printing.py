@@ -1,0 +1,135 @@
+"""Prints the exceptions of an event as one stack trace, for the field `exception.stacktrace`.
+
+Python, JavaScript, Java and Go's panics get the layout of their runtime. Nodes read that text like a logged trace, so
+an exception that a program both logs and sends has one kind. Any other trace begins with its root cause.
+
+A long trace loses frames here, because cutting the middle out of the text later could remove the root cause.
+"""
+
+from collections.abc import Callable, Iterator
+
+from common.formats.stack_trace_languages.language_interface import Frame
+from common.formats.stack_trace_languages.parsing_helpers import PANIC
+from facade.ingest.sentry.exception_validation import Json, frames_of
+
+PRINTED_EXCEPTIONS = 8
+PRINTED_FRAMES = 60  # of all exceptions together
+OUTERMOST_FRAMES = 2  # Each exception keeps these, because they tell where it was caught.
+MESSAGE_CHARACTERS = 1_000
+SOURCE_CHARACTERS = 200
+
+_IMPLICIT_MODULES = ("builtins", "__builtin__", "__main__")  # Python prints their classes without the module.
+_PYTHON_CAUSE = "\nThe above exception was the direct cause of the following exception:\n"
+_PYTHON_CONTEXT = "\nDuring handling of the above exception, another exception occurred:\n"
+
+
+def printed(language: str, chain: list[Json], *, is_whole: bool = False) -> str:
+    """Print a chain of exceptions, whose root cause comes first. With `is_whole`, no frame is left out."""
+    if len(chain) > PRINTED_EXCEPTIONS:
+        chain = chain[: PRINTED_EXCEPTIONS - 1] + chain[-1:]
+    if not is_whole:
+        chain = [_with_fewer_frames(exception, PRINTED_FRAMES // len(chain)) for exception in chain]
+    layout = _LAYOUTS.get(language, _other_lines)
+    return "\n".join(layout(language, chain))
+
+
+def with_frames(exception: Json, frames: list[Json]) -> Json:
+    return exception | {"stacktrace": {"frames": frames}}
+
+
+def type_of(language: str, exception: Json) -> str:
+    """Return the class of an exception as its runtime prints it, which in Python and Java includes the module."""
+    name: str = exception.get("type", "")
+    module = exception.get("module", "")
+    is_qualified = language in ("python", "java") and module and module not in _IMPLICIT_MODULES
+    return f"{module}.{name}" if name and is_qualified else name
+
+
+def place_of(language: str, frame: Json) -> Frame:
+    """Return the path and the function of a frame as its runtime prints them."""
+    path = frame.get("abs_path") or frame.get("filename", "")
+    function = frame.get("function", "")
+    if language == "java":
+        path = frame.get("filename", "")
+    if language in ("java", "go") and frame.get("module"):
+        function = f"{frame['module']}.{function}"
+    if language == "node":
+        path = path.partition("?")[0]
+        function = "" if function == "?" else function.replace(".?", ".<anonymous>")
+    return Frame(path, function)
+
+
+def _with_fewer_frames(exception: Json, most: int) -> Json:
+    frames = frames_of(exception)
+    if len(frames) <= most:
+        return exception
+    return with_frames(exception, frames[:OUTERMOST_FRAMES] + frames[OUTERMOST_FRAMES - most :])
+
+
+def _heading(language: str, exception: Json) -> str:
+    parts = type_of(language, exception) or "Error", exception.get("value", "")[:MESSAGE_CHARACTERS]
+    return ": ".join(filter(None, parts))
+
+
+def _python_lines(language: str, chain: list[Json]) -> Iterator[str]:
+    for index, exception in enumerate(chain):
+        if index:
+            is_explicit = chain[index - 1].get("mechanism", {}).get("source") == "__cause__"
+            yield _PYTHON_CAUSE if is_explicit else _PYTHON_CONTEXT
+        # The SDK adds a frame without a function for a Django template, which Python itself does not print.
+        frames = [frame for frame in frames_of(exception) if "function" in frame]
+        if frames:
+            yield "Traceback (most recent call last):"
+        for frame in frames:
+            path, function = place_of(language, frame)
+            yield f'  File "{path}", line {frame.get("lineno", 0)}, in {function}'
+            if source := frame.get("context_line", "").strip():
+                yield f"    {source[:SOURCE_CHARACTERS]}"
+        yield _heading(language, exception)
+
+
+def _node_lines(language: str, chain: list[Json]) -> Iterator[str]:
+    for index, exception in enumerate(reversed(chain)):
+        yield ("Caused by: " if index else "") + _heading(language, exception)
+        for frame in reversed(frames_of(exception)):
+            path, function = place_of(language, frame)
+            has_position = path not in ("", "<anonymous>")  # unlike a built-in function, such as `Array.map`
+            position = f"{path}:{frame.get('lineno', 0)}:{frame.get('colno', 0)}" if has_position else "<anonymous>"
+            yield f"    at {function} ({position})" if function else f"    at {position}"
+
+
+def _java_lines(language: str, chain: list[Json]) -> Iterator[str]:
+    for index, exception in enumerate(reversed(chain)):
+        yield ("Caused by: " if index else "") + _heading(language, exception)
+        for frame in reversed(frames_of(exception)):
+            path, function = place_of(language, frame)
+            position = f"{path}:{frame['lineno']}" if path and "lineno" in frame else path
+            yield f"\tat {function}({position or 'Unknown Source'})"
+
+
+def _go_lines(language: str, chain: list[Json]) -> Iterator[str]:
+    for index, exception in enumerate(chain):
+        yield ("Which led to: " if index else "") + _heading(language, exception)
+        if exception.get("type") == PANIC:
+            yield ""
+        for frame in reversed(frames_of(exception)):
+            path, function = place_of(language, frame)
+            yield f"{function}(...)"
+            yield f"\t{path}:{frame.get('lineno', 0)}"
+
+
+def _other_lines(language: str, chain: list[Json]) -> Iterator[str]:
+    for index, exception in enumerate(chain):
+        yield ("Which led to: " if index else "") + _heading(language, exception)
+        for frame in reversed(frames_of(exception)):
+            path, function = place_of(language, frame)
+            position = f"{path}:{frame['lineno']}" if "lineno" in frame else path
+            yield f"    at {function or '?'} ({position})"
+
+
+_LAYOUTS: dict[str, Callable[[str, list[Json]], Iterator[str]]] = {
+    "python": _python_lines,
+    "node": _node_lines,
+    "java": _java_lines,
+    "go": _go_lines,
+}

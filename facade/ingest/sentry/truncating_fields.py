@@ -1,0 +1,226 @@
+"""Fits the fields of a record from a Sentry SDK into a message, and names what was cut in `sentry.shortened`.
+
+Other records are shortened by cutting the middle out of their longest values. That would break the JSON in which an
+event's exceptions and breadcrumbs are stored, so these lose whole frames, variables and entries instead.
+
+The room is divided among four parts: the plain fields, the printed stack trace, the exceptions and the breadcrumbs. A
+part that needs less than its share leaves the rest to the others. All sizes are in bytes of stored JSON.
+"""
+
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+
+from common.config import Limits
+from common.formats import sentry_fields as names
+from common.formats.lossless_values import leaves_of
+from common.protocol.log_message import NAME_CHARACTERS, canonical
+from facade.ingest.cooperative_yielding import checkpoint
+from facade.ingest.encoding.fields import truncated
+from facade.ingest.sentry.exception_validation import Json, frames_of
+
+RESERVED_BYTES = 400  # for `sentry.shortened`, and the names of the three large fields
+RESERVED_FIELDS = 4  # the same
+TRUSTED_BYTES = 256  # limit on each field that is always kept, such as the name of a host
+SHORTEST_VALUE_BYTES = 128  # Fields are dropped rather than truncated to less than this.
+BREADCRUMB_TEXT_BYTES = 512  # A string in a breadcrumb is cut to this before whole breadcrumbs are dropped.
+
+_FRAME_DETAILS = ("pre_context", "post_context", "vars")
+
+
+class EventContent(NamedTuple):
+    """What a sender has said, after masking. `fields` may be nested, and have the most important ones first."""
+
+    fields: Json
+    stacktrace: str
+    exceptions: list[Json]
+    breadcrumbs: list[Json]
+
+
+class _Detail(NamedTuple):
+    """How much of a chain of exceptions is kept. The limits on frames apply to each exception."""
+
+    exceptions: int
+    frames: int
+    detailed_frames: int  # Only these keep their variables and the source lines around them.
+    text_bytes: int
+    values: int  # of each object or array among the variables
+
+
+# The first of these that fits is used.
+_DETAILS = (
+    _Detail(exceptions=25, frames=250, detailed_frames=250, text_bytes=2_048, values=100),
+    _Detail(exceptions=25, frames=100, detailed_frames=20, text_bytes=512, values=50),
+    _Detail(exceptions=10, frames=50, detailed_frames=10, text_bytes=256, values=25),
+    _Detail(exceptions=10, frames=30, detailed_frames=3, text_bytes=256, values=25),
+    _Detail(exceptions=4, frames=10, detailed_frames=1, text_bytes=256, values=10),
+    _Detail(exceptions=2, frames=5, detailed_frames=0, text_bytes=128, values=0),
+    _Detail(exceptions=1, frames=1, detailed_frames=0, text_bytes=64, values=0),
+)
+
+
+def fitted_fields(trusted: Mapping[str, str], content: EventContent, shortened: frozenset[str], limits: Limits) -> Json:
+    """Return the flat fields of a record, within the limits.
+
+    Args:
+        trusted: the fields that are always kept, such as the service.
+        content: all the others.
+        shortened: the parts that have already lost something.
+        limits: those of a message.
+    """
+    fields: Json = {name: truncated(value, TRUSTED_BYTES) for name, value in trusted.items()}
+    plain = _flattened(content.fields)
+    sizes = {
+        "plain": _size(plain),
+        "stacktrace": _size(content.stacktrace),
+        "exception": _size_as_string(content.exceptions),
+        "breadcrumbs": _size_as_string(content.breadcrumbs),
+    }
+    shares = fair_shares(sizes, max(limits.fields_bytes - _size(fields) - RESERVED_BYTES, 0))
+
+    most_plain = max(limits.fields - len(fields) - RESERVED_FIELDS, 0)
+    kept_plain = _fitted_plain(plain, most_plain, shares["plain"])
+    kept = EventContent(
+        kept_plain,
+        truncated(content.stacktrace, max(shares["stacktrace"], _size("")), _size),
+        _fitted_exceptions(content.exceptions, shares["exception"]),
+        _fitted_breadcrumbs(content.breadcrumbs, shares["breadcrumbs"]),
+    )
+    losses = shortened | _lost_parts(content._replace(fields=plain), kept)
+    large = {
+        names.STACKTRACE: kept.stacktrace,
+        names.EXCEPTION: kept.exceptions and canonical(kept.exceptions),
+        names.BREADCRUMBS: kept.breadcrumbs and canonical(kept.breadcrumbs),
+        names.SHORTENED: ",".join(sorted(losses)),
+    }
+    return fields | kept_plain | {name: value for name, value in large.items() if value}
+
+
+def fair_shares(sizes: Mapping[str, int], total: int) -> dict[str, int]:
+    """Divide `total` among things of the given sizes. Small ones get all they need, and large ones an equal share."""
+    shares = {}
+    for index, name in enumerate(sorted(sizes, key=sizes.__getitem__)):
+        shares[name] = min(sizes[name], total // (len(sizes) - index))
+        total -= shares[name]
+    return shares
+
+
+def _lost_parts(whole: EventContent, kept: EventContent) -> set[str]:
+    """Name the parts that differ. The field `sentry.tags.plan`, for example, belongs to the part `tags`."""
+    changed_fields = (name for name, value in whole.fields.items() if kept.fields.get(name) != value)
+    lost = {name.removeprefix(names.PREFIX).partition(".")[0] for name in changed_fields}
+    if kept.stacktrace != whole.stacktrace:
+        lost.add("stacktrace")
+    if kept.exceptions != whole.exceptions:
+        lost.add("exception")
+    if kept.breadcrumbs != whole.breadcrumbs:
+        lost.add("breadcrumbs")
+    return lost
+
+
+def _flattened(fields: Json) -> Json:
+    """Give nested values dotted names, and turn lists into JSON text."""
+    return {name: canonical(value) if isinstance(value, list | dict) else value for name, value in leaves_of(fields)}
+
+
+def _fitted_plain(fields: Json, most_fields: int, most_bytes: int) -> Json:
+    """Drop fields until their number fits, and then truncate the longest values until their size does."""
+    kept = {name: value for name, value in fields.items() if len(name) <= NAME_CHARACTERS}
+    kept = _fair_selection(kept, most_fields)
+    if _size(kept) <= most_bytes:
+        return kept
+
+    texts = {name: value for name, value in kept.items() if isinstance(value, str)}
+    sizes = {name: _size(text) for name, text in texts.items()}
+    room_for_texts = most_bytes - (_size(kept) - sum(sizes.values()))
+    for name, share in fair_shares(sizes, room_for_texts).items():
+        kept[name] = truncated(texts[name], max(share, SHORTEST_VALUE_BYTES), _size)
+    while kept and _size(kept) > most_bytes:
+        kept.popitem()
+    return kept
+
+
+def _fair_selection(fields: Json, most: int) -> Json:
+    """Keep at most `most` fields. Each part keeps its first ones, so that a large request leaves room for the tags."""
+    if len(fields) <= most:
+        return fields
+    names_by_part: dict[str, list[str]] = {}
+    for name in fields:
+        part = name.removeprefix(names.PREFIX).partition(".")[0]
+        names_by_part.setdefault(part, []).append(name)
+    shares = fair_shares({part: len(members) for part, members in names_by_part.items()}, most)
+    return {name: fields[name] for part, members in names_by_part.items() for name in members[: shares[part]]}
+
+
+def _fitted_exceptions(exceptions: list[Json], most_bytes: int) -> list[Json]:
+    """Return the exceptions in as much detail as fits."""
+    if _size_as_string(exceptions) <= most_bytes:
+        return exceptions
+    for detail in _DETAILS:
+        checkpoint()
+        # The root cause is the first, and the exception that the program saw is the last.
+        outermost = (detail.exceptions + 1) // 2
+        chain = exceptions[:-outermost][: detail.exceptions - outermost] + exceptions[-outermost:]
+        reduced = [_reduced_exception(exception, detail) for exception in chain]
+        if _size_as_string(reduced) <= most_bytes:
+            return reduced
+    return []
+
+
+def _reduced_exception(exception: Json, detail: _Detail) -> Json:
+    """Keep the most useful frames: those of the application before those of libraries, and inner before outer ones."""
+    frames = frames_of(exception)
+    by_usefulness = sorted(range(len(frames)), key=lambda index: (frames[index].get("in_app", False), index))[::-1]
+    detailed = set(by_usefulness[: detail.detailed_frames])
+    kept = [
+        _reduced_frame(frames[index], detail, is_detailed=index in detailed)
+        for index in sorted(by_usefulness[: detail.frames])
+    ]
+    reduced: Json = _with_short_values({**exception, "stacktrace": {}}, detail.text_bytes)
+    return reduced | {"stacktrace": {"frames": kept}}
+
+
+def _reduced_frame(frame: Json, detail: _Detail, *, is_detailed: bool) -> Json:
+    reduced: Json = _with_short_values(
+        {name: frame[name] for name in frame if name not in _FRAME_DETAILS}, detail.text_bytes
+    )
+    if is_detailed:
+        for name in filter(frame.__contains__, _FRAME_DETAILS):
+            # The lines before the failing one are numbered backwards from it, so their end must be kept.
+            value = frame[name][-detail.values :] if name == "pre_context" else frame[name]
+            reduced[name] = _with_short_values(value, detail.text_bytes, detail.values)
+    return reduced
+
+
+def _fitted_breadcrumbs(breadcrumbs: list[Json], most_bytes: int) -> list[Json]:
+    """Return the newest breadcrumbs that fit."""
+    if _size_as_string(breadcrumbs) <= most_bytes:
+        return breadcrumbs
+    newest_first = []
+    for breadcrumb in reversed(breadcrumbs):
+        reduced = _with_short_values(breadcrumb, BREADCRUMB_TEXT_BYTES)
+        most_bytes -= _size_as_string([reduced])
+        if most_bytes < 0:
+            break
+        newest_first.append(reduced)
+    return newest_first[::-1]
+
+
+def _with_short_values(value: Any, text_bytes: int, most_values: int = 20) -> Any:
+    """Copy a JSON value, with each string truncated, and with only the first values of each object or array."""
+    if isinstance(value, str):
+        return truncated(value, text_bytes)
+    if isinstance(value, list):
+        return [_with_short_values(item, text_bytes, most_values) for item in value[:most_values]]
+    if isinstance(value, dict):
+        first_members = list(value.items())[:most_values]
+        return {name: _with_short_values(member, text_bytes, most_values) for name, member in first_members}
+    return value
+
+
+def _size(value: object) -> int:
+    return len(canonical(value).encode())
+
+
+def _size_as_string(value: object) -> int:
+    """Return the size of a value that is stored as JSON inside a string, where each of its quotes is escaped."""
+    return _size(canonical(value))

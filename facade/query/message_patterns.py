@@ -1,0 +1,684 @@
+"""Groups messages into patterns of similar text, for `GET /v1/patterns` and for counts by `@pattern`.
+
+The *form* of a message is its text with the variable parts, such as numbers, masked. The nodes count the messages of
+each form, in reply to a `Classify` request. The facade merges similar forms into one *template*, which clients see as a
+*pattern*: "user ann logged in" and "user bob logged in" may become "user <*> logged in". With `new_since`, it also
+scans the *history* before that time, and lists only the patterns that do not occur there.
+
+With `by=kind`, the keys of `common.query.message_kinds` take the place of the forms.
+"""
+
+import heapq
+import time
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass, field, replace
+from functools import partial
+from typing import NamedTuple
+
+from msgspec import UNSET, UnsetType, structs
+
+from common import ids
+from common.errors import QueryError, RequestError
+from common.formats.lines.catalog import FormatCatalog
+from common.formats.unwrap_inner_message import unwrapped
+from common.protocol.log_message import Message, fields_of
+from common.query import masking_for_patterns, parser
+from common.query.condition_tree import HasElement, Or
+from common.query.group_by_dimensions import PATTERN, RECORD_KIND
+from common.query.log_levels import LEVELS
+from common.query.message_kinds import classify_record, merging_similar_kinds
+from common.query.message_kinds.headline_from_line import headline_of
+from common.query.pipeline_plans import StagedQuery
+from common.query.protocol.partial_count_encoding import FormCount
+from common.query.protocol.summary_requests import Classified, Classify
+from common.query.protocol.tables import Tabulate, encoded_plan
+from common.query.reducers import message_templates
+from common.query.reducers.message_templates import Paced, Seen
+from common.query.syntax.conditions import QUERY_CHARACTERS, TERMS
+from common.query.time_buckets import trend_step_ms
+from common.telemetry.metrics import Timing
+from facade.api import query_string
+from facade.client.client import Client
+from facade.query import search_params
+from facade.query.client.parallel_scans import DividedScan, Merger
+from facade.query.client.table_queries import tabulate
+from facade.query.messages_to_json import root_cause_body, service_of
+from facade.query.pattern_titles import title_of
+from facade.query.schema import ListedPattern, PatternExample, PatternList, Trend
+
+OWN_PARAMETERS = ("new_since", "top", "sort", "with", "by")
+PARAMETERS = (*OWN_PARAMETERS, "from", "to", *search_params.SEARCH)
+TOP = 50  # A response lists this many patterns by default.
+# These are the time limits of the three steps of a request. Their sum stays below the 60 s after which proxies close a
+# silent connection.
+RANGE_S = 15.0
+HISTORY_S = 20.0
+EXAMPLES_S = 10.0
+NAMES_S = 4.0  # When the groups of a count are named, the scan and the examples each get this long.
+# With this many forms, a scan of the range ends, and one of the history only looks for recent ones.
+MOST_FORMS = 30_000
+MOST_CHARACTERS = 3_000_000  # The same happens when the forms have this many characters together.
+EXAMPLE_CHARACTERS = 4_000
+
+
+class PatternQuestion(NamedTuple):
+    """What a client asks.
+
+    Attributes:
+        messages: those that are counted.
+        history_end: the exclusive bound of the ids among which a pattern must not occur; "" to list all patterns.
+        top: limit on the patterns.
+        newest_first: choose and order the patterns by their first occurrence in the whole log.
+    """
+
+    messages: search_params.Query
+    history_end: str
+    top: int
+    newest_first: bool = False
+    with_services: bool = False
+    by_kind: bool = False
+
+
+def parse(
+    parameters: query_string.Parameters, *, has_topics: bool = False, formats: FormatCatalog | None = None
+) -> PatternQuestion:
+    """Validate the parameters of `GET /v1/patterns`, and return what they ask for. Raises RequestError."""
+    query_string.refuse_unknown(parameters, PARAMETERS)
+    given = search_params.options(parameters)
+    now_ns = time.time_ns()
+    selection = {name: value for name, value in parameters.items() if name not in OWN_PARAMETERS}
+    if not has_topics:
+        # Without configured topics, `@topic` in a query means an ordinary field, so a pattern's query must not use it.
+        selection.pop(query_string.TOPIC, None)
+    query = search_params.parse(selection, now_ns, has_topics=has_topics, formats=formats)
+
+    # `new_since` becomes the id at which the history ends. "" means that all patterns are wanted.
+    history_end = (
+        ids.first_id(query_string.ms_of(given["new_since"], "new_since", now_ns)) if given.get("new_since") else ""
+    )
+
+    sort = given.get("sort") or "count"
+    if sort not in ("count", "new"):
+        raise RequestError(f"sort must be count or new, not {sort[:40]!r}")
+    extras = given.get("with", "")
+    if extras not in ("", "services"):
+        raise RequestError(f"for patterns, with takes only services, not {extras[:40]!r}")
+    by = given.get("by") or "pattern"
+    if by not in ("pattern", "kind"):
+        raise RequestError(f"for patterns, by must be pattern or kind, not {by[:40]!r}")
+    top = query_string.number(given, "top", TOP)
+    return PatternQuestion(
+        query, history_end, top, newest_first=sort == "new", with_services=bool(extras), by_kind=by == "kind"
+    )
+
+
+@dataclass(slots=True)
+class PatternTally:
+    """The messages of a form or a template.
+
+    Attributes:
+        level: the index in LEVELS of their highest level; -1 if none has a level.
+        first_ms, last_id: the time of the oldest one, and the id of the newest one.
+        trend: their number in each step of time, by the start of the step.
+    """
+
+    messages: int = 0
+    level: int = -1
+    first_ms: int = ids.HIGHEST_MS
+    last_id: str = ""
+    trend: Counter[int] = field(default_factory=Counter)
+
+    def add(self, other: "FormCount | PatternTally") -> None:
+        """Add other messages, except for their trend."""
+        self.messages += other.messages
+        self.level = max(self.level, other.level)
+        self.first_ms = min(self.first_ms, other.first_ms)
+        self.last_id = max(self.last_id, other.last_id)
+
+
+class _FormMerger(Merger[Classified]):
+    """The messages of each form. Trends get longer steps as the range of times grows."""
+
+    def __init__(self, paced: Paced) -> None:
+        self.tallies: dict[str, PatternTally] = {}
+        self._paced = paced
+        self._characters = 0  # of all forms together
+        self._first_ms = ids.HIGHEST_MS
+        self._last_ms = 0
+        self._step_ms = 1_000
+
+    def add(self, reply: Classified) -> None:
+        """Add a reply's counts to the tally of each form, first coarsening all trends if the time range has grown."""
+        if not reply.forms:
+            return
+
+        # Extend the time range. If it now needs longer steps, convert the existing trends.
+        self._first_ms = min(self._first_ms, *(form_count.first_ms for form_count in reply.forms))
+        self._last_ms = max(self._last_ms, ids.time_ms(max(form_count.last_id for form_count in reply.forms)))
+        step_ms = trend_step_ms(self._first_ms, self._last_ms)
+        if step_ms > self._step_ms:
+            self._step_ms = step_ms
+            for tally in self._paced(self.tallies.values()):
+                tally.trend = _sum_trends([tally.trend], step_ms)
+
+        for form_count in self._paced(reply.forms):
+            if form_count.form not in self.tallies:
+                self.tallies[form_count.form] = PatternTally()
+                self._characters += len(form_count.form)
+            tally = self.tallies[form_count.form]
+            tally.add(form_count)
+            for step, messages in zip(form_count.steps, form_count.counts, strict=True):
+                # The reply numbers its steps. Convert to a time, and round that down to a step of this merger.
+                tally.trend[step * reply.step_ms // self._step_ms * self._step_ms] += messages
+
+    def is_done(self) -> bool:
+        return _is_full(len(self.tallies), self._characters)
+
+
+class _FirstTimeMerger(Merger[Classified]):
+    """The time of the first message of each form. It stops at a node of 0.7.0, whose undated replies have no times."""
+
+    def __init__(self, paced: Paced) -> None:
+        self.first_ms: dict[str, int] = {}
+        self.lacks_times = False
+        self._paced = paced
+        self._characters = 0  # of all forms together
+
+    def add(self, reply: Classified) -> None:
+        """Keep the earliest time of each form, and note whether the reply has no times."""
+        for form_count in self._paced(reply.forms):
+            if form_count.form not in self.first_ms:
+                self._characters += len(form_count.form)
+            self.first_ms[form_count.form] = min(
+                form_count.first_ms, self.first_ms.get(form_count.form, ids.HIGHEST_MS)
+            )
+
+            # A node of 0.7.0 leaves both empty if the request did not ask for trends.
+            self.lacks_times |= not (form_count.first_ms or form_count.last_id)
+
+    def is_done(self) -> bool:
+        return self.lacks_times or _is_full(len(self.first_ms), self._characters)
+
+
+class _HistoryMerger(Merger[Classified]):
+    """Collects the forms in the history. It stops once all `recent` forms have occurred, because then none is new."""
+
+    def __init__(self, recent: Iterable[str], paced: Paced) -> None:
+        self.earlier: dict[str, Seen] = {}
+        self.lacks_forms = False  # some that are not recent were dropped
+        self._unseen = set(recent)  # the recent forms that have not occurred in the history so far
+        self._paced = paced
+        self._characters = 0  # of all earlier forms together
+
+    def add(self, reply: Classified) -> None:
+        """Add up the messages of each form (masked text) in a reply about the time before the range.
+
+        Once `earlier` has reached its memory limit, a further form is added only if it is in `_unseen`, the recent
+        forms that the history has not shown yet, because that decides whether it is new. Any other sets `lacks_forms`.
+        """
+        for form, messages, level, *_ in self._paced(reply.forms):
+            if known := self.earlier.get(form):
+                self.earlier[form] = Seen(known.messages + messages, max(known.level, level))
+            elif form in self._unseen or not _is_full(len(self.earlier), self._characters):
+                self.earlier[form] = Seen(messages, level)
+                self._characters += len(form)
+                self._unseen.discard(form)
+            else:
+                self.lacks_forms = True
+
+    def is_done(self) -> bool:
+        return not self._unseen
+
+
+class _Example(NamedTuple):
+    """The example message of a pattern. All members are empty if it could not be fetched.
+
+    `listed` is its form in the response, `text` its text without any wrapper, and `error` its error field.
+    """
+
+    listed: PatternExample | None = None
+    text: str = ""
+    error: str = ""
+
+    @classmethod
+    def of(cls, message: Message) -> "_Example":
+        """Build the example from a stored message, truncating the texts that the response shows."""
+        stored = message.msg[:EXAMPLE_CHARACTERS]
+        # The pattern comes from the text inside any wrapper, such as a JSON line. It is listed only if it differs.
+        text = unwrapped(message.msg)[0]
+        inner = text[:EXAMPLE_CHARACTERS]
+        fields = fields_of(message.fields)
+        listed = PatternExample(
+            id=message.id,
+            time=ids.time_text(message.id),
+            msg=stored,
+            text=UNSET if inner == stored else inner,
+            service=service_of(message.msg, fields),
+            error=root_cause_body(message.msg, fields),
+        )
+        return cls(listed, text, masking_for_patterns.error_of(fields))
+
+    @property
+    def words(self) -> str:
+        """The text from which its pattern takes the case of words."""
+        return f"{self.text[:EXAMPLE_CHARACTERS]} {self.error[:EXAMPLE_CHARACTERS]}"
+
+    def title(self, template: str) -> str:
+        """Return the title to show for a template, which depends on its category, such as pattern or exception."""
+        category = classify_record.category_of(template)
+        if category == "pattern":
+            return title_of(template, self.text, self.error)
+        if category == "exception" and self.listed and self.listed.error:
+            return classify_record.with_code(self.listed.error.line, template)
+        return classify_record.shown(template)
+
+    def headline(self, template: str) -> str | UnsetType:
+        """Return a more readable alternative to a pattern's title, or UNSET if there is none.
+
+        The title itself must not change, because commands write it to pipes.
+        """
+        if classify_record.category_of(template) != "pattern":
+            return UNSET
+        title = self.title(template)
+        headline = headline_of(title, self.text)
+        return UNSET if headline == title else headline
+
+
+class PatternSearch:
+    """Finds the patterns for one request. Its methods raise UnavailableError."""
+
+    def __init__(
+        self,
+        client: Client,
+        timing: Timing,
+        must_end: Callable[[], bool],
+        *,
+        clock: Callable[[], float] = time.monotonic,
+    ) -> None:
+        self.has_matches = False
+        self._client = client
+        self._timing = timing
+        self._must_end = must_end
+        self._clock = clock
+        self._paced = client.scheduler.paced
+        self._notes: list[str] = []  # on what was left out
+        self._unmatched: int | UnsetType = UNSET
+
+    @property
+    def is_partial(self) -> bool:
+        """True if a limit has made the result incomplete or inexact."""
+        return bool(self._notes)
+
+    def answer(self, question: PatternQuestion) -> PatternList:
+        """Find the patterns of the newest matches that can be examined within the limits, and build the response.
+
+        A *form* is a message's text with its numbers and ids masked, and a *tally* holds the counts of one form. A
+        *template* is the pattern that similar forms share, such as "user <*> logged in". The *history* is the time
+        before `new_since`.
+
+        The steps are: count the messages of each form, merge the forms into templates (keeping only new ones for
+        `new_since`), choose the `top` templates, and fetch an example and optionally the services of each.
+        `MarkedSearch` overrides `_listed_tallies`, `_final_rows`, `_is_urgent` and `_completed` to apply marks; here
+        they change nothing.
+        """
+        query = question.messages
+        history_end = question.history_end
+        # With `new_since`, the range starts no earlier than where the history ends.
+        after = max(query.after, ids.previous(history_end)) if history_end else query.after
+        classify = partial(Classify, search=query.search, kinds=question.by_kind)
+        request = classify(after=after, before=query.before)
+        all_tallies = self._count_forms(request, RANGE_S)
+        tallies = self._listed_tallies(request, all_tallies)
+
+        # Merge the forms into templates, and add up the tallies of each.
+        if history_end and tallies:
+            rows = self._new_templates(tallies, classify(before=history_end, dated=False))
+        else:
+            rows = merging_similar_kinds.merged({form: tally.messages for form, tally in tallies.items()}, self._paced)
+
+        forms_by_template = self._final_rows(rows)
+        totals = self._totals(forms_by_template, tallies)
+
+        def importance(template: str) -> tuple[int, int, str]:
+            """Among new patterns, a rare error is more important than frequent chatter."""
+            level = totals[template].level if history_end else 0
+            return level, totals[template].messages, template
+
+        # Choose the `top` templates: the newest, or else the most important. For `sort=new` with a start, a template's
+        # first time may lie before the range, so the earlier messages are searched too.
+        first_ms = {template: total.first_ms for template, total in totals.items()}
+        if question.newest_first:
+            if after and totals and not history_end:
+                first_ms |= self._first_times(totals, classify(before=ids.first_id(ids.time_ms(after) + 1)))
+            chosen = heapq.nlargest(question.top, totals, key=lambda template: (first_ms[template], template))
+        else:
+            chosen = heapq.nlargest(question.top, totals, key=importance)
+            chosen.sort(key=lambda template: -totals[template].messages)
+
+        # Urgent templates, which are resolved errors that have come back, go first and displace the last of the others.
+        urgent = [template for template in self._paced(totals) if self._is_urgent(forms_by_template[template])]
+        urgent.sort(key=importance, reverse=True)
+        chosen = list(dict.fromkeys([*urgent, *chosen]))[: question.top]
+
+        services: dict[str, list[str]] = {}
+        if question.with_services and chosen:
+            # The scan may have run out of time, and the query for services has no time limit. So let it read no further
+            # back than the oldest listed message.
+            oldest_ms = min(totals[template].first_ms for template in chosen)
+            examined_range = replace(query, after=ids.last_id(oldest_ms - 1) if oldest_ms else "")
+            chosen_forms = {template: forms_by_template[template] for template in chosen}
+            services = self._services_by_template(
+                examined_range, chosen_forms, RECORD_KIND if question.by_kind else PATTERN
+            )
+
+        # Choose the time steps of the charts. The unlisted forms count too, because the scan has chosen the length of
+        # its steps for all forms, and its counts cannot be divided into shorter steps.
+        step_ms, steps = _trend_steps(query, [*all_tallies.values(), *tallies.values()])
+        examples = self._fetch_examples([totals[template].last_id for template in chosen], EXAMPLES_S)
+        search = as_one_query(query.given)
+
+        # Build a row for each chosen template, with a query that selects its messages.
+        listed = []
+        for template, example in self._paced(zip(chosen, examples, strict=True)):
+            total = totals[template]
+            trend = _sum_trends((tallies[form].trend for form in self._paced(forms_by_template[template])), step_ms)
+            if question.by_kind:
+                term = self._kind_term(template, self._excluded_keys(template, forms_by_template, tallies))
+            else:
+                term = f"{PATTERN}={_quoted(masking_for_patterns.spelled(template))}"
+            row = ListedPattern(
+                pattern=classify_record.shown(template, example.words),
+                query=self._append_term(term, search),
+                messages=total.messages,
+                level=LEVELS[total.level] if total.level >= 0 else None,
+                trend=[trend[begin_ms] for begin_ms in steps],
+                first=ids.text_of_ms(total.first_ms),
+                last=ids.time_text(total.last_id),
+                example=example.listed,
+                title=example.title(template),
+                headline=example.headline(template),
+                services=services.get(template, UNSET),
+                first_ever=ids.text_of_ms(first_ms[template]) if question.newest_first else UNSET,
+                category=classify_record.category_of(template) if question.by_kind else UNSET,
+            )
+            listed.append(self._completed(row, template, forms_by_template[template]))
+
+        return PatternList(
+            messages=sum(tally.messages for tally in tallies.values()),
+            trend=Trend(ids.text_of_ms(steps.start), step_ms // 1_000),
+            patterns=listed,
+            more_patterns=len(totals) > len(listed),
+            approximate=self.is_partial,
+            note=" ".join(dict.fromkeys(self._notes)) or UNSET,
+            unmatched=self._unmatched,
+        )
+
+    def names(self, query: search_params.Query, top: int, counted: set[str]) -> dict[str, str]:
+        """Map each of the forms in `counted` to the pattern under which a count by `@pattern` lists it.
+
+        A count may take several responses. Unless `is_partial`, they agree, because each looks at the whole range.
+        """
+        # Count the forms of the whole range, whatever the cursor is, and merge them into templates.
+        full_range = search_params.parse({name: value for name, value in query.given.items() if name != "after"})
+        tallies = self._count_forms(
+            Classify(after=full_range.after, before=full_range.before, search=query.search), NAMES_S
+        )
+        forms_by_template = dict(message_templates.merged(counted.union(tallies), self._paced))
+        totals = self._totals(forms_by_template, tallies)
+
+        # A pattern takes the case of its words from an example. Only the most frequent ones are worth that request.
+        frequent = heapq.nlargest(max(top, TOP), totals, key=lambda template: (totals[template].messages, template))
+        newest_ids = [totals[template].last_id for template in frequent]
+        examples = dict(zip(frequent, self._fetch_examples(newest_ids, NAMES_S), strict=True))
+
+        pattern_by_form: dict[str, str] = {}
+        for template, forms in self._paced(forms_by_template.items()):
+            pattern = masking_for_patterns.shown(template, examples.get(template, _Example()).words)
+            pattern_by_form.update(dict.fromkeys(forms, pattern))
+        return pattern_by_form
+
+    # A subclass may override the next five steps of `answer`, and also `_services_by_template`.
+
+    def _listed_tallies(self, _request: Classify, tallies: dict[str, PatternTally], /) -> dict[str, PatternTally]:
+        """The messages of each form that is to be listed."""
+        return tallies
+
+    def _final_rows(self, rows: Iterable[merging_similar_kinds.Row], /) -> dict[str, list[str]]:
+        """The forms of each template that may be listed."""
+        return dict(rows)
+
+    def _excluded_keys(self, template: str, rows: dict[str, list[str]], listed_keys: Iterable[str], /) -> list[str]:
+        """The keys and templates that the query of a row of kinds must exclude."""
+        return merging_similar_kinds.excluded_from(template, rows, self._paced(listed_keys))
+
+    def _is_urgent(self, _forms: list[str], /) -> bool:
+        """True if the pattern with these forms precedes all others."""
+        return False
+
+    def _completed(self, row: ListedPattern, _template: str, _forms: list[str], /) -> ListedPattern:
+        return row
+
+    def _totals(
+        self, template_forms: dict[str, list[str]], tallies: dict[str, PatternTally]
+    ) -> dict[str, PatternTally]:
+        """Add up the tallies of each template's forms, except their trends. Templates without any are omitted."""
+        totals = defaultdict[str, PatternTally](PatternTally)
+        for template, forms in self._paced(template_forms.items()):
+            for form in self._paced(filter(tallies.__contains__, forms)):
+                totals[template].add(tallies[form])
+        return totals
+
+    def _count_forms(self, request: Classify, limit_s: float) -> dict[str, PatternTally]:
+        """Scan a range, and return the tally of each form. If a limit ends the scan early, add a note that says so."""
+        scan = DividedScan(self._client, request, Classified, self._timing)
+        merger = _FormMerger(self._paced)
+        cursor = scan.merge(merger, limit_s, self._must_end, self._clock, drains=False)
+        self._unmatched = scan.unmatched()
+        self.has_matches |= bool(merger.tallies)
+        if cursor:
+            reason = "they have too many different texts" if merger.is_done() else "time ran out"
+            self._notes.append(
+                f"Only the messages since {ids.time_text(cursor)} were examined, because {reason}; "
+                "narrow the query or the time range."
+            )
+        return merger.tallies
+
+    def _first_times(self, listed_templates: Iterable[str], history: Classify) -> dict[str, int]:
+        """Scan the history, and return the time (in ms) of each template's first message there, if it has any."""
+        # Try without trends (`dated`) first, because nodes can then answer for kinds from their indexes alone. Repeat
+        # with them if a node of 0.7.0 returned no times.
+        ends_s = self._clock() + HISTORY_S
+        for request in (structs.replace(history, dated=not history.kinds), history):
+            scan = DividedScan(self._client, request, Classified, self._timing)
+            merger = _FirstTimeMerger(self._paced)
+            cursor = scan.merge(merger, ends_s - self._clock(), self._must_end, self._clock, drains=False)
+            if not merger.lacks_times:
+                break
+        if cursor:
+            self._notes.append(
+                f"Some patterns may be older: the messages before {ids.time_text(cursor)} were not examined; "
+                "narrow the query."
+            )
+
+        # Group the earlier forms by family (their punctuation, or a request's status), the oldest first. A form can fit
+        # only a template of its own family, so that saves most comparisons.
+        first_ms_by_form = merger.first_ms
+        oldest_first = defaultdict[str, list[str]](list)
+        for form in self._paced(sorted(first_ms_by_form, key=first_ms_by_form.__getitem__)):
+            oldest_first[merging_similar_kinds.family_of(form)].append(form)
+
+        # A template's first time is that of the oldest earlier form that fits it. One without wildcards fits only
+        # itself.
+        first_ms = {}
+        for template in self._paced(listed_templates):
+            similar = (
+                oldest_first[merging_similar_kinds.family_of(template)]
+                if merging_similar_kinds.is_template(template)
+                else [template]
+            )
+            oldest_form = merging_similar_kinds.first_of(
+                template, filter(first_ms_by_form.__contains__, self._paced(similar))
+            )
+            if oldest_form is not None:
+                first_ms[template] = first_ms_by_form[oldest_form]
+        return first_ms
+
+    def _services_by_template(
+        self, query: search_params.Query, forms_by_template: dict[str, list[str]], dimension: str
+    ) -> dict[str, list[str]]:
+        """Return the services that logged each template, the most frequent first, by running a table query."""
+        # The table has a row for each form and service. This maps a form, as the table spells it, to its template.
+        template_of = {
+            classify_record.spelled(form): template
+            for template, forms in forms_by_template.items()
+            for form in self._paced(forms)
+        }
+        plan = encoded_plan(parser.parse_table(f"| stats count() by {dimension}, @service").plan)
+        request = Tabulate(after=query.after, before=query.before, search=query.search, plan=plan)
+
+        counts = {template: Counter[str]() for template in forms_by_template}
+        with tabulate(self._client, request, self._timing, self._must_end) as table:
+            for form, service, messages in self._paced(table.rows()):
+                if service is not None and form in template_of:
+                    counts[template_of[form]][service] += messages
+        return {template: [name for name, _ in by_service.most_common()] for template, by_service in counts.items()}
+
+    def _new_templates(self, tallies: dict[str, PatternTally], history: Classify) -> Iterator[tuple[str, list[str]]]:
+        """Scan the history, and yield each template that does not occur there, together with its forms."""
+        scan = DividedScan(self._client, history, Classified, self._timing)
+        merger = _HistoryMerger(tallies, self._paced)
+        cursor = scan.merge(merger, HISTORY_S, self._must_end, self._clock, drains=False)
+        if merger.is_done():
+            return  # Every recent form occurs in the history.
+
+        # Warn if the history is incomplete, because its scan ran out of time or found too many forms.
+        if cursor:
+            self._notes.append(
+                f"Some patterns may not be new: there was no time to read further back than {ids.time_text(cursor)}"
+                "; narrow the query."
+            )
+        elif merger.lacks_forms:
+            self._notes.append(
+                "Some patterns may resemble old ones: the earlier messages have too many different texts."
+            )
+
+        recent = {form: Seen(tally.messages, tally.level) for form, tally in self._paced(tallies.items())}
+        for template, members in merging_similar_kinds.new_among(recent, merger.earlier, self._paced):
+            if merger.lacks_forms and not classify_record.request_of(template):
+                # Some old forms were dropped, and one of them might fit this template's wildcards. So list only the
+                # exact forms, which are known to be new.
+                yield from ((form, [form]) for form in members)
+            else:
+                yield template, members
+
+    def _fetch_examples(self, message_ids: list[str], limit_s: float) -> list[_Example]:
+        """Fetch these messages. One that is gone, or not fetched within `limit_s`, is left empty."""
+        ends_s = self._clock() + limit_s
+        messages = self._paced(self._client.find_all(message_ids))
+        examples = {}
+        while not self._must_end() and self._clock() < ends_s and (message := next(messages, None)):
+            examples[message.id] = _Example.of(message)
+        return [examples.get(message_id, _Example()) for message_id in message_ids]
+
+    def _kind_term(self, template: str, excluded: list[str]) -> str:
+        """Return the query term that selects the kinds that fit a template, except those in `excluded`.
+
+        If the exclusions would make the query too long, they are left out, and a note says so.
+        """
+        term = f"{RECORD_KIND} = {_quoted(classify_record.spelled(template))}"
+        if not excluded:
+            return term
+        exact = f"{term} -{RECORD_KIND} = ({', '.join(_quoted(classify_record.spelled(key)) for key in excluded)})"
+        if len(exact) <= QUERY_CHARACTERS and len(excluded) <= TERMS // 2:  # The search has terms too.
+            return exact
+        self._notes.append(f"The query for {classify_record.shown(template)} also finds lines that it does not count.")
+        return term
+
+    def _append_term(self, term: str, search: str | None) -> str:
+        """Append a term to a search from `as_one_query`. If that is impossible, return the term and add a note."""
+        if search is not None and len(search) + len(term) <= QUERY_CHARACTERS:
+            return search + term
+        self._notes.append("The search is too long to be part of each query; give it as a second q.")
+        return term
+
+
+def as_one_query(given: query_string.Parameters) -> str | None:
+    """Combine `q`, `contains`, `field.NAME` and `topic` into one query text to which a term can be appended.
+
+    For example, `q=a OR b` with `contains=disk` gives `(a OR b ) msg=*"disk"* `. Returns None if they cannot be
+    combined, as with two queries that both have stages.
+    """
+    # Every piece ends with the separator that lets the next one follow.
+    conditions: list[str] = []
+    pipelines: list[str] = []  # the queries with stages
+    for name, value in given.items():
+        values = query_string.as_list(value)
+        if name == "q":
+            for text in filter(str.strip, values):
+                parsed = parser.parse(text)
+                # After the prefix `> `, a word behind `|` would be read as a stage, so the next filter needs `where`.
+                if parser.is_pipeline(text):
+                    pipelines.append(f"{text} | where ")
+                elif isinstance(parsed, StagedQuery):
+                    pipelines.append(f"{text} | ")
+                else:
+                    # A query with OR needs parentheses. A single `name=value` is parsed as an Or too (the value equals
+                    # it, or is an array that has it), but needs none. The space before `)` keeps it out of a word such
+                    # as `f(x`.
+                    has_choice = isinstance(parsed, Or) and not isinstance(parsed.operands[-1], HasElement)
+                    conditions.append(f"({text} ) " if has_choice else f"{text} ")
+        elif name == "contains":
+            conditions += [f"msg=*{_quoted(text)}* " for text in values if text]
+        elif name.startswith("field."):
+            equalities = (f"{_quoted(name.removeprefix('field.'))}={_quoted(text)}" for text in values)
+            conditions.append(f"({' OR '.join(equalities)}) ")
+    if topics := query_string.topic_names(given):
+        conditions.append(f"({' OR '.join(f'@topic={topic}' for topic in topics)}) ")
+
+    # The result is of use only if it still parses with a pattern's term after it, and has at most one pipeline.
+    combined = "".join([*pipelines, *conditions])
+    try:
+        parser.parse(f'{combined}@pattern=""')
+    except QueryError:
+        return None
+    return combined if len(pipelines) <= 1 else None
+
+
+def _is_full(form_count: int, characters: int) -> bool:
+    return form_count >= MOST_FORMS or characters >= MOST_CHARACTERS
+
+
+def _quoted(text: str) -> str:
+    return '"' + text.replace("\\", "\\\\").replace('"', '\\"') + '"'
+
+
+def _sum_trends(trends: Iterable[Counter[int]], step_ms: int) -> Counter[int]:
+    """Add trends up, in steps of `step_ms`."""
+    total = Counter[int]()
+    for trend in trends:
+        for time_ms, messages in trend.items():
+            total[time_ms - time_ms % step_ms] += messages
+    return total
+
+
+def _trend_steps(query: search_params.Query, tallies: list[PatternTally]) -> tuple[int, range]:
+    """Choose the time steps that all trends share, and return their length and their start times, in ms.
+
+    They cover the query's range. Where that is unbounded, they end at the oldest or newest match.
+    """
+    # Collect the times that the steps must cover: the bounds of the range, and the oldest and the newest match.
+    times_ms = []
+    if query.after:
+        times_ms.append(ids.time_ms(query.after) + 1)
+    if query.before:
+        times_ms.append(ids.time_ms(query.before) - 1)
+    if tallies:
+        times_ms.append(min(tally.first_ms for tally in tallies))
+        times_ms.append(ids.time_ms(max(tally.last_id for tally in tallies)))
+
+    # The first step begins at a multiple of the step's length.
+    first_ms = min(times_ms, default=0)
+    last_ms = max(times_ms, default=0)
+    step_ms = trend_step_ms(first_ms, last_ms)
+    return step_ms, range(first_ms - first_ms % step_ms, last_ms + 1, step_ms)

@@ -1,0 +1,77 @@
+"""Turns the concerns of one collection into a diagnosis, with one problem for each subject. It does no I/O."""
+
+from collections.abc import Container, Iterable, Mapping, Sequence
+
+from msgspec import structs
+
+from common.cluster.host_roster import Roster, host_of_node
+from common.protocol.admin import Report
+from common.protocol.requests_and_replies import REASON_CHARACTERS
+from common.protocol.status_diagnosis import MOST_PROBLEMS, SUBJECT_CHARACTERS, Diagnosis, StatusProblem
+from facade.status.safety_and_warnings import DOWN, node_faults
+from facade.status.schema import NodeStatus
+from facade.status.warning_types import Concern, ConcernOrigin, as_concern
+
+
+def diagnose(
+    sentences: Iterable[str],
+    nodes: Sequence[NodeStatus],
+    reports: Mapping[str, Report],
+    *,
+    server: str,
+    roster: Roster | None,
+    now_ms: int,
+) -> Diagnosis:
+    """Build the diagnosis of the facade at `server`.
+
+    `sentences` are all its reasons why the cluster is not safe, and its warnings. `reports` has the recent reports
+    of the `nodes`, including those that came too late for the status.
+    """
+    has_late_node = any(node.state == DOWN and node.address in reports for node in nodes)
+    nodes = [_with_late_report(node, reports.get(node.address)) for node in nodes]
+    faults = list(node_faults(nodes))
+    down = [node.address for node in nodes if node.state == DOWN]
+
+    # Decide which kinds of concerns are only side effects now.
+    explained = {ConcernOrigin.REPEAT}
+    if faults or has_late_node:
+        explained.add(ConcernOrigin.OUTAGE)
+    if down and len(down) == len(nodes) - 1:
+        explained.add(ConcernOrigin.CUT_OFF)
+    problems = [_problem(concern, explained) for concern in (*faults, *map(as_concern, sentences))]
+
+    # Of the problems with one subject, the first that is no side effect stands for all.
+    by_subject: dict[str, StatusProblem] = {}
+    for problem in sorted(problems, key=lambda problem: problem.is_side_effect):
+        by_subject.setdefault(problem.subject, problem)
+
+    uptimes_s = [_uptime_s(node, reports[node.address], now_ms) for node in nodes if node.address in reports]
+    return Diagnosis(
+        server=server,
+        problems=tuple(by_subject.values())[:MOST_PROBLEMS],
+        silent=(*down, *map(host_of_node, down)) if roster else tuple(down),
+        uptime_s=min(uptimes_s, default=0),
+        hosts=tuple(entry for entry in roster.entries if not entry.removed) if roster else (),
+    )
+
+
+def _with_late_report(node: NodeStatus, report: Report | None) -> NodeStatus:
+    """The status shows an unlisted node as down unless it answers at once. But it may only be busy catching up."""
+    if report and node.state == DOWN:
+        return structs.replace(node, state=str(report.state), reason=report.reason)
+    return node
+
+
+def _problem(concern: Concern, explained: Container[ConcernOrigin]) -> StatusProblem:
+    return StatusProblem(
+        subject=str(concern.subject)[:SUBJECT_CHARACTERS],
+        text=str(concern)[:REASON_CHARACTERS],
+        remedy=concern.remedy,
+        is_side_effect=concern.origin in explained,
+        is_host_down=concern.origin is ConcernOrigin.HOST_DOWN,
+    )
+
+
+def _uptime_s(node: NodeStatus, report: Report, now_ms: int) -> int:
+    """For how long a node has been running. It reports its start by its own clock, which may be wrong."""
+    return round((now_ms - report.started_ms) / 1_000 + (node.clock_ahead_s or 0))

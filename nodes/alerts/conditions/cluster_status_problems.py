@@ -1,0 +1,159 @@
+"""The condition of status rules, which fires for each lasting problem of the cluster's status.
+
+It reads no messages, so it also works while nothing can be stored. Instead, each facade sends its *diagnosis* every few
+seconds. A problem counts if any facade has it, and its subject is its group. The diagnosis also lists the hosts, so the
+condition announces those that join.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from common.alerts.evaluator_protocol import MatchTally, Watch
+from common.alerts.notifications import PROBLEM, REMEDY, SEEN_BY, Notification, Occasion
+from common.alerts.rules import Group, Retirement, Rule, RuleEntry, RuleKind
+from common.protocol.roster_exchange import HostEntry
+from common.protocol.status_diagnosis import Diagnosis, StatusProblem
+from nodes.alerts.conditions.base import Condition
+from nodes.alerts.conditions.notification_builder import ID_CHARACTERS
+from nodes.alerts.conditions.state import ConditionState, GroupState, MatchRange, digest
+
+GAP_MS = 30_000  # A problem that goes unseen for longer begins anew. Facades report every few seconds.
+# Restarts postpone a firing to at most this multiple of the rule's duration, so that a crash loop hides nothing.
+MOST_POSTPONEMENT = 5
+JOIN_REMEDY = "If you have not added it, remove it, and replace the cluster's secrets with `threefold rotate`."
+
+
+@dataclass(slots=True)
+class _Streak:
+    """When something was first and last seen, without a longer gap in between."""
+
+    first_ms: int
+    last_ms: int
+
+
+class LastingProblems(Condition):
+    """Fires when a problem has lasted for the rule's duration, and resolves when it has been gone for as long."""
+
+    def __init__(self, entry: RuleEntry, rule: Rule, state: ConditionState, start_ms: int) -> None:
+        super().__init__(entry, rule, state, start_ms)
+        self.state.is_edited = False  # There is nothing to learn from the log.
+        self._diagnoses: _Streak | None = None
+        self._problems: dict[Group, _Streak] = {}
+
+    def watch(self, position: str) -> Watch:
+        return Watch(position=position, search=self.rule.search, needs_ids=False)
+
+    def observe(self, tallies: Sequence[MatchTally]) -> None:
+        """The search of such a rule matches nothing."""
+
+    def observe_diagnosis(self, diagnosis: Diagnosis, now_ms: int, *, reports_down_hosts: bool) -> None:
+        """Take in what one facade sees. `reports_down_hosts` is False if another rule does that."""
+        # A time without diagnoses shows neither that a problem has lasted, nor that it is gone.
+        if not self._diagnoses or now_ms - self._diagnoses.last_ms > GAP_MS:
+            self._diagnoses = _Streak(now_ms, now_ms)
+            self._problems = {key: _Streak(now_ms, now_ms) for key, group in self.groups.items() if group.is_firing}
+        step_ms = now_ms - self._diagnoses.last_ms
+        self._diagnoses.last_ms = now_ms
+
+        # A problem that another one explains does not begin to fire. But if it fires already, it is not over.
+        for problem in diagnosis.problems:
+            is_explained = problem.is_side_effect or (problem.is_host_down and not reports_down_hosts)
+            if self._is_firing((problem.subject,)) or not is_explained:
+                self._note_problem(problem, diagnosis, now_ms)
+
+        for key, streak in list(self._problems.items()):
+            if self._is_firing(key):
+                if _is_out_of_sight(self.groups[key], diagnosis):  # That time does not count towards its end.
+                    streak.last_ms = min(streak.last_ms + step_ms, now_ms)
+                self._end_if_gone(self.groups[key], streak, now_ms)
+            elif now_ms - streak.last_ms > GAP_MS:
+                del self._problems[key]
+        self._announce_joins(diagnosis.hosts, now_ms)
+
+    def shift_clock(self, jump_ms: int) -> None:
+        for streak in filter(None, (self._diagnoses, *self._problems.values())):
+            streak.first_ms += jump_ms
+            streak.last_ms += jump_ms
+
+    @property
+    def is_settled(self) -> bool:
+        """A new evaluator must watch for the whole duration before it can contradict what receivers were told."""
+        diagnoses = self._diagnoses
+        return diagnoses is not None and diagnoses.last_ms - diagnoses.first_ms >= self.rule.status_ms
+
+    def covers(self, group: Group) -> bool:
+        return group in self.groups or group not in self.retirements
+
+    def firing_since_ms(self, group: GroupState) -> int:
+        return group.since_ms
+
+    def retire(self, retirement: Retirement) -> None:
+        super().retire(retirement)
+        self._problems.pop(retirement.group, None)
+
+    def _is_firing(self, key: Group) -> bool:
+        return key in self.groups and self.groups[key].is_firing
+
+    def _note_problem(self, problem: StatusProblem, diagnosis: Diagnosis, now_ms: int) -> None:
+        """Extend the streak of a problem. If it has lasted, let its group fire with the latest wording."""
+        key = (problem.subject,)
+        streak = self._problems.setdefault(key, _Streak(now_ms, now_ms))
+        streak.last_ms = now_ms
+        if not self._is_firing(key):
+            if not self._has_lasted(streak, diagnosis):
+                return
+            event_id = digest(streak.first_ms)
+            self.groups[key] = GroupState(key, is_firing=True, since_ms=streak.first_ms, event_id=event_id)
+            self.must_store = True
+        group = self.groups[key]
+        group.values = (PROBLEM, problem.text), (REMEDY, problem.remedy), (SEEN_BY, diagnosis.server)
+        group.latest = MatchRange(0, (), min(group.since_ms, now_ms), now_ms + 1)
+
+    def _has_lasted(self, streak: _Streak, diagnosis: Diagnosis) -> bool:
+        """True if a problem is due. Hosts differ throughout a rolling restart, so each restart begins the wait anew."""
+        duration_ms = self.rule.status_ms
+        lasted_ms = streak.last_ms - streak.first_ms
+        if 1_000 * diagnosis.uptime_s < duration_ms:
+            return lasted_ms >= MOST_POSTPONEMENT * duration_ms
+        return lasted_ms >= duration_ms
+
+    def _end_if_gone(self, group: GroupState, streak: _Streak, now_ms: int) -> None:
+        """Resolve a firing group whose problem has been gone for the rule's duration."""
+        if now_ms - streak.last_ms >= self.rule.status_ms:
+            group.is_firing = False
+            group.ending = MatchRange(0, (), min(group.since_ms, streak.last_ms), streak.last_ms + 1)
+            del self._problems[group.group]
+            self.must_store = True
+
+    def _announce_joins(self, hosts: Sequence[HostEntry], now_ms: int) -> None:
+        """Queue a notification for each host that is new, or has joined again. The first list is only remembered."""
+        known = self.state.hosts
+        joined = [host for host in hosts if host.since > known.get(host.address, -1)]
+        if not joined:
+            return
+
+        # The oldest host has joined nobody. It looks new when its first invitation moves it off the loopback address.
+        if known:
+            self.state.closing += [self._join_notification(host, now_ms) for host in joined if host != hosts[0]]
+        self.state.hosts = known | {host.address: host.since for host in joined}
+        self.must_store = True
+
+    def _join_notification(self, host: HostEntry, now_ms: int) -> Notification:
+        return Notification(
+            id=digest(self.state.condition, host, characters=ID_CHARACTERS),
+            rule=self.rule.name,
+            kind=RuleKind.ANY,  # It is an event, which nothing resolves.
+            occasion=Occasion.FIRING,
+            made_ms=now_ms,
+            group=(f"the new host {host.address}",),
+            count=1,
+            from_ms=now_ms,
+            to_ms=now_ms + 1,
+            values=((PROBLEM, f"the host {host.address} has joined the cluster"), (REMEDY, JOIN_REMEDY)),
+        )
+
+
+def _is_out_of_sight(group: GroupState, diagnosis: Diagnosis) -> bool:
+    """True if a problem names a silent host. A full disk vanishes from the status when its host stops answering."""
+    wording = f"{group.group[0]} {dict(group.values).get(PROBLEM)}"
+    return any(address in wording for address in diagnosis.silent)

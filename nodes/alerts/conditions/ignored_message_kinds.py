@@ -1,0 +1,66 @@
+"""Finds the new kinds that users have ignored, for rules with the option `skip_ignored`.
+
+A mark applies to one topic and service, and perhaps to one environment, but a rule's groups need not tell these. So a
+table query decides where the messages of a kind came from. It is skipped if none of the kinds is ignored anywhere.
+"""
+
+from collections.abc import Mapping
+
+from msgspec.structs import replace
+
+from common.alerts.rules import Rule
+from common.analysis.error_marks.mark_storage import MarkIndex, MarkScope
+from common.errors import CostlyQueryError, TableLimitError
+from common.query import group_by_dimensions
+from common.query.message_kinds import classify_record
+from common.query.reducers.seen_message_kinds import GroupForm
+from nodes.alerts.conditions.log_queries import Tables
+from nodes.alerts.conditions.state import MatchRange
+
+
+async def ignored_forms(
+    tables: Tables, rule: Rule, matches: Mapping[GroupForm, MatchRange], now_ms: int
+) -> set[GroupForm]:
+    """Return those keys of `matches` whose messages a user has chosen to ignore.
+
+    Each key is a *form*: a masked message text within one of the rule's groups. A *mark* is a user's decision to ignore
+    a kind of error in one topic and service, and perhaps one environment. So a form that is ignored for the service
+    `cart`, but has also come from `billing`, is not returned.
+
+    If the query is too large or too costly, none counts as ignored, because a lost error is worse than a needless
+    notification. Raises UnavailableError if the log cannot be read.
+    """
+    marks = MarkIndex(mark for mark in await tables.marks(rule.topics, now_ms) if mark.state == "ignored")
+    marked = {form: found for form, found in matches.items() if marks.has_kind(_kind_of(form))}
+    if not marked:
+        return set()
+
+    # Count the messages again over all these matches, now also by the topic, service and environment of a mark.
+    span = min(found.from_ms for found in marked.values()), max(found.to_ms for found in marked.values())
+    by = (
+        group_by_dimensions.TOPIC,
+        "@service",
+        group_by_dimensions.ENVIRONMENT,
+        *rule.by,
+        group_by_dimensions.RECORD_KEY,
+    )
+    try:
+        rows = await tables.counts(replace(rule, by=by), span)
+    except (CostlyQueryError, TableLimitError):
+        return set()
+
+    # A form may have several rows. It counts as ignored only if a mark covers each of them.
+    ignored, visible = set(), set()
+    for topic, service, environment, *values in rows:
+        form = GroupForm.of(tuple(values))
+        if form not in marked:
+            continue
+        if marks.is_ignored(MarkScope.of(topic, service), _kind_of(form), environment):
+            ignored.add(form)
+        else:
+            visible.add(form)
+    return ignored - visible
+
+
+def _kind_of(form: GroupForm) -> str:
+    return classify_record.spelled(form.values[-1] or "")

@@ -1,0 +1,601 @@
+"""The condition that reports each kind of message that has not occurred within the rule's duration.
+
+A *form* is the text of a message with its variable parts masked, and a *kind* is a template that covers one or more
+similar forms. A *backfill* is the arrival of records that are dated long ago. `Match` counts the new records by group
+and form. Each form of each group is in one of three states:
+
+| state     | event                                                       | next state | notification |
+| --------- | ----------------------------------------------------------- | ---------- | ------------ |
+| unknown   | the log's history has it, or an old import brings it        | known      |              |
+| unknown   | a match arrives                                             | candidate  |              |
+| candidate | it merges with a known form                                 | known      |              |
+| candidate | its kind is ignored, and the rule has `skip_ignored`        | known      |              |
+| candidate | it was only the end of a backfill                           | unknown    |              |
+| candidate | its kind is new, and no further one has come for a moment   | known      | firing       |
+| known     | it has not occurred for the rule's duration                 | unknown    |              |
+
+A candidate waits in `groups`, under the values of its group followed by its form. The wait lets messages that differ
+only in a name merge into one kind, and a flood of kinds into one summary; see `new_message_kind_reporting.py`.
+Candidates are judged only when the history has been read, so a new rule starts quietly; see `message_kind_history.py`
+and `seen_message_kinds.py`.
+"""
+
+import asyncio
+import itertools
+import math
+from collections.abc import Iterable, Sequence
+
+from msgspec.structs import replace
+
+from common import VERSION, ids
+from common.alerts.evaluator_protocol import MatchTally, Watch
+from common.alerts.notifications import (
+    CAUSE,
+    ERROR_KIND,
+    FRAME,
+    LINES,
+    PATTERN,
+    RECORD_KIND,
+    RESOLVED_AT,
+    TEMPLATE,
+    Notification,
+    Occasion,
+)
+from common.alerts.rules import LATE_MS, Group, Rule, RuleEntry, RuleKind
+from common.errors import CostlyQueryError, NotUpgradedError, TableLimitError
+from common.formats.root_cause_exception import root_cause
+from common.formats.unwrap_inner_message import unwrapped
+from common.protocol.log_message import Message
+from common.query import masking_for_patterns
+from common.query.message_kinds import classify_record as keys
+from common.query.message_kinds.new_http_request_kinds import NewRequests, with_stand_in
+from common.query.message_matching import DecodedMessage
+from common.query.reducers import message_templates
+from common.query.reducers.seen_message_kinds import MOST_FORMS, TEMPLATE_FORMS, GroupForm, MessageKind, dimensions_of
+from nodes.alerts.conditions.base import Condition
+from nodes.alerts.conditions.ignored_message_kinds import ignored_forms
+from nodes.alerts.conditions.log_queries import Tables
+from nodes.alerts.conditions.message_kind_history import PastForms
+from nodes.alerts.conditions.new_message_kind_reporting import RecentReports
+from nodes.alerts.conditions.notification_builder import ID_CHARACTERS
+from nodes.alerts.conditions.resolved_error_regressions import RegressionWatch
+from nodes.alerts.conditions.seen_message_kinds import READER_VERSION, KindMemory
+from nodes.alerts.conditions.sentry_and_log_duplicates import UnpairedReports, was_sent
+from nodes.alerts.conditions.state import (
+    GROUPS,
+    SOURCES,
+    ConditionState,
+    GroupState,
+    MatchRange,
+    StoredKinds,
+    StoredRegressions,
+    digest,
+)
+
+NAMED_KINDS = 200  # limit on the kinds that one summary names; it counts the others
+CANDIDATES = 2_000  # limit on the forms that wait; further kinds are only counted
+IMPORT_MS = 60_000  # late records that arrive within this time of a backfill of their group are part of it ...
+LIVE_MS = 600_000  # ... unless they are at most this old
+# A backfill up to this age may be what a shipper has missed over a long weekend. Nobody has heard of a kind that began
+# in it, so that is reported when it recurs.
+BACKLOG_MS = 5 * 86_400_000
+RELEARN_MS = 30_000  # a successor that has all digests reports after this time, even if it is still reading the log
+ROWS_AT_ONCE = 250  # so many rows of the past are taken in before other work may run
+TOO_MANY_KINDS = f"it remembers only {MOST_FORMS:,} forms of messages, so it may repeat a kind; narrow its query or by"
+
+
+class NewKinds(Condition):
+    """Reports new kinds of messages as one-off events, which it queues in `state.closing`."""
+
+    def __init__(self, entry: RuleEntry, rule: Rule, state: ConditionState, start_ms: int) -> None:
+        super().__init__(entry, rule, state, start_ms)
+        stored = state.kinds or StoredKinds()
+        # The stored format has no kind of its own for these rules.
+        self.state = replace(self.state, kind=RuleKind.ANY, kinds=StoredKinds(), is_edited=False, release=VERSION)
+        # The state has the known forms only as digests (hashes). These can replace the log's history only if none was
+        # left out, and if this release made them, because another one may mask or parse messages differently.
+        has_all_digests = stored.is_complete and state.release == VERSION and stored.reader == READER_VERSION
+        self._known = KindMemory(rule.new_ms, stored.last_ms, has_all_digests=has_all_digests)
+        self._known.before_edit_ms = dict(stored.before_edit_ms)
+        self._requests = NewRequests(self._known)  # decides what is new, with special rules for HTTP requests
+        self._past = PastForms(self._oldest_ms, self.state.checked_ms)  # reads the log's history
+        self._reports = RecentReports(rule.new_ms)
+        self._unpaired = UnpairedReports()
+        # The kinds that the next summary only counts
+        self._counted = StoredKinds(unnamed=stored.unnamed, unnamed_kinds=stored.unnamed_kinds)
+        self._backfilled_ms: dict[Group, int] = {}  # when a backfill of each group last arrived
+        self._now_ms = self._started_ms = 0  # until the first Match
+        self._due_ms: float = 0  # when the candidates must be judged next
+        self._is_last = False  # the rule was changed, so the candidates are reported at once
+        self._regressions: RegressionWatch | None = None
+        self.amend(entry, rule)
+
+    def inherit(self, earlier: Condition) -> None:
+        """Keep the kinds that the rule knew before an edit, if the edit has only narrowed or subdivided it.
+
+        That is so if terms were appended to its query, as from `level=error` to `level=error service=cart`, or fields
+        to its `by`. Otherwise the known kinds whose messages retention has removed would be reported as new.
+        """
+        old, new = earlier.rule, self.rule
+        has_same_kinds = (old.topics, old.per_kind, old.per_frame) == (new.topics, new.per_kind, new.per_frame)
+        is_narrowed = new.query.startswith(f"{old.query} ")
+        is_continued = has_same_kinds and new.subdivides(old.by) and (is_narrowed or new.query == old.query)
+        if isinstance(earlier, NewKinds) and is_continued:
+            # For a narrowed query, keep only what the log has lost. The rest is learnt from the log again, because a
+            # kind that only the wider query matches has never occurred for the narrower one.
+            self._known.keep_from(earlier._known, only_lost=is_narrowed)
+
+    def amend(self, entry: RuleEntry, rule: Rule) -> None:
+        """Continue with an edited rule, and start or stop watching for resolved errors that come back."""
+        super().amend(entry, rule)
+        if not rule.regressions:
+            self._regressions = self.state.regressions = None
+        elif not self._regressions:
+            self.state.regressions = self.state.regressions or StoredRegressions(entry.edited_ms or entry.made_ms)
+            self._regressions = RegressionWatch(self.state.regressions)
+
+    def watch(self, position: str) -> Watch:
+        rule = self.rule
+        step_ms = min(max(rule.new_ms, 60_000), LATE_MS)  # so that one tally does not span a kind's absence
+        by = dimensions_of(rule.by, per_frame=rule.per_frame, per_kind=rule.per_kind)
+        return Watch(position=position, search=rule.search, topics=rule.topics, by=by, step_ms=step_ms, groups=GROUPS)
+
+    def observe(self, tallies: Sequence[MatchTally]) -> None:
+        """Sort new matches by their form, which is their text with the variable parts masked.
+
+        A known form only gets a new time of its last occurrence. An unknown one becomes a *candidate*, which `query`
+        later judges and may report. Records that are dated more than a day ago are a *backfill*, and never become
+        candidates.
+        """
+        self._set_time(self.observed_ms)
+        if self._regressions:
+            self._regressions.observe(tallies)
+        for tally in tallies:
+            key = GroupForm.of(tally.group)
+            # A time in the future would hide the kind for longer than the duration.
+            first_ms, last_ms = min(tally.first_ms, self._now_ms), min(tally.last_ms, self._now_ms)
+
+            # The stored state may know this form by its hash.
+            self._known.recognise(key)
+            if first_ms < self.state.checked_ms - LATE_MS:  # a backfill
+                self._backfilled_ms[key.group] = self._now_ms
+                # A very old record is history, and makes its form known. One from the last few days may be what a
+                # shipper has missed, so nobody has heard of it: its form stays unknown until it recurs.
+                if first_ms < self._now_ms - BACKLOG_MS or key in self._known.last_ms:
+                    self._known.add(key, last_ms)
+            elif self._known.has(key, first_ms):
+                self._known.add(key, last_ms)
+                continue
+            else:
+                self._add_candidate(tally)
+                self._requests.count(key, tally.messages, self._now_ms)
+
+            # Anything but a known form makes the candidates due for judging.
+            self._due_ms = min(self._due_ms, self._now_ms)
+
+    def advance(self, read_ms: int, _serving_ms: int, *, is_last: bool) -> None:
+        """Note that a Match request has read the log to its end, as of the time `read_ms`.
+
+        `is_last` means that the rule was edited at that time. This condition is about to be replaced, so it reports its
+        candidates without waiting any longer.
+        """
+        self._set_time(read_ms)
+
+        # `_past` queries the log's history for known forms. Its result may include late records that have only just
+        # arrived and are really new, so it is held back for a few rounds of Match, until Match has reported those.
+        # Count one such round, unless this call only repeats the previous time.
+        if is_last or read_ms != self.state.checked_ms:
+            self._past.count_round()
+        self.state.checked_ms = read_ms
+        self._is_last = is_last
+
+    def shift_clock(self, jump_ms: int) -> None:
+        for candidate in self._candidates().values():
+            candidate.since_ms += jump_ms
+        self._now_ms = self._started_ms = self._due_ms = 0
+        self._reports = RecentReports(self.rule.new_ms)
+
+    @property
+    def needs_query(self) -> bool:
+        """True if `query` has work: history to read, candidates (unknown forms) to judge, or regressions to check."""
+        # An edit is about to replace this condition, so only what is still unreported matters.
+        if self._is_last:
+            return bool(self._candidates() or self._counted.unnamed)
+
+        # The time is unknown until the first Match has been answered.
+        if not self._now_ms:
+            return False
+        if self._regressions and self._regressions.is_due(self._now_ms):
+            return True
+        if self._past.is_read:
+            return self._now_ms >= self._due_ms
+
+        # The history is still being read. That pauses (`is_held`) until Match has caught up with the last rows, but too
+        # many candidates must be cut back even then.
+        return not self._past.is_held or len(self.groups) > CANDIDATES
+
+    @property
+    def lag_ms(self) -> int:
+        """For how long the candidates (unknown forms) have been waiting to be judged.
+
+        It is at least 1 while there is work, because the evaluator lets a rule rest between queries only if this is 0.
+        """
+        # While the history is being read, count from the arrival of the oldest candidate, which is a group with
+        # `latest`.
+        if not self._past.is_read:
+            oldest_ms = min((group.since_ms for group in self.groups.values() if group.latest), default=self._now_ms)
+            return max(self._now_ms - oldest_ms, 1)
+
+        # Afterwards, count from when the judging became due, but not from before this condition started.
+        if self._now_ms < self._due_ms:
+            return 0
+        return max(self._now_ms - int(max(self._due_ms, self._started_ms)), 1)
+
+    async def query(self, tables: Tables) -> None:
+        """Report the regressions, and then the new kinds."""
+        # Regressions come first, so that a kind which is back after a long time is not also reported as new.
+        try:
+            await self._report_regressions(tables)
+        except (CostlyQueryError, TableLimitError, NotUpgradedError):  # These may last, and must not hold up new kinds.
+            await self._report_new_kinds(tables)
+            raise
+        await self._report_new_kinds(tables)
+
+    async def _report_regressions(self, tables: Tables) -> None:
+        """Queue a notification for each kind that a user had marked as resolved, and that has occurred again."""
+        if not self._regressions or not (self._regressions.is_due(self._now_ms) or self._candidates()):
+            return
+        regressions = await self._regressions.check(
+            tables, self.rule, self._now_ms, lambda group: self._cooldown_end_ms(group) <= self._now_ms
+        )
+        for mark, environment, forms, matches, example in regressions:
+            # `_report_kind` appends an ordinary notification to `state.closing`, the list of those to send. Amend that
+            # one: add when the kind was resolved, and derive its id from the resolution, so that any evaluator gives it
+            # the same id.
+            resolution = (mark.id, mark.at_ms) if environment is None else (mark.id, mark.at_ms, environment)
+            if not self._unpaired.claim_counterpart(self.rule, forms[0], example):
+                self._report_kind(MessageKind(forms[0].form, forms), matches, example)
+                notification = self.state.closing[-1]
+                self.state.closing[-1] = replace(
+                    notification,
+                    id=digest(self.entry.origin, *resolution, characters=ID_CHARACTERS),
+                    values=(*notification.values, (RESOLVED_AT, ids.text_of_ms(mark.at_ms))),
+                )
+
+            # It has been reported now, so it must not be reported as a new kind too.
+            self._make_known(forms)
+            for form in forms:  # Match may not have delivered it yet.
+                self._known.add(form, min(matches.to_ms - 1, self._now_ms))
+
+    async def _report_new_kinds(self, tables: Tables) -> None:
+        """Read more of the log's history, and once enough of it is known, report the new kinds or schedule that.
+
+        A *candidate* is a masked message text that was unknown when it arrived. Judging the candidates merges similar
+        ones into kinds, and discards those that resemble a known text.
+        """
+        try:
+            await self._learn_history(tables)
+        finally:  # also while the log cannot be read, the candidates stay within their limit
+            if not self._may_report and len(self.groups) > CANDIDATES:
+                self._judge_candidates()
+        if not self._may_report:
+            return
+
+        # Enough of the history is known. So the hashes that are left from before an edit stand for forms which the log
+        # has lost, and may now make candidates known.
+        self._known.trusts_before_edit = True
+        for key in self._candidates():
+            self._known.recognise(key)
+        kinds = self._judge_candidates()
+
+        # Report the kinds whose groups are not in a cooldown, once they have waited long enough.
+        ready = [kind for kind in kinds if self._cooldown_end_ms(kind.group) <= self._now_ms]
+        if (report_ms := self._report_ms(ready)) <= self._now_ms:
+            await self._report(tables, ready)
+            return  # it stays due, because further candidates may have come meanwhile
+
+        # Otherwise come back when that report is due, or when the next cooldown ends.
+        cooldown_ends_ms = (end_ms for kind in kinds if (end_ms := self._cooldown_end_ms(kind.group)) > self._now_ms)
+        self._due_ms = min([report_ms, *cooldown_ends_ms])
+
+    def remembers(self, group: GroupState) -> bool:
+        return group.latest is not None
+
+    def stored(self) -> ConditionState:
+        """Return the state to store, with the digests of the known forms."""
+        known = self._known
+        known.expire(self._oldest_ms)
+
+        # The next evaluator may rely on the digests (hashes) alone only if none is cut off, and if this one knew the
+        # whole history, either from the log or from its own predecessor.
+        is_complete = known.fits_in_state and (self._past.is_read or known.has_all_digests)
+        kinds = replace(self._counted, last_ms=known.digests(), is_complete=is_complete, reader=READER_VERSION)
+        kinds.before_edit_ms = dict(known.before_edit_ms)
+        return replace(self.whole_state(), kinds=kinds)
+
+    @property
+    def _oldest_ms(self) -> int:
+        """A form that last occurred before this time is unknown, even for a late record."""
+        return self.state.checked_ms - self.rule.new_ms - LATE_MS
+
+    @property
+    def _may_report(self) -> bool:
+        """True if it knows enough of the past to tell that a kind is new."""
+        return self._past.is_read or (self._known.has_all_digests and self._now_ms - self._started_ms >= RELEARN_MS)
+
+    def _set_time(self, time_ms: int) -> None:
+        self._now_ms = max(self._now_ms, time_ms)
+        self._started_ms = self._started_ms or self._now_ms
+
+    async def _learn_history(self, tables: Tables) -> None:
+        """Make the forms known that were last read from the log's history, and then read the next part of it."""
+        # The last rows are held back until Match has reported the late records that they may include.
+        if self._past.is_read or self._past.is_held:
+            return
+        for number, row in enumerate(self._past.rows, 1):
+            # If this form has also just arrived, `learn` needs those matches to tell them from the history.
+            candidate = self.groups.get(row.key.values)
+
+            # A request path that looks like a scanner's is learnt as one stand-in for all such paths. The stored state
+            # may know the exact path too, so look that up first.
+            self._known.recognise(row.key)
+            self._known.learn(with_stand_in(row), candidate.latest if candidate else None)
+            if number % ROWS_AT_ONCE == 0:
+                await asyncio.sleep(0)
+        self._past.rows.clear()
+        await self._past.read(tables, self.rule)
+
+        # Store a history that has just been read in full, so that the next evaluator need not wait for it again.
+        self.must_store |= self._past.is_read and not self._known.has_all_digests
+
+    # Candidates
+
+    def _candidates(self) -> dict[GroupForm, GroupState]:
+        return {GroupForm.of(values): group for values, group in self.groups.items() if group.latest}
+
+    def _add_candidate(self, tally: MatchTally) -> None:
+        """Add the matches of an unknown form (masked text) to its candidate, which waits to be judged as new or not.
+
+        A candidate is kept as a GroupState: `latest` has all its matches so far, and `since_ms` is when the first
+        arrived.
+        """
+        candidate = self._group(tally.group)
+        matches = MatchRange(tally.messages, tally.ids, tally.first_ms, tally.last_ms + 1)
+        candidate.latest = _joined(candidate.latest, matches)
+        candidate.since_ms = candidate.since_ms or self._now_ms
+        candidate.add_sources(tally.ids)
+
+    def _judge_candidates(self) -> list[MessageKind]:
+        """Merge the candidates into kinds, and return the kinds that are new. Their candidates stay until reported.
+
+        A *candidate* is a form (a masked message text) that was unknown when it arrived, and a *kind* is a template
+        with the similar forms that fit it. Candidates that resemble a known form become known themselves. Beyond the
+        limit of CANDIDATES forms, new kinds are only counted for the next summary.
+        """
+        now_ms = self._now_ms
+        self._drop_imported()
+        candidates = self._candidates()
+
+        # A candidate first occurred at its oldest timestamp, or at its arrival (`since_ms`) if it is dated ahead.
+        first_ms = {key: min(_matches(candidate).from_ms, candidate.since_ms) for key, candidate in candidates.items()}
+
+        # Forget the backfills and the reports that are no longer recent.
+        self._backfilled_ms = {key: at_ms for key, at_ms in self._backfilled_ms.items() if now_ms - at_ms < IMPORT_MS}
+        self._reports.expire(now_ms)
+
+        kinds = []
+        room = CANDIDATES  # how many more forms may wait for their report
+        for kind in self._requests.new_kinds(first_ms):
+            if room <= 0:
+                self._count_unnamed(kind)
+                continue
+            # A few forms stand for the template, and the first one takes over the matches of the others.
+            first = candidates[kind.forms[0]]
+            for key in kind.forms[TEMPLATE_FORMS:]:
+                first.latest = _joined(first.latest, _matches(self.groups.pop(key.values)))
+            kinds.append(MessageKind(kind.template, kind.forms[:TEMPLATE_FORMS]))
+            room -= len(kinds[-1].forms)
+
+        # Candidates that are not part of a waiting kind become known.
+        waiting = {key for kind in kinds for key in kind.forms}
+        self._make_known(key for key in candidates if key not in waiting)
+
+        # Warn if a form had to be dropped from memory within the rule's duration, because it may be reported again.
+        has_forgotten_early = self._known.lost_ms > max(now_ms - self.rule.new_ms, 0)
+        self.warning = TOO_MANY_KINDS if has_forgotten_early else ""
+        return kinds
+
+    def _drop_imported(self) -> None:
+        """Discard the candidates (unknown forms) that are only the last part of an import of old logs.
+
+        Imported records that are older than a day are recognised at once, but those of the last day become candidates.
+        They are told from live messages by arriving together with the older ones, and by being older than LIVE_MS.
+        """
+        for key, candidate in self._candidates().items():
+            # `since_ms` is when the candidate arrived. Keep it if no import of its group arrived around that time.
+            if abs(self._backfilled_ms.get(key.group, 0) - candidate.since_ms) >= IMPORT_MS:
+                continue
+            matches = _matches(candidate)
+            live_ms = candidate.since_ms - LIVE_MS
+
+            # If the import's older part had this form too, it is not new. Otherwise, without a live match, it is only
+            # forgotten, and so will be reported when it recurs.
+            if key in self._known.last_ms and matches.from_ms < live_ms:
+                self._make_known([key])
+            elif matches.to_ms < live_ms:
+                del self.groups[key.values]
+
+    def _make_known(self, keys: Iterable[GroupForm]) -> None:
+        for key in keys:
+            if candidate := self.groups.pop(key.values, None):
+                self._requests.make_known(key, min(_matches(candidate).to_ms - 1, self._now_ms))
+
+    def _matches_of(self, kind: MessageKind) -> MatchRange | None:
+        """Return the combined matches of a kind's candidates, or None if all were erased in the meantime."""
+        matches = None
+        for key in kind.forms:
+            if candidate := self.groups.get(key.values):
+                matches = _joined(matches, _matches(candidate))
+        return matches
+
+    # Reports
+
+    def _cooldown_end_ms(self, values: Group) -> int:
+        group = self.groups.get(values)
+        return group.fired_ms + self.rule.cooldown_ms if group and group.fired_ms and not self._is_last else 0
+
+    def _report_ms(self, kinds: Sequence[MessageKind]) -> float:
+        """Return when to report these kinds unless more appear: 0 for now, or infinity if there is nothing to report.
+
+        They normally wait a moment for further ones. Kinds that were only counted (`_counted.unnamed`) do not wait, and
+        nothing does when an edit is about to replace this condition (`_is_last`).
+        """
+        if not kinds:
+            return 0 if self._counted.unnamed else math.inf
+        if self._is_last:
+            return 0
+        came_ms = [min(self.groups[key.values].since_ms for key in kind.forms) for kind in kinds]
+        # Also wait while old records are being imported, because they may yet show that a kind is not new.
+        return self._reports.due_ms(came_ms, max(self._backfilled_ms.values(), default=0), self._now_ms)
+
+    async def _report(self, tables: Tables, ready: Sequence[MessageKind]) -> None:
+        """Queue the notifications for these kinds, all in one round, so that a destination can combine them.
+
+        Up to NAMED_KINDS get a notification with an example. The others are counted in one further notification.
+        """
+        wanted = await self._without_ignored(tables, ready) if self.rule.skip_ignored else ready
+        kinds = self._reports.worth_reporting(wanted)
+        # A summary has room for only some, and an error matters more than chatter.
+        kinds.sort(key=lambda kind: not message_templates.names_trouble(kind.template))
+        examples: list[Message | None] = []
+        for kind in kinds[:NAMED_KINDS]:
+            matches = self._matches_of(kind)
+            examples.append(await tables.first_message(self.rule, matches.ids) if matches else None)
+
+        # From here on nothing is awaited. The matches are taken again, because they may have changed meanwhile.
+        # A Sentry event comes before the line that logged the same exception, because it tells more.
+        for kind, example in sorted(itertools.zip_longest(kinds, examples), key=lambda pair: not was_sent(pair[1])):
+            # A kind without an example is beyond the limit, or was erased, and then its texts must not be sent.
+            if example and (matches := self._matches_of(kind)):
+                # Skip a kind that was known in another form: before an upgrade, or before its secret was masked.
+                occurrence = kind.group, example, matches.from_ms, self.rule
+                was_known = self._known.claim_earlier_form(*occurrence) or self._known.knows_unmasked(*occurrence)
+                if not was_known and not self._unpaired.claim_counterpart(self.rule, kind.forms[0], example):
+                    self._report_kind(kind, matches, example)
+            else:
+                self._count_unnamed(kind)
+
+        # All ready kinds are known from now on, reported or not. Those that were only counted get one summary.
+        self._make_known(key for kind in ready for key in kind.forms)
+        if self._counted.unnamed:
+            self.state.closing.append(self._notification(self._counted.unnamed, self._counted.unnamed_kinds))
+        self._counted = StoredKinds()
+
+    async def _without_ignored(self, tables: Tables, kinds: Sequence[MessageKind]) -> list[MessageKind]:
+        """Return the kinds without their ignored forms, and leave out those that have no other form."""
+        matches = {key: _matches(candidate) for key, candidate in self._candidates().items()}
+        ignored = await ignored_forms(tables, self.rule, matches, self._now_ms)
+        remaining = (MessageKind(kind.template, [key for key in kind.forms if key not in ignored]) for kind in kinds)
+        return [kind for kind in remaining if kind.forms]
+
+    def _report_kind(self, kind: MessageKind, matches: MatchRange, example: Message) -> None:
+        """Queue the notification that describes one kind, and start the cooldown of its group."""
+        # The notification records which messages its texts and its group come from, so that an erasure can remove them.
+        texts = _describe_kind(kind, example, self.rule)
+        notification = replace(
+            self._notification(matches._replace(ids=(example.id,)), 1),
+            group=kind.group,
+            sources=tuple(dict.fromkeys((example.id, *matches.ids)))[:SOURCES] if kind.group else (),
+            values=tuple(texts.items()),
+            text_sources=tuple((name, example.id) for name in texts),
+        )
+        self.state.closing.append(notification)
+        self._reports.add(kind, self._now_ms)
+
+        # A cooldown runs from `fired_ms` of the rule's own group, such as the service, and holds back all its kinds.
+        if self.rule.cooldown_ms:
+            group = self._group(kind.group)
+            group.fired_ms = self._now_ms
+            group.add_sources(matches.ids)
+
+    def _count_unnamed(self, kind: MessageKind) -> None:
+        """Count a kind for the next summary, and make it known."""
+        if matches := self._matches_of(kind):
+            self._counted.unnamed = _joined(self._counted.unnamed, matches)
+            self._counted.unnamed_kinds += 1
+        self._make_known(kind.forms)
+
+    def _notification(self, matches: MatchRange, kinds: int) -> Notification:
+        """Build a notification that reports `kinds` new kinds with these matches.
+
+        Its id depends only on the first message, so an evaluator that takes over and builds it again uses the same id.
+        """
+        return Notification(
+            id=digest(self.state.condition, matches.ids[0], characters=ID_CHARACTERS),
+            rule=self.rule.name,
+            kind=RuleKind.ANY,
+            occasion=Occasion.FIRING,
+            made_ms=self._now_ms,
+            topics=self.rule.topics,
+            count=matches.messages,
+            ids=matches.ids,
+            from_ms=matches.from_ms,
+            to_ms=matches.to_ms,
+            new_kinds=kinds,
+        )
+
+
+def _describe_kind(kind: MessageKind, example: Message, rule: Rule) -> dict[str, str]:
+    """Return the texts that describe a new kind in its notification, by name.
+
+    PATTERN is the masked text as people read it, such as `user <#> not found`. TEMPLATE is its exact spelling for the
+    link to the Patterns view, and so leaves out the root cause, as that view does. An exception adds CAUSE, and the
+    rule's options may add FRAME, ERROR_KIND and RECORD_KIND.
+    """
+    message = DecodedMessage(example.msg, example.fields)
+    template, _ = masking_for_patterns.split_cause(kind.template)
+
+    # A kind masks more than the Patterns view does. If the link would not find the example, use the example's own form.
+    if not masking_for_patterns.fits(message.form, template):
+        template = message.form
+
+    # `masking_for_patterns.shown` takes the readable spelling of the template's words from the example's own text.
+    text_start = unwrapped(example.msg)[0][: masking_for_patterns.READ_CHARACTERS]
+    words = f"{text_start} {masking_for_patterns.error_of(message.fields)}"
+    texts = {PATTERN: masking_for_patterns.shown(template, words), TEMPLATE: masking_for_patterns.spelled(template)}
+
+    # An exception adds its root cause. Rules that tell errors apart by place or kind also name those.
+    if cause := root_cause(example.msg, message.fields):
+        details = {CAUSE: cause.printed}
+        if rule.per_frame or rule.per_kind:
+            details = {CAUSE: cause.line, FRAME: cause.frame, ERROR_KIND: cause.kind}
+        texts |= {name: text for name, text in details.items() if text}
+
+    # With `per_kind`, the key says what identifies the kind. An HTTP request is described by its key alone, a plain
+    # message by the key's pattern, and an exception by its cause with any error code.
+    if rule.per_kind:
+        key = kind.template or keys.exact(kind.forms[0].signature)
+        texts[RECORD_KIND] = keys.spelled(key)
+        if keys.category_of(key) == "request":
+            return {PATTERN: keys.shown(key), TEMPLATE: texts[TEMPLATE], RECORD_KIND: texts[RECORD_KIND]}
+        if keys.category_of(key) == "pattern":
+            texts[PATTERN] = keys.shown(key, words)
+        elif CAUSE in texts:
+            texts[CAUSE] = keys.with_code(texts[CAUSE], key)
+    return texts
+
+
+def _matches(candidate: GroupState) -> MatchRange:
+    return candidate.latest or MatchRange(0, (), candidate.since_ms, candidate.since_ms)
+
+
+def _joined(earlier: MatchRange | None, later: MatchRange) -> MatchRange:
+    """Combine two ranges of matches: add their counts, keep the first ids, and cover both time ranges."""
+    if not earlier:
+        return later
+    return MatchRange(
+        earlier.messages + later.messages,
+        (*earlier.ids, *later.ids)[:LINES],
+        min(earlier.from_ms, later.from_ms),
+        max(earlier.to_ms, later.to_ms),
+    )

@@ -1,0 +1,215 @@
+"""Remembers which messages a rule for new kinds has already seen, across restarts and upgrades.
+
+A *form* is the text of a message with its variable parts masked, such as `user <#> not found`. The known forms are read
+from the log whenever the condition starts. The stored state adds only their digests (hashes), because the log cannot
+tell what retention has removed, nor whether a late record arrived before the stored position. If the state has the
+digests of all forms, they alone decide which ones have occurred, and the log only supplies their texts.
+
+An upgrade may change the form of a known error. If the log still has that error, it supplies the new form. Otherwise
+the error's next message is parsed as the earlier release did, to find its digest. That release may have given many
+errors the same form, so each digest covers only one of today's forms, and any further one is reported.
+
+An edit of the rule may subdivide its groups, as from services to services and environments. The log tells to which of
+the new groups a known form belongs. If the log has lost that form, nothing does, so it counts as known in all of them.
+"""
+
+import heapq
+from collections import Counter
+from operator import itemgetter
+
+import re2
+
+from common.alerts.rules import Group, Rule, enclosing_groups
+from common.protocol.log_message import Message
+from common.query import exception_dimensions, masking_for_patterns
+from common.query.message_kinds import classify_record
+from common.query.message_matching import DecodedMessage
+from common.query.reducers.seen_message_kinds import FormRow, GroupForm, KnownKinds
+from common.topics import BUILT_IN_MASK
+from nodes.alerts.conditions.legacy_exception_parser import earlier_kind
+from nodes.alerts.conditions.state import MatchRange, digest
+
+READER_VERSION = 2  # the present `StoredKinds.reader`
+STORED_DIGESTS = 2_000  # limit on the digests in a state, which is stored every minute
+
+_SECRET_WORD = "themaskedsecret"  # noqa: S105 (It marks the place of a mask in a form, because no step replaces it.)
+
+
+class KindMemory(KnownKinds):
+    """The known forms, together with the digests that the previous evaluator stored, and when each last occurred.
+
+    Attributes:
+        before_edit_ms: the digests from before an edit of the rule, with the time of each form's last message. They
+            are removed as `learn` finds their forms in the log.
+        trusts_before_edit: the log's history has been read, so the digests that remain there are of lost forms.
+    """
+
+    def __init__(self, duration_ms: int, digests: dict[str, int], *, has_all_digests: bool) -> None:
+        super().__init__(duration_ms)
+        self.has_all_digests = has_all_digests
+        self.before_edit_ms: dict[str, int] = {}
+        self.trusts_before_edit = False
+        self._inherited = dict(digests)  # The stored digests whose forms have not been seen again yet.
+        # After an upgrade, a known error may have another form, and so another digest. The time of its latest message
+        # is still the same, so `learn` finds the old digest by that time, unless several digests share it.
+        counts = Counter(digests.values())
+        self._digest_at = {last_ms: key for key, last_ms in digests.items() if counts[last_ms] == 1}
+
+    def recognise(self, key: GroupForm) -> None:
+        """Make a form (a masked message text) known if only its digest (hash) was remembered so far.
+
+        The stored state has the previous evaluator's forms only as digests, which are in `_inherited`. Those from
+        before an edit of the rule are in `before_edit_ms`. Both give the time of each form's last message.
+        """
+        # The digests from before an edit count only once the history has been read, because the log knows better.
+        if self.trusts_before_edit:
+            for kept in self._digests_before_edit(key):
+                self.add(key, self.before_edit_ms[kept])
+        if not self._inherited:
+            return
+        # The second digest is that of release 0.5.0, which hashed a form without the signature of its exception.
+        last_ms = self._inherited.pop(digest(key), 0) or self._inherited.pop(digest((key.group, key.form)), 0)
+        if last_ms:
+            self.add(key, last_ms)
+
+    def claim_earlier_form(self, group: Group, example: Message, time_ms: int, rule: Rule) -> bool:
+        """Check whether a message that looks new was already known to an earlier release, within the rule's duration.
+
+        An upgrade may give a known error another form (masked text), whose digest (hash) is not stored. So this parses
+        `example` as earlier releases did, and looks for those digests among the previous evaluator's (`_inherited`) and
+        those from before an edit. A digest that is found is removed: the old form may have lumped several errors
+        together, and must excuse only one of them.
+        """
+        if not (self._inherited or self.before_edit_ms):
+            return False
+        for kind in _earlier_kinds(example, rule):
+            key = GroupForm.of((*group, kind))
+            last_ms = self._inherited.pop(digest(key), None)
+            for kept in self._digests_before_edit(key):
+                last_ms = self.before_edit_ms.pop(kept)
+            if last_ms is not None and last_ms > time_ms - self._duration_ms:
+                return True
+        return False
+
+    def knows_unmasked(self, group: Group, example: Message, time_ms: int, rule: Rule) -> bool:
+        """Check whether a message with a masked secret was already known from before `mask_secrets` was on.
+
+        Most secrets have the same form as the mask. But a secret without a digit, such as `letmein`, is a part of its
+        form. So this builds a regular expression with a wildcard for each mask, and tries it on the known forms.
+        """
+        if BUILT_IN_MASK not in example.msg + example.fields:
+            return False
+
+        # Put a placeholder word where each secret was, and split the message's form at those words.
+        text, fields = (part.replace(BUILT_IN_MASK, _SECRET_WORD) for part in (example.msg, example.fields))
+        key = GroupForm.of((*group, _kind_of(text, fields, rule)))
+        first, *others = key.form.split(_SECRET_WORD)
+        if not others:
+            return False
+
+        # For example, `password=SECRET failed` becomes `password=[^ ]+ failed`.
+        pattern = re2.escape(first)
+        for rest in others:
+            is_quoted = rest.startswith(("'", '"', "<"))  # Only then can the secret have been several words.
+            pattern += (".+" if is_quoted else "[^ ]+") + re2.escape(rest)
+        expression = re2.compile(pattern)
+        similar = (known for known in self.last_ms if known.scope == key.scope and known.form.startswith(first))
+        return any(self.has(known, time_ms) and expression.fullmatch(known.form) for known in similar)
+
+    def learn(self, row: FormRow, arrived: MatchRange | None) -> None:
+        """Make a form (a masked message text) known that a query has found in the log's history.
+
+        The query selects by timestamp, so `row` may include messages that are dated in the past, but have arrived since
+        the condition started. `arrived` has those, or is None. They are not history, so the form becomes known only if
+        the row has other messages too.
+        """
+        # A digest (hash) from before an edit makes its form known in all the new groups. That is only a fallback: if
+        # the log still has a message from that time, the log tells the exact groups, and the digest goes.
+        for old_digest in self._digests_before_edit(row.key):
+            if row.first_ms <= self.before_edit_ms[old_digest]:
+                del self.before_edit_ms[old_digest]
+        self.recognise(row.key)
+
+        # If the previous evaluator has stored the digests of all its forms, those alone decide what is known.
+        if self.has_all_digests:
+            return
+
+        # Add the form with the latest time that certainly belongs to the history.
+        if not arrived or row.last_ms < arrived.from_ms:  # the whole row is history
+            if self.last_ms.get(row.key, 0) < row.last_ms:
+                # If an upgrade has changed this form, its old digest has the same time of the last message. Remove that
+                # digest, or `claim_earlier_form` could use it to excuse a really new error.
+                self._inherited.pop(self._digest_at.get(row.last_ms, ""), None)
+            self.add(row.key, row.last_ms)
+        elif row.first_ms < arrived.from_ms or row.messages > arrived.messages:  # a part of the row is history
+            self.add(row.key, row.first_ms)
+
+    def expire(self, before_ms: int) -> None:
+        super().expire(before_ms)
+        self._inherited = {key: last_ms for key, last_ms in self._inherited.items() if last_ms >= before_ms}
+        self.before_edit_ms = {key: last_ms for key, last_ms in self.before_edit_ms.items() if last_ms >= before_ms}
+
+    def keep_from(self, earlier: "KindMemory", *, only_lost: bool) -> None:
+        """Take over the digests of the rule from before an edit.
+
+        With `only_lost`, leave out the forms that the earlier rule has found in the log.
+        """
+        digests = earlier.before_edit_ms | (earlier._inherited if only_lost else earlier.digests())
+        self.before_edit_ms = dict(heapq.nsmallest(STORED_DIGESTS, digests.items(), key=itemgetter(1)))
+
+    @property
+    def fits_in_state(self) -> bool:
+        return len(self._inherited) + len(self.last_ms) <= STORED_DIGESTS
+
+    def digests(self) -> dict[str, int]:
+        """Return the digests to store, each with the time of its last message.
+
+        If there are too many, the oldest are kept, because retention removes their messages from the log first.
+        """
+        oldest = heapq.nsmallest(STORED_DIGESTS, self.last_ms.items(), key=itemgetter(1))
+        digests = [*self._inherited.items(), *((digest(key), last_ms) for key, last_ms in oldest)]
+        return dict(heapq.nsmallest(STORED_DIGESTS, digests, key=itemgetter(1)))
+
+    def _digests_before_edit(self, key: GroupForm) -> list[str]:
+        """Return the digests (hashes) under which the rule knew this form before an edit.
+
+        The edit may have added fields to `by`. So a form of the group ("cart", "prod") is also looked up under
+        ("cart",) and ().
+        """
+        if not self.before_edit_ms:
+            return []
+        digests = (digest(key._replace(group=group)) for group in enclosing_groups(key.group))
+        return [kept for kept in digests if kept in self.before_edit_ms]
+
+
+def _kind_of(text: str, encoded_fields: str, rule: Rule) -> str:
+    """Return the text by which a rule for new kinds tells this message from others, as the logging nodes compute it.
+
+    With the option `per_kind`, that is the key of its `@record(kind)`. Otherwise it combines the masked text, the
+    masked root cause of its exception, and what identifies that exception, such as its type.
+    """
+    message = DecodedMessage(text, encoded_fields)
+    if rule.per_kind:
+        return classify_record.key_of(text, message.fields)
+    features = exception_dimensions.features_of(text, message.fields, per_frame=rule.per_frame)
+    return exception_dimensions.kind_text(
+        message.form, masking_for_patterns.form_of(features.cause), features, per_frame=rule.per_frame
+    )
+
+
+def _earlier_kinds(example: Message, rule: Rule) -> list[str]:
+    """Return what `_kind_of` would have given this message in release 0.7.0, and then in release 0.6.0.
+
+    `as_earlier` selects the parsing of 0.7.0, and `earlier_kind` is the parser of 0.6.0. That release did not have the
+    option `per_kind`, so such a rule gets only the first result.
+    """
+    message = DecodedMessage(example.msg, example.fields)
+    if rule.per_kind:
+        return [classify_record.key_of(example.msg, message.fields, as_earlier=True)]
+    features = exception_dimensions.features_of(example.msg, message.fields, per_frame=rule.per_frame, as_earlier=True)
+    return [
+        exception_dimensions.kind_text(
+            message.form, masking_for_patterns.form_of(features.cause), features, per_frame=rule.per_frame
+        ),
+        earlier_kind(example.msg, example.fields, per_frame=rule.per_frame),
+    ]

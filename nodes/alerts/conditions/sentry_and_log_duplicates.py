@@ -1,0 +1,61 @@
+"""Keeps a rule for new kinds from reporting an exception twice, because a program has both logged and sent it.
+
+Both records have the same kind. But Sentry's SDKs always name an environment, by default `production`, and a logged
+line often has none. A rule that groups by the environment would report the kind for each of these two groups.
+
+So one report of a line without an environment stands for one report of an event at about the same time, and the other
+way round. The kind is still new in each further environment. This is not stored, so a failover may repeat a report.
+"""
+
+from typing import NamedTuple
+
+from common import ids
+from common.alerts.rules import Group, Rule
+from common.formats import sentry_fields
+from common.formats.exceptions.sentry_events import is_event
+from common.protocol.log_message import Message, fields_of
+from common.query.group_by_dimensions import ENVIRONMENT
+from common.query.reducers.seen_message_kinds import GroupForm
+
+SAME_OCCURRENCE_MS = 120_000  # The time of a line may be that of its collection, which can lag behind.
+REMEMBERED_REPORTS = 1_000
+
+
+class _ReportedKind(NamedTuple):
+    """A reported kind. `group` lacks the environment."""
+
+    group: Group
+    form: str
+    signature: str
+    was_sent: bool
+
+
+def was_sent(example: Message | None) -> bool:
+    """True for a record from a Sentry SDK: an event, or the SDK's own log of it, which may have an earlier time."""
+    fields = fields_of(example.fields) if example else {}
+    return is_event(fields) or sentry_fields.SDK in fields
+
+
+class UnpairedReports:
+    """The recent reports whose counterpart has not come yet, each with the time of its first message."""
+
+    def __init__(self) -> None:
+        self._first_ms: dict[_ReportedKind, int] = {}  # the oldest first
+
+    def claim_counterpart(self, rule: Rule, key: GroupForm, example: Message) -> bool:
+        """Return True if a kind was just reported for its other record. Otherwise remember that it is reported now."""
+        if ENVIRONMENT not in rule.by:
+            return False
+        index = rule.by.index(ENVIRONMENT)
+        report = _ReportedKind(key.group[:index] + key.group[index + 1 :], key.form, key.signature, was_sent(example))
+        if not report.was_sent and key.group[index] is not None:
+            return False
+
+        first_ms = ids.time_ms(example.id)
+        counterpart_ms = self._first_ms.pop(report._replace(was_sent=not report.was_sent), None)
+        if counterpart_ms is not None and abs(first_ms - counterpart_ms) <= SAME_OCCURRENCE_MS:
+            return True
+        self._first_ms[report] = first_ms
+        if len(self._first_ms) > REMEMBERED_REPORTS:
+            del self._first_ms[next(iter(self._first_ms))]
+        return False

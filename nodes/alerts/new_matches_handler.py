@@ -1,0 +1,35 @@
+"""Handles Match requests, with which the alert evaluator asks for the new matches of its rules.
+
+This is the only part of alerts that runs on logging nodes.
+"""
+
+import time
+
+from common.alerts.evaluator_protocol import Match, Matched
+from common.telemetry.metrics import ms_since
+from nodes.handlers.read_barrier import ReadBarrier
+from nodes.query.query_engine import Scanner
+from nodes.replication.io_runtime import Replicator
+
+
+class MatchHandler:
+    """Runs the searches of rules through the read barrier."""
+
+    def __init__(self, scanner: Scanner, replicator: Replicator, barrier: ReadBarrier) -> None:
+        self._scanner = scanner
+        self._replicator = replicator
+        self._barrier = barrier
+
+    async def match(self, request: Match) -> Matched:
+        """Run the searches of alert rules over this replica's new messages, and return their results.
+
+        The read barrier first waits until the replica has everything that the caller has already seen or written.
+        `vector` says how far the replica has got with the messages of each node, which the caller remembers for its
+        next request.
+        """
+        began_s = time.perf_counter()
+        replica = self._replicator.core.replica
+        results, vector = await self._barrier.read(
+            request, lambda: self._scanner.match(request, dict(replica.vector), sorted(replica.live_origins()))
+        )
+        return Matched(results=results, node=replica.own, took_ms=ms_since(began_s), vector=vector)

@@ -1,0 +1,538 @@
+"""Parses the stored lines of a batch with a line format at query time, and computes only the fields that are asked for.
+
+`common.query.query_time_line_parsing` defines the result for one message, in Python. This module gets the same result
+many times faster for the *usual* lines, by running the format's regular expressions on whole columns. The other lines
+are *read singly*, by that module:
+
+- An *unusual* line, such as one with a JSON wrapper or a rare prefix, is always read singly.
+- A line is *in doubt* for one field if it may set that field itself (as a `key=value` pair or in JSON), or if it
+  contradicts a stored field. It is read singly only if that field is asked for.
+
+A format has *patterns*, of which the first that fits a line counts, and *extras*, which extract further fields.
+"""
+
+import functools
+import re
+from collections.abc import Callable, Iterable, Sequence
+from typing import NamedTuple
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from common.formats import line_prefixes
+from common.formats.key_value_pairs import LINE_CHARACTERS, typed
+from common.formats.lines.compile_and_parse import CompiledFormat, FormatExpression
+from common.formats.lines.format_schema import FORMAT_FIELD
+from common.formats.timestamps import Timestamps
+from common.formats.unwrap_inner_message import MAY_WRAP
+from common.protocol.log_message import fields_of
+from common.query.arrow import columns, strings
+from common.query.line_format_to_record import CONTAINERS
+from common.query.log_level_from_fields import is_read, names_read, stated_by
+from common.query.log_levels import level_of
+from common.query.query_time_line_parsing import Fields, given_fields
+from common.query.search_cost_limits import STEP_WORK, TimeBudget
+from common.query.text_normalisation import as_text
+from nodes.storage.arrow_batch_exports import Batch
+
+ROWS_PER_STEP = 1_000  # So many lines are read singly between two checks of the budget.
+
+_NO_TEXT = pa.scalar(None, pa.string())
+_RENAMING = re.compile(r"^prefix\.|(?:_extracted|_\d+)$")  # what a name gets if another field has it
+_LEVEL_FIELDS = ("level", "levelname", "level_extracted", "levelname_extracted")  # A format's `levels` write these.
+_LEVEL_PAIR = r"(?i)(?:level|lvl|severity)\w*="
+_NUMBER = r"^(?:0|-?[1-9]\d{0,14})$"
+_FRACTION = r"^-?(?:0|[1-9]\d{0,14})\.\d{1,15}$"
+_ROUNDED_FRACTION = r"^-?0\.0000|^.{17}"  # A float may spell it with an exponent, or with other digits.
+# Times that differ only in this are all readable, or none is.
+_WITHIN_HOUR = r":[0-5]\d:[0-5]\d(?:[.,]\d{1,9})?(?:$|[ Z+-])|^1[2-9]\d{8}(?:\.\d{1,9})?$"
+_USUAL_TIME = r"^\d{4}[-/]\d\d[-/]\d\d[ T]\d\d:[0-5]\d:[0-5]\d(?:[.,]\d{1,9})?(?: UTC|Z)?$"
+
+
+class GivenColumn(NamedTuple):
+    """A field that the format extracts, for the whole batch.
+
+    `texts` is null where a line lacks the field. `is_number` computes on demand which of the values are numbers.
+    """
+
+    texts: pa.Array
+    is_number: Callable[[], pa.Array]
+
+
+class _SingleLine(NamedTuple):
+    """A stored message, and the result of `given_fields` for it."""
+
+    text: str
+    stored: Fields
+    given: Fields | None
+
+    @property
+    def level(self) -> str | None:
+        """The level after the format: "" for none, and None if it stays as it is stored."""
+        if not self.given or not any(map(is_read, self.given)):
+            return None
+        return level_of(self.text, self.stored | self.given)
+
+
+class FormattedLines:
+    """The messages that `mask` selects in a stored batch, parsed by a line format. Methods may raise OverrunError.
+
+    Args:
+        cost: the cost of the format's stage, which decides how many bytes are matched between checks of the budget.
+
+    Attributes:
+        fits: for each selected message, true if it fits the format, and otherwise null.
+    """
+
+    def __init__(
+        self, line_format: CompiledFormat, cost: int, batch: Batch, mask: pa.Array, budget: TimeBudget
+    ) -> None:
+        """Match the lines against the format, and sort them into usual ones, unusual ones and those that do not fit.
+
+        A *usual* line is parsed by Arrow, a column at a time. An *unusual* one, such as a line inside a JSON wrapper,
+        is *read singly*, which means by the slower Python parser. Fields are extracted later, on demand.
+        """
+        self._format = line_format
+        self._step_bytes = STEP_WORK // cost
+        self._batch = batch
+        self._mask = mask
+        self._rows = pc.indices_nonzero(mask).cast(pa.int32())
+        self._budget = budget
+        self._patterns, self._extras = line_format.expressions()
+
+        # These caches are filled as lines are matched and fields are asked for.
+        self._singles: dict[int, _SingleLine] = {}
+        self._captures: dict[FormatExpression, pa.Array] = {}
+        self._fitting: dict[FormatExpression, pa.Array] = {}  # the lines for which a pattern is the first to match
+        self._values: dict[str, pa.Array] = {}
+        self._nothing = pa.nulls(len(self._rows), pa.string())
+
+        # Sort the lines into usual and unusual ones. An overlong line is always unusual.
+        stored_texts = columns.plain(batch.texts_where(mask) if mask.false_count else batch.texts())
+        self._texts = self._lines = strings.without_colours(stored_texts)
+        is_unusual = pc.greater(pc.binary_length(stored_texts), LINE_CHARACTERS)
+        if line_format.has_pattern:
+            is_usual, is_unusual = self._match(is_unusual)
+        else:
+            # Without a pattern, every line is usual unless it is blank, or extras would have to look inside a wrapper.
+            is_unusual = pc.or_(is_unusual, pc.utf8_is_space(stored_texts))
+            if self._extras:
+                is_unusual = pc.or_(is_unusual, _matches(self._texts, MAY_WRAP))
+            is_usual = pc.invert(is_unusual)
+        self._is_usual = is_usual  # These lines fit, and their captures are right.
+        self._is_unusual = is_unusual  # These are always read singly. A line that is neither does not fit.
+
+        # Only Python can tell whether an unusual line fits.
+        fits = [line.given is not None for line in self._read_singly(is_unusual)]
+        self.fits = columns.true_or_null(len(self._rows), _replaced(is_usual, is_unusual, fits))
+
+    def narrow(self, mask: pa.Array) -> None:
+        """Compute results only for the messages in `mask` from now on, because later stages have dropped the others."""
+        if mask.true_count < len(self._rows):
+            # `mask` covers the whole batch, so reduce it to the lines here. A line that is neither usual nor unusual
+            # counts as not fitting the format, and is never parsed again.
+            wanted = mask.filter(self._mask)
+            self._is_usual = pc.and_(self._is_usual, wanted)
+            self._is_unusual = pc.and_(self._is_unusual, wanted)
+
+    def field(self, name: str) -> GivenColumn | None:
+        """Return the column that the format extracts for the field `name`, or None if no line has that field.
+
+        Arrow extracts most values. Python parses the lines for which that may be wrong: the unusual ones, such as those
+        in a JSON wrapper, and those in doubt for this field, as when they also have a `name=...` pair. `line.given` is
+        the dict of fields that Python has found in a line, or None if the line does not fit.
+        """
+        texts, is_number, in_doubt = self._extract_by_column(name)
+
+        # Parse the doubtful and the unusual lines in Python, and overwrite their values in the column.
+        in_doubt = pc.or_(in_doubt, self._is_unusual)
+        values = [(line.given or {}).get(name) for line in self._read_singly(in_doubt)]
+        texts = _replaced(texts, in_doubt, [None if value is None else as_text(value) for value in values])
+        if texts.null_count == len(texts):
+            return None
+
+        def numbers() -> pa.Array:
+            # A value from Python counts as a number if it is neither a string nor missing.
+            are_numbers = _replaced(is_number(), in_doubt, [not isinstance(value, str | None) for value in values])
+            return self._spread(are_numbers).fill_null(fill_value=False)
+
+        return GivenColumn(self._spread(texts), numbers)
+
+    def names(self) -> list[str]:
+        """Return the names of all fields that the format extracts from these lines, and possibly further ones."""
+        names = dict.fromkeys([FORMAT_FIELD, *self._format.names, *_LEVEL_FIELDS])
+
+        # Lines with `key=value` pairs or JSON, and lines that conflict with a stored field, can have names that the
+        # format does not declare. Parse those in Python, which adds them to `_singles`, and collect their names.
+        in_doubt = [self._may_set_field(""), *(self._extract_by_column(name)[2] for name in names)]
+        self._read_singly(functools.reduce(pc.or_, in_doubt))
+        return list(names | {name: None for line in self._singles.values() for name in line.given or ()})
+
+    @functools.cached_property
+    def levels(self) -> pa.Array:
+        """The level of each message of the batch after parsing: "" for none, and null if the stored level stays.
+
+        Lines whose level-related fields are equal form a group, and Python parses only one example of each group.
+        """
+        groups, examples, in_doubt = self._level_groups
+        # If the stored and the newly parsed (`given`) fields of an example do not settle its level, the text decides.
+        # The texts differ within a group, so the example cannot stand for the other lines.
+        needs_text = [
+            line.level is not None and not stated_by(line.stored | (line.given or {})).is_final for line in examples
+        ]
+        needs_texts = pa.array(needs_text, pa.bool_()).take(groups).fill_null(fill_value=False)
+        in_doubt = pc.or_(pc.or_(in_doubt, needs_texts), self._is_unusual)
+
+        # Each line takes the level of its group's example, except those in doubt, which are parsed themselves.
+        levels = pa.array([line.level for line in examples], pa.string()).take(groups)
+        return self._spread(_replaced(levels, in_doubt, [line.level for line in self._read_singly(in_doubt)]))
+
+    def _match(self, is_unusual: pa.Array) -> tuple[pa.Array, pa.Array]:
+        """Match the format's patterns against the lines, and return two masks: the usual lines and the unusual ones.
+
+        A *usual* line fits a pattern once any common prefix, such as syslog's, is removed. For an *unusual* line, only
+        the slower Python parser can tell. A line in neither mask does not fit the format. The argument `is_unusual` has
+        the lines that are already known to be unusual.
+        """
+        has_prefix = self._remove_syslog_prefix()
+        is_unusual = pc.or_(is_unusual, self._may_have_other_prefix())
+
+        unmatched, is_ambiguous = self._try_patterns(pc.invert(is_unusual))
+        is_unusual = pc.or_(is_unusual, is_ambiguous)
+        is_usual = pc.invert(pc.or_(is_unusual, unmatched))
+        if unmatched.true_count:
+            is_unusual = pc.or_(is_unusual, self._may_fit_as_variant(unmatched, has_prefix))
+
+        # A line that fits, but whose time cannot be parsed, is left to Python too.
+        is_unreadable = pc.and_(is_usual, self._has_unreadable_time(is_usual))
+        return pc.and_not(is_usual, is_unreadable), pc.or_(is_unusual, is_unreadable)
+
+    def _remove_syslog_prefix(self) -> pa.Array:
+        """Set `_lines` to the texts without the common syslog prefix, and return a mask of those that had one."""
+        has_prefix = _matches(self._texts, line_prefixes.USUAL_PREFIX)
+        if has_prefix.true_count:
+            # It is no prefix if what looks like its host is really a level.
+            has_prefix = pc.and_not(has_prefix, _matches(self._texts, line_prefixes.LEVEL_AS_HOST))
+            stripped = pc.replace_substring_regex(self._texts, line_prefixes.USUAL_PREFIX, "", max_replacements=1)
+            self._lines = pc.if_else(has_prefix, stripped, self._texts)
+        return has_prefix
+
+    def _may_have_other_prefix(self) -> pa.Array:
+        """Return a mask of the lines that may have a wrapper or a rarer prefix, which only Python can remove."""
+        may_be_wrapped = _matches(self._lines, line_prefixes.MAY_ENCLOSE)
+        may_name_host = _matches(self._lines, line_prefixes.MAY_LACK_COLON)
+        if not may_name_host.true_count:
+            return may_be_wrapped
+        names_level = _matches(self._lines, line_prefixes.LEVEL_AS_HOST)
+        return pc.or_(may_be_wrapped, pc.and_not(may_name_host, names_level))
+
+    def _try_patterns(self, candidates: pa.Array) -> tuple[pa.Array, pa.Array]:
+        """Try the patterns in order, each on the candidates that no earlier one has matched, and cache the captures.
+
+        Return two masks: the candidates that no pattern matches, and those for which another pattern may be the right
+        one.
+        """
+        unmatched = candidates
+        is_ambiguous = columns.constant(len(candidates), value=False)
+        for pattern in dict.fromkeys(self._patterns):
+            if not unmatched.true_count:
+                break
+            shortened = _without_last_group(pattern)
+            captures = self._extracted(shortened, unmatched)
+            self._captures[shortened] = captures
+            self._fitting[pattern] = captures.is_valid()
+            unmatched = pc.and_not(unmatched, self._fitting[pattern])
+            if pattern.has_optional_end and len(self._patterns) > 1:
+                # This pattern also fits a line that lacks its last group, or the JSON in that group. For such a line,
+                # any other pattern that fits takes precedence.
+                end = pc.struct_field(captures, len(pattern.names) - 1)
+                lacks_end = _matches(end, "^[^ ]*$" if pattern.ends_with_json else "^$")
+                is_ambiguous = pc.or_(is_ambiguous, lacks_end)
+        return unmatched, is_ambiguous
+
+    def _may_fit_as_variant(self, unmatched: pa.Array, has_prefix: pa.Array) -> pa.Array:
+        """Return a mask of the unmatched lines that match without their leading time, or with their syslog prefix.
+
+        The Python parser tries these variants too, so such a line may fit after all.
+        """
+        has_time = _matches(self._lines, line_prefixes.LEADING_TIME)
+        with_time = columns.only(self._lines, pc.and_(unmatched, has_time))
+        without_time = pc.replace_substring_regex(with_time, line_prefixes.LEADING_TIME, "", max_replacements=1)
+        with_prefix = columns.only(self._texts, pc.and_(unmatched, has_prefix))
+
+        may_fit = columns.constant(len(unmatched), value=False)
+        for lines in (without_time, with_prefix):
+            if lines.null_count == len(lines):
+                continue
+            for pattern in self._patterns:
+                tested = lines if pattern.spans_lines else _first_lines(lines)
+                may_fit = pc.or_(may_fit, self._in_steps(_matches, tested, pattern.expression))
+        return may_fit
+
+    def _has_unreadable_time(self, wanted: pa.Array) -> pa.Array:
+        """Return a mask of the wanted lines whose captured time cannot be parsed.
+
+        Times that differ only within an hour are all readable or all unreadable, so Python parses one of each hour.
+        """
+        times = self._captured(self._format.time_name, wanted)
+        if "date" in self._format.names:
+            times = pc.coalesce(pc.binary_join_element_wise(self._captured("date", wanted), times, " "), times)
+
+        # Group the times by hour. `hours` has each line's group, and `firsts` one line of each group.
+        if _matches(times, _USUAL_TIME).true_count == len(times) - times.null_count:  # Slicing is much faster.
+            hours, firsts = _grouped(pc.utf8_slice_codeunits(times, 0, len("2025-11-04 08")))
+        else:
+            hours, firsts = _grouped(pc.replace_substring_regex(times, _WITHIN_HOUR, "\0", max_replacements=1))
+
+        # Parse one time of each group, and give the result to all its lines.
+        read = self._format.timestamps(Timestamps()).of_value
+        with self._budget:
+            is_unreadable = pa.array([not read(time) for time in times.take(firsts).to_pylist()], pa.bool_())
+        return is_unreadable.take(hours).fill_null(fill_value=False)
+
+    def _extract_by_column(self, name: str) -> tuple[pa.Array, Callable[[], pa.Array], pa.Array]:
+        """Extract one field with Arrow from the usual lines, which are those that a regular expression can parse.
+
+        A line is *in doubt* if only the Python parser can tell its value. For the field `status`, that is a line which
+        also has a `status=...` pair, or whose stored `status` differs from the captured one.
+
+        Returns:
+            The field's texts, a function that tells which of them are numbers, and a mask of the lines that are in
+            doubt, whose values the caller must replace.
+        """
+        all_false = columns.constant(len(self._rows), value=False)
+
+        # This field holds the name of the format itself.
+        if name == FORMAT_FIELD:
+            return pc.if_else(self._is_usual, self._format.name, _NO_TEXT), lambda: all_false, all_false
+
+        if name in _LEVEL_FIELDS:
+            return self._extract_level_field(name)
+
+        # A line may set this field in its own pairs or JSON. Also, a conflict over `status` can produce the name
+        # `status_extracted`, so such a name inherits the doubts about the original one.
+        in_doubt = self._may_set_field(name)
+        original_name = _RENAMING.sub("", name, count=1)
+        if original_name and original_name != name:
+            _, _, original_in_doubt = self._extract_by_column(original_name)
+            in_doubt = pc.or_(in_doubt, original_in_doubt)
+
+        # The format does not capture this name, or the capture only holds other fields, as `json` and `pairs` do.
+        if name not in self._format.names or name in CONTAINERS:
+            return self._nothing, lambda: all_false, in_doubt
+
+        # Take the captured texts. A "-" stands for a missing value.
+        texts = self._captured(name, self._is_usual)
+        texts = columns.only(texts, pc.not_equal(texts, "-").fill_null(fill_value=False))
+        # A captured date becomes part of the line's time. It is a field only in the lines without a time.
+        if name == "date" and self._format.has_pattern:
+            texts = columns.only(texts, self._captured(self._format.time_name, self._is_usual).is_null())
+
+        # Spell fractions as Python would. Those that a float may round are in doubt.
+        becomes_number = isinstance(typed(name, "0.5"), float)
+        is_fraction = _matches(texts, _FRACTION) if becomes_number else all_false
+        if is_fraction.true_count:
+            in_doubt = pc.or_(in_doubt, pc.and_(is_fraction, _matches(texts, _ROUNDED_FRACTION)))
+            texts = pc.if_else(is_fraction, _without_trailing_zeros(texts), texts)
+
+        # A stored value is not overwritten. If the line contradicts it, the line is in doubt.
+        if (stored := self._stored(name)) is not None:
+            in_doubt = pc.or_(in_doubt, pc.not_equal(stored, texts).fill_null(fill_value=False))
+            texts = columns.only(texts, stored.is_null())
+        return texts, lambda: pc.or_(is_fraction, _matches(texts, _NUMBER)), in_doubt
+
+    def _extract_level_field(self, name: str) -> tuple[pa.Array, Callable[[], pa.Array], pa.Array]:
+        """Do the work of `_extract_by_column` for a field about the level.
+
+        Lines with the same inputs for their level form a group, of which Python has parsed one example. Each line gets
+        the value of its group's example.
+        """
+        groups, examples, in_doubt = self._level_groups
+        values = [(line.given or {}).get(name) for line in examples]
+        texts = pa.array([None if value is None else as_text(value) for value in values], pa.string())
+        is_number = pa.array([not isinstance(value, str | None) for value in values], pa.bool_())
+        in_doubt = pc.or_(in_doubt, self._may_set_field("level"))
+        return texts.take(groups), lambda: is_number.take(groups), in_doubt
+
+    def _may_set_field(self, name: str) -> pa.Array:
+        """Return a mask of the usual lines whose `key=value` pairs or JSON may have this name; for "", any name.
+
+        A *container* is a capture of the format that can hold further fields, such as `message` or `json`. For the name
+        "user", this finds the lines with `user=` or `user"` in a container. A false match only costs time.
+        """
+        may_set = columns.constant(len(self._rows), value=False)
+
+        # These expressions find the name as `name=` and as a JSON key. Of a nested name, only the last part appears in
+        # the JSON, and any Unicode escape might hide it.
+        as_pair = f"{_literal(name)}="
+        as_member = rf'{_literal(name.rpartition(".")[2])}"|\\u'
+        for container in CONTAINERS:
+            if container in self._format.names and self._format.has_pattern:
+                name_regex = as_member if container == "json" else as_pair
+                if any(pattern.ends_with_json for pattern in self._patterns):
+                    name_regex = f"{as_pair}|{as_member}"
+                # Capturing the container is slow, so first check whether any line has the name anywhere.
+                if _matches(self._usual(self._lines), name_regex).true_count:
+                    may_set = pc.or_(may_set, _matches(self._captured(container, self._is_usual), name_regex))
+        return may_set
+
+    @functools.cached_property
+    def _level_groups(self) -> tuple[pa.Array, list[_SingleLine], pa.Array]:
+        """Group the usual lines (those that Arrow parses) by all the values on which their level depends.
+
+        The rules for levels exist only in Python, so one example of each group is parsed there. Return the group of
+        each line, the example of each group, and a mask of the lines that cannot share a result, and must be parsed
+        themselves.
+        """
+        line_format = self._format
+
+        # Collect the columns that may affect the level: those that the format captures, and the stored ones. `is_read`
+        # is true for a name that the rules for levels look at, such as `severity`, and `chosen` has the format's own.
+        chosen = [line_format.description.level_field, "status" if line_format.reads_status else ""]
+        captured = [name for name in line_format.names if is_read(name) or name in chosen]
+        stored_names = [name for name in self._batch.names() if is_read(name)]
+        names = {*names_read((*stored_names, *captured, "level")), *_LEVEL_FIELDS, FORMAT_FIELD, *filter(None, chosen)}
+        inputs = [self._captured(name, self._is_usual) for name in captured]
+        inputs += [column for column in map(self._stored, names) if column is not None]
+
+        in_doubt = columns.constant(len(self._rows), value=False)
+        # If a line has a pair such as `level=warn`, its stored level may have come from there. That is not among the
+        # inputs above, so the line cannot share the result of a group.
+        if line_format.has_pattern:
+            in_doubt = _replaced(in_doubt, self._is_usual, _matches(self._usual(self._texts), _LEVEL_PAIR))
+
+        # Join each line's inputs into one key, with the byte 0 between them and the byte 1 for a missing value.
+        keys = pc.binary_join_element_wise(self._nothing, *inputs, "\0", null_handling="replace", null_replacement="\1")
+        groups, firsts = _grouped(columns.only(keys, pc.and_not(self._is_usual, in_doubt)))
+        return groups, self._parse_lines_at(firsts.to_pylist()), in_doubt
+
+    def _captured(self, name: str, wanted: pa.Array) -> pa.Array:
+        """Return the text that the format's expressions capture under `name` in each wanted line, or null.
+
+        It equals `LineFit.values`. Only the extras that have this name are run, and the result is cached.
+        """
+        if name not in self._values:
+            # Several capture groups may have this name, and the first non-empty candidate counts. The patterns (the
+            # keys of `_fitting`) come before the extras, and within one expression the last group comes first. Groups
+            # called "pairs" each hold `key=value` pairs, so they are joined instead.
+            candidates = []
+            for expression in (*self._fitting, *self._extras):
+                texts = self._groups_of(expression, name, wanted)
+                if name == "pairs" and len(texts) > 1:
+                    texts = [pc.binary_join_element_wise(*texts, " ")]
+                candidates += [pc.if_else(pc.equal(text, ""), _NO_TEXT, text) for text in reversed(texts)]
+            self._values[name] = pc.coalesce(*candidates) if candidates else self._nothing
+        return columns.only(self._values[name], wanted)
+
+    def _groups_of(self, expression: FormatExpression, name: str, wanted: pa.Array) -> list[pa.Array]:
+        """Return a column for each capture group called `name` in an expression, with surrounding spaces trimmed."""
+        # `_fitting` maps each of the format's patterns to the lines that it was the first to match, and it applies only
+        # to those. `_match` has cached its captures, but left out a final `.*` group, which is slow to capture. Use
+        # that shorter version unless the name belongs to that group.
+        if expression in self._fitting:
+            wanted = pc.and_(wanted, self._fitting[expression])
+            shortened = _without_last_group(expression)
+            omitted_names = expression.names[len(shortened.names) :]
+            if name not in omitted_names:
+                expression = shortened
+        if name not in expression.names or not wanted.true_count:
+            return []
+
+        if expression not in self._captures:
+            self._captures[expression] = self._extracted(expression, wanted)
+        groups = [number for number, other in enumerate(expression.names) if other == name]
+        return [pc.utf8_trim_whitespace(pc.struct_field(self._captures[expression], group)) for group in groups]
+
+    def _extracted(self, expression: FormatExpression, wanted: pa.Array) -> pa.Array:
+        """Run an expression on the wanted lines, and return its captures as a struct array with null for the others."""
+        lines = self._lines if expression.spans_lines else self._first_lines
+        if not wanted.false_count:
+            return self._in_steps(pc.extract_regex, lines, expression.expression)
+        captures = self._in_steps(pc.extract_regex, lines.filter(wanted), expression.expression)
+
+        # Put the captures back at their rows. For `wanted` [true, false, true], `positions` is [0, null, 1].
+        positions = pc.inverse_permutation(pc.indices_nonzero(wanted).cast(pa.int32()), max_index=len(wanted) - 1)
+        return captures.take(positions)
+
+    @functools.cached_property
+    def _first_lines(self) -> pa.Array:
+        return _first_lines(self._lines)
+
+    def _in_steps(self, kernel: Callable[[pa.Array, str], pa.Array], lines: pa.Array, expression: str) -> pa.Array:
+        """Apply a regular expression function of Arrow to the lines in slices, and check the time budget for each."""
+        parts = []
+        for chunk in strings.slices(lines, self._step_bytes):
+            with self._budget:
+                parts.append(kernel(chunk, expression))
+        return parts[0] if len(parts) == 1 else pa.concat_arrays(parts)
+
+    def _usual(self, cells: pa.Array) -> pa.Array:
+        return cells.filter(self._is_usual) if self._is_usual.false_count else cells
+
+    def _stored(self, name: str) -> pa.Array | None:
+        column = self._batch.field(name)
+        if column is None:
+            return None
+        return columns.plain(column.filter(self._mask) if self._mask.false_count else column)
+
+    def _read_singly(self, wanted: pa.Array) -> list[_SingleLine]:
+        return self._parse_lines_at(pc.indices_nonzero(wanted).to_pylist()) if wanted.true_count else []
+
+    def _parse_lines_at(self, indices: Sequence[int]) -> list[_SingleLine]:
+        """Parse the selected lines with these indices one by one in Python. The results are cached."""
+        unread = sorted(set(indices) - self._singles.keys())
+        for start in range(0, len(unread), ROWS_PER_STEP):
+            chunk = unread[start : start + ROWS_PER_STEP]
+            messages = self._batch.contents(self._rows.take(chunk).to_pylist())
+            with self._budget:
+                for index, message in zip(chunk, messages, strict=True):
+                    stored = fields_of(message.fields)
+                    given = given_fields(self._format, message.msg, stored)
+                    self._singles[index] = _SingleLine(message.msg, stored, given)
+        return [self._singles[index] for index in indices]
+
+    def _spread(self, cells: pa.Array) -> pa.Array:
+        return pc.scatter(cells, self._rows, max_index=len(self._mask) - 1) if self._mask.false_count else cells
+
+
+def _without_trailing_zeros(fractions: pa.Array) -> pa.Array:
+    """Spell decimal fractions as Python does: "1.50" becomes "1.5", and "2.00" becomes "2.0"."""
+    trimmed = pc.ascii_rtrim(fractions, "0")
+    return pc.if_else(pc.ends_with(trimmed, "."), pc.binary_join_element_wise(trimmed, "0", ""), trimmed)
+
+
+def _matches(texts: pa.Array, expression: str) -> pa.Array:
+    return pc.match_substring_regex(texts, expression).fill_null(fill_value=False)
+
+
+def _replaced(cells: pa.Array, mask: pa.Array, values: Iterable[object]) -> pa.Array:
+    if not mask.true_count:
+        return cells
+    return pc.replace_with_mask(cells, mask, values if isinstance(values, pa.Array) else pa.array(values, cells.type))
+
+
+def _grouped(keys: pa.Array) -> tuple[pa.Array, pa.Array]:
+    """The number of each row's group, null for a null key, and the first row of each group."""
+    encoded = keys.dictionary_encode()
+    numbers = pa.arange(0, len(encoded.dictionary)).cast(pa.int32())
+    return encoded.indices, pc.index_in(numbers, encoded.indices)
+
+
+@functools.lru_cache(maxsize=256)
+def _without_last_group(pattern: FormatExpression) -> FormatExpression:
+    """Return a pattern without its last group if that only takes the rest of the line, which is slow to capture."""
+    start = pattern.expression.removesuffix(f"(?P<g{len(pattern.names) - 1}>.*)")
+    if start == pattern.expression or len(pattern.names) == 1:
+        return pattern
+    return pattern._replace(expression=start, names=pattern.names[:-1])
+
+
+def _first_lines(texts: pa.Array) -> pa.Array:
+    content = strings.content(texts).to_pybytes()
+    if b"\n" in content:
+        texts = pc.list_element(pc.split_pattern(texts, "\n", max_splits=1), 0)
+    return pc.ascii_rtrim(texts, "\r") if b"\r" in content else texts
+
+
+def _literal(text: str) -> str:
+    return re.sub(r"[\x00-/:-@\[-^`{-\x7f]", lambda character: rf"\x{ord(character[0]):02x}", text)

@@ -1,0 +1,101 @@
+"""Works out from the index of a part which fields give its messages `@record(status)` and the other derived values.
+
+A *source* is a field together with the tests that its value must pass; see `common.query.derived_record_values`. The
+index stores only fields, never a derived value, so a later release may change the sources without rewriting any file.
+"""
+
+import functools
+from collections.abc import Iterable, Mapping, Sequence
+
+from common.query.condition_tree import Subject
+from common.query.derived_record_values import ValueSource, sources_among
+from nodes.storage.search_index_exports import MOST_VALUES, Cube, PartIndex
+
+FEW_VALUES = 64  # The listed values of a field are read in Python only if they are at most so many.
+
+read = functools.lru_cache(maxsize=4_096)(ValueSource.read)  # Most parts have the same few values.
+
+
+def sources_in(part: PartIndex, spelling: str) -> tuple[ValueSource, ...] | None:
+    """Return the fields that may give a derived value in a part, or None if the index does not list all its fields.
+
+    `spelling` names the value, such as "@record(status)". Each source is a field with the tests that its value must
+    pass. A field is left out if none of its values counts, as when each `status` is a word. So are the fields after one
+    that gives every message a value. The result is cached in `part.verdicts`.
+    """
+    if part.entry.overflow_names is None:
+        return None
+    candidates = sources_among(spelling, (*part.entry.fields, *part.entry.overflow_names))
+    if not candidates:
+        return ()
+    key = sources_in, spelling
+    if key not in part.verdicts:
+        sources = []
+        for source in candidates:
+            # This has what each distinct value of the field gives, or is None if the index does not list them all.
+            values = listed_values(part, source)
+            if values is None or any(values):
+                sources.append(source)
+            if values and gives_all(part, source):
+                break
+        part.verdicts[key] = tuple(sources)
+    known: tuple[ValueSource, ...] = part.verdicts[key]
+    return known
+
+
+def listed_values(part: PartIndex, source: ValueSource) -> list[str | None] | None:
+    """What a source reads in each distinct value of its field; None unless the index lists them all."""
+    values = part.few_values(source.field, FEW_VALUES) if source.field in part.entry.fields else None
+    return [read(source, value) for value in values] if values else None
+
+
+def gives_all(part: PartIndex, source: ValueSource) -> bool:
+    """True if the index shows that a source gives a value to every message of a part."""
+    if source.needs or source.unless or not (values := listed_values(part, source)):
+        return False
+    return all(values) and part.has_everywhere(source.field)
+
+
+def fields_of(sources: Iterable[ValueSource]) -> list[str]:
+    """The fields that some sources read, including those that only decide whether another one counts."""
+    return list(dict.fromkeys(one.field for source in sources for one in (source, *source.needs, *source.unless)))
+
+
+def derived(sources: Sequence[ValueSource], fields: Mapping[str, Sequence[str | None]], rows: int) -> list[str | None]:
+    """Derive a value such as `@record(status)` for each row of a small table, with None where it has none.
+
+    `fields` has a column for each field that the `sources` read. A source is a field with the tests that its value must
+    pass. It may also depend on other sources: a `status` may count only beside an HTTP method, for example.
+    """
+    result: list[str | None] = [None] * rows
+    for source in sources:
+        by_value = {value: read(source, value) for value in set(fields[source.field]) if value is not None}
+        values = [None if value is None else by_value[value] for value in fields[source.field]]
+
+        # A value counts only where `needs` gives a value too, and `unless` gives none. The first source with one wins.
+        if source.needs:
+            evidence = derived(source.needs, fields, rows)
+            values = [value if other else None for value, other in zip(values, evidence, strict=True)]
+        if source.unless:
+            objections = derived(source.unless, fields, rows)
+            values = [None if other else value for value, other in zip(values, objections, strict=True)]
+        result = [earlier or value for earlier, value in zip(result, values, strict=True)]
+    return result
+
+
+def axis(sources: Sequence[ValueSource], axes: Sequence[Subject], cube: Cube) -> tuple[list[str], bytes] | None:
+    """Compute a derived value for each row of a cube of counts, as a further axis: its values and one-byte codes.
+
+    `axes` has the subject of each of the cube's axes. Return None if there are too many values.
+    """
+    # Decode each field's axis into a value for each row. On every axis, the code after the last value means absent.
+    columns = {}
+    for field in fields_of(sources):
+        number = axes.index(field)
+        by_code = [*cube.values[number], None]
+        columns[field] = list(map(by_code.__getitem__, cube.codes[number]))
+
+    by_row = derived(sources, columns, len(cube.counts))
+    values = [value for value in dict.fromkeys(by_row) if value is not None]
+    codes = {value: code for code, value in enumerate([*values, None])}
+    return (values, bytes(map(codes.__getitem__, by_row))) if len(values) <= MOST_VALUES else None

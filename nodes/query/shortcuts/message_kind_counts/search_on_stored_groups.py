@@ -1,0 +1,308 @@
+"""Evaluates a search and its dimensions on the stored groups of a part, instead of on its rows.
+
+A *group* has the rows that agree in kind, service, level and a few fields, so one test decides all its rows. A duration
+is an exception: a group stores only that its rows have one, as the value True. So `took>2s` becomes a limit that single
+rows must still pass. NotStoredError means that the groups cannot answer, and the rows must be read.
+"""
+
+import functools
+import itertools
+import operator
+from collections.abc import Callable, Collection
+from typing import NamedTuple
+
+from common.query import condition_tree
+from common.query.group_by_dimensions import LEVEL, RECORD_KEY, RECORD_KIND, RECORD_VALUES, TOPIC
+from common.query.message_kinds import classify_record
+from common.query.pipeline_plans import required_conditions
+from common.query.service_and_host import DERIVED, FROM_FIELDS
+from common.topics import shown_name
+from nodes.query.evaluation.filters import is_cheap
+from nodes.query.evaluation.group_by_dimensions import is_stored_name
+from nodes.query.shortcuts import pruning
+from nodes.query.shortcuts.index_lookups import derived_value_fields
+from nodes.query.shortcuts.message_kind_counts.stored_format import EXTRACTIONS, MOST_GROUPS, GroupValue, KindGroups
+from nodes.storage.search_index_exports import PartIndex
+
+_DIMENSION_OF = {DERIVED[name]: name for name in (LEVEL, TOPIC, RECORD_KIND, *FROM_FIELDS)}
+_EXTRACTED = {place.field for place in EXTRACTIONS.values()}
+
+
+class NotStoredError(Exception):
+    """The stored kinds of a part lack something that a question needs."""
+
+
+class DurationLimit(NamedTuple):
+    """Selects the rows of a group whose duration in `field` is above `limit`."""
+
+    field: str
+    limit: float
+
+
+Selection = dict[int, DurationLimit | None]  # the groups that have matches; None if all their rows match
+
+
+class GroupTests:
+    """Remembers the results of terms during one scan, because most parts have the same groups."""
+
+    def __init__(self) -> None:
+        self.spelled = functools.lru_cache(MOST_GROUPS)(classify_record.spelled)
+        self.of_term = functools.cache(_test_of)
+        # The groups may have the environment and the release only for errors, so other operands narrow them first.
+        self.ordered = functools.cache(lambda condition: sorted(required_conditions(condition), key=_tests_deployment))
+
+
+class GroupReader:
+    """The groups of one part. Lists have an element for each group. Methods raise NotStoredError.
+
+    Attributes:
+        extracted: the fields that the stages so far have made from the texts.
+    """
+
+    def __init__(self, part: PartIndex, groups: KindGroups, tests: GroupTests) -> None:
+        self.groups = groups
+        self.extracted: set[str] = set()
+        self._part = part
+        self._tests = tests
+        self._size = groups.size
+        self._record_values: dict[str, list[GroupValue]] = {}
+
+    def values(self, name: str) -> list[GroupValue]:
+        """Return each group's value of a field or dimension. Raises NotStoredError if the groups cannot tell.
+
+        A value is a text, None if the group's rows have none, or True if they have one that the index has not kept.
+        """
+        stored = self.groups.values
+
+        # The index also has durations that were extracted from the texts. Such a field exists for a query only after
+        # its own stage has extracted it.
+        if name in _EXTRACTED and not (name in self.extracted and name in stored):
+            raise NotStoredError
+        if name in stored:
+            return stored[name]
+        if name == RECORD_KIND:
+            return self._kinds
+        if name in RECORD_VALUES:
+            if name not in self._record_values:
+                self._record_values[name] = self._derive(name)
+            return self._record_values[name]
+        if name == TOPIC:
+            return [shown_name(self._part.topic)] * self._size
+        if is_stored_name(name) and self._part.lacks(name):
+            return [None] * self._size
+        raise NotStoredError
+
+    def lacks(self, name: str) -> bool:
+        """True if no group has a value."""
+        return self.values(name).count(None) == self._size
+
+    def texts(self, name: str, selected: list[bool]) -> list[GroupValue]:
+        """Return each group's value of a field as a text, or None, for use as a key of `by`.
+
+        In `values`, True stands for a value that the index has not kept. That raises NotStoredError if the group is
+        selected. In any other group it does not matter, and becomes None.
+        """
+        values = self.values(name)
+        if True not in values:
+            return values
+        if True in itertools.compress(values, selected):
+            raise NotStoredError
+        return [None if value is True else value for value in values]
+
+    def meeting(self, condition: condition_tree.Condition) -> list[bool]:
+        """Return whether each group meets a condition."""
+        match condition:
+            case condition_tree.Not(operand):
+                return list(map(operator.not_, self.meeting(operand)))
+            case condition_tree.And(operands):
+                return self._combined(operands, operator.and_, neutral=True)
+            case condition_tree.Or(operands):
+                return self._combined(operands, operator.or_, neutral=False)
+        if self._is_ruled_out(condition):
+            return [False] * self._size
+        values = self.values(_name_of(condition.subject))
+        distinct = set(values)
+        passing = self._passing(condition, distinct)
+        if len(passing) in (0, len(distinct)):  # This is usual, because most parts have one service.
+            return [bool(passing)] * self._size
+        return [value in passing for value in values]
+
+    def narrowed(self, selection: Selection, condition: condition_tree.Condition) -> Selection:
+        """Return the groups of a selection that also meet a condition.
+
+        A selection maps each matching group to None if all its rows match, or to a limit that their durations must
+        exceed. So `level=error took>2s` may narrow `{0: None, 1: None}` to `{1: DurationLimit("took", 2.0)}`.
+        """
+        if not selection:
+            return selection
+        if isinstance(condition, condition_tree.And):
+            return functools.reduce(self.narrowed, self._tests.ordered(condition), selection)
+        if isinstance(condition, condition_tree.Or):
+            united: Selection = {}
+            for operand in condition.operands:
+                further = self.narrowed(selection, operand)
+                if any(further[group] != united[group] for group in further.keys() & united.keys()):
+                    raise NotStoredError  # A group has only one limit, and the operands disagree on it.
+                united |= further
+                if united == selection:
+                    break
+            return united
+        if (
+            isinstance(condition, condition_tree.Compare | condition_tree.CompareQuantity)
+            and condition.subject in self.groups.durations
+        ):
+            return self._compared(selection, condition)
+        if isinstance(condition, condition_tree.Not):
+            return self._without(selection, condition.operand)
+        return self._tested(selection, condition)
+
+    def _without(self, selection: Selection, condition: condition_tree.Condition) -> Selection:
+        """Return the selected groups that do not meet a condition."""
+        # The index may have kept the environment and the release only for the groups of errors. So test only the
+        # selected groups, because a value that is missing in any other would raise NotStoredError.
+        if _tests_deployment(condition):
+            excluded = self.narrowed(dict.fromkeys(selection), condition)
+            if any(excluded.values()):  # Only some rows of these groups meet the condition.
+                raise NotStoredError
+            return {group: threshold for group, threshold in selection.items() if group not in excluded}
+        results = self.meeting(condition)
+        return {group: threshold for group, threshold in selection.items() if not results[group]}
+
+    def _tested(self, selection: Selection, term: condition_tree.Term) -> Selection:
+        """Return the selected groups that pass a term. It tests only those, because earlier terms often leave few."""
+        if self._is_ruled_out(term):
+            return {}
+        values = self.values(_name_of(term.subject))
+        distinct = set(map(values.__getitem__, selection))
+        passing = self._passing(term, distinct)
+        if len(passing) == len(distinct):
+            return selection
+        return {group: threshold for group, threshold in selection.items() if values[group] in passing}
+
+    def _passing(self, term: condition_tree.Term, values: set[GroupValue]) -> set[GroupValue]:
+        """Return those of the values that pass a term. Raises NotStoredError if one of them is not known.
+
+        None means absent, and True stands for a value that the index has not kept.
+        """
+        # `field=*` only asks whether there is a value, which True answers. For a derived value such as
+        # `@record(status)`, True leaves even that open.
+        if (
+            isinstance(term, condition_tree.Contains)
+            and not term.text
+            and term.subject not in condition_tree.RECORD_SPELLINGS
+        ):
+            return values - {None}
+        if True in values:
+            raise NotStoredError
+        return set(filter(self._tests.of_term(term), values))
+
+    def _is_ruled_out(self, term: condition_tree.Term) -> bool:
+        """True if a derived value cannot pass a term anywhere in the part. Then the groups need not have its fields."""
+        return term.subject in condition_tree.RECORD_SPELLINGS and not pruning.may_pass(term, self._part)
+
+    def _derive(self, spelling: str) -> list[GroupValue]:
+        """Derive a value such as `@record(status)` from the fields of each group.
+
+        The result is True for a group that has not kept one of these fields. Its rows may or may not have a value.
+        """
+        sources = derived_value_fields.sources_in(self._part, spelling)
+        if sources is None:
+            raise NotStoredError
+        fields = {name: self._field(name) for name in derived_value_fields.fields_of(sources)}
+
+        # Derive from the known texts first. Then overwrite the result of each group that lacks one of its inputs.
+        texts = {
+            name: [value if isinstance(value, str) else None for value in values] for name, values in fields.items()
+        }
+        derived: list[GroupValue] = [*derived_value_fields.derived(sources, texts, self._size)]
+        for values in fields.values():
+            if True in values:
+                derived = [True if value is True else other for value, other in zip(values, derived, strict=True)]
+        return derived
+
+    def _field(self, name: str) -> list[GroupValue]:
+        """Each group's value of a stored field. If all messages have the same one, the groups need not store it."""
+        if name not in self.groups.values and name in self._part.entry.fields:
+            values = self._part.few_values(name, 1)
+            if values and self._part.has_everywhere(name):
+                return [*values] * self._size
+        return self.values(name)
+
+    @functools.cached_property
+    def _kinds(self) -> list[GroupValue]:
+        return list(map(self._tests.spelled, self.groups.values[RECORD_KEY]))
+
+    def _compared(
+        self, selection: Selection, term: condition_tree.Compare | condition_tree.CompareQuantity
+    ) -> Selection:
+        """Narrow a selection by a comparison of a duration, such as `took>2s`.
+
+        A group whose value is True has readable durations, which differ from row to row. It stays selected, with a
+        limit that its rows must exceed. A group whose value is an unreadable text, such as "-", is tested on that text.
+
+        Raises NotStoredError for a second limit on a group, or for any relation other than `>`.
+        """
+        field = _name_of(term.subject)
+
+        # The index parsed this field as plain numbers ("") or as "seconds". The term must read it in the same way.
+        function = self.groups.durations[field]
+        if isinstance(term, condition_tree.Compare):
+            threshold = DurationLimit(field, float(term.number))
+            reads_alike = not function
+        else:
+            threshold = DurationLimit(field, term.bound)
+            reads_alike = function == "seconds" and term.kind == "duration"
+
+        values = self.values(field)
+        narrowed: Selection = {}
+        for group, earlier in selection.items():
+            if values[group] is True:
+                if earlier or not reads_alike or term.relation != ">":  # A cell stores a maximum, but no minimum.
+                    raise NotStoredError
+                narrowed[group] = threshold
+            elif values[group] is not None and self._tests.of_term(term)(values[group]):
+                narrowed[group] = earlier
+        return narrowed
+
+    def _combined(
+        self, operands: Collection[condition_tree.Condition], combine: Callable[[bool, bool], bool], *, neutral: bool
+    ) -> list[bool]:
+        """Return whether each group meets an And or an Or of these operands, and stop once all groups are decided.
+
+        `neutral` is the result of an operand that changes nothing: True for And, and False for Or.
+        """
+        results = [neutral] * self._size
+        for operand in operands:
+            further = self.meeting(operand)
+            if neutral not in further:  # This operand alone decides all groups.
+                return further
+            if (not neutral) in further:
+                results = list(map(combine, results, further))
+            if neutral not in results:  # All groups are decided.
+                break
+        return results
+
+
+def _name_of(subject: condition_tree.Subject) -> str:
+    """Return the name under which groups store a term's subject. Raises NotStoredError if they cannot have it."""
+    if subject in _DIMENSION_OF:
+        return _DIMENSION_OF[subject]
+    if isinstance(subject, str) and is_stored_name(subject):
+        return subject
+    raise NotStoredError
+
+
+def _tests_deployment(condition: condition_tree.Condition) -> bool:
+    """True if a condition tests the environment or the release."""
+    return any(
+        subject in (condition_tree.Builtin.ENVIRONMENT, condition_tree.Builtin.RELEASE)
+        for subject in condition_tree.subjects(condition)
+    )
+
+
+def _test_of(term: condition_tree.Term) -> Callable[[GroupValue], bool]:
+    if isinstance(term, condition_tree.IsNumber) or not is_cheap(
+        term
+    ):  # A group does not know the JSON types of its values.
+        raise NotStoredError
+    return functools.lru_cache(MOST_GROUPS)(lambda value: value is not None and bool(term.passes(value)))

@@ -1,0 +1,505 @@
+"""Divides a scan into *portions*: consecutive ranges of ids that each take a bounded amount of work.
+
+Each portion has two limits, and ends at whichever it reaches first: the number of rows in SQLite, and the work in
+segments, which is measured in Parquet row groups. A *part* is a series of row groups with one search index. A part is
+*summarised* if that index alone answers the query. `shortcuts` has the query's tests for that.
+
+Portions start small, so that a search with many hits reads little, and grow so that a full scan has few of them. They
+end where a row group ends, which saves reading ids. A portion may span many parts that need only their index.
+
+Where segments overlap, as the files of a large one do, the end of a portion *cuts* the parts of all but one. Each of
+those is then opened twice, and the counts in its index are useless. So portions are longer there, and prefer an end
+that cuts nothing.
+"""
+
+import bisect
+import itertools
+import math
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from functools import cache, partial
+from operator import attrgetter
+from typing import NamedTuple
+
+import pyarrow as pa
+import pyarrow.compute as pc
+from msgspec import Struct
+
+from common import ids
+from common.flow_control.batches import batched
+from common.protocol.log_message import Message
+from nodes.storage.db.connections import UnusableError
+from nodes.storage.log.ordered_merge import Place, decoded, descending_id, merge
+from nodes.storage.log.reader import Course, Log, together
+from nodes.storage.segments.arrow.json_field_conversion import FieldArrays, gathered
+from nodes.storage.segments.arrow.segment_file_batch import FileBatch
+from nodes.storage.segments.arrow_batch import Batch, JsonBatch, ScanPortion
+from nodes.storage.segments.catalog import Segment
+from nodes.storage.segments.compressed_sqlite_blocks import BlockReader
+from nodes.storage.segments.file_reader import FileReader
+from nodes.storage.segments.index.part_index_reader import PartIndex, PartTests
+from nodes.storage.segments.reader_interface import Reader
+from nodes.storage.value_types import DEFAULT_LIMITS, IdRange
+
+FIRST_ROWS = 256  # The first portion has at most this many SQLite rows.
+MOST_ROWS = 8_192  # Later portions grow up to this many.
+ROW_BYTES = 3_000_000  # The texts and fields of those rows have at most this size.
+BLOCK_BYTES = 3_000_000  # The texts and fields of the blocks in one batch have at most this size.
+MOST_GROUPS = 16  # At most this many row groups end in a portion, for each of the segments that overlap there.
+MOST_OVERLAP = 128  # At most this many end there in all of those segments together.
+MOST_INDEXES = 512  # A portion has at most this many parts on the disk of which only the index is read.
+MOST_FETCHED = 64  # It has at most this many such parts in the bucket.
+MOST_QUICK = 48  # It has about this many quick parts at most; see `PartTests`.
+LEAST_QUICK = 16  # A quick part ends no portion with less work than this many, because they are reduced together.
+GROWTH = 4  # Each portion is this many times as large as the one before, up to the limits.
+
+_EXTENT = """SELECT count(*), total(size), min(id), max(id) FROM (
+    SELECT id, length(CAST(msg AS BLOB)) + length(CAST(fields AS BLOB)) AS size FROM messages
+    WHERE id > ? AND id < ? AND {} ORDER BY id {} LIMIT ?)"""
+# One value instead of many rows: Python would take the interpreter lock again for each row. UTF-8 has no byte ff.
+_COLUMN = """SELECT CAST(coalesce(group_concat({0}, x'ff'), '') AS BLOB)
+    FROM (SELECT {0} FROM messages WHERE id > ? AND id < ? AND {1} ORDER BY id)"""
+
+
+def portions(
+    log: Log,
+    after: str,
+    before: str,
+    *,
+    newest_first: bool = False,
+    cost: int = 1,
+    usual_cost: int | None = None,
+    reads_texts: bool = True,
+    likely_end: str = "",
+    reads_all: bool = False,
+    shortcuts: PartTests | None = None,
+) -> Iterator[ScanPortion]:
+    """Divide the messages between two exclusive ids into portions, lazily and in the direction of the scan.
+
+    Args:
+        log: the snapshot.
+        after: the lower bound.
+        before: the upper bound.
+        newest_first: the direction.
+        cost: the worst-case work for a message, in searches for one word. Portions are smaller by this factor.
+        usual_cost: a lower estimate, which replaces `cost` as the limit on the growth of later portions.
+        reads_texts: the scan reads most columns, so archived segments are fetched whole.
+        likely_end: an ascending scan needs everything up to this id. Portions start large, and one ends soon after it.
+        reads_all: the scan will probably reach the end, so even its first portions avoid cutting parts.
+        shortcuts: tests on a part's index, by which the scan skips the rows of that part.
+    """
+    # Each part is tested several times: to end a portion, to plan fetches, and to make batches.
+    shortcuts = shortcuts or PartTests()
+    shortcuts = shortcuts._replace(may_match=cache(shortcuts.may_match), is_summarised=cache(shortcuts.is_summarised))
+    needs_rows = partial(_needs_rows, shortcuts, (after, before))
+    is_summarised = partial(_is_summarised, shortcuts, (after, before))
+    # When the scan misses a segment that is in the bucket, `read_ahead` plans the further downloads from this.
+    log.course = Course(
+        after,
+        before,
+        newest_first,
+        is_scan=True,
+        reads_texts=reads_texts,
+        needs_rows=needs_rows,
+        is_summarised=is_summarised,
+    )
+
+    # A portion has two limits: `row_limit` on the rows in SQLite, and `group_limit` on the row groups of segments.
+    # Without a `likely_end`, the first gets one row group, or only a fraction of one if the query is very costly.
+    worst_case_groups = MOST_GROUPS / cost
+    share_of_group = min(1, worst_case_groups)  # Below 1, even a single row group is too much work.
+    most_row_bytes = ROW_BYTES * share_of_group
+    row_limit = FIRST_ROWS
+    group_limit = worst_case_groups if likely_end else share_of_group
+
+    # Later portions may grow as far as the usual cost allows. A portion that ends inside a part makes the next one open
+    # that part again, so a scan that reads everything avoids such an end until it has `uncut_groups`.
+    usual_cost = usual_cost or cost
+    largest_group_limit = MOST_GROUPS / usual_cost
+    uncut_groups = 0.0
+    if reads_all and worst_case_groups >= 1:
+        uncut_groups = MOST_OVERLAP / usual_cost
+
+    listing = _Listing(log, after, before, newest_first=newest_first)
+    has_rows = True  # False once the rest of the range has no SQLite rows
+    while True:
+        # `end` is the last id of the portion, or None if it takes all that is left. The segments may shorten it.
+        end = None
+        if has_rows:
+            end, row_limit, has_rows = _end_of_rows(log, (after, before), row_limit, most_row_bytes, newest_first)
+        bounds = _bounds(after, before, end, newest_first)
+        size = _PortionSize(group_limit, cost, uncut_groups)
+        end = _end_of_groups(log, listing, bounds, size, shortcuts=shortcuts, goal=likely_end) or end
+        bounds = _bounds(after, before, end, newest_first)
+
+        segments = sorted(listing.overlapping(*bounds), key=attrgetter("first_id", "last_id"))
+        yield ScanPortion(_batches(log, segments, *bounds, shortcuts, has_rows=has_rows), end)
+        if end is None:
+            return
+
+        # The next portion begins where this one has ended, and may be larger.
+        if newest_first:
+            before = end
+        else:
+            after = end
+        row_limit = min(GROWTH * row_limit, MOST_ROWS)
+        group_limit = min(GROWTH * group_limit, largest_group_limit)
+
+
+class _Listing:
+    """The segments of a scan, from one lazy query of the catalog."""
+
+    def __init__(self, log: Log, after: str, before: str, *, newest_first: bool) -> None:
+        self.newest_first = newest_first
+        self._unread = log.overlapping(after, before, newest_first=newest_first)
+        self._reached: list[Segment] = []  # taken from `_unread`, and kept because the next portion may need them, too
+
+    def overlapping(self, after: str, before: str) -> Iterator[Segment]:
+        """Iterate over the segments that may have messages between two exclusive ids, in the order of the scan.
+
+        From one call to the next, the start of the range must not move against the direction of the scan.
+        """
+
+        def is_passed(segment: Segment) -> bool:
+            return segment.first_id >= before if self.newest_first else segment.last_id <= after
+
+        def is_begun(segment: Segment) -> bool:
+            return segment.last_id > after if self.newest_first else segment.first_id < before
+
+        def further() -> Iterator[Segment]:
+            for segment in itertools.filterfalse(is_passed, self._unread):
+                self._reached.append(segment)
+                yield segment
+
+        # Forget the segments that the scan has left behind. Yield the other ones that were read from the catalog
+        # before, and then further ones, until one begins beyond the range.
+        self._reached = list(itertools.filterfalse(is_passed, self._reached))
+        return itertools.takewhile(is_begun, itertools.chain(self._reached, further()))
+
+
+def _is_summarised(shortcuts: PartTests, bounds: tuple[str, str], reader: Reader, part: PartIndex) -> bool:
+    is_whole = part.is_between(*bounds) and reader.shows_all(part.rows)
+    return is_whole and shortcuts.may_match(part) and shortcuts.is_summarised(part)
+
+
+def _needs_rows(shortcuts: PartTests, bounds: tuple[str, str], reader: Reader, part: PartIndex) -> bool:
+    return part.overlaps(*bounds) and shortcuts.may_match(part) and not _is_summarised(shortcuts, bounds, reader, part)
+
+
+def _bounds(after: str, before: str, end: str | None, newest_first: bool) -> tuple[str, str]:
+    """Return the exclusive bounds of the portion that includes `end`."""
+    if end is None:
+        return after, before
+    if newest_first:
+        return ids.previous(end), before
+    return after, f"{end}~"  # This text sorts after `end`, and before every higher id.
+
+
+class _RowsEnd(NamedTuple):
+    """Where the SQLite rows make a portion end.
+
+    Attributes:
+        last_id: the id of the last row that fits; None if all do.
+        limit: the limit on the number of rows, lowered as far as their size required.
+        has_rows: False if the whole range has no rows.
+    """
+
+    last_id: str | None
+    limit: int
+    has_rows: bool
+
+
+def _end_of_rows(log: Log, bounds: tuple[str, str], limit: int, most_bytes: float, newest_first: bool) -> _RowsEnd:
+    """Find where a portion must end to have at most `limit` SQLite rows, with at most `most_bytes`."""
+    query = _EXTENT.format(log.topic_filter.condition, "DESC" if newest_first else "ASC")
+    while True:
+        count, size_bytes, lowest_id, highest_id = log.sql.execute(query, (*bounds, limit)).fetchone()
+        if size_bytes <= most_bytes or count == 1:
+            break
+
+        # Too many bytes: scale the number of rows down in proportion, with a margin of 10 %, and measure again.
+        limit = max(1, int(0.9 * count * most_bytes / size_bytes))
+
+    # With fewer rows than the limit, the portion can take the whole range.
+    if count < limit:
+        return _RowsEnd(None, limit, has_rows=count > 0)
+    return _RowsEnd(lowest_id if newest_first else highest_id, limit, has_rows=True)
+
+
+class _PortionSize(NamedTuple):
+    """How much work the next portion may have.
+
+    Attributes:
+        groups: its row groups, if no segments overlap; below 1, that fraction of one.
+        cost: the worst-case work for a message.
+        uncut_groups: it cuts no part before it has so many row groups.
+    """
+
+    groups: float
+    cost: int
+    uncut_groups: float
+
+    @property
+    def takes_whole_parts(self) -> bool:
+        """True if it need not end within a part. Planning it then reads no Parquet metadata."""
+        return self.uncut_groups > 0 and self.groups >= MOST_GROUPS / 2
+
+
+class _End(Struct, frozen=True):
+    """An id at which a portion may end.
+
+    Attributes:
+        segment: the name of the segment in which a row group or a part ends there.
+        work: since the last end in that segment, in row groups.
+        ends_part: the rest of the part is in the portion, too.
+        reads_rows: False if the index of the part says enough.
+        least_work: a portion with less work does not end here.
+    """
+
+    segment: str
+    work: float
+    ends_part: bool
+    reads_rows: bool = True
+    least_work: float = 0
+
+
+def _group_ends(
+    reader: Reader, after: str, before: str, *, limit: float, newest_first: bool
+) -> Iterator[tuple[str, _End]]:
+    """Yield (id, _End) for each row group of a segment that ends between two ids, in the order of the scan.
+
+    A `limit` below 1 means that even one row group is too much work. It then yields only the id at which that fraction
+    of a row group ends, if the range has so many rows.
+    """
+    name = reader.segment.name
+    if limit < 1:
+        rows = reader.rows_between(after, before)
+
+        # This is the number of rows that make up that fraction, at the segment's mean size of a row.
+        count = int(limit * ROW_BYTES / reader.row_bytes())
+        if count < len(rows):
+            last_row = rows[-1 - count] if newest_first else rows[count]
+            yield reader.id_of(last_row), _End(name, 1, ends_part=False)
+    else:
+        # The last of these ends counts as the end of the part, because the scan needs nothing after it here.
+        ends = [end for end in reader.group_ends(newest_first=newest_first) if after < end < before]
+        yield from ((end, _End(name, 1, ends_part=end == ends[-1])) for end in ends)
+
+
+def _groups_in(part: PartIndex, segment: Segment) -> int:
+    """Estimate the row groups of a part from the catalog."""
+    group_rows = DEFAULT_LIMITS.run_group_rows if segment.run_set else DEFAULT_LIMITS.group_rows
+    content_bytes = segment.content_bytes * len(part.rows) / segment.length
+    return math.ceil(max(len(part.rows) / group_rows, content_bytes / DEFAULT_LIMITS.run_group_bytes))
+
+
+def _end_of_groups(
+    log: Log, listing: _Listing, bounds: tuple[str, str], size: _PortionSize, *, shortcuts: PartTests, goal: str
+) -> str | None:
+    """Find the id at which a portion of a scan has enough work in segments; None if the whole range has less.
+
+    It goes through the ends of the row groups of all segments in the order of the scan, and adds up their work, for
+    which a row group that must be read counts as 1. If `goal` is not "", the portion ends at the latest with the row
+    group that reaches this id.
+
+    A *part* is a series of row groups with one index. An end in one segment may lie inside a part of another, which the
+    next portion must then open again. `_is_good_end` accepts such an end only after more work, so this function keeps
+    track of the part that each segment is in.
+    """
+    after, before = bounds
+    newest_first = listing.newest_first
+    ends_within = partial(_group_ends, limit=size.groups, newest_first=newest_first)
+    # For each segment, the range of ids of the part that the scan is in. `ends` updates it as a side effect: the merge
+    # has paused each generator at its next end, so the part noted here is the one that an earlier end could cut.
+    open_parts: dict[str, IdRange] = {}
+
+    # A part is *quick* if the query needs little work for it, for example thanks to a cached result. MOST_QUICK of
+    # those fill a portion.
+    quick_work = max(size.groups, size.uncut_groups) / MOST_QUICK
+
+    def ends(segment: Segment) -> Iterator[tuple[str, _End]]:
+        """Yield the possible ends in one segment, and keep its entry in `open_parts` up to date."""
+        reader = log.reader(segment)
+        is_remote = log.segments.is_remote(segment)
+        most_indexes = MOST_FETCHED if is_remote else MOST_INDEXES
+        # A part that its index rules out or answers is cheap, and counts as a small fraction of a row group. A portion
+        # takes `most_indexes / shortcuts.cost` such parts, and one of the largest size always takes `most_indexes`.
+        index_work = min(size.groups * shortcuts.cost, MOST_GROUPS) / most_indexes
+        index_only = _End(segment.name, index_work, ends_part=True, reads_rows=False)
+        quick = _End(segment.name, quick_work, ends_part=True, reads_rows=False, least_work=LEAST_QUICK * quick_work)
+        if not reader.indexes:  # A segment without an index counts as one part, all of which must be read.
+            open_parts[segment.name] = IdRange(segment.first_id, segment.last_id)
+            yield from ends_within(reader, after, before)
+        parts = [part for part in reader.indexes if part.overlaps(after, before)]
+        for part in reversed(parts) if newest_first else parts:
+            first_id, last_id = part.entry.first_id, part.entry.last_id
+            may_match = shortcuts.may_match(part)
+            if may_match:
+                open_parts[segment.name] = IdRange(first_id, last_id)
+            part_end = first_id if newest_first else last_id
+            is_quick = may_match and not is_remote and shortcuts.is_quick(part) and reader.shows_all(part.rows)
+            if is_quick or not may_match or _is_summarised(shortcuts, bounds, reader, part):
+                # Its index rules the part out or answers for it, which is little work.
+                yield part_end, quick if is_quick else index_only
+            elif size.takes_whole_parts and not goal and part.is_between(after, before):
+                # The portion is large enough for the whole part, so its row groups need not be looked up.
+                yield part_end, _End(segment.name, _groups_in(part, segment), ends_part=True)
+            else:
+                # The portion may end after any row group of this part. The bounds are exclusive, so widen them: an id
+                # without its last character sorts just below that id, and one with "~" just above.
+                before_part = first_id[:-1]
+                beyond_part = f"{last_id}~"
+                yield from ends_within(reader, max(after, before_part), min(before, beyond_part))
+        open_parts.pop(segment.name, None)
+
+    # The merge opens a segment only when it reaches the id at which that begins.
+    segments = listing.overlapping(after, before)
+    sources = ((segment.last_id if newest_first else segment.first_id, ends(segment)) for segment in segments)
+    sort_key = descending_id if newest_first else str
+    work = 0.0
+    # `first` is for a source that is open from the start. Here there is none.
+    for end_id, end in merge(first=iter(()), others=sources, key=sort_key):
+        if not after < end_id < before:
+            break
+        work += end.work
+        has_reached_goal = after < goal <= end_id
+        if has_reached_goal or _is_good_end(end_id, end, open_parts, work, size):
+            return str(end_id)
+    return None
+
+
+def _is_good_end(end_id: str, end: _End, open_parts: Mapping[str, IdRange], work: float, size: _PortionSize) -> bool:
+    """Decide whether a portion of a scan that has collected `work` so far, measured in row groups, ends at `end_id`.
+
+    The normal limit is `size.groups`. But segments overlap, and an end that lies inside a *part* (a series of row
+    groups with one index) of another segment *cuts* it, so that the next portion must open that part again. So:
+
+    - An end that cuts parts must wait for the limit once more for each of them.
+    - An end that cuts nothing and completes a part is welcome, and is taken from half of the limit on.
+
+    `open_parts` has the range of ids of the part that each segment is in at this point.
+    """
+    limit = size.groups
+
+    # A part of which only the index was read is cheap, so there is no reason to end early after it.
+    if not end.reads_rows and work < max(limit, end.least_work):
+        return False
+
+    # Count the parts of other segments that this end would cut.
+    others = (part for name, part in open_parts.items() if name != end.segment)
+    cut_parts = sum(1 for part in others if part.first <= end_id <= part.last)
+    if cut_parts:
+        # With a limit of 4 and two cut parts, the portion goes on to 12 row groups. MOST_OVERLAP caps that.
+        limit_for_all = min((1 + cut_parts) * max(limit, end.work), MOST_OVERLAP / size.cost)
+        return work >= max(limit, limit_for_all, size.uncut_groups)
+
+    # The end cuts no other segment's part. It is taken early only if it also completes a part that was read.
+    if end.ends_part and end.reads_rows:
+        # A full part has MOST_GROUPS / 2 row groups. That limit means "one part", so even a short part meets it.
+        is_one_part = limit == MOST_GROUPS / 2
+        return is_one_part or 2 * work > limit
+    return work >= limit
+
+
+def _batches(
+    log: Log, segments: Sequence[Segment], after: str, before: str, shortcuts: PartTests, *, has_rows: bool
+) -> Iterator[Batch]:
+    """Yield the messages of one portion: a batch of SQLite rows, then the parts of files, then the blocks."""
+    # All segments are opened first, so that a miss fetches their indexes from the bucket in parallel.
+    opened = together(lambda segment: _pieces(log.reader(segment), after, before, shortcuts), segments)
+    pieces = list(itertools.chain.from_iterable(opened))
+
+    if has_rows:
+        query = f"SELECT count(*) FROM messages WHERE id > ? AND id < ? AND {log.row_condition}"  # noqa: S608
+        (count,) = log.sql.execute(query, (after, before)).fetchone()
+        if count:
+            yield _row_batch(log, count, after, before)
+
+    # Each piece is (reader, rows, part). Those of files become one batch each, unless that is empty.
+    parts = (FileBatch(file, rows, log.message, part) for file, rows, part in pieces if isinstance(file, FileReader))
+    yield from filter(len, parts)
+
+    # Blocks are small, so several of them share a batch.
+    blocks = [reader for reader, rows, _ in pieces if rows and isinstance(reader, BlockReader)]
+    for group in batched(blocks, attrgetter("segment.content_bytes"), max_bytes=BLOCK_BYTES, max_items=len(blocks)):
+        if joined := _block_batch(log, group, after, before):
+            yield joined
+
+
+def _row_batch(log: Log, count: int, after: str, before: str) -> Batch:
+    """Make a batch of the `count` SQLite rows between two ids. Each column is read when the scan first asks for it."""
+
+    @cache
+    def strings(name: str) -> pa.Array:
+        """Read one column of all these rows as a single joined value, and split it into an Arrow array."""
+        # The values are joined by the byte 0xFF, which never occurs in UTF-8.
+        (joined,) = log.sql.execute(_COLUMN.format(name, log.row_condition), (after, before)).fetchone()
+        values = pa.array(joined.split(b"\xff"), pa.binary())
+        if len(values) == count:  # Otherwise a damaged value contains the separator.
+            with suppress(pa.ArrowInvalid):
+                return values.cast(pa.string())
+        raise UnusableError(f"the column {name} of a message is not UTF-8")
+
+    def messages(rows: Sequence[int]) -> list[Message]:
+        wanted = strings("id").take(pa.array(rows, pa.int64())).to_pylist()
+        stored_by_id = log.get(wanted)
+        return [log.message(stored_by_id[message_id]) for message_id in wanted]
+
+    return JsonBatch(count, strings, messages)
+
+
+def _pieces(
+    reader: Reader, after: str, before: str, shortcuts: PartTests
+) -> list[tuple[Reader, range, PartIndex | None]]:
+    """Return (reader, rows, index) for each part of a segment that may have matches between two ids.
+
+    A segment without an index is one piece, whose index is None.
+    """
+    if not reader.indexes:
+        return [(reader, reader.rows_between(after, before), None)]
+    pieces: list[tuple[Reader, range, PartIndex | None]] = []
+    for part in reader.indexes:
+        if part.overlaps(after, before) and shortcuts.may_match(part):
+            # Take the part's rows that lie within the bounds. If all of them do, no ids need to be read.
+            rows = part.rows if part.is_between(after, before) else reader.rows_between(after, before)
+            first_row = max(rows.start, part.rows.start)
+            end_row = min(rows.stop, part.rows.stop)
+            pieces.append((reader, range(first_row, end_row), part))
+    return pieces
+
+
+def _block_batch(log: Log, readers: Sequence[BlockReader], after: str, before: str) -> Batch:
+    """Combine the visible messages of several blocks between two ids into one batch in id order.
+
+    That is faster than a batch for each block, because a scan has a fixed cost for each batch.
+    """
+    # `starts` has the index of each block's first row. Blocks with 3 and 2 rows, for example, give [0, 3, 5].
+    parts = [(reader, reader.visible_between(after, before)) for reader in readers]
+    starts = list(itertools.accumulate((len(rows) for _, rows in parts), initial=0))
+
+    def unsorted(name: str) -> pa.Array:
+        """Return one column of all these rows, block after block."""
+        values = itertools.chain.from_iterable(reader.values(name, rows) for reader, rows in parts if rows)
+        return pa.array(list(values), pa.string())
+
+    def place(index: int) -> Place:
+        """Translate an index among all these rows into its block and its row there."""
+        number = bisect.bisect(starts, index) - 1
+        reader, rows = parts[number]
+        return Place(reader, rows[index - starts[number]])
+
+    def messages(rows: Sequence[int]) -> list[Message]:
+        """Decode the messages at some positions of the batch, which is in id order."""
+        indices = order.take(pa.array(rows, pa.int64())).to_pylist()
+        return [log.message(stored) for stored in decoded(map(place, indices))]
+
+    def members() -> FieldArrays:
+        """Return the names and values of the fields of all these messages, in id order."""
+        return gathered([(reader.members(), rows) for reader, rows in parts if rows], order)
+
+    # An index counts the rows of all blocks, one block after the other. `order` has those indices in id order.
+    order = pc.sort_indices(unsorted("id"))
+    # `members` gives the parsed fields, but parses each block as a whole. That pays only if most of the rows are
+    # wanted. Otherwise the batch parses the fields of its own rows.
+    has_most = 2 * len(order) >= sum(reader.segment.length for reader in readers)
+    return JsonBatch(len(order), lambda name: unsorted(name).take(order), messages, members if has_most else None)

@@ -1,0 +1,620 @@
+"""Reads the search index of one part, which is up to 65,536 messages of a file. Queries use `search_index_exports`.
+
+The `may_…` methods return False only if the index proves that no message of the part matches. True promises nothing.
+Words and values are passed *folded*, in lower case. The index consists of named *sections*, which are read on demand:
+
+- *Normalised texts* are the distinct values of a column, folded and with "0" for each number and hexadecimal id. "Retry
+  12" becomes "retry 0".
+- *Filters* tell whether an id, a number or a network address may occur.
+- *Cubes* count the messages by time, level and fields.
+
+*Colours* are ANSI colour codes. A value may match a word with or without them.
+"""
+
+import functools
+import hashlib
+import zlib
+from collections.abc import Callable, Collection, Hashable, Iterable
+from typing import Any, NamedTuple, TypeVar, cast
+
+import msgspec
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from common.formats.ansi_colours import ESCAPE, without_colours
+from common.query.arrow.columns import constant
+from common.query.log_level_from_fields import LEVELS, names_read, stated_by
+from common.query.log_level_rule_versions import CHANGES_SINCE, RULES
+from common.query.text_normalisation import folded
+from nodes.storage.segments.cache import Cache
+from nodes.storage.segments.file_state_across_threads import Segments
+from nodes.storage.segments.index import (
+    digit_sequence_bitmap,
+    id_bloom_filter,
+    ip_and_mac_bloom_filter,
+    normalised_texts,
+    stored_format,
+)
+from nodes.storage.segments.index.id_bloom_filter import EVERYTHING
+from nodes.storage.segments.index.stored_format import TEXT_COLUMN, Cube, PartEntry, Values
+from nodes.storage.segments.parquet.columns import FIELD
+from nodes.storage.segments.query_result_cache import ResultKey
+from nodes.storage.segments.search_match_cache import KnownMatches, PartMatches
+
+CACHED_WORDS = 800  # The filter keys of this many words are cached: enough for four of the longest indexed searches.
+OBJECT_GROWTH = 8  # A decoded list of numbers is larger than its stored form by this factor.
+STRING_GROWTH = 14  # A decoded list of short strings is larger than its stored form by this factor.
+LISTED_SECTION_BYTES = 360  # A decoded directory takes about this much memory for each section that it lists.
+# Limits on the sections that are loaded before a search needs them.
+SMALL_CUBE_BYTES = 2_000
+SMALL_VALUES_BYTES = 300
+BULKY_BYTES = 3_000  # A larger section is kept out of the cache of indexes.
+VALUE_BYTES = 120  # A value that is not truncated takes less of a stored list, with its count.
+ENTRY_BYTES = 300  # memory for an entry of the cache, besides its content
+ARRAY_BYTES = 1_000  # the same if it is an Arrow array
+
+T = TypeVar("T")
+ReadAt = Callable[[int, int], bytes]  # returns the bytes of a file in [start, end)
+
+_NO_COLOURS = "no colours in {}"  # a claim about a column
+_ZSTD = pa.Codec("zstd")
+_NORMALISED_TEXTS = msgspec.msgpack.Decoder(dict[str, bytes]).decode
+_VALUES, _CUBE = msgspec.msgpack.Decoder(Values).decode, msgspec.msgpack.Decoder(Cube).decode
+_forms = functools.lru_cache(maxsize=CACHED_WORDS)(normalised_texts.forms_of)
+_word_keys = functools.lru_cache(maxsize=CACHED_WORDS)(id_bloom_filter.keys_of_word)
+_hex_keys = functools.lru_cache(maxsize=CACHED_WORDS)(lambda word: id_bloom_filter.without_decimal(_word_keys(word)))
+_number_keys = functools.lru_cache(maxsize=CACHED_WORDS)(digit_sequence_bitmap.keys_of_word)
+_address_keys = functools.lru_cache(maxsize=CACHED_WORDS)(ip_and_mac_bloom_filter.keys_of_word)
+
+
+class PartIndex:
+    """The index of a part, valid while its snapshot lasts. Its methods raise StoreError if the file cannot be read.
+
+    Attributes:
+        entry: what is known without reading a section.
+        rows: those of the part in its file.
+        topic: of its messages.
+        verdicts: a scan caches its results about this part here, because planning and filtering ask the same.
+    """
+
+    def __init__(self, source: "IndexSource", entry: PartEntry, rows: range, topic: str) -> None:
+        self._source = source
+        self.entry = entry
+        self.rows = rows
+        self.topic = topic
+        self.verdicts: dict[Hashable, Any] = {}
+        self._sections: dict[str, Any] = {}  # the small ones that were decoded, which spares the lock of the cache
+        self._has_digits: dict[str, bool] = {}  # The results of `_may_have_digits`, by word.
+        self._coloured: dict[str, bool] = {}  # The results of `may_have_colours`, by column.
+
+    # Bounds, fields and levels
+
+    def is_between(self, after: str, before: str) -> bool:
+        """Return True if all rows lie between two exclusive ids."""
+        return after < self.entry.first_id and self.entry.last_id < before
+
+    def overlaps(self, after: str, before: str) -> bool:
+        """Return True if some rows may lie between two exclusive ids."""
+        return after < self.entry.last_id and self.entry.first_id < before
+
+    def lacks(self, field: str) -> bool:
+        """Return True if no message has a field."""
+        others = self.entry.overflow_names
+        return field not in self.entry.fields and others is not None and field not in others
+
+    def has_everywhere(self, field: str) -> bool:
+        """Return True if each message has a field."""
+        return field in self.entry.fields and self.values(field).messages == self.entry.length
+
+    def levels(self) -> Collection[str]:
+        """Return the levels that its messages may have."""
+        return self.entry.levels if self.has_current_levels() else LEVELS
+
+    def has_current_levels(self) -> bool:
+        """Check whether the stored log levels are known to equal those that this release would derive."""
+        if self.entry.level_rules == RULES:
+            return True
+        return self.is_proven("current levels", self._proves_levels)
+
+    # Colours
+
+    def may_have_colours(self, column: str) -> bool:
+        """Return False if no value of a column has ANSI colour codes."""
+        if self.entry.coloured_columns is not None:
+            return column in self.entry.coloured_columns
+        # An index of 0.4.0 or earlier does not list the coloured columns. Its normalised texts keep the escape
+        # character, so look there. If it has none for this column, assume colours until a scan has read the values and
+        # has called `confirm_no_colours`; the index itself can prove nothing, hence the `lambda: False`.
+        if column not in self._coloured:
+            if column not in self.entry.text_columns:
+                self._coloured[column] = False
+            elif (joined := self.normalised_texts(column)) is not None:
+                self._coloured[column] = ESCAPE.encode() in joined
+            else:
+                self._coloured[column] = not self.is_proven(_NO_COLOURS.format(column), lambda: False)
+        return self._coloured[column]
+
+    def unchecked_for_colours(self) -> list[str]:
+        """Return the columns for which an index of 0.4.0 or earlier cannot tell whether they have colour codes."""
+        if self.entry.coloured_columns is not None:
+            return []
+        unlisted = (column for column in self.entry.text_columns if self.normalised_texts(column) is None)
+        return list(filter(self.may_have_colours, unlisted))
+
+    def confirm_no_colours(self, column: str) -> None:
+        """Note that all values of a column were read, and that none has colours."""
+        self.confirm(_NO_COLOURS.format(column))
+        self._coloured[column] = False
+
+    # Pruning by words and values
+
+    def may_contain(self, column: str, word: str) -> bool:
+        """Return False if the normalised texts or the filters prove that no value of `column` contains `word`."""
+        if not self._has_filters(column):
+            return self._may_be_in_normalised(column, word)
+        return (
+            self._may_be_in_ids(column, word)
+            and self._may_be_in_normalised(column, word)
+            and (column not in self.entry.text_columns or self._may_be_in_texts(word))
+        )
+
+    @property
+    def is_full_of_numbers(self) -> bool:
+        """True if the texts have so many long numbers that most row groups have each short one."""
+        return stored_format.LONG_NUMBERS in self.entry.sections
+
+    def may_equal(self, column: str, value: str) -> bool:
+        """Return False if the index proves that no whole value of `column` equals `value`.
+
+        It uses the list of the field's values if that is complete, and otherwise the filters. Callers also ask
+        `may_contain`, so its tests are not repeated here.
+        """
+        # `listed` has all values of the field, each between two separators, so this gives the exact answer.
+        if value and column.startswith(FIELD) and (listed := self.folded_values(column.removeprefix(FIELD))):
+            return normalised_texts.SEPARATOR + value.encode() + normalised_texts.SEPARATOR in listed
+
+        # An old index cannot be trusted for a column with colour codes.
+        if not self._has_filters(column):
+            return True
+
+        # For a few fields with many values, such as request ids, the filter has a hash of each whole value.
+        if column in self.entry.hashed_columns:
+            return self._may_have_ids(column, id_bloom_filter.keys_of_value(value))
+
+        # The filter of numbers can still rule out a long number. Of a numeric field, it has only the first digits.
+        return self._may_have_digits(value[: digit_sequence_bitmap.NUMBER_PREFIX])
+
+    def candidates_for_word(self, columns: Iterable[str], word: str) -> list[str]:
+        """Return those of the text `columns` that may contain `word`.
+
+        This is faster than calling `may_contain` for each column, but it may rule out fewer.
+        """
+        # All columns share the filters of numbers and addresses, so one test of those may rule them all out, except
+        # where an old index has no reliable filters. A word with a long hexadecimal string skips this, and is left to
+        # the filters of ids in `may_contain`, which the caller asks next.
+        if not _word_keys(word) and not self._may_be_in_texts(word):
+            return [column for column in columns if not self._has_filters(column)]
+
+        # A column stays if its normalised texts (values with "0" for each number) contain the `core` of the word, the
+        # part that normalising cannot change further. For a column without such texts, the default makes the test true.
+        # Colour codes may split the word, so a coloured column stays too.
+        core, by_column = _forms(word).core, self._normalised_by_column()
+        if self.entry.coloured_columns == []:  # No column has colours. None would mean that this is unknown.
+            return [column for column in columns if core in by_column.get(column, core)]
+        return [column for column in columns if core in by_column.get(column, core) or self.may_have_colours(column)]
+
+    def candidates_for_number(self, columns: Iterable[str], spelling: str) -> list[str]:
+        """Return the columns that may have a whole value with the normalised text of a number."""
+        core, by_column = _forms(spelling).core, self._normalised_by_column()
+        return [column for column in columns if normalised_texts.is_among(core, by_column.get(column, core))]
+
+    # Exact answers
+
+    def values(self, field: str) -> Values:
+        """Return the values of one of `entry.fields`."""
+        return self._decoded_section(stored_format.VALUES + field, _VALUES, STRING_GROWTH)
+
+    def few_values(self, field: str, limit: int) -> list[str]:
+        """Return all distinct values of a field if there are at most `limit`.
+
+        Return [] if there are more or it is unknown.
+        """
+        section = self.entry.sections.get(stored_format.VALUES + field)
+
+        # The size of the stored list shows without reading it whether it has too many values.
+        if not section or section.full_size > limit * VALUE_BYTES:
+            return []
+        known = self.values(field)
+        return known.values if known.is_complete and len(known.values) <= limit else []
+
+    def folded_values(self, field: str) -> bytes | None:
+        """Return all distinct values of a field in lower case, joined with a SEPARATOR before and after each.
+
+        With | for that byte, the values "API" and "db" give "|api|db|". Returns None if the index does not list them
+        all. A value with colour codes appears both with and without them.
+        """
+        if FIELD + field in self.entry.hashed_columns:  # It has too many values to list.
+            return None
+
+        def load() -> tuple[bytes | None, int]:
+            if not (known := self.values(field)).is_complete:
+                return None, ENTRY_BYTES
+            joined = _folded_and_joined(known.values)
+            return joined, len(joined) + ENTRY_BYTES
+
+        cache = self._cache_for(stored_format.VALUES + field)
+        return cache.get((self._source.name, ("folded", field, self.rows.start)), load)
+
+    def cube(self, fields: Collection[str]) -> tuple[list[str], Cube] | None:
+        """Return (field names, cube) for the smallest cube that has all of `fields`, or None if there is none."""
+        wanted = set(fields)
+        for number, names in enumerate(self.entry.cubes):
+            if wanted.issubset(names):
+                return names, self._decoded_section(f"{stored_format.CUBE}{number}", _CUBE, OBJECT_GROWTH)
+        return None
+
+    def has_kind_section(self, name: str) -> bool:
+        """Return True if the `KindIndexer` has stored a section under the rules of this release."""
+        return stored_format.KINDS + name in self.entry.sections and self.entry.level_rules == RULES
+
+    def kind_section(self, name: str, decode: Callable[[bytes], T], growth: int) -> T:
+        """Decode such a section, which grows by the factor `growth`. The result is cached."""
+        return self._decoded_section(stored_format.KINDS + name, decode, growth)
+
+    # Normalised texts
+
+    def normalised_texts(self, column: str) -> bytes | None:
+        """Return the joined normalised texts of a column, or None if they are unknown."""
+        return self._normalised_by_column().get(column)
+
+    def may_match_normalised(self, pattern: str, column: str = TEXT_COLUMN) -> bool:
+        """Return False if the normalised texts of a column are known, and none of them matches an RE2 pattern."""
+        joined = self.normalised_texts(column)
+        return joined is None or bool(pc.match_substring_regex(normalised_texts.split(joined), pattern).true_count)
+
+    def columns_matching_normalised(self, pattern: str, columns: Iterable[str]) -> list[str]:
+        """Return those of `columns` that have a normalised text matching an RE2 pattern, or whose texts are unknown.
+
+        The texts of all columns are searched in one call, so that the pattern is compiled only once.
+        """
+        joined = {column: self.normalised_texts(column) for column in columns}
+        known = {column: texts for column, texts in joined.items() if texts is not None}
+        if not known:
+            return list(joined)
+        matches = pc.match_substring_regex(
+            normalised_texts.split(normalised_texts.SEPARATOR.join(known.values())), pattern
+        )
+
+        # `matches` has the results of one column after another. Drop each column in whose slice nothing has matched.
+        start = 0
+        for column, texts in known.items():
+            count = texts.count(normalised_texts.SEPARATOR) + 1
+            if not matches.slice(start, count).true_count:
+                del joined[column]
+            start += count
+        return list(joined)
+
+    def normalised_per_row(self) -> pa.Array | None:
+        """Return the normalised text of each message as a dictionary array, or None if the index does not have them."""
+        if self.normalised_texts(TEXT_COLUMN) is None:
+            return None
+        codes = [None, self._section(stored_format.NORMALISED_CODES, pa.py_buffer)]
+        indices = pa.Array.from_buffers(pa.int16(), len(self.rows), codes)
+        return pa.DictionaryArray.from_arrays(indices, self.distinct_normalised(), safe=False)
+
+    def distinct_normalised(self) -> pa.Array:
+        """Return the dictionary of `normalised_per_row`, which must be known."""
+        return self.derived(b"shapes", lambda: normalised_texts.split(self._normalised_by_column()[TEXT_COLUMN]))
+
+    def normalised_allowing(self, word: str) -> pa.Array:
+        """Flag each of `distinct_normalised` whose messages may contain `word`."""
+        first, *others = map(self._normalised_containing, _forms(word).variants)
+        if self.may_have_colours(TEXT_COLUMN):
+            others.append(self._coloured_texts_allowing(TEXT_COLUMN, word))
+        return functools.reduce(pc.or_, (mask for mask in others if mask.true_count), first)
+
+    def normalised_proving(self, word: str) -> pa.Array | None:
+        """Flag each of `distinct_normalised` whose messages all contain `word`. None if the index cannot prove that."""
+        if not _forms(word).is_literal:
+            return None
+        containing = self._normalised_containing(word.encode())
+        if self.may_have_colours(TEXT_COLUMN):  # the word may be a part of a code
+            return pc.and_not(containing, self._normalised_containing(ESCAPE.encode()))
+        return containing
+
+    # What a scan has learnt, for later scans
+
+    def is_proven(self, claim: str, prove: Callable[[], bool]) -> bool:
+        """Return True if `prove` shows a claim from the index alone, or if a scan has confirmed it.
+
+        The result is cached.
+        """
+        key = self._source.name, self.rows.start, "claim", claim
+        return self._source.segments.indexes.get(key, lambda: (prove(), ENTRY_BYTES))
+
+    def confirm(self, claim: str) -> None:
+        """Note that a claim holds for all rows."""
+        key = self._source.name, self.rows.start, "claim", claim
+        self._source.segments.indexes.discard(key)
+        self._source.segments.indexes.put(key, value=True, size=ENTRY_BYTES)
+
+    def derived(self, key: bytes, compute: Callable[[], pa.Array]) -> pa.Array:
+        """Return the array that is cached for this part under `key`, or compute and cache it.
+
+        It goes into the cache of decoded rows, so that it evicts no index.
+        """
+
+        def load() -> tuple[pa.Array, int]:
+            array = compute()
+            return array, array.get_total_buffer_size() + len(key) + ARRAY_BYTES
+
+        return self._source.segments.decoded.get((self._source.name, (key, self.rows.start)), load)
+
+    def recall(self, question: bytes, *others: "PartIndex") -> Any:
+        """Return the result that `remember` has cached for these parts under the key `question`, or None."""
+        return self._source.segments.results.recall(self._result_key(question, others))
+
+    def remember(self, question: bytes, result: object, size_bytes: int, *others: "PartIndex") -> None:
+        """Keep the result for this part and some `others`, if there is room. An erasure in any of them discards it."""
+        self._source.segments.results.remember(self._result_key(question, others), result, size_bytes)
+
+    def known_matches(self, digest: bytes) -> KnownMatches:
+        """Return what earlier scans have found for the search with this digest."""
+        return PartMatches(self._source.segments.matches, self._source.name, self.rows).recall(digest)
+
+    # For the rest of storage
+
+    @property
+    def is_current(self) -> bool:
+        """False for an index of 0.3.0, which lacks the filters of numbers and addresses."""
+        return stored_format.NUMBERS in self.entry.sections
+
+    @property
+    def has_tried_kinds(self) -> bool:
+        """True if it has stored kinds under the rules of this release, or had too many."""
+        return self.has_kind_section("")
+
+    def confirm_levels(self) -> None:
+        """Note that the levels of all rows were derived again, and that none has changed."""
+        self.confirm("current levels")
+
+    def preload(self) -> int:
+        """Load the small sections that most searches need into the cache, and return the bytes that they take."""
+        self._normalised_by_column()
+        # The result is not needed here, but is cached. For a file of an earlier release it is slow to compute.
+        self.has_current_levels()
+        size = (
+            LISTED_SECTION_BYTES * len(self.entry.sections)
+            + self.entry.sections[stored_format.NORMALISED_TEXTS].full_size
+        )
+
+        # Load the small cubes and the small lists of values, and add up their sizes.
+        for name, section in self.entry.sections.items():
+            is_small_cube = name.startswith(stored_format.CUBE) and section.full_size <= SMALL_CUBE_BYTES
+            if is_small_cube or (name.startswith(stored_format.VALUES) and section.full_size <= SMALL_VALUES_BYTES):
+                self._section(name, bytes)
+                size += section.full_size + ENTRY_BYTES
+        return size
+
+    # Internals
+
+    def _result_key(self, question: bytes, others: Iterable["PartIndex"]) -> ResultKey:
+        """Return the cache key for a query's result on this part and some `others`. `question` identifies the query.
+
+        The key's range of ids spans all these parts, so that an erasure in any of them discards the result. The names
+        and rows of the others are hashed into the question, so that another set of parts gets another key.
+        """
+        first_id, last_id = self.entry.first_id, self.entry.last_id
+        for other in others:
+            first_id, last_id = min(first_id, other.entry.first_id), max(last_id, other.entry.last_id)
+            parts = f"{self.rows.start} {other._source.name} {other.rows.start}"
+            question = hashlib.sha256(question + parts.encode()).digest()
+        return ResultKey(self._source.name, first_id, last_id, question)
+
+    def _has_filters(self, column: str) -> bool:
+        """Return True if the filters of ids, numbers and addresses are reliable for a column.
+
+        An index of 0.4.0 or earlier may lack the values that ANSI colour codes split or surround.
+        """
+        return self.entry.coloured_columns is not None or not self.may_have_colours(column)
+
+    def _may_be_in_normalised(self, column: str, word: str) -> bool:
+        """Return False if no normalised text of a column can contain a word, with or without colour codes."""
+        if (joined := self.normalised_texts(column)) is None or _forms(word).may_be_in(joined):
+            return True
+        return self.may_have_colours(column) and self._coloured_texts_allowing(column, word).true_count > 0
+
+    def _coloured_texts_allowing(self, column: str, word: str) -> pa.Array:
+        """Flag each normalised text of a column that has colour codes, and may contain `word` once they are removed."""
+
+        def search() -> pa.Array:
+            distinct = (
+                self.distinct_normalised()
+                if column == TEXT_COLUMN
+                else normalised_texts.split(self._normalised_by_column()[column])
+            )
+
+            # Texts without an escape character become null, so that the regex skips them, and count as false.
+            coloured = pc.if_else(pc.match_substring(distinct, ESCAPE), distinct, None)
+            return pc.match_substring_regex(coloured, normalised_texts.among_colours(word)).fill_null(fill_value=False)
+
+        return self.derived(b"among colours " + msgspec.msgpack.encode((column, word)), search)
+
+    def _may_be_in_ids(self, column: str, word: str) -> bool:
+        """Return False if the column's filter of ids, or the length of its longest value, rules a word out.
+
+        That filter has the hexadecimal strings of the column, cut into pieces of 8 digits (`GRAM`) from their start. A
+        word without such a string has no keys, and passes.
+        """
+        # If the texts' long numbers have a filter of their own, their other ids are in the section HEX_IDS.
+        if column == TEXT_COLUMN and stored_format.HEX_IDS in self.entry.sections:
+            keys = _hex_keys(word)
+            return not keys or id_bloom_filter.may_have(self._section(stored_format.HEX_IDS, bytes), keys)
+
+        # Only some columns record their longest value. That limits how far into a value the word can begin, and so
+        # where the cuts can lie in it. Fewer possibilities mean fewer false positives.
+        if (longest := self.entry.longest_values.get(column)) is None:
+            return self._may_have_ids(column, _word_keys(word))
+        most_bytes_before = longest - len(word.encode())  # At most so many bytes precede the word in a value.
+        if most_bytes_before < 0:
+            return False
+        return self._may_have_ids(column, _word_keys(word, min(most_bytes_before, id_bloom_filter.GRAM - 1)))
+
+    def _may_have_ids(self, column: str, keys: list[id_bloom_filter.Alternatives]) -> bool:
+        """Return False if the column's filter of ids rules out these keys; True if there is no filter or no key."""
+        return not keys or (bits := self._ids(column)) is None or id_bloom_filter.may_have(bits, keys)
+
+    def _may_be_in_texts(self, word: str) -> bool:
+        """Return False if no text column has the addresses and the long numbers in a word."""
+        keys = _address_keys(word)
+        return (not keys or ip_and_mac_bloom_filter.may_have(self._addresses(), keys)) and self._may_have_digits(word)
+
+    def _may_have_digits(self, word: str) -> bool:
+        """Return False if the filter of numbers rules out the digits in a word."""
+        if word not in self._has_digits:
+            # The filter has every sequence of six digits in the part, or of seven if the part is full of numbers. A
+            # word without so many consecutive digits has no keys, and passes.
+            if stored_format.LONG_NUMBERS in self.entry.sections:
+                section, keys = stored_format.LONG_NUMBERS, _number_keys(word, digit_sequence_bitmap.LONG_DIGITS)
+            else:
+                section, keys = stored_format.NUMBERS, _number_keys(word)
+            self._has_digits[word] = not keys or digit_sequence_bitmap.may_have(self._numbers(section), keys)
+        return self._has_digits[word]
+
+    def _normalised_by_column(self) -> dict[str, bytes]:
+        """Return the joined normalised texts of each column whose normalised texts are known."""
+        return self._section(stored_format.NORMALISED_TEXTS, _NORMALISED_TEXTS)
+
+    def _normalised_containing(self, word: bytes) -> pa.Array:
+        """Return whether each normalised text in the dictionary of `normalised_per_row` contains a word."""
+        distinct = self.distinct_normalised()
+        if word not in self._normalised_by_column()[TEXT_COLUMN]:
+            return constant(len(distinct), value=False)
+        return self.derived(b"containing " + word, lambda: pc.match_substring(distinct, word))
+
+    def _ids(self, column: str) -> bytes | None:
+        """Return the filter of the ids in a column, or None if they are unknown."""
+        if stored_format.IDS + column in self.entry.sections:
+            return self._section(stored_format.IDS + column, bytes)
+        return b"" if column in self.entry.text_columns or column in self.entry.hashed_columns else None
+
+    def _numbers(self, section: str) -> bytes:
+        """Return the `number_filter` in a section, or one that rules nothing out if the index is too old."""
+        return self._section(section, bytes) if self.is_current else EVERYTHING
+
+    def _addresses(self) -> bytes:
+        """Return the `address_filter` of the text columns."""
+        return self._section(stored_format.ADDRESSES, bytes) if self.is_current else EVERYTHING
+
+    def _proves_levels(self) -> bool:
+        """Return True if the index alone shows that the stored levels equal those that this release would derive.
+
+        The file was written under earlier rules for levels. `changes` says which fields and texts the present rules
+        read differently. False means only that the index cannot prove it.
+        """
+        changes = CHANGES_SINCE.get(self.entry.level_rules)
+        if changes is None or self.entry.overflow_names is None:  # The rules, or the names of the fields, are unknown.
+            return False
+        all_names = (*self.entry.fields, *self.entry.overflow_names)
+        if not any(map(changes.affects_field, all_names)):
+            return not self.may_match_normalised(changes.texts)
+
+        # Some messages have a field that the rules now read differently. Look for a cube (a table of message counts)
+        # with all fields that can state a level. It shows which stored level occurs with which of their values.
+        named_cube = self.cube(names_read(all_names))
+        if not named_cube:
+            return False
+        names, cube = named_cube
+        axes = [[*values, None] for values in cube.values]  # The code after the last value stands for an absent one.
+        needs_texts = False
+
+        # The cube has one list of codes for the level and one for each field. Check each distinct combination of them.
+        for codes in set(zip(*cube.codes, strict=True)):
+            stored_level, *values = (axis[code] for axis, code in zip(axes, codes, strict=True))
+            fields = {name: value for name, value in zip(names, values, strict=True) if value is not None}
+            if not any(map(changes.affects_field, fields)):
+                needs_texts = True  # The level of these messages can have changed only through their texts.
+            # `stated_by` gives (level, is final). It must be the stored level, and one that no text can overrule.
+            elif stated_by(fields) != (stored_level, True):
+                return False
+        return not (needs_texts and self.may_match_normalised(changes.texts))
+
+    def _decoded_section(self, name: str, decode: Callable[[bytes], T], growth: int) -> T:
+        """Read, decode and cache a section whose decoded form takes about `growth` times its stored size.
+
+        Small sections are kept in this object. Others go into the cache of decoded rows, so that they evict no index.
+        """
+        if name in self._sections:
+            return cast("T", self._sections[name])
+        size = self.entry.sections[name].full_size
+        if size <= SMALL_VALUES_BYTES:  # Decoding it is as fast as a look-up in that cache.
+            decoded = self._sections[name] = decode(self._section(name, bytes))
+            return decoded
+
+        def load() -> tuple[T, int]:
+            # Do not cache the raw bytes of a large section, which would only take room beside its decoded form.
+            data = self._read_section(name) if size > BULKY_BYTES else self._section(name, bytes)
+            return decode(data), growth * len(data) + ENTRY_BYTES
+
+        return self._source.segments.decoded.get((self._source.name, ("expanded", name, self.rows.start)), load)
+
+    def _section(self, name: str, decode: Callable[[Any], T]) -> T:
+        """Return a section of the index, from a cache or from the file. `decode` must not make it much larger."""
+
+        def load() -> tuple[T, int]:
+            return decode(self._read_section(name)), self.entry.sections[name].full_size + ENTRY_BYTES
+
+        return self._cache_for(name).get((self._source.name, name, self.rows.start), load)
+
+    def _read_section(self, name: str) -> bytes:
+        """Read, verify and decompress a section."""
+        segments, file, read_at, directory_start = self._source
+        section = self.entry.sections[name]
+        start = directory_start - section.offset  # Offsets count backwards from the directory of the index.
+        data = read_at(start, start + section.size) if section.size else b""
+        if zlib.crc32(data) != section.crc:
+            raise segments.report(file, "the checksum of its index is wrong")
+        if section.size < section.full_size:  # A section is stored compressed only if that makes it smaller.
+            data = _ZSTD.decompress(data, section.full_size, asbytes=True)
+        return data
+
+    def _cache_for(self, section: str) -> Cache:
+        """Choose the cache for a section. Large ones go with decoded rows, so they evict no frequently used index."""
+        is_bulky = section != stored_format.NORMALISED_TEXTS and self.entry.sections[section].full_size > BULKY_BYTES
+        return self._source.segments.decoded if is_bulky else self._source.segments.indexes
+
+
+class PartTests(NamedTuple):
+    """What a scan can tell from the index of a part.
+
+    Attributes:
+        may_match: False if it can skip the part.
+        is_summarised: True if it needs no rows for a batch that is the whole part.
+        cost: of these tests, in look-ups of one word. A regular expression takes no longer than its words.
+        is_quick: True if any of its rows take little work, as long as none is hidden. A portion then does not cut it.
+    """
+
+    may_match: Callable[[PartIndex], bool] = lambda _part: True
+    is_summarised: Callable[[PartIndex], bool] = lambda _part: False
+    cost: int = 1
+    is_quick: Callable[[PartIndex], bool] = lambda _part: False
+
+
+class IndexSource(NamedTuple):
+    """The file from which a PartIndex reads its sections. Only storage makes one."""
+
+    segments: Segments
+    name: str
+    read_at: ReadAt
+    directory_start: int
+
+
+def _folded_and_joined(values: list[str]) -> bytes:
+    """Fold the values and join them, with a separator before and after each. Coloured ones also appear uncoloured."""
+    text = "".join(values)
+    # ASCII values can all be joined and lowered in one call. The separator is the byte 0xFF, which only Latin-1
+    # converts to a character and back unchanged.
+    if text.isascii() and ESCAPE not in text:
+        return normalised_texts.SEPARATOR.decode("latin-1").join(["", *values, ""]).encode("latin-1").lower()
+    plain = (without_colours(value) for value in values if ESCAPE in value)
+    return normalised_texts.SEPARATOR.join([b"", *(folded(value).encode() for value in (*values, *plain)), b""])

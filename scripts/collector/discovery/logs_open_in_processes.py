@@ -1,0 +1,122 @@
+"""Finds the logs that running processes have open, wherever they are.
+
+Only `setup` does this. To see the descriptors of other users' processes, the collector would need CAP_SYS_PTRACE, with
+which it could also read their memory.
+"""
+
+import os
+import re
+import stat
+from collections import defaultdict
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+
+from ...machine.files_programs_systemd import Machine
+
+SAMPLE_BYTES = 4_096  # at each end of a file
+STDERR = "2"
+
+_OUR_COMMAND = re.compile(
+    r"(?:[^\0]*python[\d.]*\0(?:-\w+\0)*)?(?:[^\0]*/)?threefold\0"  # the program, perhaps behind its interpreter
+    r"|(?:[^\0]*\0){1,4}-m\0(?:threefold|scripts\.(?:cli|client|container|launcher|serve))[.\0]"
+)
+_SYSTEM_FOLDERS = ("/dev/", "/proc/", "/sys/")
+_LOG_PATH = re.compile(r"(?i)/logs?/|(?:[/._-]|main|panic|error|access)logs?(?:[._-][^/]*)?$|\.(?:out|err)$")
+# Redis's append-only file is text, and so are some write-ahead logs.
+_DATA_PATH = re.compile(r"(?i)[/._-](?:wal|xlog|binlog|redo|aof)(?:[/._-]|$)|\.(?:pid|lock|index|sql)$")
+_TABLE_PATH = re.compile(r"(?i)\.[ct]sv$")
+_CONTROL_BYTE = re.compile(rb"[\x00-\x06\x0e-\x1a\x1c-\x1f]")
+# A time of day, or a Unix timestamp in JSON or logfmt, as pino and zap write it
+_TIME = re.compile(rb'\d\d:\d\d:\d\d|\b(?:time|timestamp|timeMillis|ts)(?:": ?"?|=)1\d{9}')
+
+
+def find_open_logs(machine: Machine) -> list[str]:
+    """The paths of the text logs that other programs have open for writing. Without root, only the user's are seen."""
+    processes = [path.removeprefix("/proc/") for path in machine.glob("/proc/[0-9]*")]
+    our_processes = _our_processes(machine, processes)
+    our_files = set()
+    descriptors = defaultdict[str, list[tuple[str, int]]](list)  # by path, the number and the flags of each
+    for process in processes:
+        for path, number, flags in _written_files(machine, process):
+            descriptors[path].append((number, flags))
+            if process in our_processes:
+                our_files.add(path)
+    return sorted(path for path in descriptors.keys() - our_files if _is_log(machine, path, descriptors[path]))
+
+
+def _our_processes(machine: Machine, processes: list[str]) -> set[str]:
+    """The ids of Threefold's processes and of their descendants, such as the nodes."""
+    children = defaultdict[str, list[str]](list)
+    pending = []
+    for process in processes:
+        if parent := re.search(r"(?m)^PPid:\s*(\d+)", machine.read(f"/proc/{process}/status")):
+            children[parent[1]].append(process)
+        if _OUR_COMMAND.match(machine.read(f"/proc/{process}/cmdline")):
+            pending.append(process)
+    ours = set()
+    while pending:
+        process = pending.pop()
+        ours.add(process)
+        pending += children.pop(process, [])
+    return ours
+
+
+def _written_files(machine: Machine, process: str) -> Iterator[tuple[str, str, int]]:
+    """Yield (path, descriptor number, open flags) for each regular file that the process with this id is writing."""
+    root = machine.path("/")
+    for link in machine.glob(f"/proc/{process}/fd/*"):
+        with suppress(OSError, ValueError):  # It may have been closed meanwhile, or be a socket or a pipe.
+            target = machine.path(link).readlink()
+            path = f"/{target.relative_to(root)}"
+            if path.startswith(_SYSTEM_FOLDERS) or not path.isprintable():
+                continue
+            number = Path(link).name
+            flags = _open_flags(machine, process, number)
+            is_only_read = (flags & os.O_ACCMODE) == os.O_RDONLY
+            if is_only_read:
+                continue
+            # The path leads elsewhere if the file has been deleted, or if the process runs in a container.
+            status = machine.path(link).stat()
+            if stat.S_ISREG(status.st_mode) and os.path.samestat(status, target.stat()):
+                yield path, number, flags
+
+
+def _open_flags(machine: Machine, process: str, descriptor: str) -> int:
+    """Return the flags with which a process has opened a descriptor. The kernel shows them as "flags: 0102001"."""
+    flags_line = re.search(r"(?m)^flags:\s*([0-7]+)", machine.read(f"/proc/{process}/fdinfo/{descriptor}"))
+    return int(flags_line[1], base=8) if flags_line else os.O_RDONLY
+
+
+def _is_log(machine: Machine, path: str, descriptors: list[tuple[str, int]]) -> bool:
+    """Check whether an open file is a text log: it has a log's name, is a stderr, or has timestamped lines appended.
+
+    `descriptors` has the number and the open flags of each descriptor through which a process writes to it.
+    """
+    if _DATA_PATH.search(path):
+        return False
+
+    try:
+        with machine.path(path).open("rb") as file:
+            first_bytes = file.read(SAMPLE_BYTES)
+            size = file.seek(0, os.SEEK_END)
+            file.seek(max(0, size - SAMPLE_BYTES))
+            last_bytes = file.read(SAMPLE_BYTES)
+    except OSError:
+        return False
+    # A database's log may be mostly text between short binary headers, so a single control byte rules it out.
+    # `copytruncate` can leave NUL bytes at the start of a real log.
+    has_line_break = b"\n" in first_bytes + last_bytes
+    is_binary = any(_CONTROL_BYTE.search(sample.lstrip(b"\0")) for sample in (first_bytes, last_bytes))
+    if is_binary or not has_line_break:
+        return False
+
+    # It is text. Now look for a sign that it is a log.
+    if _LOG_PATH.search(path) or any(number == STDERR for number, _ in descriptors):
+        return True
+    if _TABLE_PATH.search(path):  # The rows of an export have times too.
+        return False
+
+    # A database opens its files for reading and writing, while a log is opened only to write or to append.
+    is_appended = any(flags & (os.O_APPEND | os.O_WRONLY) for _, flags in descriptors)
+    return is_appended and bool(_TIME.search(last_bytes))

@@ -1,0 +1,58 @@
+"""Finds the rows of kinds that a user means by a query, for `threefold error` and `threefold marks`."""
+
+from common.errors import QueryError
+from common.query.condition_tree import And, Builtin, Condition, subjects
+from common.query.group_by_dimensions import RECORD_KIND
+from common.query.parser import parse
+from common.query.pipeline_plans import StagedQuery
+from common.query.syntax.quoting import quoted
+from scripts.client import Client
+from scripts.client.search import Json, Parameters
+
+
+def find_kinds(client: Client, search: Parameters, query: str = "") -> Json:
+    """Search for the open kinds, or for the ignored and resolved ones if no open kind matches.
+
+    If the user's `query` names the kind of exactly one row, only that row is returned, even if it is hidden. For
+    example, `@record(kind) = "GET /<*> 500"` means that row, although it also matches the row `GET /checkout 500`.
+    """
+    terms = _terms_about_kinds(query)
+    open_kinds = client.find_patterns({**search, "marks": "open"})
+    if named := _only_named_row(open_kinds, terms):
+        return named
+
+    # "hidden" counts the matching kinds that are ignored or resolved.
+    has_open_match = bool(open_kinds["patterns"])
+    may_mean_hidden = open_kinds["hidden"] and (terms or not has_open_match)
+    if not may_mean_hidden:
+        return open_kinds
+    hidden_kinds = client.find_patterns({**search, "marks": "hidden"})
+    if named := _only_named_row(hidden_kinds, terms):
+        return named
+    return open_kinds if has_open_match else hidden_kinds
+
+
+def _only_named_row(document: Json, terms: list[Condition]) -> Json | None:
+    """Reduce an answer to the row whose kind is spelled out by one of the terms; None unless there is exactly one."""
+    rows = [row for row in document["patterns"] if terms and _term_for(row["kind"]) in terms]
+    return {**document, "patterns": rows, "more_patterns": 0} if len(rows) == 1 else None
+
+
+def _term_for(kind: str) -> Condition | None:
+    return next(iter(_terms_about_kinds(f"{RECORD_KIND} = {quoted(kind)}")), None)
+
+
+def _terms_about_kinds(query: str) -> list[Condition]:
+    """Return the conditions on `@record(kind)` that every match of a query must meet."""
+    try:
+        parsed = parse(query)
+    except QueryError:  # The server judges the query. It may know formats or syntax that this program does not.
+        return []
+    terms = _required_terms(parsed.condition if isinstance(parsed, StagedQuery) else parsed)
+    return [term for term in terms if Builtin.RECORD_KIND in subjects(term)]
+
+
+def _required_terms(condition: Condition) -> list[Condition]:
+    if isinstance(condition, And):
+        return [term for operand in condition.operands for term in _required_terms(operand)]
+    return [condition]

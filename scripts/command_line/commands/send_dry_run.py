@@ -1,0 +1,146 @@
+"""`threefold send --dry-run` shows what a server would store, mask, drop or reject, and sends nothing.
+
+It runs the server's own ingest pipeline in this process, with the settings of a configuration file.
+"""
+
+import json
+import os
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Any
+
+import click
+from msgspec.structs import replace
+
+from common import config, ids
+from common.errors import RequestError
+from common.formats.lines.catalog import FormatCatalog
+from common.formats.lossless_values import number
+from common.query.ingestion_drop_queries import parse_drop
+from common.query.original_number_spellings import as_sent
+from common.topics import shown_name, stored_name
+from facade.compression_and_charsets import JSON
+from facade.ingest.encoding.message_maker import MessageMaker
+from facade.ingest.filters.per_topic_masks_and_drops import Filters
+from facade.ingest.parsing.format_choice import FormatChoice
+from facade.ingest.pipeline import IngestPipeline
+from facade.ingest.protocols import native
+from facade.ingest.protocols.body_formats import FormatOptions
+from facade.ingest.record_types import ExactRecord, LogRecord, MemberNames
+from scripts.client.log_record_json import KEY, MSG, TIME
+from scripts.client.printing import Format
+from scripts.command_line.commands.dry_run_format_report import FormatReport
+from scripts.command_line.commands.send_parse import format_choice
+from scripts.shared import output
+
+OUTCOMES = ("stored", "masked", "dropped", "rejected")  # a masked record is stored, too
+
+
+class DryRun:
+    """Takes the place of a client, and sends nothing.
+
+    Args:
+        topic: the name of the topic whose settings apply.
+        drop: further drop queries.
+
+    Raises:
+        ConfigError, click.UsageError: the configuration, the topic or a query is not valid.
+    """
+
+    def __init__(self, topic: str, drop: Sequence[str]) -> None:
+        # Load the configuration, and validate the topic and the drop queries against it.
+        path = config.expanded(os.environ.get(config.CONFIG_FILE) or config.default_path(os.environ))
+        settings = config.load(path, os.environ)
+        self._file, self._topic = config.readable(path, os.environ), stored_name(topic)
+        if self._topic not in settings.all_topics:
+            raise click.UsageError(f"{self._file} has no [topics.{topic}]; choose another file with --config FILE")
+        try:
+            conditions = tuple(parse_drop(query, has_topics=bool(settings.topics)) for query in drop)
+        except RequestError as error:
+            raise click.UsageError(f"--drop: {error}") from error
+        self._has_filters = bool(drop) or self._topic in settings.filters
+
+        # Build the same pipeline as a server would for this topic.
+        self._maker = MessageMaker(
+            settings.limits, retention_days=settings.storage.retention_days, topics=settings.topics
+        )
+        filters = Filters(settings.filters, has_topics=bool(settings.topics))
+        options = FormatOptions(reads_lines=False, drop=conditions)
+        self._pipeline = IngestPipeline(self._maker, filters, options, topic=self._topic)
+        self._counts = Counter[str]()
+        self._catalog = FormatCatalog(settings.formats, detects=settings.storage.detect_formats)
+        self._formats: FormatReport | None = None
+
+    def choose_formats(self, name: str | None, fields: Mapping[str, str]) -> FormatChoice:
+        """Return the line formats that `--format` and `--field` select.
+
+        Later results then name their record's format.
+        """
+        choice = format_choice(self._catalog, name, fields)
+        self._formats = FormatReport(choice)
+        return choice
+
+    def store(
+        self, lines: Iterable[bytes], *, are_records: bool = False, **_retries: object
+    ) -> Iterator[dict[str, Any]]:
+        """Yield a result for each JSON line, like `Client.store`, but store nothing.
+
+        A valid record's result has its `outcome`, and the message as it would be stored. An invalid one's result has
+        only the reason, as `message`.
+        """
+        member_names = MemberNames(MSG, TIME, KEY) if are_records else None
+        for line in lines:
+            try:
+                record = native.parse(JSON, line, self._maker.limits, member_names)
+                if isinstance(record, LogRecord | ExactRecord):
+                    yield self._result(record)
+                else:
+                    yield {"message": "an empty line is not stored"}
+            except RequestError as error:
+                yield {"message": str(error)}
+
+    def print(self, results: Iterable[dict[str, Any]], form: Format) -> None:
+        """Print each record with its outcome. Then print the totals, and advice about the configuration, on stderr."""
+        output.outcomes(map(self._counted, results), form)
+        stored, masked, dropped, rejected = (self._counts[outcome] for outcome in OUTCOMES)
+        summary = f"{stored + masked} stored ({masked} of them masked), {dropped} dropped, {rejected} rejected"
+        click.echo(f"dry run, nothing is sent: {summary}", err=True)
+        what = "has these settings for" if self._has_filters else "drops and masks nothing in"
+        click.echo(f"note: {self._file} {what} the topic {shown_name(self._topic)}", err=True)
+
+        # `spared` counts, by format, the records that a drop query would match if that format were applied to them.
+        for name, count in self._pipeline.spared.items():
+            advice = f"name it with --format {name}, or with a table [formats.{name}]"
+            # With `detect_formats`, such a table needs `base` to inherit the built-in format, and `services` if the
+            # format's lines cannot be recognised by their content.
+            if self._catalog.detects:
+                advice += f' that has base = "{name}" and your services'
+            click.echo(f"note: {count} more would be dropped by the fields of the format {name}; {advice}", err=True)
+        for note in self._formats.notes() if self._formats else ():
+            click.echo(f"note: {note}", err=True)
+
+    def _result(self, record: LogRecord | ExactRecord) -> dict[str, Any]:
+        """Run a record through the ingest pipeline, and return its outcome with the message that would be stored."""
+        message, is_masked, is_dropped = self._pipeline.message(replace(record, key=""))
+        outcome = "masked" if is_masked else "stored"
+        if is_dropped:
+            outcome = "dropped"
+        result: dict[str, Any] = {
+            "outcome": outcome,
+            "id": message.id,
+            "time": ids.time_text(message.id),
+            "msg": message.msg,
+        }
+        if message.fields:
+            result["fields"] = json.loads(as_sent(message.fields), parse_float=number)
+        return result
+
+    def _counted(self, result: dict[str, Any]) -> dict[str, Any]:
+        """Count a result's outcome, and return the result as it is printed: without an id, and with its line format."""
+        # The result of an invalid record has no outcome of its own.
+        result = {"outcome": "rejected"} | result
+        result.pop("id", None)  # no message will have it
+        self._counts[result["outcome"]] += 1
+        if self._formats and "msg" in result:
+            result |= self._formats.explain(result["msg"], result.get("fields", {}))
+        return result

@@ -1,0 +1,285 @@
+"""Restarts a host with changed settings, and goes back to its earlier files if it does not start with them.
+
+Both `threefold invite settings` and `threefold setup --settings` use this. The earlier files are saved in PENDING
+before anything changes, so that a rerun after a kill can still go back to them.
+"""
+
+import fcntl
+import json
+import os
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
+from pathlib import PurePath
+
+import msgspec
+import tomli
+
+from common import config
+from common.config.settings_shared_by_hosts import SecretSources, shared_values
+from common.errors import ConfigError
+from scripts.client.errors import Error, RefusedError, UnavailableError
+from scripts.installer import collector_restart_remove
+from scripts.installer.invitations import settings_diff, shared_settings
+from scripts.installer.invitations.config_editing import edited, values_in
+from scripts.installer.invitations.shared_settings import VARIABLES
+from scripts.machine.files_programs_systemd import SETTINGS, Machine, SetupError
+from scripts.machine.setup_plan import SetupPlan, say
+from scripts.shared.local_systemd_service import ADMIN_TOKEN, CONFIG, SECRETS, UNIT, LocalHost
+
+PENDING = f"{SETTINGS}/settings-change.json"  # exists from the first change until the host has started
+REJECTED = f"{CONFIG}.rejected"  # the last configuration with which the host did not start
+REPLACED = f"{CONFIG}.before-settings"
+LOSS_FLAG = "--allow-data-loss"
+LOSS_HELP = "also apply a lower retention, a new drop or another archive."
+RESTORED = f"# The host did not start with {REJECTED}. These are the settings with which it ran before.\n"
+# `threefold serve` adds these to its copy of the configuration, from its options.
+DERIVED_TABLES = ("serve", "service_ips", "registry", "security")
+DERIVED_KEYS = (("metrics", "logging-service"), ("hazelcast", "hazelcast-clients"), ("storage", "directory"))
+
+Files = Mapping[str, str | None]  # texts by their paths; None: the file does not exist
+
+
+@contextmanager
+def one_change_at_a_time(machine: Machine) -> Iterator[None]:
+    """Raise SetupError if another command is changing the settings. A kill releases the lock."""
+    folder = os.open(machine.path(SETTINGS), os.O_RDONLY)
+    try:
+        try:
+            fcntl.flock(folder, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            raise SetupError("another command is changing the settings of this host: wait until it ends") from None
+        yield
+    finally:
+        os.close(folder)
+
+
+def check_host(machine: Machine, host: LocalHost) -> None:
+    """Raise SetupError unless this machine runs a host as `threefold setup` and `threefold invite` have left it."""
+    if not host.has_unit or not machine.has(host.served):
+        raise SetupError(f"this machine has no host that has run as {UNIT}, so it has no settings to share")
+    if host.flags.get("secrets") != SECRETS or host.flags.get("config", CONFIG) != CONFIG or not host.token():
+        raise SetupError(f"{UNIT} must run with --secrets {SECRETS} and {CONFIG}, and have its token in {ADMIN_TOKEN}")
+    if not host.load(host.served).facade.cluster_https:
+        raise SetupError(
+            "this host has neither invited another nor joined one. To apply an edit on it alone, run "
+            "`sudo threefold setup --restart`. For hosts that were joined by hand, see docs/reference/invitations.md"
+        )
+
+
+class SettingsRestart:
+    """Plans the restart of this host with the files that it has, of which `new_files` replace some.
+
+    The constructor changes nothing, and raises SetupError if the resulting settings are invalid.
+    """
+
+    def __init__(self, plan: SetupPlan, host: LocalHost, new_files: Mapping[str, str]) -> None:
+        self._plan = plan
+        self._machine = machine = plan.machine
+        self._host = host
+        self._new_files = new_files
+        self._is_running = self._answers()
+        self._pending = self._pending_files()
+
+        self._running = host.load(host.served)
+        self._old_environ = shared_settings.service_environ(machine, self._earlier_text(VARIABLES) or "")
+        self._environ = shared_settings.service_environ(machine, self._new_text(VARIABLES))
+        self._wanted = _checked(self._new_text(CONFIG), self._environ)
+        self._check_number_of_copies()
+
+    def plan_steps(self, *, allows_loss: bool) -> bool:
+        """Show what changes, and add the steps. Return False, and add none, if the host runs with these settings."""
+        plan = self._plan
+        changes = self._changes()
+        is_interrupted = self._machine.has(PENDING)
+        if self._is_running and not (changes or self._new_files or is_interrupted or self._is_edited()):
+            return False
+
+        say("These shared settings change:" if changes else "No shared setting changes its value.")
+        for line in changes:
+            say(f"  {line}")
+        losses = self._losses()
+        if losses and not allows_loss:
+            plan.refuse(f"this can lose messages, so it needs {LOSS_FLAG}: {'; '.join(losses)}")
+        for loss in losses:
+            plan.note(f"this can lose messages: {loss}")
+        collector_restart_remove.check_release(plan, UNIT)
+
+        plan.add("save the earlier files", self._save_earlier_files)
+        if self._new_files:
+            plan.add(f"write {', '.join(self._new_files)}", self._write_new_files)
+        plan.add(f"restart {UNIT}, and wait until it is in sync: if that fails, go back", self._restart)
+        if CONFIG in self._new_files:
+            plan.note(f"the present {CONFIG} is kept as {REPLACED}")
+        return True
+
+    # What changes
+
+    def _changes(self) -> list[str]:
+        """A line for each shared setting and each variable that changes."""
+        old = shared_values(self._running, _MachineSecrets(self._machine, self._pending, self._old_environ))
+        new = shared_values(self._wanted, _MachineSecrets(self._machine, self._new_files, self._environ))
+        variables = [f"the variable {name} changes" for name in self._changed_variables()]
+        return [*settings_diff.changed_values(old, new), *variables]
+
+    def _changed_variables(self) -> list[str]:
+        names = {*self._old_environ, *self._environ}
+        return sorted(name for name in names if self._old_environ.get(name) != self._environ.get(name))
+
+    def _losses(self) -> list[str]:
+        losses = list(settings_diff.losses(self._running, self._wanted))
+        if self._running.archive.url.startswith("s3:"):  # The same URL then means a bucket on another server.
+            endpoints = [name for name in self._changed_variables() if name.startswith("AWS_ENDPOINT")]
+            losses += [f"another archive, by {name}" for name in endpoints]
+        return losses
+
+    def _check_number_of_copies(self) -> None:
+        """Refuse a `min_in_sync` with which the host would start, but never accept a write."""
+        roster = self._host.roster()
+        copies = self._wanted.storage.min_in_sync
+        if roster and copies > max(len(roster.active), self._running.storage.min_in_sync):
+            raise SetupError(f"[storage] min_in_sync is {copies}, but the cluster has {len(roster.active)} hosts")
+
+    def _is_edited(self) -> bool:
+        """True if the configuration or the variables were written or moved after the last start of the host."""
+        return any(map(self._is_newer_than_start, (CONFIG, VARIABLES)))
+
+    def _is_newer_than_start(self, name: str) -> bool:
+        machine = self._machine
+        started_ns = machine.path(self._host.served).stat().st_mtime_ns
+        return machine.has(name) and machine.path(name).stat().st_ctime_ns > started_ns
+
+    def _answers(self) -> bool:
+        """True if the host serves. Raises SetupError if it refuses the admin token, which the wait will need."""
+        try:
+            with self._host.client() as client:
+                return bool(client.position())
+        except UnavailableError:
+            return False
+        except RefusedError as error:
+            if self._machine.has(PENDING):  # The settings of the interrupted run may be the cause.
+                return False
+            raise SetupError(f"the host refuses a request with the token in {ADMIN_TOKEN}: {error}") from error
+
+    # The earlier files
+
+    def _pending_files(self) -> Files:
+        """The earlier files that an interrupted run has saved. They are outdated if the host has started since."""
+        has_started = self._is_running and not self._is_newer_than_start(PENDING)
+        if not self._machine.has(PENDING) or has_started:
+            return {}
+        try:
+            return msgspec.json.decode(self._machine.read(PENDING), type=dict[str, str | None])
+        except msgspec.DecodeError:
+            raise SetupError(f"{PENDING} is damaged: delete it") from None
+
+    def _new_text(self, name: str) -> str:
+        return self._new_files.get(name, self._machine.read(name))
+
+    def _earlier_text(self, name: str) -> str | None:
+        if name in self._pending:
+            return self._pending[name]
+        return self._machine.read(name) if self._machine.has(name) else None
+
+    def _running_config_text(self) -> str:
+        """The text of a config.toml with which the host has started.
+
+        After an edit, that text is gone. It is then made from the host's own copy, which has no comments.
+        """
+        machine = self._machine
+        with suppress(SetupError):
+            secrets = _MachineSecrets(machine, {}, self._old_environ)
+            in_file = shared_values(_checked(machine.read(CONFIG), self._old_environ), secrets)
+            if not self._is_newer_than_start(CONFIG) and in_file == shared_values(self._running, secrets):
+                return machine.read(CONFIG)
+        values = {
+            (heading, key): value
+            for (heading, key), value in values_in(machine.read(self._host.served)).items()
+            if heading not in DERIVED_TABLES and (heading, key) not in DERIVED_KEYS
+        }
+        return edited(RESTORED, values)
+
+    # These methods are the actions that the steps run.
+
+    def _save_earlier_files(self) -> None:
+        earlier = {name: self._earlier_text(name) for name in self._new_files}
+        earlier[CONFIG] = self._running_config_text()
+        self._pending = {**earlier, **self._pending}
+        self._machine.write(PENDING, json.dumps(self._pending), 0o600)
+
+    def _write_new_files(self) -> None:
+        if CONFIG in self._new_files:
+            self._copy_config(REPLACED)
+        self._write(self._new_files)
+
+    def _restart(self) -> None:
+        """Restart the host. If it does not get in sync, restart it with the earlier files, and raise SetupError."""
+        machine = self._machine
+        try:
+            self._restart_and_wait()
+        except (Error, ConfigError, OSError) as error:
+            # Print nothing before the restart, because that fails once a connection by ssh has ended.
+            is_config_changed = machine.read(CONFIG) != self._pending[CONFIG]
+            if is_config_changed:
+                self._copy_config(REJECTED)
+            self._write(self._pending)
+            try:
+                self._restart_and_wait()
+            except Error as second_error:
+                raise SetupError(
+                    f"{error}\nThe earlier files are back, but the host does not start with them either: {second_error}"
+                ) from error
+            machine.delete(PENDING)
+            kept = f" The configuration that failed is in {REJECTED}." if is_config_changed else ""
+            raise SetupError(f"{error}\nThe host runs with its earlier settings again.{kept}") from error
+        machine.delete(PENDING)
+
+    def _restart_and_wait(self) -> None:
+        collector_restart_remove.restart(self._machine, UNIT)
+        self._host.wait_until_in_sync()
+
+    def _copy_config(self, name: str) -> None:
+        """Copy the configuration so that the host can read the copy, if somebody moves it back."""
+        machine = self._machine
+        machine.write(name, machine.read(CONFIG), 0o640, owner=(-1, machine.path(SECRETS).stat().st_gid))
+
+    def _write(self, files: Files) -> None:
+        """Write or delete files. The configuration comes after the files that it names, and before any deletion."""
+        machine = self._machine
+        secrets_folder = machine.path(SECRETS).stat()
+        for name in sorted(files, key=lambda name: (files[name] is None, name == CONFIG)):
+            text = files[name]
+            if text is None:
+                machine.delete(name)
+            elif name == CONFIG:  # It may get the URL of a destination, so only the host may read it from now on.
+                os.chown(machine.path(name), -1, secrets_folder.st_gid)
+                machine.path(name).chmod(0o640)
+                machine.rewrite(name, text)
+            elif name == VARIABLES:
+                machine.write(name, text, 0o600)
+            else:
+                machine.write(name, text, 0o600, owner=(secrets_folder.st_uid, secrets_folder.st_gid))
+
+
+class _MachineSecrets(SecretSources):
+    """Reads the secrets on a machine as if it had `files` in place of its own."""
+
+    def __init__(self, machine: Machine, files: Files, environ: Mapping[str, str]) -> None:
+        super().__init__(machine.path("/"), environ)
+        self._files = files
+
+    def file(self, name: str) -> str:
+        path = shared_settings.path_of(name)
+        if (text := self._files.get(path)) is not None:
+            return text.strip()
+        return super().file(str(PurePath(path).relative_to("/")))
+
+
+def _checked(text: str, environ: Mapping[str, str]) -> config.Config:
+    """Return the settings that result from the text of a config.toml and the service's variables."""
+    try:
+        tables = tomli.loads(text)
+        for override in config.overrides(environ):
+            tables.setdefault(override.table, {})[override.key] = override.value
+        return config.check(tables)
+    except (tomli.TOMLDecodeError, ConfigError, TypeError) as error:
+        raise SetupError(f"the settings would be invalid on this host, so nothing was changed: {error}") from error

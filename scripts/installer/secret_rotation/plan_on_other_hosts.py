@@ -1,0 +1,125 @@
+"""Plans `threefold rotate --join`, with which a host takes over the secrets that another one has made."""
+
+from functools import partial
+
+from common.cluster.host_roster import https_address
+from common.file_helpers import flush_folder, write_private
+from common.runtime.file_ownership import as_owner_of
+from common.security import certificate_authority
+from common.security.tokens import Token, digest_of
+from scripts.client.errors import UnavailableError
+from scripts.installer import collector_service
+from scripts.installer.invitation_codes import InvitationCode
+from scripts.installer.invitations import sync_progress
+from scripts.installer.secret_rotation import secrets_bundle
+from scripts.installer.secret_rotation.host_tokens import revocation_of
+from scripts.installer.secret_rotation.secrets_bundle import SecretsBundle
+from scripts.installer.secret_rotation.shared_steps import RotatingHost
+from scripts.installer.setup_join import Enrollment
+from scripts.launcher import cluster_secret
+from scripts.machine.files_programs_systemd import SetupError
+from scripts.machine.setup_plan import SetupPlan
+from scripts.shared.local_systemd_service import SECRETS, UNIT
+
+
+def plan_join(plan: SetupPlan, host: RotatingHost, code: InvitationCode) -> None:
+    """Add the steps that install the secrets of a code."""
+    machine = host.machine
+    if code.address == https_address(host.roster.own):
+        raise SetupError("this host has made the code, and has its secrets: use the code on another host")
+    Enrollment(machine, code).inviter.check()
+
+    # Only the admin token is installed after the CA. So a running host with the code's CA lacks at most that token.
+    must_restart = host.ca_fingerprint() != code.fingerprint or not machine.is_active(UNIT)
+    if must_restart:
+        plan.add(f"get the secrets from {code.address}, and restart with them", partial(_install_all, host, code))
+        plan.note(host.effect_on_writes())
+        plan.note("clients that still use the old CA or a revoked token lose their connection to this host, too")
+    else:
+        plan.add(f"get the admin token from {code.address}", partial(_install_admin_token, host, code))
+        plan.note("writes do not pause, and the host does not restart")
+    plan.note("the codes that this host has made become invalid")
+
+    plan.add("wait until the host answers", host.wait_until_serving)
+    wait_until_in_sync = partial(sync_progress.wait_until_in_sync, machine, host.local, host.roster.own)
+    plan.add("wait until it is in sync with another host", wait_until_in_sync)
+    plan.add("give this machine's collector the CA, and a token if its own is revoked", partial(_renew_collector, host))
+    if host.served.storage.min_in_sync > 1:  # The first host could not write to the log while it was alone.
+        plan.add("give the saved searches to the new admin token", host.hand_over_searches)
+
+
+def _install_all(host: RotatingHost, code: InvitationCode) -> None:
+    """Restart the host with the secrets of a code.
+
+    As on the first host, the new admin token is saved last. So `rotate --code` never hands out a mixture of secrets.
+    """
+    secrets = secrets_bundle.fetch(host, code)
+    folder = host.machine.path(SECRETS)
+    with host.stopped():
+        host.tokens.store_revocations(secrets.revocations)
+        host.tokens.store_revocations(map(revocation_of, _earlier_admin_tokens(host, secrets)))
+        host.tokens.store_revocations(map(revocation_of, _earlier_collector_tokens(host, secrets)))
+        _install_tokens(host, secrets)
+        with as_owner_of(folder):
+            write_private(folder / cluster_secret.FILE, f"{secrets.cluster_secret}\n")
+            write_private(folder / certificate_authority.KEY, secrets.ca_key)
+            flush_folder(folder)
+            write_private(folder / certificate_authority.CERTIFICATE, secrets.ca_certificate)
+        host.save_admin_token(secrets.admin_token)
+
+
+def _install_admin_token(host: RotatingHost, code: InvitationCode) -> None:
+    """Install the tokens of a code on the running host, which gets the revocations through the log."""
+    secrets = secrets_bundle.fetch(host, code)
+    if not _has_cluster_secret(host, secrets):
+        raise SetupError(f"this host has another cluster secret, and must restart: run `sudo systemctl stop {UNIT}`")
+    _install_tokens(host, secrets)
+    host.save_admin_token(secrets.admin_token)
+
+
+def _install_tokens(host: RotatingHost, secrets: SecretsBundle) -> None:
+    revoked = [entry.token for entry in secrets.revocations]
+    host.tokens.edit_file(added=secrets.file_tokens, removed=[*revoked, *_earlier_admin_tokens(host, secrets)])
+    host.cancel_invitations()
+
+
+def _earlier_admin_tokens(host: RotatingHost, secrets: SecretsBundle) -> list[Token]:
+    """Return the admin tokens that the new one replaces here. The first host may not have known all of them."""
+    new_hashes = {digest_of(secrets.admin_token), *(token.sha256 for token in secrets.file_tokens)}
+    return [token for token in host.tokens.admin_tokens() if token.sha256 not in new_hashes]
+
+
+def _earlier_collector_tokens(host: RotatingHost, secrets: SecretsBundle) -> list[Token]:
+    """Return the collectors' tokens that date from the old secrets. The first host may not have known all of them.
+
+    For example, this host may have admitted a collector during the split. A host that already has the new cluster
+    secret may know the tokens that were made since, so it revokes none.
+    """
+    if _has_cluster_secret(host, secrets):
+        return []
+    return [token for token in host.tokens.collector_tokens() if token not in secrets.file_tokens]
+
+
+def _has_cluster_secret(host: RotatingHost, secrets: SecretsBundle) -> bool:
+    return secrets.cluster_secret == cluster_secret.read_secret(host.machine.path(SECRETS)).hex()
+
+
+def _renew_collector(host: RotatingHost) -> None:
+    """Replace the collector's token if it is revoked, and restart the collector with the current CA.
+
+    The token keeps its name, to which the idempotency keys belong, so a request that is repeated is stored once.
+    """
+    if name := host.tokens.revoked_collector_name():
+        try:
+            with host.local.client() as client:
+                listed = client.tokens()["tokens"]
+                if any(token["name"] == name and token["state"] != "revoked" for token in listed):
+                    client.revoke_token(name)  # An interrupted run has added it, but has not saved its secret.
+                secret = client.add_token(name, ["write"])["secret"]
+        except UnavailableError as error:
+            raise SetupError(
+                f"this host has the new secrets, but cannot store a token for its collector: {error}\n"
+                "If [storage] min_in_sync needs more hosts, go on with the next one."
+            ) from error
+        collector_service.save_token(host.machine, secret)
+    host.update_collector()

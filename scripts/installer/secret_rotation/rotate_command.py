@@ -1,0 +1,117 @@
+"""Implements the command `threefold rotate`."""
+
+import sys
+from contextlib import redirect_stdout
+
+import click
+
+from scripts.client.errors import Error
+from scripts.installer.invitation_codes import PREFIX, InvitationCode, parse_code
+from scripts.installer.secret_rotation import manual_steps_left, plan_on_first_host, plan_on_other_hosts, secrets_bundle
+from scripts.installer.secret_rotation.shared_steps import RotatingHost
+from scripts.machine.files_programs_systemd import Machine, SetupError
+from scripts.machine.service_installation import running_installation
+from scripts.machine.setup_plan import SetupPlan, ask_secret, say
+from scripts.shared.local_systemd_service import ADMIN_TOKEN, UNIT, LocalHost
+
+
+@click.command()
+@click.option("--admin-token", is_flag=True, help="Replace only the admin token. No host restarts.")
+@click.option("--join", is_flag=True, help="Take over the new secrets of another host. Asks for its code.")
+@click.option("--code", is_flag=True, help="Only print a further code for the secrets that this host has.")
+@click.option("--dry-run", is_flag=True, help="Print the plan, and change nothing.")
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+def main(*, admin_token: bool, join: bool, code: bool, dry_run: bool, yes: bool) -> None:
+    """Lock out a stolen host, with a new cluster secret, CA and admin token. Needs root.
+
+    It shows its plan, asks, and prints a code for each other host. If it is interrupted, run it again.
+
+    \b
+    sudo threefold rotate           on one host that stays
+    sudo threefold rotate --join    then on each of the others
+    """  # noqa: D301 (click keeps the lines after a backspace character)
+    if admin_token + join + code > 1:
+        raise click.UsageError("give only one of --admin-token, --join and --code, as in: threefold rotate --join")
+    machine = Machine()
+    if not machine.is_root():
+        raise click.ClickException("only root on a host can rotate its secrets: run `sudo threefold rotate` there")
+
+    try:
+        with redirect_stdout(sys.stderr):  # A pipe gets only the codes.
+            plan = SetupPlan(machine, is_dry_run=dry_run)
+            host = RotatingHost(machine, LocalHost(machine, running_installation().program))
+            if code:
+                _check_has_secrets_to_share(host)
+                codes = _make_codes(host, 1, dry_run=dry_run)
+            elif join:
+                _join(plan, host, dry_run=dry_run, yes=yes)
+                codes = []
+            else:
+                _rotate(plan, host, only_admin_token=admin_token, dry_run=dry_run, yes=yes)
+                codes = _make_codes(host, len(host.peers), dry_run=dry_run)
+    except (Error, OSError) as error:
+        raise click.ClickException(str(error)) from error
+    for invitation in codes:
+        click.echo(invitation.text())
+
+
+def _rotate(plan: SetupPlan, host: RotatingHost, *, only_admin_token: bool, dry_run: bool, yes: bool) -> None:
+    if only_admin_token:
+        plan_on_first_host.plan_admin_token(plan, host)
+    else:
+        plan_on_first_host.plan_all_secrets(plan, host)
+    plan.carry_out(is_confirmed=yes)
+    if not dry_run:
+        summary = manual_steps_left.after_admin_token if only_admin_token else manual_steps_left.after_all_secrets
+        say(f"\n{summary(host)}")
+
+
+def _join(plan: SetupPlan, host: RotatingHost, *, dry_run: bool, yes: bool) -> None:
+    text = ask_secret("The code from `threefold rotate` (not shown)")
+    code = parse_code(text) if text.startswith(PREFIX) else None
+    if code is None or code.role != "secrets":
+        raise SetupError(
+            "--join needs a code from `threefold rotate`, typed in or as the first line of stdin. "
+            "To get one, run `sudo threefold rotate --code` on a host that has the new secrets"
+        )
+    earlier_ca = host.ca_fingerprint()
+    earlier_admin_token = host.local.token()
+    plan_on_other_hosts.plan_join(plan, host, code)
+    plan.carry_out(is_confirmed=yes)
+    if dry_run:
+        return
+
+    # A code does not say what is new in it, and may even come from a host that still has the old secrets.
+    if host.ca_fingerprint() != earlier_ca:
+        summary = manual_steps_left.after_all_secrets(host)
+    elif host.local.token() != earlier_admin_token:
+        summary = manual_steps_left.after_admin_token(host)
+    else:
+        summary = manual_steps_left.after_equal_secrets(host, code.address)
+    say(f"\n{summary}")
+
+
+def _check_has_secrets_to_share(host: RotatingHost) -> None:
+    """Raise SetupError unless this host has peers, runs, and is not in the middle of an interrupted rotation."""
+    if not host.peers:
+        raise SetupError("this host has no other to give its secrets to; a new one needs `sudo threefold invite host`")
+    admin_token = host.machine.read(ADMIN_TOKEN).strip()
+    if not host.tokens.find(admin_token) or host.tokens.is_revoked(admin_token):
+        raise SetupError(
+            f"the token in {ADMIN_TOKEN} is not valid, so this host lacks the new secrets: get the code from a host "
+            "that has them. If `sudo threefold rotate` was interrupted here, run it again"
+        )
+    if not host.machine.is_active(UNIT):
+        raise SetupError(f"the host must run to hand out its secrets: first run `sudo systemctl start {UNIT}`")
+
+
+def _make_codes(host: RotatingHost, count: int, *, dry_run: bool) -> list[InvitationCode]:
+    if not count:
+        return []
+    if dry_run:
+        say("A real run would print a code." if count == 1 else f"A real run would print {count} codes.")
+        return []
+    codes = [secrets_bundle.make_code(host) for _ in range(count)]
+    say("\nOn each other host that stays, run `sudo threefold rotate --join`, and paste a code of its own.")
+    say("A code serves one host within 1h; `sudo threefold rotate --code` prints another. Keep them secret.\n")
+    return codes

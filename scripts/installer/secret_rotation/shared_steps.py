@@ -1,0 +1,135 @@
+"""The steps of `threefold rotate` that the first host and the other hosts have in common."""
+
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
+
+from common import config
+from common.errors import ConfigError, FatalError
+from common.file_helpers import flush_folder
+from common.security import join_codes
+from scripts.client.errors import Error
+from scripts.installer import collector_service
+from scripts.installer.invitations import code_issuing, shared_settings, untrust_replaced_ca
+from scripts.installer.secret_rotation.host_tokens import HostTokens, is_setup_admin
+from scripts.machine.files_programs_systemd import SETTINGS, Machine, SetupError
+from scripts.machine.setup_plan import say
+from scripts.shared.local_systemd_service import ADMIN_TOKEN, CONFIG, SECRETS, UNIT, LocalHost
+
+RELOAD_S = 2  # A running host reads its token file once a second.
+
+
+class RotatingHost:
+    """The host on this machine. The constructor raises SetupError if its secrets cannot be rotated by command.
+
+    Attributes:
+        served: the settings of its last start.
+        peers: the addresses of the other hosts.
+    """
+
+    def __init__(self, machine: Machine, local: LocalHost) -> None:
+        roster = local.roster()
+        is_set_up = local.has_unit and local.flags.get("secrets") == SECRETS and machine.has(local.served)
+        if not is_set_up or roster is None:
+            raise SetupError(
+                f"rotate needs a host that runs as {UNIT} with --secrets {SECRETS}, as after `threefold setup`. "
+                "For any other host, see docs/operate/stolen-host.md"
+            )
+        if roster.is_removed:
+            raise SetupError("this host was removed from its cluster: run this on a host that stays")
+        self.machine = machine
+        self.local = local
+        self.roster = roster
+        self.served = local.load(local.served)
+        self.peers = [address for address in roster.active if address != roster.own]
+        self.tokens = HostTokens(machine, local)
+        self._check_settings()
+
+    @contextmanager
+    def stopped(self) -> Iterator[None]:
+        """Stop the host for a change of its files, and start it afterwards, even if a file could not be written."""
+        self.machine.run("systemctl", "stop", UNIT)
+        try:
+            yield
+        except (Error, FatalError, OSError) as error:
+            self.machine.run("systemctl", "start", UNIT)
+            raise SetupError(str(error)) from error
+        self.machine.run("systemctl", "start", UNIT)
+
+    def ca_fingerprint(self) -> str:
+        """Return the fingerprint of this host's CA, or "" if an interrupted run has left it incomplete."""
+        with suppress(ConfigError):
+            return code_issuing.own_fingerprint(self.machine)
+        return ""
+
+    def cancel_invitations(self) -> None:
+        """Delete this host's codes. They would hand out the old secrets, or a token to whoever has stolen one."""
+        self.machine.delete(f"{self.local.data}/{join_codes.FOLDER}")
+
+    def save_admin_token(self, secret: str) -> None:
+        flush_folder(self.machine.path(SECRETS))  # After a power failure, the token must not exist without its hash.
+        self.machine.write(ADMIN_TOKEN, f"{secret}\n", 0o600)
+        flush_folder(self.machine.path(SETTINGS))
+
+    def wait_until_serving(self) -> None:
+        """Wait until the host answers with the token in ADMIN_TOKEN. It need not be in sync with any other."""
+
+        def is_serving() -> bool:
+            with self.local.client() as client:
+                return bool(client.position())
+
+        self.machine.sleep(RELOAD_S)
+        self.local.wait(UNIT, is_serving, "the host does not answer")
+
+    def update_collector(self) -> None:
+        """Let this machine's collector trust only the current CA, and restart it if its files have changed."""
+        untrust_replaced_ca.replace_cluster_ca(self.machine, self.local)
+        if self.machine.command_of(collector_service.UNIT) is not None:
+            files = (collector_service.ENVIRONMENT, collector_service.CERTIFICATES)
+            self.machine.restart_if_edited(collector_service.UNIT, *files)
+
+    def hand_over_searches(self, further_names: Iterable[str] = ()) -> None:
+        """Give the saved searches of revoked admin tokens to the new one. A failure is only reported."""
+        names = {entry.token.name for entry in self.tokens.revocations() if is_setup_admin(entry.token)}
+        admin = self.tokens.find(self.local.token())
+        if admin is None:
+            return
+        with self.local.client() as client:
+            for name in sorted(names.union(further_names)):
+                try:
+                    client.hand_over_searches(name, admin.name)
+                except Error as error:
+                    say(f"  {error}. Later, run `sudo threefold tokens hand-over {name} {admin.name}`")
+
+    def effect_on_writes(self) -> str:
+        """Say whether writes pause while the hosts restart with a new secret, one after the other."""
+        needed = self.served.storage.min_in_sync
+        if not self.peers:
+            return "writes pause for some seconds while this host restarts; collectors keep their lines"
+        if needed > 1:
+            return (
+                f"writes pause at each host that has the new secret until {needed} hosts have it, and at the others "
+                f"once fewer than {needed} are left, because of [storage] min_in_sync; collectors keep their lines"
+            )
+        return (
+            "writes do not pause while another host runs. Until all hosts have the new secret, the cluster is split: "
+            "both sides accept writes and may report the other as down, and reads may lack the other side's new lines"
+        )
+
+    def _check_settings(self) -> None:
+        """Raise SetupError for settings with which the host would not start again, or could not hand out a code."""
+        if self.peers and not self.served.facade.cluster_https:
+            raise SetupError(
+                "the hosts pass the secrets on over HTTPS, which this one does not serve yet: first run "
+                "`sudo threefold invite host` on each, as in docs/reference/invitations.md"
+            )
+        variables = shared_settings.service_variables(self.machine)
+        keys = ("admin_token", "admin_token_file")
+        is_supplied = any(config.variable_of("security", key) in variables for key in keys)
+        if self.machine.has(CONFIG):
+            security = self.local.load(CONFIG).security  # A mistake must show while the host still runs.
+            is_supplied = is_supplied or bool(security.admin_token or security.admin_token_file)
+        if is_supplied:
+            raise SetupError(
+                "this host would not start without its old admin token: first remove [security] admin_token and "
+                f"admin_token_file from {CONFIG} and from the service's variables"
+            )

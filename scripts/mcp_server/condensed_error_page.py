@@ -1,0 +1,91 @@
+"""Condenses the page of an error for a coding agent, whose results have a limited size.
+
+It keeps what helps to fix the bug: the application's frames with their source lines, and the nearest related lines.
+"""
+
+from collections.abc import Iterator, Sequence
+from itertools import groupby
+from operator import itemgetter
+
+from scripts.client.search import Json
+from scripts.mcp_server.size_limited_results import ToolResult, shortened
+
+VALUES = 10  # of releases, environments, hosts, sources and marks each
+FRAMES = 15  # of one exception
+MESSAGE_CHARACTERS = 1_500
+TEXT_CHARACTERS = 300  # of a field, a frame, an exception's message or a related line
+
+
+def result_of(page: Json, link: str) -> ToolResult:
+    """Build the result of the tool `error` from a response of `GET /v1/error`. Its items are the related lines."""
+    # Copy the members that are not empty. Those that may be long lists are shortened.
+    lists = ("releases", "environments", "hosts", "sources", "marks")
+    facts = ("title", "kind", "service", "state", "query", "messages", "first", "last", "users", "trend", "notes")
+    details = {name: page[name] for name in facts if page[name] not in (None, [])}
+    details |= {name: shortened(page[name], TEXT_CHARACTERS, VALUES) for name in lists if page[name]}
+    left_out = ["The answer is partial; see `notes`."] if page["approximate"] else []
+
+    # Each related line gets its offset from the occurrence. The nearest are kept first, but are shown in log order.
+    lines: list[Json] = []
+    related = page["related"]
+    if occurrence := page["occurrence"]:
+        details["occurrence"] = _occurrence(occurrence)
+        details["related"] = {"by": related["by"], "query": related["query"]}
+        position = [message["id"] for message in related["messages"]].index(occurrence["message"]["id"])
+        lines = [_line(message, index - position) for index, message in enumerate(related["messages"])]
+        left_out.append("Frames of libraries and long texts are left out where marked. `context` shows the message.")
+    return ToolResult(
+        name="lines",
+        items=sorted(lines, key=lambda line: abs(line["offset"])),
+        details=details,
+        link=link,
+        has_more=bool(related and related["more"]),
+        advice="They are the nearest. Pass `related.query` to `search` for more.",
+        left_out=left_out,
+        sort_key=itemgetter("offset"),
+    )
+
+
+def _occurrence(occurrence: Json) -> Json:
+    """Condense one occurrence of an error for an agent: its message, its exceptions, and values such as its release.
+
+    `older` and `newer` are the ids of the neighbouring occurrences. Empty members are left out.
+    """
+    message = occurrence["message"]
+    exceptions = [
+        {
+            "type": exception["type"],
+            "message": shortened(exception["message"], TEXT_CHARACTERS),
+            "frames": shortened(list(_frames(exception["frames"])), TEXT_CHARACTERS, FRAMES),
+        }
+        for exception in (occurrence["stack"]["exceptions"] if occurrence["stack"] else ())
+    ]
+    brief = {
+        "id": message["id"],
+        "time": message["time"],
+        **occurrence["values"],
+        "older": occurrence["older"],
+        "newer": occurrence["newer"],
+        "exceptions": exceptions,
+        "msg": shortened(message["msg"], MESSAGE_CHARACTERS),
+        "fields": shortened(message.get("fields", {}), TEXT_CHARACTERS),
+    }
+    return {name: value for name, value in brief.items() if value}
+
+
+def _frames(frames: Sequence[Json]) -> Iterator[Json | str]:
+    """Yield the frames, but only a count for each run of a library's frames, unless the application has none."""
+    folds = any(frame["in_app"] for frame in frames)
+    for in_app, group in groupby(frames, key=itemgetter("in_app")):
+        run = list(group)
+        if folds and not in_app:
+            yield f"[… {len(run)} of libraries left out]"
+        else:
+            yield from ({name: value for name, value in frame.items() if value is not None} for frame in run)
+
+
+def _line(message: Json, offset: int) -> Json:
+    brief: Json = {name: message[name] for name in ("id", "time", "service", "level") if name in message}
+    text = shortened(message.get("text", message["msg"]), TEXT_CHARACTERS)
+    cause = {"cause": message["error"]["summary"]} if "error" in message else {}
+    return {"offset": offset, **brief, "msg": text, **cause}

@@ -1,0 +1,100 @@
+"""The environment, release, status, user and trace id come from the usual fields, and from no lookalike."""
+
+import json
+import subprocess
+
+import pytest
+
+from common.errors import QueryError
+from common.query.derived_record_values import ENVIRONMENT, FIELDS, RELEASE, STATUS, TRACE, USER, value_of
+from common.query.message_kinds import http_requests
+from common.query.parser import parse
+from scripts.client.http_status import status_of
+from tests.tools import record_value_copies, reference
+
+ID = "4bf92f3577b34da6a3ce929d0e0e4736"
+EXAMPLES = [
+    (ENVIRONMENT, {"resource.deployment.environment.name": "staging", "env": "other"}, "staging"),
+    (ENVIRONMENT, {"deployment_environment": "prod"}, "prod"),
+    (ENVIRONMENT, {"dd.env": "", "service.environment": "null", "env": "\x1b[1mQA\x1b[0m"}, "QA"),
+    (ENVIRONMENT, {"channel": "production", "collector.environment": "test"}, "production"),
+    (ENVIRONMENT, {"channel": "request", "collector.environment": "test"}, "test"),
+    (ENVIRONMENT, {"kubernetes.labels.tags_datadoghq_com/env": "prod"}, "prod"),
+    (ENVIRONMENT, {"env": "PATH=/bin"}, None),
+    (ENVIRONMENT, {"env": '["a"]'}, None),
+    (RELEASE, {"resource.service.version": "1", "release": "v2"}, "1"),
+    (RELEASE, {"sentry.release": "spring"}, "spring"),
+    *((RELEASE, {"release": name}, name) for name in ("shop@1.4.0", "v41", "2026-11-24", "f3a9c1e", "shop-2")),
+    (RELEASE, {"release": 41}, "41"),
+    (RELEASE, {"version": "1.4.2"}, "1.4.2"),
+    (RELEASE, {"app_kubernetes_io_version": "5.7.21", "release": "k8s-shop"}, "5.7.21"),
+    (RELEASE, {"kubernetes.labels.release": "shop-2"}, None),
+    (RELEASE, {"release": "shop-2", "heritage": "Helm"}, None),
+    *((RELEASE, {"release": name}, None) for name in ("6.8.0-45-generic", "5.14.0-427.el9.x86_64", "6.1.0-18-amd64")),
+    *((RELEASE, {"version": version}, None) for version in (1, "1.1", "HTTP/2.0", "TLSv1.3")),
+    (RELEASE, {"@version": "1.2.3", "ecs.version": "8.11.0", "scope.version": "1.2.3"}, None),
+    (RELEASE, {"version": "3.0.2-1", "package": "openssl"}, None),
+    *((STATUS, {name: 502}, "502") for name in ("status", "res.statusCode", "http.response.status_code", "_status")),
+    *((STATUS, {name: 502}, "502") for name in ("http.status_code", "http_response_status_code", "DownstreamStatus")),
+    (STATUS, {"status": "error", "http.status_code": "503 Service Unavailable"}, "503"),
+    (STATUS, {"status": 500.0}, "500"),
+    (STATUS, {"status": 200, "upstream_status": 502, "upstream.status": 502}, "200"),
+    (STATUS, {"code": 502, "method": "GET"}, "502"),
+    (STATUS, {"response": "404", "request": "GET /a HTTP/1.1"}, "404"),
+    (STATUS, {"code": 550, "method": "send"}, None),
+    (STATUS, {"job.status": 500, "err.status": 500}, None),
+    *((STATUS, {"status": status}, None) for status in (1, 137, 255, 600, 5000, "203/EXEC", "failed")),
+    (USER, {"user.email": "ann@example.com", "user.id": 7}, "7"),
+    (USER, {"usr.id": "u1"}, "u1"),
+    (USER, {"user": "ann"}, "ann"),
+    *((USER, {"user": name}, None) for name in ("-", "", "AnonymousUser", "None")),
+    *((TRACE, {name: ID}, ID) for name in ("trace_id", "trace.id", "traceId", "otelTraceID", "sentry.trace_id")),
+    (TRACE, {"trace_id": "0" * 32, "dd.trace_id": 1234567890}, "1234567890"),
+    (TRACE, {"traceparent": f"00-{ID}-00f067aa0ba902b7-01"}, ID),
+    (TRACE, {"logging.googleapis.com/trace": f"projects/shop/traces/{ID}"}, ID),
+    (TRACE, {"dd.trace_id": "0", "traceparent": f"00-{'0' * 32}-00f067aa0ba902b7-01"}, None),
+]
+
+
+def test_each_record_has_its_value():
+    for spelling, fields, expected in EXAMPLES:
+        assert value_of(spelling, fields) == expected, fields
+
+
+def test_a_request_has_the_status_of_its_kind():
+    for name in FIELDS[STATUS]:
+        fields = {"method": "GET", "path": "/", name: 503}
+        assert value_of(STATUS, fields) == http_requests.request_in(fields).status == "503"
+
+
+def test_the_page_the_light_client_and_the_manual_have_current_copies():
+    for copy, text in record_value_copies.copies().items():
+        assert text == copy.read_text(), "run `make docs`"
+    assert reference.derived_values() == reference.DERIVED_VALUES.read_text(), "run `make docs`"
+
+
+def test_the_light_client_derives_the_same_status():
+    for _, fields, _ in EXAMPLES:
+        assert status_of(fields) == (value_of(STATUS, fields) or ""), fields
+
+
+@pytest.mark.needs("node")
+def test_the_page_derives_the_same_values():
+    [script] = [text for copy, text in record_value_copies.copies().items() if copy.suffix == ".js"]
+    script += f"console.log(JSON.stringify({json.dumps(EXAMPLES)}.map(([name, fields]) => recordValue(name, fields))));"
+    command = ["node", "--input-type=module"]
+    printed = subprocess.run(command, input=script, capture_output=True, text=True, timeout=60, check=True).stdout
+    assert json.loads(printed) == [expected for _, _, expected in EXAMPLES]
+
+
+@pytest.mark.parametrize(
+    "word",
+    ["@record(user)=7", "@record(status)>=500", "@record(release)!=1", "@record(trace)~a", "@record(environment)=x"],
+)
+def test_without_spaces_around_the_operator_it_is_a_word_as_in_earlier_releases(word):
+    assert parse(f'"{word}"') == parse(word)
+
+
+def test_an_unknown_name_is_explained():
+    with pytest.raises(QueryError, match=r"@record\(environment\)"):
+        parse("@record(env) = prod")

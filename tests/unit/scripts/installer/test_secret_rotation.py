@@ -1,0 +1,421 @@
+"""`threefold rotate` between two imitated hosts. The code is redeemed over real TLS; see `test_invitations`."""
+
+import itertools
+import shutil
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+from common import ids
+from common.client import token_cache_file
+from common.cluster.host_roster import read_roster, write_roster
+from common.security import certificate_authority, tokens
+from common.security.join_codes import FOLDER, TOKEN_AUTHOR
+from common.security.tokens import Scope, Token, TokenEntry, Tokens, digest_of
+from facade.invitations import routes
+from scripts.installer import collector_service
+from scripts.installer.invitation_codes import parse_code
+from scripts.installer.invitations import untrust_replaced_ca
+from scripts.installer.invitations.config_editing import edited
+from scripts.installer.join_requests import Inviter
+from scripts.installer.secret_rotation import rotate_command
+from scripts.launcher import cluster_secret
+from scripts.machine.files_programs_systemd import SETTINGS, UNITS
+from scripts.shared.local_systemd_service import ADMIN_TOKEN, CONFIG, DATA, SECRETS, UNIT, LocalHost
+from tests.unit.scripts.installer.test_invitations import (  # noqa: F401 (a fixture)
+    ADDRESS,
+    FIRST,
+    PORT,
+    SECOND,
+    HostMachine,
+    Killed,
+    site,
+)
+
+TOKEN_FILE = f"{SECRETS}/tokens.toml"
+COPY = f"{DATA}/{token_cache_file.FILE}"
+SHARED = (ADMIN_TOKEN, f"{SECRETS}/cluster.secret", f"{SECRETS}/cluster-ca.pem", f"{SECRETS}/cluster-ca.key")
+IN_FILE = {"admin": "SECRET-admin", "collector-0a1b2c": "SECRET-write"}
+INVITED = {"collector-second-111111": "SECRET-second", "collector-stolen-222222": "SECRET-stolen"}
+OF_USERS = {"collector-web-202401": "SECRET-web", "admin-ann": "SECRET-ann"}  # Their names are near misses.
+OLD = (*IN_FILE.values(), *INVITED.values())
+
+
+def token_of(name, secret):
+    return Token(name, (Scope.ADMIN if name.startswith("admin") else Scope.WRITE,), digest_of(secret))
+
+
+def entry_of(name, secret, author="admin", **options):
+    return TokenEntry(token_of(name, secret), ids.new_id(), author, **options)
+
+
+def accepts(machine, secret):
+    """Whether a server that starts with this machine's files accepts a token."""
+    valid = Tokens(machine.path(TOKEN_FILE))
+    valid.apply(token_cache_file.load(machine.path(COPY)).values())
+    return valid.find(secret.strip()) is not None
+
+
+def collector_token(machine):
+    return collector_service.read_variables(machine)["FACADE_TOKEN"]
+
+
+class TwoHosts:
+    """Two hosts with the same secrets, whose servers keep the cluster's tokens in their copies."""
+
+    def __init__(self, invitations):
+        self.site = invitations
+        self.first = first = invitations.first
+        self.second = second = invitations.new
+        cluster_secret.write_secret(first.path(SECRETS))
+        tokens.write(first.path(TOKEN_FILE), list(itertools.starmap(token_of, IN_FILE.items())))
+        invitations.invite()
+        entries = [entry_of(*pair, TOKEN_AUTHOR) for pair in INVITED.items()]
+        token_cache_file.save(first.path(COPY), [*entries, *itertools.starmap(entry_of, OF_USERS.items())])
+
+        shutil.copytree(first.path("/"), second.path("/"), dirs_exist_ok=True)
+        second.write(f"{UNITS}/{UNIT}", first.read(f"{UNITS}/{UNIT}").replace(FIRST, SECOND))
+        collector_service.save_token(second, "SECRET-second")
+        first.serve(f"{SECOND}:{PORT}")
+        second.serve(ADDRESS)
+        for machine in (first, second):
+            self._imitate_tokens_api(machine)
+
+    def run(self, machine, arguments="--yes", typed="", exit_code=0):
+        self.site.current = machine
+        result = CliRunner().invoke(rotate_command.main, arguments, input=typed, catch_exceptions=False)
+        assert exit_code == result.exit_code, result.output
+        return result
+
+    def rotate(self, arguments="--yes"):
+        """Rotate on the first host, start its server, and return the code."""
+        code = self.run(self.first, arguments).stdout
+        self.site.open("collector")
+        return code
+
+    def join(self, code, exit_code=0):
+        return self.run(self.second, "--join --yes", code, exit_code).stderr
+
+    def refusal(self, code):
+        """The output of a join that must leave the secrets, and the host, alone."""
+        before = [self.second.read(name) for name in (*SHARED, TOKEN_FILE, COPY)]
+        self.second.commands.clear()
+        output = self.join(code, 1)
+        assert before == [self.second.read(name) for name in (*SHARED, TOKEN_FILE, COPY)]
+        assert f"systemctl stop {UNIT}" not in self.second.commands
+        return output
+
+    def _imitate_tokens_api(self, machine):
+        numbers = itertools.count()
+
+        def entries():
+            return list(token_cache_file.load(machine.path(COPY)).values())
+
+        def known():
+            return [*tokens.read(machine.path(TOKEN_FILE)), *(entry.token for entry in entries())]
+
+        def add(name, _scopes):
+            assert not any(token["name"] == name and token["state"] != "revoked" for token in listing()["tokens"])
+            secret = f"SECRET-new-{next(numbers)}"
+            author = next(token.name for token in known() if token.sha256 == digest_of(LocalHost(machine, "").token()))
+            token_cache_file.save(machine.path(COPY), [*entries(), entry_of(name, secret, author)])
+            return {"secret": secret}
+
+        def revoke(name):
+            named = [TokenEntry(token, ids.new_id(), "x", is_revoked=True) for token in known() if token.name == name]
+            token_cache_file.save(machine.path(COPY), [*entries(), *named])
+            return {}
+
+        def listing():
+            rows = dict.fromkeys(known(), ("file", None, None))
+            for entry in sorted(entries(), key=lambda entry: entry.is_revoked):
+                rows[entry.token] = ("revoked" if entry.is_revoked else "cluster", "today", entry.author)
+            columns = ("name", "scopes", "state", "changed", "changed_by")
+            values = ((token.name, list(token.scopes), *row) for token, row in rows.items())
+            return {"tokens": [dict(zip(columns, row, strict=True)) for row in values]}
+
+        machine.client.add_token = add
+        machine.client.revoke_token = revoke
+        machine.client.tokens = listing
+
+
+@pytest.fixture
+def hosts(site, monkeypatch):  # noqa: F811
+    run = HostMachine.run
+
+    def run_with_stop(machine, *words, **options):
+        output = run(machine, *words, **options)
+        if words[1:] == ("stop", UNIT):
+            machine.stopped_units.add(UNIT)
+        if words[1:] == ("start", UNIT):
+            machine.stopped_units.discard(UNIT)
+        return output
+
+    monkeypatch.setattr(HostMachine, "run", run_with_stop)
+    monkeypatch.setattr(rotate_command, "Machine", lambda: site.current)
+    return TwoHosts(site)
+
+
+def assert_is_locked_out(machine, old_files):
+    for name in SHARED:
+        assert old_files[name] != machine.read(name), name
+        assert machine.path(name).stat().st_mode & 0o077 == 0, name
+    assert [] == [secret for secret in OLD if accepts(machine, secret)]
+    assert accepts(machine, machine.read(ADMIN_TOKEN))
+    assert accepts(machine, collector_token(machine))
+    assert all(accepts(machine, secret) for secret in OF_USERS.values())
+    ca_pem = certificate_authority.read_authority(machine.path(SECRETS)).pem
+    assert ca_pem == machine.read(collector_service.CERTIFICATES)
+    assert not machine.stopped_units
+
+
+def test_both_hosts_get_the_same_new_secrets_and_refuse_the_old_ones(hosts):
+    old_files = hosts.first.files()
+    old_codes = hosts.first.glob(f"{DATA}/{FOLDER}/*")
+
+    code = hosts.rotate()
+    output = hosts.join(code)
+
+    for machine in (hosts.first, hosts.second):
+        assert_is_locked_out(machine, old_files)
+        assert not any(map(machine.has, old_codes))
+    for name in (*SHARED, TOKEN_FILE):
+        assert hosts.first.read(name) == hosts.second.read(name), name
+    assert certificate_authority.read_authority(hosts.first.path(SECRETS)).fingerprint == parse_code(code).fingerprint
+    assert hosts.first.read(ADMIN_TOKEN).strip() not in output + str(hosts.first.commands + hosts.second.commands)
+    assert "have no valid token: collector-stolen-222222." in output
+    for task in ("destinations at their services: ops", "admin-ann (admin)", "collector-web-202401", "backup"):
+        assert task in output
+
+
+def test_a_collector_keeps_the_name_to_which_its_idempotency_keys_belong(hosts):
+    hosts.join(hosts.rotate())
+
+    assert Tokens(hosts.first.path(TOKEN_FILE)).find(collector_token(hosts.first)).name == "collector-0a1b2c"
+    added = token_cache_file.load(hosts.second.path(COPY))[f"added/{digest_of(collector_token(hosts.second))}"]
+    assert added.token.name == "collector-second-111111"
+
+
+def test_a_joining_host_revokes_the_collectors_that_it_has_admitted_during_the_split(hosts):
+    def admit(name):
+        entries = token_cache_file.load(hosts.second.path(COPY)).values()
+        token_cache_file.save(hosts.second.path(COPY), [*entries, entry_of(name, f"SECRET-{name}", TOKEN_AUTHOR)])
+
+    code = hosts.rotate()
+    admit("during")
+    hosts.join(code)
+    assert not accepts(hosts.second, "SECRET-during")
+
+    admit("afterwards")
+    hosts.second.stopped_units.add(UNIT)
+    hosts.join(code)
+    assert accepts(hosts.second, "SECRET-afterwards")
+
+
+def test_a_host_can_join_after_it_has_made_secrets_of_its_own_by_mistake(hosts):
+    code = hosts.rotate()
+    hosts.run(hosts.second)
+
+    hosts.join(code)
+
+    assert hosts.first.read(TOKEN_FILE) == hosts.second.read(TOKEN_FILE)
+    assert accepts(hosts.second, collector_token(hosts.second))
+
+
+def test_a_code_from_a_host_with_the_old_secrets_is_not_reported_as_a_rotation(hosts):
+    hosts.site.open("collector")
+
+    output = hosts.join(hosts.run(hosts.first, "--code").stdout)
+
+    assert "already had the same secrets" in output
+    assert "refuses the old" not in output
+
+
+def test_an_invited_collector_gets_its_name_again_only_after_its_revocation(site):  # noqa: F811
+    earlier = Inviter(parse_code(site.open("collector")), "k" * 32).redeem()["token"]
+    name = site.tokens.find(earlier).name
+
+    def name_after_joining():
+        secret = Inviter(parse_code(site.invite("collector")), "k" * 32).redeem(earlier)["token"]
+        return site.tokens.find(secret).name
+
+    assert name_after_joining() != name
+    revocation = TokenEntry(site.tokens.find(earlier), ids.new_id(), "admin", is_revoked=True)
+    site.cluster.entries[revocation.name] = revocation
+    site.tokens.apply(site.cluster.entries.values())
+    assert name_after_joining() == name
+
+
+def test_the_admin_token_alone_changes_nothing_else_and_restarts_no_host(hosts):
+    old_files = hosts.first.files()
+
+    hosts.join(hosts.rotate("--admin-token --yes"))
+
+    for machine in (hosts.first, hosts.second):
+        assert [ADMIN_TOKEN] == [name for name in SHARED if old_files[name] != machine.read(name)]
+        assert accepts(machine, hosts.first.read(ADMIN_TOKEN))
+        assert not accepts(machine, "SECRET-admin")
+        assert accepts(machine, "SECRET-stolen")
+        assert f"systemctl stop {UNIT}" not in machine.commands
+    assert hosts.first.read(TOKEN_FILE) == hosts.second.read(TOKEN_FILE)
+
+
+@pytest.mark.parametrize(("setting", "effect"), [("", "writes do not pause"), ("min_in_sync = 2", "writes pause")])
+def test_the_plan_tells_the_effects_and_changes_nothing_without_consent(hosts, setting, effect):
+    hosts.first.append(CONFIG, f"[storage]\n{setting}\n")
+    hosts.first.serve(f"{SECOND}:{PORT}")
+    before = hosts.first.files()
+
+    assert not hosts.run(hosts.first, "--dry-run").stdout
+    plan = hosts.run(hosts.first, "", typed="n\n", exit_code=1).stderr
+
+    assert effect in plan
+    assert ", ".join(["admin", "collector-0a1b2c", *INVITED]) in plan
+    assert before == hosts.first.files()
+
+
+def test_a_joining_host_hands_over_the_searches_if_the_first_could_not_write(hosts):
+    hosts.second.append(CONFIG, "[storage]\nmin_in_sync = 2\n")
+    hosts.second.serve(ADDRESS)
+
+    hosts.join(hosts.rotate())
+
+    admin = Tokens(hosts.second.path(TOKEN_FILE)).find(hosts.second.read(ADMIN_TOKEN).strip())
+    hosts.second.client.hand_over_searches.assert_called_once_with("admin", admin.name)
+
+
+def test_the_list_names_the_heartbeat_and_a_certificate_of_the_operator(hosts):
+    keys = {
+        ("alerts", "heartbeat_url"): "https://beat.example/",
+        ("facade", "tls_cert"): "a",
+        ("facade", "tls_key"): "b",
+    }
+    hosts.first.rewrite(CONFIG, edited(hosts.first.read(CONFIG), keys))
+    hosts.first.serve()
+
+    output = hosts.run(hosts.first).stderr
+
+    assert "heartbeat" in output
+    assert "tls_key" in output
+
+
+def test_a_single_host_prints_no_code(hosts):
+    old_files = hosts.first.files()
+    hosts.first.serve()
+
+    assert not hosts.run(hosts.first).stdout
+
+    assert_is_locked_out(hosts.first, old_files)
+
+
+def test_a_host_that_would_not_start_again_is_not_stopped(hosts):
+    hosts.first.append(CONFIG, '[security]\nadmin_token_file = "admin-token"\n')
+
+    assert "admin_token_file" in hosts.run(hosts.first, exit_code=1).stderr
+    assert f"systemctl stop {UNIT}" not in hosts.first.commands
+
+
+def test_a_wrong_code_changes_no_secret(hosts, monkeypatch):
+    old_ca = certificate_authority.read_authority(hosts.first.path(SECRETS))
+    code = hosts.rotate()
+
+    assert "needs a code from `threefold rotate`" in hosts.refusal(hosts.site.invite("host"))
+    assert "another certificate" in hosts.refusal(replace(parse_code(code), fingerprint=old_ca.fingerprint).text())
+    assert "rotate --join" in hosts.site.join(code, "", exit_code=1)
+    with monkeypatch.context() as patches:
+        patches.setattr(routes, "JoinGrant", lambda **fields: fields | {"files": {"secrets.json": "{}"}})
+        assert "tampered" in hosts.refusal(code)
+
+    used = hosts.run(hosts.first, "--code").stdout
+    Inviter(parse_code(used), "o" * 32).redeem()
+    assert "it has the cluster's secrets" in hosts.refusal(used)
+
+
+def test_a_host_takes_neither_older_secrets_nor_those_of_another_cluster(hosts):
+    hosts.site.open("collector")
+    hosts.run(hosts.second)
+    assert "older secrets" in hosts.refusal(hosts.run(hosts.first, "--code").stdout)
+
+    for machine, cluster_id in ((hosts.first, "a" * 32), (hosts.second, "b" * 32)):
+        write_roster(machine.path(DATA), replace(read_roster(machine.path(DATA)), cluster_id=cluster_id))
+    assert "not in the cluster" in hosts.refusal(hosts.run(hosts.first, "--code").stdout)
+
+
+def kills(machine, run, monkeypatch):
+    """Kill `run` before each of its changes in turn, on the same files. Yields after each kill."""
+    saved = machine.path("/").with_name("saved")
+    shutil.copytree(machine.path("/"), saved)
+    replace_file = Path.replace
+
+    def counted_replace(path, target):
+        if path.is_relative_to(machine.path("/")):
+            machine._count_change()
+        return replace_file(path, target)
+
+    monkeypatch.setattr(Path, "replace", counted_replace)
+    for fatal_change in itertools.count(1):
+        for folder in (SETTINGS, DATA):
+            machine.delete(folder)
+            shutil.copytree(saved / folder.lstrip("/"), machine.path(folder))
+        machine.fatal_change = fatal_change
+        with suppress(Killed):
+            run()
+            assert fatal_change > 4
+            return
+        yield
+
+
+@pytest.mark.slow
+def test_a_rerun_completes_after_a_kill_at_each_step_on_the_first_host(hosts, monkeypatch):
+    old_files = hosts.first.files()
+    for _ in kills(hosts.first, lambda: hosts.run(hosts.first), monkeypatch):
+        assert parse_code(hosts.run(hosts.first).stdout)
+        assert_is_locked_out(hosts.first, old_files)
+
+
+@pytest.mark.slow
+def test_a_rerun_completes_after_a_kill_at_each_step_of_a_join(hosts, monkeypatch):
+    old_files = hosts.first.files()
+    hosts.rotate()
+    codes = []
+
+    def join_with_a_new_code():
+        codes.append(hosts.run(hosts.first, "--code").stdout)
+        hosts.join(codes[-1])
+
+    for _ in kills(hosts.second, join_with_a_new_code, monkeypatch):
+        if hosts.second.read(ADMIN_TOKEN) != old_files[ADMIN_TOKEN]:  # Then `rotate --code` would work here.
+            assert all(hosts.first.read(name) == hosts.second.read(name) for name in SHARED)
+        hosts.join(codes[-1])
+        assert_is_locked_out(hosts.second, old_files)
+        assert hosts.first.read(TOKEN_FILE) == hosts.second.read(TOKEN_FILE)
+
+
+@pytest.mark.slow
+def test_a_rerun_completes_after_a_kill_at_each_step_for_the_admin_token(hosts, monkeypatch):
+    first = hosts.first
+    for _ in kills(first, lambda: hosts.run(first, "--admin-token --yes"), monkeypatch):
+        hosts.run(first, "--admin-token --yes")
+        assert not accepts(first, "SECRET-admin")
+        assert accepts(first, first.read(ADMIN_TOKEN))
+        assert len(IN_FILE) == len(tokens.read(first.path(TOKEN_FILE)))
+
+
+def test_a_replaced_ca_is_dropped_but_other_certificates_and_other_clusters_are_kept(hosts, tmp_path):
+    first = hosts.first
+    current = certificate_authority.read_authority(first.path(SECRETS))
+    earlier = certificate_authority.ensure_authority(tmp_path / "earlier").pem
+    issued = current.issue(["proxy.test"], certificate_authority.BEGINS, certificate_authority.NEVER)
+    of_proxy = issued.removesuffix(current.pem).partition("-----END PRIVATE KEY-----\n")[2]
+    first.write(collector_service.CERTIFICATES, earlier + of_proxy)
+
+    untrust_replaced_ca.replace_cluster_ca(first, LocalHost(first, ""))
+    assert current.pem + of_proxy == first.read(collector_service.CERTIFICATES)
+
+    first.write(collector_service.CERTIFICATES, earlier)
+    first.write(collector_service.ENVIRONMENT, "FACADE_URL=https://elsewhere.test:5443\n")
+    untrust_replaced_ca.replace_cluster_ca(first, LocalHost(first, ""))
+    assert earlier == first.read(collector_service.CERTIFICATES)
