@@ -17,11 +17,13 @@ SOURCES = {
         "functions/sum stages/extract"
     ),
     "common/query/message_kinds": "duration_field_names classify_record http_requests",
+    "nodes/query/evaluation": "message_kinds error_dimensions",
+    "nodes/query/shortcuts": "normalised_errors",
     "nodes/query/shortcuts/message_kind_counts": "stored_format number_column_encoding",
     "nodes/storage/segments/index": "normalised_texts",
 }
 # KIND_RULES, the version of the rules for levels, and the digest of SOURCES
-RECORDED = (2, 5, "70de31fc1438cc71")
+RECORDED = (2, 5, "6d563f547f2c54bd")
 ADVICE = (
     "The code behind stored kinds has changed. If any line can now get another kind, service, host, level or duration, "
     "or if the layout differs, raise KIND_RULES, so that nodes rebuild them. Then set RECORDED to {}."
