@@ -163,8 +163,8 @@ class AlertWorld:
         requests: how many of each type were sent.
     """
 
-    def __init__(self, hosts=HOSTS):
-        self.hosts = hosts
+    def __init__(self, hosts=()):
+        self.hosts = hosts = hosts or HOSTS  # It is looked up now, because the fixture `one_host` replaces it.
         self._origins = itertools.count(3, 2)
         self.receivers, self.logs = Receivers(), {host: ModelLog(self, host, next(self._origins)) for host in hosts}
         self.is_full, self.skew_ms = False, dict.fromkeys(self.hosts, 0)
