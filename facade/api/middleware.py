@@ -215,7 +215,10 @@ def on_error(request: falcon.Request, response: falcon.Response, error: Threefol
         request.context.is_abandoned = True
         log.info("request abandoned by its client", status=CLIENT_CLOSED)
     elif _is_logged(request, error):
-        if status >= HTTPStatus.INTERNAL_SERVER_ERROR:
+        # A restart or the end of a split causes these for a moment. Clients retry, and the status reports an outage.
+        if isinstance(error, UnavailableError | OutcomeUnknownError):
+            log.warning("request failed", status=status, reason=error)
+        elif status >= HTTPStatus.INTERNAL_SERVER_ERROR:
             log.error("request failed", status=status, reason=error)
         else:
             log.info("request refused", status=status, reason=error)

@@ -64,7 +64,7 @@ def test_every_response_says_where_its_time_went(system, http):
         ((REGISTRY, OTHER_REGISTRY), "kill", "no registry answers"),
     ],
 )
-def test_a_request_that_nobody_answered_is_503(system, http, broken, how, message):
+def test_a_request_that_nobody_answered_is_503(system, logged, http, broken, how, message):
     """The client learns when to retry, and under which id its message may be stored, if it may be."""
     for address in broken:
         getattr(system.transport, how)(address)
@@ -78,6 +78,7 @@ def test_a_request_that_nobody_answered_is_503(system, http, broken, how, messag
     assert message in posted.json["message"]
     assert (how == "cut") == ("uuid" in posted.json)
     assert "uuid" not in read.json
+    assert {"warning"} == {line["log_level"] for line in logged if line["event"] == "request failed"}
 
 
 def test_a_defect_is_500_without_details(system, logged):
