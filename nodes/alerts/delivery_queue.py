@@ -104,6 +104,8 @@ class DeliveryQueue:
             self._backlogs[delivery.notification.rule].put(QueuedDelivery(delivery, loop_time(), is_unsent=is_unsent))
         else:
             self._backlogs[delivery.notification.rule].remove(delivery)
+            if delivery.is_refuted:
+                self._review.note_refuted(delivery)
 
     def release(self, delivery: StoredDelivery) -> None:
         """Let a delivery be sent now, because the commit that stores it has succeeded."""

@@ -68,6 +68,7 @@ class StoredDelivery(Struct, kw_only=True, omit_defaults=True):
         may_lack_matches: it reports an absence, and was made while a host was missing; see `split_review.py`.
         may_have_arrived: a split may have caused it, and an attempt to send it has begun.
         arrived_in_split: a split may have caused it, and a side without a majority has delivered it.
+        is_refuted: it was dropped, because the log shows that only a split has caused it.
     """
 
     notification: Notification
@@ -92,6 +93,7 @@ class StoredDelivery(Struct, kw_only=True, omit_defaults=True):
     may_lack_matches: bool = False
     may_have_arrived: bool = False
     arrived_in_split: bool = False
+    is_refuted: bool = False
 
     @property
     def key(self) -> DeliveryKey:

@@ -106,6 +106,12 @@ class SplitReview:
         """Record whether a side without a majority has delivered a suspect, which is evidence for that side."""
         delivery.arrived_in_split = self._side.lacks_majority and self._is_suspect(delivery)
 
+    def note_refuted(self, firing: StoredDelivery) -> None:
+        """Remember to drop the end of a firing that this evaluator or, just after a merge, another one has dropped."""
+        earlier = self._refuted.get(firing.subject)
+        may_have_arrived = firing.may_have_arrived or bool(earlier and earlier.may_have_arrived)
+        self._refuted[firing.subject] = _Refuted(loop_time(), may_have_arrived)
+
     def _is_suspect(self, delivery: StoredDelivery) -> bool:
         rule = self._sender.find_rule(delivery)
         if not (rule and delivery.is_firing) or delivery.had_values:
@@ -168,8 +174,7 @@ class SplitReview:
         is_last = not queued or queued[-1] is refuted
         if is_last and self._still_fires(firing):
             return Verdict.HOLD
-        earlier = self._refuted.get(firing.subject)
-        may_have_arrived = firing.may_have_arrived or bool(earlier and earlier.may_have_arrived)
-        self._refuted[firing.subject] = _Refuted(loop_time(), may_have_arrived)
+        firing.is_refuted = True
+        self.note_refuted(firing)
         log.info("a firing is withheld, because only a network split caused it", rule=firing.notification.rule)
         return Verdict.DROP

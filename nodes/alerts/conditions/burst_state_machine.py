@@ -111,6 +111,17 @@ def add_window(group: GroupState, rule: Rule, window: FiringWindow, event: Burst
     _transition(group, event)
 
 
+def continues_alert(group: GroupState, rule: Rule, announced_ms: int) -> bool:
+    """Check whether the group's running burst belongs to an open alert, whose first window ended at `announced_ms`.
+
+    After a split, a side finds the burst that the other side has announced. It finds the latest windows first, so
+    it takes them for a new burst. The burst is new only if the announced one is known, and has ended before it.
+    """
+    if phase_of(group) is not BurstPhase.FIRING or not group.bursts or _reports_each_window(rule):
+        return False
+    return not time_range_sets.contains(group.bursts[:-1], announced_ms - 1)
+
+
 def keep_firing(group: GroupState, steps: Span) -> None:
     """Continue a burst without a new announcement, because the group also fires at `steps` under the edited rule.
 

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from common.alerts.notifications import Notification, Occasion, drop_texts
 from common.alerts.rules import Group, Rule, RuleKind
+from nodes.alerts.conditions import burst_state_machine
 from nodes.alerts.conditions.base import Condition
 from nodes.alerts.conditions.state import ConditionState, GroupState, MatchRange, digest
 from nodes.alerts.delivery_ledger import GroupKey
@@ -112,6 +113,10 @@ class RuleNotifier:
         # `fired_ms` is when the cooldown began, and 0 outside one. The clock may have been set back since.
         if abs(now_ms - group.fired_ms) >= rule.cooldown_ms:
             group.fired_ms = 0
+
+        # Another evaluator may have announced this burst already, with another window and so with another id.
+        if last and group.has_unreported and burst_state_machine.continues_alert(group, rule, last.to_ms):
+            group.clear_unreported()
 
         # `unfinished` has the bursts whose matches are not counted yet. If such a burst is already over, its
         # announcement waits for that count, so that its start and its end go out together.

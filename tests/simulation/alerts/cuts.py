@@ -60,6 +60,11 @@ class CutTrial:
         sent = self.world.receivers.pagers["webhook"].notifications.values()
         return {(body["rule"], "".join(body["group"].values()).partition(":")[0]) for body in sent}
 
+    def webhook_occasions(self, rule):
+        """The occasion of each notification of a rule that the webhook has got."""
+        sent = self.world.receivers.pagers["webhook"].notifications.values()
+        return [body["occasion"] for body in sent if body["rule"] == rule]
+
     async def run_host(self, host, logger):
         """Log as a host and its collector do, for ever. `logger` captures the lines of the watch."""
         addresses = {other: f"{other}:5000" for other in self.world.hosts}

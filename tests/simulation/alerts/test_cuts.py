@@ -23,6 +23,7 @@ def assert_alerts(trial, expected):
         pytest.param(1, "abc", "c", 240, marks=SLOW),  # It hands its deliveries over.
         pytest.param(2, "abc", "b", 700, marks=SLOW),
         pytest.param(3, "abc", "a", 95, marks=SLOW),
+        pytest.param(30, "abc", "b", 300, marks=SLOW),  # One evaluator drops the false firings, the other their ends.
         (4, "bc", "c", 100),
         pytest.param(5, "bc", "b", 400, marks=SLOW),
     ],
@@ -39,6 +40,7 @@ async def test_only_the_host_that_was_cut_off_is_reported_and_so_are_its_errors(
         rules = ["hosts", "collectors"] if seconds > 180 else ["hosts"]
         assert_alerts(trial, {(rule, victim): ENDED for rule in rules})
         assert {("errors", ""), *((rule, victim) for rule in rules)} == trial.webhook_groups()
+        assert ["firing", "resolved"] == trial.webhook_occasions("hosts")
 
 
 @SLOW

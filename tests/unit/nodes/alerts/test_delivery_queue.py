@@ -535,3 +535,13 @@ async def test_an_end_that_nothing_could_identify_is_settled_without_a_request()
 
     assert "delivered" == keyless.state
     assert [] == ops.requests
+
+
+@in_virtual_time
+async def test_the_end_of_a_firing_that_another_evaluator_has_refuted_is_not_sent():
+    async with running() as ops:
+        ops.queue.adopt(delivery(1, state="gathered", is_refuted=True))
+        ops.queue.adopt(delivery(2, host="web", state="gathered", is_refuted=True, may_have_arrived=True))
+        await ops.add(end(3), end(4, host="web"))
+
+        assert [[4]] == ops.requests

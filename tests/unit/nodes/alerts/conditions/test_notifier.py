@@ -5,9 +5,11 @@ from msgspec.structs import replace
 
 from common.alerts.notifications import Occasion
 from common.alerts.rules import Retirement
-from nodes.alerts.conditions import any_match, notification_builder, sources
+from nodes.alerts.conditions import any_match, burst_state_machine, notification_builder, sources
+from nodes.alerts.conditions.burst_state_machine import BurstEvent, FiringWindow
 from nodes.alerts.conditions.notification_builder import RuleNotifier
 from nodes.alerts.conditions.state import ConditionState, GroupState, MatchRange
+from nodes.alerts.conditions.tracing_rows_to_messages import Row
 from tests.unit.nodes.alerts.conditions.rules import DB, MINUTE, START, WEB, condition, rule_of, tally
 
 ABSENT = rule_of(absent_ms=MINUTE, remind_ms=5 * MINUTE)
@@ -335,3 +337,24 @@ def test_an_erasure_spares_a_firing_group_without_a_window_and_the_waiting_notif
 
     assert watcher.groups[DB].is_firing
     assert [DB] == [waiting.group for waiting in watcher.state.closing]
+
+
+def bursting(rule, *minutes):
+    """A condition in which DB has fired in the windows of these minutes, each of which has begun a burst."""
+    watcher = condition(rule)
+    group = watcher.groups[DB] = GroupState(DB)
+    for minute in minutes:
+        if group.is_firing:
+            burst_state_machine.end_burst(group)
+        steps = START + minute * MINUTE, START + (minute + 1) * MINUTE
+        burst_state_machine.add_window(group, rule, FiringWindow(steps, steps, Row(1, (), ())), BurstEvent.FIRES)
+    return watcher
+
+
+@pytest.mark.parametrize(("every_ms", "minutes", "firings"), [(MINUTE, [3], 0), (MINUTE, [0, 3], 1), (0, [3], 1)])
+def test_a_burst_that_the_other_side_of_a_split_has_announced_does_not_fire_again(every_ms, minutes, firings):
+    """A second burst does, and so does each window of a plain threshold."""
+    rule = rule_of(above=0, window_ms=MINUTE + every_ms, every_ms=every_ms)
+    told = due(bursting(rule, 0))
+
+    assert firings == len(due(bursting(rule, *minutes), told=told))
