@@ -215,13 +215,7 @@ def on_error(request: falcon.Request, response: falcon.Response, error: Threefol
         request.context.is_abandoned = True
         log.info("request abandoned by its client", status=CLIENT_CLOSED)
     elif _is_logged(request, error):
-        # A restart or the end of a split causes these for a moment. Clients retry, and the status reports an outage.
-        if isinstance(error, UnavailableError | OutcomeUnknownError):
-            log.warning("request failed", status=status, reason=error)
-        elif status >= HTTPStatus.INTERNAL_SERVER_ERROR:
-            log.error("request failed", status=status, reason=error)
-        else:
-            log.info("request refused", status=status, reason=error)
+        _log_failure(error, status)
 
     # Write the body, and add the headers that tell the client how to recover.
     set_error(request, response, error, **extra_members)
@@ -247,6 +241,16 @@ def on_defect(request: falcon.Request, response: falcon.Response, error: Excepti
     if _is_logged(request, error):
         log.error("unexpected exception in a request", exc_info=error)
     set_problem(request, response, 500, "internal error")
+
+
+def _log_failure(error: ThreefoldError, status: int) -> None:
+    # A restart or the end of a split causes these for a moment. Clients retry, and the status reports an outage.
+    if isinstance(error, UnavailableError | OutcomeUnknownError):
+        log.warning("request failed", status=status, reason=error)
+    elif status >= HTTPStatus.INTERNAL_SERVER_ERROR:
+        log.error("request failed", status=status, reason=error)
+    else:
+        log.info("request refused", status=status, reason=error)
 
 
 def _is_logged(request: falcon.Request, error: Exception) -> bool:
