@@ -143,7 +143,9 @@ def test_a_facade_follows_the_tokens_of_the_cluster_and_keeps_a_copy(assemble, t
     assert cluster.poll in repeated
     assert component_wiring.OwnerBinder.return_value.poll in repeated
     assert tmp_path / "data" == component_wiring.ClusterTokens.call_args.args[2].parent
-    assert cluster.warnings == component_wiring.StatusCollector.call_args.kwargs["auth_warnings"]
+    cluster.warnings.return_value = ["the tokens cannot be read"]
+    auth_warnings = component_wiring.StatusCollector.call_args.kwargs["auth_warnings"]
+    assert auth_warnings() == ["the tokens cannot be read"]
     facade.http.simulate_get("/v1/topics", headers={"Authorization": "Bearer secret"})
     cluster.require_current.assert_called_once()
 

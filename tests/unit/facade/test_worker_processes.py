@@ -84,13 +84,13 @@ def test_a_worker_dies_with_its_parent_takes_signals_and_exits_with_the_outcome_
     calls = Mock(**{"os.fork.return_value": 0, "work.side_effect": error})
     exit_process = Mock(side_effect=SystemExit)
     calls.os.configure_mock(_exit=exit_process)
-    for name in ("os", "signal", "process"):
+    for name in ("os", "signal", "process_setup"):
         monkeypatch.setattr(worker_processes, name, getattr(calls, name))
     with pytest.raises(SystemExit):
         worker_processes.run(1, calls.work)
     calls.work.assert_called_once()
     exit_process.assert_called_once_with(code)
-    calls.process.die_with_parent.return_value.assert_called_once()
+    calls.process_setup.die_with_parent.return_value.assert_called_once()
     calls.signal.signal.assert_any_call(signal.SIGTERM, calls.signal.SIG_DFL)
     masks = [call.args[0] for call in calls.signal.pthread_sigmask.call_args_list]
     assert masks == [calls.signal.SIG_BLOCK, calls.signal.SIG_UNBLOCK]

@@ -169,7 +169,7 @@ def enter(monkeypatch):
         "logs",
         "tracing",
         "gc",
-        "startup",
+        "fast_startup",
         "signal",
         "discard_output",
         "_open_standard_streams",
@@ -268,7 +268,7 @@ def test_sigterm_and_a_hangup_let_a_launcher_clean_up(monkeypatch):
 )
 def test_a_program_raises_its_limit_on_descriptors_as_far_as_it_may(monkeypatch, logged, soft, hard, raised, warns):
     limits = []
-    for name in ("logs", "tracing", "gc", "startup", "signal"):
+    for name in ("logs", "tracing", "gc", "fast_startup", "signal"):
         monkeypatch.setattr(process_setup, name, Mock())
     for name in ("stdin", "stdout", "stderr"):
         monkeypatch.setattr(sys, name, io.TextIOWrapper(io.BytesIO(), encoding="ascii"))

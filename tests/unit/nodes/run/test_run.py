@@ -129,7 +129,7 @@ def run_logging_node(monkeypatch, hosts, tmp_path):
     parts = {
         "PipelinedTransport": Mock(return_value=transport),
         "Server": Mock(return_value=Mock(serve=serve)),
-        "allocator": Mock(),
+        "malloc_tuning": Mock(),
         "threads": Mock(),
         "sys": Mock(),
     }
