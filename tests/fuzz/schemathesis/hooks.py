@@ -35,10 +35,10 @@ def keep_wrong_times_wrong(_context, case, _kwargs):
 
 
 @schemathesis.hook("before_call")
-def keep_chunks_valid(_context, case, _kwargs):
-    """JSON Schema counts 1.0 as an integer, but no collector sends that."""
+def keep_integers_valid(_context, case, _kwargs):
+    """JSON Schema counts 1.0 as an integer, but no collector and no joining host sends that."""
     is_positive = case.meta and case.meta.generation.mode.is_positive
-    if is_positive and case.operation.path == "/v1/collect" and isinstance(case.body, dict):
+    if is_positive and case.operation.path.startswith(("/v1/collect", "/v1/join")) and isinstance(case.body, dict):
         case.body = json.loads(json.dumps(case.body), parse_float=lambda _: 1)
 
 
@@ -167,10 +167,11 @@ def keep_tokens_and_searches_valid(_context, case, _kwargs):
 
 @schemathesis.hook("before_call")
 def keep_dsn_keys_valid(_context, case, _kwargs):
-    """The description has neither the declared topics nor the grammar of services and origins."""
+    """The description has neither the declared topics nor the grammar of services and origins. A key must be new."""
     is_positive = case.meta and case.meta.generation.mode.is_positive
     if is_positive and case.operation.path.startswith("/v1/dsn-keys/") and isinstance(case.body, dict):
-        valid = {"service": "shop", "topic": "default", "origins": []}
+        case.path_parameters["key_name"] = f"key-{uuid.uuid4().hex[:12]}"
+        valid = {"service": "shop", "topic": "default", "origins": [], "sha256": uuid.uuid4().hex * 2}
         case.body.update({name: valid[name] for name in valid.keys() & case.body.keys()})
 
 
