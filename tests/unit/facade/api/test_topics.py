@@ -134,6 +134,9 @@ def test_a_limited_token_cannot_tell_that_other_topics_exist(facade, method, pat
         assert "covert" not in actual
         statuses.add(responses[0].status_code)
 
+    if path.startswith("/api/{project}/"):  # Sentry's routes take only the key of a DSN, and no token.
+        assert {401} == statuses
+        return
     assert 401 not in statuses
     assert max(statuses) < 500
     if path in ("/v1/ca", "/v1/hosts", "/v1/join", "/v1/join/check"):  # These hosts have no CA.
