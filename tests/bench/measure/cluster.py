@@ -6,6 +6,7 @@ from contextlib import ExitStack
 from statistics import median
 
 from scripts.shared.load_generator import Writers
+from tests.bench.measure import plain_posts
 from tests.bench.measure.host import SENDERS, MeasuredHost, check, kill
 from tests.bench.measure.ingestion import send
 from tests.bench.measure.logs import MixedLogs
@@ -24,12 +25,14 @@ def measure(run):
         eventually(lambda: _members(hosts[0]) == HOSTS, timeout_s=LONGEST_S, explain=lambda: "members are missing")
         small = send(run, hosts, logs, requests=120, size=10)
         large = send(run, hosts, logs, requests=10, size=1_000)
+        posts = plain_posts.measure(run, hosts[0])
         gaps_ms = []
         for number in range(run.rounds):  # The hosts survive in turn, because only one has the leading registry.
             _start_missing(hosts)
             gaps_ms.append(_gap_ms(hosts, hosts[number], f"trial{number}"))
     return {
         "three hosts": {"pushes of 10": small, "pushes of 1,000": large},
+        "plain posts to three hosts": posts,
         "failover": {"runs": len(gaps_ms), "median_ms": median(gaps_ms), "longest_ms": max(gaps_ms)},
     }
 

@@ -9,6 +9,7 @@ import msgspec
 import psutil
 
 from scripts.installer.host import setup_command
+from tests.bench.measure import plain_posts
 from tests.bench.measure.host import (
     COMMAND_S,
     POST,
@@ -30,6 +31,7 @@ def measure(run):
         host.start()
         return {
             "single posts": send(run, [host], logs, requests=500, size=1),
+            "plain posts to one host": plain_posts.measure(run, host),
             "pushes of 10": send(run, [host], logs, requests=400, size=10),
             "pushes of 100": send(run, [host], logs, requests=80, size=100),
         }

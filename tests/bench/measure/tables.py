@@ -60,6 +60,14 @@ def _summary(figures):
     )
 
 
+def _plain_posts(figures):
+    rows = {"one host": figures["plain posts to one host"], "three nodes": figures["plain posts to three hosts"]}
+    return markdown(
+        ["`POST /facade` a second", "one client", "32 clients"],
+        *([name, by_clients["1"], by_clients["32"]] for name, by_clients in rows.items()),
+    )
+
+
 def _load(rate):
     return "idle" if rate == "0" else f"{rate} lines a second"
 
@@ -196,6 +204,7 @@ def _sizing(figures):
 
 TABLES = {  # the function of each, and the figures that it needs
     "summary": (_summary, "backlog"),  # in the README
+    "plain posts": (_plain_posts, "plain posts to one host", "plain posts to three hosts"),  # in the README
     "one host": (_one_host, "backlog"),
     "backlog": (_backlog, "backlog"),
     "views": (lambda figures: _times("view, one run", figures["views"]), "views"),
