@@ -231,6 +231,18 @@ def test_the_path_of_the_two_requests_is_short():
     assert sum((ROOT / file).read_text().count("\n") for file in files) <= 2_500
 
 
+def test_the_page_of_the_two_requests_quotes_real_code():
+    """Each excerpt follows the link to its file, where its lines stand in the same order."""
+    page = (ROOT / "docs/internals/requests.md").read_text()
+    excerpts = re.findall(r"\]\(\.\./\.\./(\S+\.py)\)[^\n\]]*\n\n```python\n(.*?)```", page, re.DOTALL)
+
+    assert 0 < len(excerpts) == page.count("```python")
+    for file, excerpt in excerpts:
+        remaining_lines = map(str.strip, (ROOT / file).read_text().splitlines())
+        for line in excerpt.splitlines():
+            assert line.strip() in remaining_lines, file
+
+
 def test_features_of_the_facade_build_only_on_queries_and_ingestion():
     """The one exception is the preview of a digest, which shows Changes."""
     features = {f"facade.{name}" for name in FEATURES}
