@@ -47,7 +47,10 @@ class ClockSkew:
         return bool(self.refusal) or ids.time_ms(message_id) - self._now_ms() > CLOCKS_MS
 
     def note_stored(self, request: Append) -> None:
-        """A stored message with the current time shows that the clocks agree again. An old record shows nothing."""
+        """Forget the refusal if the nodes have stored a message with the current time, so the clocks agree again.
+
+        A request that has only old messages proves nothing, because nodes accept those from a fast clock too.
+        """
         if self._refusal and self._now_ms() - ids.time_ms(max(ids_of(request.messages))) < CLOCKS_MS:
             self._refusal = ""
 
@@ -63,23 +66,23 @@ class ClockSkew:
         entries = request.messages
         by_time = sorted(range(len(entries)), key=ids_of(entries).__getitem__)
         outcomes: dict[int, Outcome] = {}
-        # Throughout, by_time[:stored] are stored, and by_time[:refused] contains a message that is ahead.
-        stored = 0
-        refused = len(entries)
-        while refused - stored > 1:
-            middle = (stored + refused) // 2
-            indices = sorted(by_time[stored:middle])
+        # Throughout, by_time[:stored_end] are stored, and by_time[:refused_end] contains a message that is ahead.
+        stored_end = 0
+        refused_end = len(entries)
+        while refused_end - stored_end > 1:
+            middle = (stored_end + refused_end) // 2
+            indices = sorted(by_time[stored_end:middle])
             half = _with_only(request, indices)
             try:
                 appended = send(half)
             except AheadError:
-                refused = middle
+                refused_end = middle
             except UnavailableError as error:
-                outcomes |= {index: write_error(entries[index].id, failures, error) for index in by_time[stored:]}
+                outcomes |= {index: write_error(entries[index].id, failures, error) for index in by_time[stored_end:]}
                 break
             else:
                 outcomes.update(zip(indices, outcomes_in(half.messages, appended), strict=True))
-                stored = middle
+                stored_end = middle
         # A message that has no outcome yet is the oldest one that is ahead, or a later one.
         return [
             outcomes.get(index) or self._error_for_future_message(entry, failures, refusal)

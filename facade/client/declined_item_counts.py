@@ -74,6 +74,7 @@ class _DailyTotals:
         self._last_entry: DeclinedEntry | None = None
 
     def add(self, key: ItemKey, count: int, now_ms: int) -> None:
+        """Add `count` items to the row of `key`, or to the row OTHERS if there is no room for a new row."""
         if key not in self._rows:
             row_bytes = len(msgspec.json.encode(key)) + ROW_OVERHEAD_BYTES
             if self._bytes + row_bytes <= ROWS_BYTES:
@@ -115,7 +116,7 @@ class DeclinedCounts:
 
     def save(self) -> None:
         """Store the totals that have changed. If no node answers, the next call tries again."""
-        for key, totals in list(self._totals.items()):
+        for topic_and_day, totals in list(self._totals.items()):
             if not totals.is_saved:
                 totals.is_saved = True  # An `add` during the write resets this.
                 try:
@@ -124,8 +125,10 @@ class DeclinedCounts:
                     totals.is_saved = False
                     log.debug("the counts of declined items were not saved", reason=error)
                     return
+
+            # The totals of a past day cannot change any more, so they leave memory once they are saved.
             if totals.is_saved and totals.day < self._now_ms() // DAY_MS:
-                del self._totals[key]
+                del self._totals[topic_and_day]
 
     def entries(self, timing: Timing) -> list[DeclinedEntry]:
         """Return the totals of all processes and topics that have not expired. Raises ServiceError."""

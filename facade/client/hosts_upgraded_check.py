@@ -12,10 +12,11 @@ REPORT_S = 3.0  # A node that does not answer within this time counts as down.
 
 
 def require(client: Client, feature: Feature, what: str) -> None:
-    """Raise RequestError if a logging node or a messages node lacks a feature. `what` names the thing that needs it.
+    """Raise RequestError if a logging node or a messages node runs a release without `feature`.
 
-    A node that is down cannot be asked, and must not keep users from working. So whatever is stored must also make an
-    earlier release fail clearly, as it must after a rollback.
+    `what` names the thing that needs the feature, for the error message. A node that does not answer passes the check,
+    so that an outage does not keep users from working. The caller must therefore store its data in a form on which an
+    earlier release fails clearly, which a rollback requires anyway.
     """
 
     def lacks_feature(address: str) -> bool:

@@ -100,18 +100,24 @@ class Posts:
         return self._clock() - self._last_post_s < RECENT_S
 
     def _store_together(self, posts: Sequence[Submission[Message]], timing: Timing) -> Iterable[Outcome]:
+        """Store the messages of several concurrent posts with one request, and return the outcome of each."""
         entries = tuple([post.item for post in posts])
         contexts = tuple([post.context for post in posts])
         request = Append(entries=entries, contexts=contexts, fresh=True)
         return self.store(request, posts[-1].began_s, timing, self.send)  # the youngest post has the last deadline
 
     def _store_alone(self, entry: Message, timing: Timing) -> Outcome:
+        """Store one message with a request of its own, without waiting for other posts."""
         request = Append(entries=(entry,), arrived_ms=self.arrived_ms([entry.id] if entry.key else []), fresh=True)
         (outcome,) = self.store(request, self._clock(), timing, self.send)
         return outcome
 
     def store(self, request: Append, began_s: float, timing: Timing, send: Send) -> Iterable[Outcome]:
-        """Store the messages of a request that began at `began_s`, and return the outcome of each."""
+        """Store the messages of a request that began at `began_s`, and return the outcome of each.
+
+        `send` delivers a request to a node, and appends each failed attempt to the list that it is given. If the nodes
+        refuse the request because a message is ahead of their clocks, the other messages are still stored.
+        """
         failures: list[PeerError] = []
         try:
             return outcomes_in(request.messages, send(request, began_s, failures, timing))
@@ -132,7 +138,11 @@ class Posts:
         policy: RetryPolicy | None = None,
         progress: Progress | None = None,
     ) -> Appended:
-        """Send messages to any logging node. `LogClient.ask` describes the arguments and the errors."""
+        """Send messages to any logging node, failing over to the next one, and return the node's reply.
+
+        `began_s` is when the write began, and `progress` tells for how much of the time since then writes have stalled.
+        Each failed attempt is appended to `failures`. `LogClient.ask` describes the other arguments and the errors.
+        """
         progress = progress or self._progress
         # Time spent in a queue counts against the deadline, but never so much that no attempt is left.
         waited_s = min(progress.stalled_s(began_s), self._policy.deadline_s - self._policy.attempt_timeout_s)
@@ -151,9 +161,14 @@ class Posts:
         return appended
 
     def arrived_ms(self, keyed_ids: Sequence[str]) -> int:
-        """Return the arrival time to send: now if a message with a key is dated over CLOCKS_MS ago, and else 0."""
+        """Return the `arrived_ms` for a request, given the ids of its messages that have an idempotency key.
+
+        Nodes remember a key for a period that normally begins at the time in its message's id, which 0 stands for. If a
+        message is backdated by over CLOCKS_MS, the period must begin now instead, so this returns the current time.
+        """
         now_ms = self._now_ms()
-        return now_ms if keyed_ids and now_ms - ids.time_ms(min(keyed_ids)) > CLOCKS_MS else 0
+        is_backdated = bool(keyed_ids) and now_ms - ids.time_ms(min(keyed_ids)) > CLOCKS_MS
+        return now_ms if is_backdated else 0
 
 
 def log_fields(contexts: Sequence[RequestContext]) -> dict[str, list[str]]:

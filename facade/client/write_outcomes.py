@@ -63,7 +63,9 @@ class Acknowledgements(Struct, frozen=True):
     def __iter__(self) -> Iterator[Acknowledgement]:
         sent_as = ids_of(self.entries)
         stored_as = self.appended.stored_as or sent_as
-        return map(Acknowledgement, stored_as, repeat(self.appended.node), map(ne, stored_as, sent_as))
+        # A message is stored under another id if an earlier request has already stored it under its idempotency key.
+        are_replayed = map(ne, stored_as, sent_as)
+        return map(Acknowledgement, stored_as, repeat(self.appended.node), are_replayed)
 
 
 def acknowledged(outcome: Outcome) -> Acknowledgement:

@@ -102,10 +102,13 @@ def redeem(services: InvitationServices, request: falcon.Request, response: falc
 
 
 def _name_to_reuse(cluster: ClusterTokens, fingerprint: str) -> str:
-    """Return the name of the invited collector's previous token if no valid token has it any more, and otherwise "".
+    """Return the name of a collector's previous token, so that its new token can have the same name.
 
-    Idempotency keys belong to a token's name. Under a new name, a request that the collector could not finish before
-    its token was revoked might be stored twice.
+    `fingerprint` identifies the previous token. The result is "" if no invitation has created that token, or if a valid
+    token has its name.
+
+    The name matters because idempotency keys are scoped by it. Under a new name, a request that the collector could not
+    finish before its token was revoked might be stored twice.
     """
     valid_names = {token.name for token in cluster.tokens.current()}
     for entry in cluster.entries.values():

@@ -162,6 +162,7 @@ class ResponseTask:
             self.close_on_finish = True  # Otherwise the client would take the next response for a part of this one.
 
     def _upgrade(self, messages: Stream) -> None:
+        """Accept a WebSocket that will send `messages`. The application finds this method in its environment."""
         self._websocket_messages = messages
 
     def _serve_websocket(self, messages: Stream) -> None:

@@ -31,7 +31,7 @@ class PeerWatch:
         self._clock = clock
         self._own_address_due_s = clock()
         self._warning_due_s: dict[str, float] = {}  # by the address of each host that is down
-        self._silent_s: dict[str, float] = {}  # when each host was last silent
+        self._last_silent_s: dict[str, float] = {}  # by address
         self._has_logged_side = False  # since hosts began to be down
 
     def check(self, roster: Roster, silent: Collection[str]) -> None:
@@ -41,16 +41,20 @@ class PeerWatch:
             self._own_address_due_s = now_s + OWN_ADDRESS_EVERY_S
             log.info("this host is in a cluster", cluster_host=roster.own)
 
+        # A host that has just gone down gets its first warning after DOWN_S. One that is back loses its due time.
         down = [host for host in roster.active if host in silent and host != roster.own]
         self._warning_due_s = {host: self._warning_due_s.get(host, now_s + DOWN_S) for host in down}
-        self._silent_s = {
-            host: now_s if host in silent else self._silent_s.get(host, -math.inf) for host in roster.active
+        self._last_silent_s = {
+            host: now_s if host in silent else self._last_silent_s.get(host, -math.inf) for host in roster.active
         }
 
-        # At the end of a cut, the hosts return one by one. Those that are only just back are not yet of this side.
-        side = {SIDE_FIELD: ",".join(host for host in roster.active if now_s - self._silent_s[host] >= REPEAT_S)}
+        # This host's *side* of a network split is the hosts that it reaches. They must have answered for REPEAT_S,
+        # because at the end of a split the hosts of the other side return one by one.
+        reached = [host for host in roster.active if now_s - self._last_silent_s[host] >= REPEAT_S]
+        side = {SIDE_FIELD: ",".join(reached)}
 
-        # If a cut ends just after the other side's first warning, this line is the only evidence against that.
+        # Log the side once, shortly before the first warning. If the split ends when only the other side has warned,
+        # this line is the only evidence that this host was not down.
         is_warning_near = any(due_s - now_s <= REPEAT_S for due_s in self._warning_due_s.values())
         if is_warning_near and not self._has_logged_side:
             log.info("this host serves without some of the others", **side)

@@ -212,7 +212,7 @@ def disk_warnings(nodes: Sequence[NodeStatus]) -> Iterator[str]:
 
 
 def _is_almost_full(node: NodeStatus) -> bool:
-    """A large disk is not almost full while it has LOW_BYTES free, nor a small one while it has LOW_SHARE."""
+    """True if a node's free space is below both LOW_BYTES and the share LOW_SHARE of its estimated disk size."""
     if node.free_bytes is None:
         return False
     disk_bytes = max(node.free_bytes + node.journal_bytes, DISK_BYTES)  # Nodes do not report the size of their disk.
@@ -367,6 +367,7 @@ def archive_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
 
 
 def archive_concern(text: str) -> Concern:
+    """Attach a subject and a remedy to a warning about the archive. A host that is cut off is expected to have it."""
     return Concern(
         text, "the archive", "Check the bucket, its keys, and that these hosts reach it.", ConcernOrigin.CUT_OFF
     )
@@ -412,10 +413,10 @@ def _node_changes(before: ClusterStatus, after: ClusterStatus) -> Iterator[Chang
         yield "node-down", address, f"node {address} has left"
 
 
-def _node_status_change(last: NodeStatus | None, node: NodeStatus) -> Iterator[Change]:
-    """Yield the change in one logging node's status, if any. `last` is its previous status, or None if it is new."""
+def _node_status_change(previous: NodeStatus | None, node: NodeStatus) -> Iterator[Change]:
+    """Yield the change in one logging node's status, if any. `previous` is None if the node is new."""
     # `status` says whether the node answers this facade: up, suspect or down. `state` is what it says of itself.
-    if last and node.status == last.status and node.state == last.state:
+    if previous and node.status == previous.status and node.state == previous.state:
         return
     if node.status == "down":
         yield "node-down", node.address, f"node {node.address} does not answer"

@@ -41,6 +41,7 @@ class Concern(str):
 
 
 def as_concern(text: str) -> Concern:
+    """Return a Concern unchanged, and give a plain sentence the default subject and remedy."""
     return text if isinstance(text, Concern) else Concern(text)
 
 

@@ -33,12 +33,13 @@ def diagnose(
     down = [node.address for node in nodes if node.state == DOWN]
 
     # Decide which kinds of concerns are only side effects now.
-    explained = {ConcernOrigin.REPEAT}
+    side_effect_origins = {ConcernOrigin.REPEAT}
     if faults or has_late_node:
-        explained.add(ConcernOrigin.OUTAGE)
-    if down and len(down) == len(nodes) - 1:
-        explained.add(ConcernOrigin.CUT_OFF)
-    problems = [_problem(concern, explained) for concern in (*faults, *map(as_concern, sentences))]
+        side_effect_origins.add(ConcernOrigin.OUTAGE)
+    reaches_only_one_node = bool(down) and len(down) == len(nodes) - 1
+    if reaches_only_one_node:
+        side_effect_origins.add(ConcernOrigin.CUT_OFF)
+    problems = [_problem(concern, side_effect_origins) for concern in (*faults, *map(as_concern, sentences))]
 
     # Of the problems with one subject, the first that is no side effect stands for all.
     by_subject: dict[str, StatusProblem] = {}
@@ -56,22 +57,26 @@ def diagnose(
 
 
 def _with_late_report(node: NodeStatus, report: Report | None) -> NodeStatus:
-    """The status shows an unlisted node as down unless it answers at once. But it may only be busy catching up."""
+    """Correct the state of a node that the status shows as down, but whose `report` has arrived since.
+
+    The status shows a node that is not in the registry as down unless it answers at once, although it may only be busy.
+    """
     if report and node.state == DOWN:
         return structs.replace(node, state=str(report.state), reason=report.reason)
     return node
 
 
-def _problem(concern: Concern, explained: Container[ConcernOrigin]) -> StatusProblem:
+def _problem(concern: Concern, side_effect_origins: Container[ConcernOrigin]) -> StatusProblem:
+    """Convert a concern to the form that is sent to nodes. It is a side effect if its origin is among those given."""
     return StatusProblem(
         subject=str(concern.subject)[:SUBJECT_CHARACTERS],
         text=str(concern)[:REASON_CHARACTERS],
         remedy=concern.remedy,
-        is_side_effect=concern.origin in explained,
+        is_side_effect=concern.origin in side_effect_origins,
         is_host_down=concern.origin is ConcernOrigin.HOST_DOWN,
     )
 
 
 def _uptime_s(node: NodeStatus, report: Report, now_ms: int) -> int:
-    """For how long a node has been running. It reports its start by its own clock, which may be wrong."""
+    """Return for how long a node has been running, corrected by how far its clock is ahead of ours."""
     return round((now_ms - report.started_ms) / 1_000 + (node.clock_ahead_s or 0))

@@ -123,6 +123,7 @@ class EnvelopeReceipt:
         return False
 
     def _decline(self, item: EnvelopeItem) -> None:
+        """Count an item that is not stored, and note its category, so that the response tells the SDK to pause it."""
         if category := _CATEGORY_OF_TYPE.get(item.type):
             self._declined_categories.add(category)
         if item.type in _UNCOUNTED_TYPES:

@@ -407,7 +407,10 @@ def _fitted(
 
 
 def _within_room(all_fields: Flat, room_fields: int, room_bytes: int) -> tuple[Flat, list[str]]:
-    """Return the most important fields that fit into the room, and the names of those whose values were truncated."""
+    """Reduce the fields to at most `room_fields` fields and `room_bytes` of JSON, keeping the most important ones.
+
+    Return the remaining fields, and the names of those whose values were truncated.
+    """
     # First the number of fields is limited.
     by_priority = _names_to_keep(all_fields, room_fields)
     kept = set(by_priority)

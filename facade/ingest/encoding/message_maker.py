@@ -328,7 +328,10 @@ class MessageMaker:
     def _encode_in_range(
         self, batch: ParsedBatch, times_ns: list[int], time_range: int, upload: _UploadContext, now_ms: int
     ) -> EncodedBatch:
-        """Encode records whose times are all valid, or all absent, unreadable or in the future, with their ids."""
+        """Encode records whose times are all of one sort, and give each message its id.
+
+        `time_range` says which sort: valid (_VALID), unreadable (_UNREADABLE), in the future (_FUTURE), or else absent.
+        """
         # A time that cannot go into the id is kept as a field.
         members = batch.fields
         batch_type = EncodedBatch

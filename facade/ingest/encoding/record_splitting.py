@@ -150,7 +150,8 @@ class Divider:
     def _repeated_fields(self, text: str, fields: Mapping[str, Any], leaves: list[Leaf]) -> dict[str, Any]:
         """Choose the small fields that every part after the first repeats, including the record's level."""
         repeated, _ = self._choose_fitting_fields(leaves, min(self._free_bytes, self._limits.message_bytes // 8))
-        # the level is in the text, whose start later parts lack
+
+        # The level may be stated only at the start of the text, which later parts lack. They then get it as a field.
         if (level := level_of(text, fields)) and not level_of("", repeated):
             repeated.setdefault("level", level)
         return repeated
@@ -188,7 +189,8 @@ class Divider:
             size = _encoded_bytes(name, value)
 
             # Lower sorts first. All small fields count as equally large, so that importance decides among them.
-            priority = (max(size, SMALL_BYTES), not IMPORTANT.fullmatch(name))
+            importance_rank = 0 if IMPORTANT.fullmatch(name) else 1
+            priority = (max(size, SMALL_BYTES), importance_rank)
             candidates.append((priority, index, size))
 
         # Take the fields in that order, skipping any that no longer fits.

@@ -91,7 +91,10 @@ class Masker:
         return ParsedBatch.of(records) if records else batch.as_parsed()
 
     def masked_records(self, batch: DecodedBatch, *, has_random_keys: bool = False) -> list[LogRecord] | None:
-        """All records of a batch, masked. A subclass may return None if it knows that none of them changes."""
+        """Return all records of a batch, masked. A subclass may return None if it knows that none of them changes.
+
+        `has_random_keys` says that the idempotency keys are random, and so cannot contain a secret.
+        """
         records = []
         for record in batch.records():
             checkpoint()
@@ -181,12 +184,13 @@ class Masker:
 
         The result has a (name, value) for each field of each group, in the same order. See `nested_masking`.
         """
-        # Each line of a private key may be a value of its own, as in the source lines of a frame.
+        # Each line of a private key may be a value of its own, as in the source lines of a frame. Add such lines to
+        # the secrets that are already known, which are masked wherever they appear.
         texts = (value for group in groups for name, value in group.items() if name and isinstance(value, str))
-        known = self._copies_of_defaults
+        known_secrets = self._copies_of_defaults
         if key_lines := [line for text in _paced(texts) for line in self._known_secrets(text)]:
-            known = Copies([*known.values, *key_lines])
-        search = _RecordSecrets(self._masks, groups, [], known)
+            known_secrets = Copies([*known_secrets.values, *key_lines])
+        search = _RecordSecrets(self._masks, groups, [], known_secrets)
         return [search.masked_leaves(group.items()) for group in _paced(groups)]
 
     def safe_cut(self, text: str, cut: int) -> int:

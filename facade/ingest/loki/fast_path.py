@@ -130,7 +130,7 @@ class PushShortcut(PushReader):
         yield from self._flush_then()
 
     def _flush_then(self, *items: Item) -> Iterator[Item]:
-        """Yield the batch of fully encoded records, if there are any, and then `items`, which keeps the order."""
+        """Yield the records that were encoded so far as one batch, and then `items`, so that they stay in order."""
         if self._finished.texts:
             yield self._finished
             self._finished = FinalBatch()
@@ -146,16 +146,16 @@ class PushShortcut(PushReader):
         if _is_faster_by_column(batch):
             yield from self._flush_then(self.read_batch(batch))
             return
-        others = 0
+        general_lines = 0
         for row, record in enumerate(batch.records()):
             if not row % STEP_LINES:
                 checkpoint()
             if self._add_simple(record, stream):
                 continue
-            others += 1
+            general_lines += 1
 
             # More than one line in SIMPLE_PER_GENERAL was not simple, and enough lines remain to be worth a batch.
-            if others * SIMPLE_PER_GENERAL > row and count - row >= SHORTEST_BATCH:
+            if general_lines * SIMPLE_PER_GENERAL > row and count - row >= SHORTEST_BATCH:
                 yield from self._flush_then(self.read_batch(batch.between(row, count)))
                 return
             yield from self._convert_general(record, stream)
@@ -174,6 +174,7 @@ class PushShortcut(PushReader):
         yield from self._flush_then(record)
 
     def _may_have_secret(self, record: PushedRecord, text: str, fields: str) -> bool:
+        """Check whether a record may need masks, by its pushed line and by its encoded `text` and `fields`."""
         if not self.may_need_masks:
             return False
         line = record.push.line

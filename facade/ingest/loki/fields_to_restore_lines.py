@@ -545,7 +545,11 @@ def _structure(parts: tuple[str, ...]) -> LineStructure | None:
     `parts` alternate between a text and the end of a key, such as `":"`.
     """
     checkpoint()
-    literals = [text + key_end for text, key_end in zip(parts[::2], (*parts[1::2], ""), strict=True)]
+
+    # A *literal* is all that stands between two values: a text and its key end. The last text has no key end.
+    texts = parts[::2]
+    key_ends = (*parts[1::2], "")
+    literals = [text + key_end for text, key_end in zip(texts, key_ends, strict=True)]
     if (members := restoring_pushed_lines.sample_members(literals)) is None:
         return None
     return LineStructure(literals, members)

@@ -514,10 +514,10 @@ def _are_all_exact(timestamps: list[Any]) -> bool:
 
 
 def _resolve_label_conflicts(fields: list[Members], name: str, label: object, renamed: str) -> Iterator[int]:
-    """Resolve, in place, the fields that have the same name as a label. Yield the rows that need the general code.
+    """Resolve, in place, each row's field that has the same `name` as a label, whose value is `label`.
 
-    A field that repeats the label's value is removed. One that contradicts it is renamed to `renamed`, unless that is
-    "".
+    A field that repeats the label's value is removed. One that contradicts it gets the name `renamed`, if that is not
+    empty. Yield the rows for which neither applies, because they must be parsed one by one.
     """
     for row in rows_with(fields, name):
         value = fields[row][name]
@@ -622,18 +622,22 @@ def _complete_serilog_rows(
     innermost texts, and `names` are the field names of all records.
     """
     fields = cast("list[Members]", batch.fields)
-    rows = set(unfinished)
-    no_level = [row for row, name in enumerate(batch.time_fields) if name == SERILOG_TIME and "@l" not in fields[row]]
+    unfinished_rows = set(unfinished)
+    without_level = [
+        row for row, name in enumerate(batch.time_fields) if name == SERILOG_TIME and "@l" not in fields[row]
+    ]
     other_names = (names - {"@l"}) | batch.shared.keys()
     if any(map(may_state, other_names)):  # another field may state the level
-        return rows.union(no_level)
+        return unfinished_rows.union(without_level)
 
     # A record whose text may name a level is unfinished. All others get the level `info` right here.
-    rows.update(no_level[index] for index in log_levels.texts_that_may_name_level(picked(texts, no_level)))
-    rows.update(special.logfmt.intersection(no_level))  # the level must follow the fields of logfmt
-    for row in set(no_level) - rows:
+    unfinished_rows.update(
+        without_level[index] for index in log_levels.texts_that_may_name_level(picked(texts, without_level))
+    )
+    unfinished_rows.update(special.logfmt.intersection(without_level))  # the level must follow the fields of logfmt
+    for row in set(without_level) - unfinished_rows:
         fields[row] = {**fields[row], "level": log_levels.INFO}
-    return rows
+    return unfinished_rows
 
 
 def _may_depend_on_flattening(batch: ParsedBatch, names: Collection[str]) -> bool:

@@ -52,7 +52,11 @@ def failure_fields(
 
 
 def unit_of(container_id: str, known: Mapping[str, Any]) -> str:
-    """The value of FAILED_UNIT for a container, given the fields of a record about it."""
+    """Return the name under which a container's failure is reported in FAILED_UNIT, such as `container web`.
+
+    `known` are the fields of a record about it. A suffix that is new for each run becomes `*`, so all runs share a
+    name.
+    """
     name = str(known.get(COLLECTED_NAME) or known.get("PODMAN_NAME") or container_id[:SHORT_ID_CHARACTERS])
     return CONTAINER_UNIT + _GENERATED.sub("*", name[:NAME_CHARACTERS])
 

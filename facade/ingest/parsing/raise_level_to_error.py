@@ -34,7 +34,13 @@ def error_level(known: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def crash_level(stored_text: str, logged_text: str, known: Mapping[str, Any]) -> dict[str, Any]:
-    """Like `error_level`, but empty unless the logged text is a runtime's crash report."""
-    if not crash_reports.is_report(without_colours(logged_text)) or log_levels.level_of(stored_text, known) in _SEVERE:
+    """Return the field that makes a runtime's crash report an error, such as {"level": "error"}.
+
+    `logged_text` is what the program has printed, and `stored_text` and `known` are the record's text and fields.
+    Return {} if that is not a crash report, or if the record already is an error.
+    """
+    if not crash_reports.is_report(without_colours(logged_text)):
+        return {}
+    if log_levels.level_of(stored_text, known) in _SEVERE:
         return {}
     return error_level(known)

@@ -679,7 +679,8 @@ class LineReader:
     def _resolve_repeated_hour(self, record: LogRecord, time: object) -> object:
         """Disambiguate a local time from the hour that repeats when summer time ends, using the record's own time."""
         self._take_syslog_time(record)
-        if type(time) is not int or not record.time:  # only a time in UTC is still a text
+        # A local time has been parsed to an int by now. A time that is still a text is in UTC, and so is unambiguous.
+        if type(time) is not int or not record.time:
             return time
         return in_repeated_hour(time, ns_of(record.time), self._timestamps.zone)
 
@@ -789,7 +790,8 @@ def _merged_without_collisions(
     known = flat_labels | fields
     for name, value in leaves_of(members):
         stored_name = name_beside(known, name, value)
-        if stored_name not in known:  # else a field has this value already
+        # A name that is already known is returned only if it has this same value, which need not be stored twice.
+        if stored_name not in known:
             fields[stored_name] = known[stored_name] = value
     return fields
 

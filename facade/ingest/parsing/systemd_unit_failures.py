@@ -152,7 +152,10 @@ class FailureReader:
 
 
 def _docker_restart_fields(values: Mapping[str, str], known: Mapping[str, Any]) -> dict[str, Any]:
-    """The fields for Docker's line about a restart by policy, which it does not log after `docker stop`."""
+    """Return the fields that label a container as failed, for Docker's line that says it is restarting it.
+
+    `values` were parsed from the line, and `known` are the record's fields. A requested stop or restart gives {}.
+    """
     if known.get(STOP_REQUESTED) or known.get("manualRestart") in (True, "true"):
         return {}
     status = container_failures.status_in(values["exit_status"])
@@ -171,7 +174,12 @@ def _with_unit(reported_name: str, known: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _reported_name(unit: str, known: Mapping[str, Any], cgroup: str = "") -> str:
-    """The value of FAILED_UNIT. A container inside the control group of a service is reported as that service."""
+    """Return the name under which the failure of a unit is reported in FAILED_UNIT.
+
+    A container's own scope is reported as that container, whose name comes from the record's fields, `known`. The
+    control group `cgroup` is examined only if `unit` is empty, so a container inside a service is reported as that
+    service. A generated part of a name becomes `*`.
+    """
     if container_id := container_failures.id_in(unit or cgroup):
         return container_failures.unit_of(container_id, known)
     return _GENERATED.sub("*", unit[:UNIT_CHARACTERS])

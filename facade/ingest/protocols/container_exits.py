@@ -71,8 +71,9 @@ def _episodes(indexes: list[int], entries: Sequence[Entry], time_ns: Callable[[A
     for index in indexes:
         if episode:
             previous = entries[episode[-1]]
-            is_later = time_ns(entries[index]) - time_ns(previous) > PAUSE_NS
-            if is_later or previous["PODMAN_EVENT"] == "start" or len(episode) >= 2 * len(_EVENTS_OF_EXIT):
+            follows_pause = time_ns(entries[index]) - time_ns(previous) > PAUSE_NS
+            is_full = len(episode) >= 2 * len(_EVENTS_OF_EXIT)
+            if follows_pause or previous["PODMAN_EVENT"] == "start" or is_full:
                 yield episode
                 episode = []
         episode.append(index)
@@ -128,7 +129,10 @@ def _shows_stop(events: list[Entry], died_position: int) -> bool:
 
 
 def _belongs_to_service(event: Entry) -> bool:
-    """True if systemd runs the container, and so reports its failure. podman-compose sets this label in any case."""
+    """True if a systemd unit runs the container, in which case systemd itself reports its failure.
+
+    The label PODMAN_SYSTEMD_UNIT shows that. But podman-compose sets it even without systemd, so its value is ignored.
+    """
     labels = str(event.get("PODMAN_LABELS"))
     return '"PODMAN_SYSTEMD_UNIT":' in labels and '"PODMAN_SYSTEMD_UNIT":"podman-compose@' not in labels
 
@@ -141,4 +145,4 @@ def _add_failure(entry: Entry, status: int | None, *, is_restarted: bool, is_out
     )
     if "level" in added:  # dockerd's own text has `level=`, so use a name that outranks that.
         added["levelname"] = added.pop("level")
-    entry.update(added | entry)
+    entry.update(added | entry)  # Of equal names, the entry's own value wins.

@@ -205,7 +205,11 @@ class Inference:
     def _in_original_order(
         self, batch: DecodedBatch, objects: list[dict[str, Any]], singles: set[int]
     ) -> Iterator[Inferred | DecodedBatch]:
-        """Yield the rows of a batch in order: those in `singles` converted one by one, and the others as slices."""
+        """Yield the records of a batch in order, replacing the rows that need a conversion of their own.
+
+        `singles` are the indexes of those rows, and `objects` are the JSON objects that the batch was made from. The
+        rows between them are yielded as slices of the batch.
+        """
         count = len(objects)
         start = 0
         for row in sorted(singles):

@@ -145,6 +145,7 @@ def _decode_protobuf(request: bytes) -> Iterator[Item]:
 
 def protobuf_resource_fields(item: Raw) -> dict[str, Any]:
     """Return the fields `resource.*` for an encoded ResourceLogs, ResourceSpans or ResourceMetrics."""
+    # Field 1 is the resource. If it is repeated, protobuf merges its occurrences, which joining their bytes does too.
     encoded = b"".join(protobuf.fields(item, 1))
     return _resource(_attributes(protobuf.decode(_RESOURCE, encoded, resource_pb2.Resource.DESCRIPTOR)))
 

@@ -59,7 +59,7 @@ def count_by_service(signal: Signal, content_type: str | None, body: bytes) -> C
             resources = otlp.json_resources(body, signal.resources)
             fields_of = otlp.json_resource_fields
         else:
-            resources = protobuf.fields(body, 1)
+            resources = protobuf.fields(body, 1)  # Field 1 of every request is its list of resources.
             fields_of = otlp.protobuf_resource_fields
         for resource in resources:
             counts[_service_of(fields_of(resource))] += counter.count(resource, signal.levels)
@@ -86,7 +86,10 @@ class _ItemCounter:
 
 
 def _json_children(message: Raw, level: Level) -> Iterator[Raw]:
-    """Yield the messages in some members of a JSON object. Each member is a single message, or a list of them."""
+    """Yield the messages one level below a JSON message, from the members that `level` names.
+
+    A name may be in camelCase or snake_case. The data of a metric is a single object, and all other members are lists.
+    """
     spellings = dict.fromkeys([*level, *map(otlp.snake_case, level)])
     for member in json_decoding.members(message, *spellings).values():
         if json_decoding.kind(member) == b"{" and level is _METRIC_DATA:

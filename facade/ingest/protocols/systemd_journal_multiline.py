@@ -69,7 +69,8 @@ def join_entries(
 def _in_recent_groups(values: Sequence[Any], groups: Sequence[Sequence[int]]) -> set[int]:
     """Return the indexes in those groups of journal entries whose last entry is at most PAUSE_NS old."""
     # The time of the last value stands for the present, so that the result depends only on the input.
-    now_ns = next(filter(None, map(_time_ns, reversed(values))), 0)
+    times_from_end = map(_time_ns, reversed(values))  # A value that is not a journal entry has the time 0.
+    now_ns = next(filter(None, times_from_end), 0)
     recent = set[int]()
     for indexes in groups:
         last_entry = values[indexes[-1]]
@@ -79,7 +80,10 @@ def _in_recent_groups(values: Sequence[Any], groups: Sequence[Sequence[int]]) ->
 
 
 def _add_to_streams(joiner: StreamJoiner[int], values: Sequence[Any], *, detects: bool) -> None:
-    """Give the joiner the index of each value: as a line of its stream, or as an entry that stands alone."""
+    """Give the joiner the index of each value: as a line of its stream, or as an entry that stands alone.
+
+    `detects` is the setting `detect_formats`, with which the lines of an error from syslog are joined too.
+    """
     errors = _SyslogErrors()
     for index, value in enumerate(values):
         checkpoint()
@@ -133,8 +137,13 @@ class _SyslogErrors:
 
 
 def _label_failures(values: Sequence[Any]) -> list[list[int]]:
-    """Label crashes and requested stops, and return the index groups whose labels later entries may still change."""
-    return [[index] for index in label_stops(values, _time_ns)] + label_exits(values, _time_ns)
+    """Add fields, in place, to the entries about a crash or a requested stop of a systemd unit or a container.
+
+    Return the groups of entries, as indexes into `values`, whose labels a later entry may still change.
+    """
+    undecided_units = [[index] for index in label_stops(values, _time_ns)]
+    undecided_containers = label_exits(values, _time_ns)
+    return undecided_units + undecided_containers
 
 
 def _printed_line(value: Any) -> str:

@@ -229,7 +229,8 @@ def _differ_only_in_parsed_fields(retry: Message, stored: Message, encoder: Fiel
     fields_of_line = _fields_without_times(encoded)
 
     # What only the retry has must come from its text.
-    if not retry_fields - stored_fields <= fields_of_line:
+    only_in_retry = retry_fields - stored_fields
+    if not only_in_retry.issubset(fields_of_line):
         return False
 
     # What only the stored message has must have a name that the text can give.
@@ -273,7 +274,10 @@ def _is_truncated_version(fields: str, stored_fields: dict[str, object]) -> bool
 
 
 def _fields_without_times(fields: str) -> set[tuple[str, str]]:
-    """The fields that are no times, without the suffixes that tell equal names apart."""
+    """Return encoded fields as a set of (name, value as text), so that two messages can be compared.
+
+    Times and notes are left out. A name loses the suffix that tells it from an equal name.
+    """
     named = ((_SUFFIX.sub("", name), value) for name, value in _without_notes(fields).items())
     return {(name, line_of(value)) for name, value in named if not _is_time(name, value)}
 

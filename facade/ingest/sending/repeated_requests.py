@@ -114,7 +114,7 @@ class Repeats:
             self._end_attempt(attempt, delivery)
 
     def _start_attempt(self, attempt: Attempt, delivery: _Delivery, sample: int) -> None:
-        """Add an attempt to a delivery, which is then among the running ones, and not among the remembered ones."""
+        """Add an attempt to a delivery. The delivery then counts as running, and no longer as remembered."""
         self.preparing.discard(attempt.peer)
         if delivery in self._by_age:
             self._forget(delivery)
@@ -164,10 +164,11 @@ class Repeats:
         return self._joinable_delivery(attempt, sample)
 
     def _joinable_delivery(self, attempt: Attempt, sample: int) -> _Delivery | None:
-        """Return a delivery with the same source and body whose clients have left unconfirmed, or None.
+        """Return the earlier delivery that this attempt may be repeating, or None.
 
-        If the attempt's own client has left, any such delivery will do. This method must not wait, so that no other
-        request can take the same delivery.
+        It must have the same source and body. Also, at most one client may get a confirmation: either the delivery's
+        clients have all left without one, or this attempt's own client has left. This method must not wait, so that no
+        other request can take the same delivery.
         """
         for delivery in self._running.get(sample, ()):
             first = delivery.attempts[0]
@@ -258,7 +259,10 @@ def _send_under_earlier_ids(
 
 
 def _keep_ids(delivery: _Delivery, batch: PreparedBatch, outcome: BatchOutcome) -> None:
-    """Keep the ids of a sent batch for a later attempt. If `node` is set too, that attempt need not send anything."""
+    """Save the ids of a sent batch in its delivery, so that a later attempt can reuse them.
+
+    If the whole batch is stored under these ids, also set `delivery.node`, which tells that attempt to send nothing.
+    """
     delivery.item_ids = batch.item_ids()
     # A message with an idempotency key may be stored under another id, from an unrelated request. Only the node knows
     # that id, so such a batch must be sent again.

@@ -104,17 +104,20 @@ def _interpolated(template: str, parameters: object) -> str:
 
 
 def _sdk_of(event: Json) -> str:
+    """Return the name and version of the SDK that has sent the event, such as `sentry.python 2.19.0`."""
     sdk = as_object(event.get("sdk"))
     return f"{as_text(sdk.get('name'))} {as_text(sdk.get('version'))}".strip()
 
 
 def _user_of(event: Json) -> Json:
+    """Return the event's user, without an `ip_address` that only asks the server to fill in the sender's address."""
     user = as_object(event.get("user"))
     return {name: value for name, value in user.items() if (name, value) != ("ip_address", _INFER_ADDRESS)}
 
 
 def _request_of(event: Json) -> dict[str, Any]:
     """Return the HTTP request, with its method and URL first, and with objects in place of lists of pairs."""
+    # The two None values only reserve the first places, because the last fields are dropped if there are too many.
     request = {"method": None, "url": None, **as_object(event.get("request"))}
     for name in ("headers", "cookies", "query_string"):
         if isinstance(request.get(name), list):
@@ -123,5 +126,5 @@ def _request_of(event: Json) -> dict[str, Any]:
 
 
 def _contexts_of(event: Json) -> Json:
-    """Return the contexts, such as the browser or the runtime. That of the trace has fields of its own."""
+    """Return the contexts, such as the browser or the runtime, except `trace`, whose ids get fields of their own."""
     return {name: context for name, context in as_object(event.get("contexts")).items() if name != "trace"}

@@ -37,15 +37,18 @@ def exceptions_of(event: Json) -> list[Json]:
     if exceptions and "stacktrace" in exceptions[-1]:
         return exceptions
 
+    # The last exception has no stack trace, or there is no exception. Attach the trace that was sent separately.
     last = exceptions.pop() if exceptions else {}
     return exceptions + valid_exceptions([{**last, "stacktrace": _separate_stacktrace(event)}])
 
 
 def valid_exceptions(exceptions: list[Json]) -> list[Json]:
+    """Reduce each exception to its known members with the right types, and drop those of which nothing remains."""
     return [valid for exception in exceptions if (valid := _valid_exception(exception))]
 
 
 def valid_breadcrumbs(breadcrumbs: list[Json]) -> list[Json]:
+    """Reduce each breadcrumb to its known members with the right types, and drop those of which nothing remains."""
     return [valid for breadcrumb in breadcrumbs if (valid := _valid_breadcrumb(breadcrumb))]
 
 
@@ -99,6 +102,7 @@ def _valid_breadcrumb(breadcrumb: Json) -> Json:
 
 
 def _texts(members: Json, names: tuple[str, ...]) -> dict[str, str]:
+    """Select the named members as text. One that is missing, or is not a string or a number, becomes empty."""
     return {name: as_text(members.get(name)) for name in names}
 
 

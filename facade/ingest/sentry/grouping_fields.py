@@ -74,9 +74,10 @@ def chain_of(exceptions: list[Json], language: str) -> list[Json]:
     for exception in related:  # The first member of a group comes last, and so replaces the others.
         if (parent := exception.get("mechanism", {}).get("parent_id")) is not None:
             causes_by_parent[parent] = exception
-    if not causes_by_parent:
+    if not causes_by_parent:  # The SDK has sent no tree, so the list already is the chain.
         return related + exceptions[-1:]
 
+    # Walk from the exception that was raised last down to its root cause. `pop` keeps a cycle of ids from looping.
     chain = exceptions[-1:]
     while cause := causes_by_parent.pop(chain[-1].get("mechanism", {}).get("exception_id", 0), None):
         chain.append(cause)
@@ -84,7 +85,11 @@ def chain_of(exceptions: list[Json], language: str) -> list[Json]:
 
 
 def _may_be_cause(exception: Json, language: str) -> bool:
-    """False for what an SDK lists beside the causes, and what a logged trace would not have as its root cause."""
+    """Check whether an exception may be a cause of the one that was raised last.
+
+    SDKs also list suppressed exceptions, the members of JavaScript's AggregateError, and React's component stack. None
+    of these would be the root cause in a logged trace.
+    """
     mechanism = exception.get("mechanism", {})
     is_suppressed = mechanism.get("type") == "suppressed"
     is_aggregated = language == "node" and mechanism.get("source", "").startswith("errors[")
@@ -104,7 +109,10 @@ def as_panic(exception: Json, text: str) -> Json:
 
 
 def _has_recovered(frame: Json, callers: list[Json]) -> bool:
-    """Tell whether the innermost frame of a panic is a deferred function, by its source line or else by its name."""
+    """Guess whether `frame`, the innermost of a Go panic, is the deferred function that has called `recover`.
+
+    Its name or its source line may say so. Without a source line, its `callers` (the outermost first) decide.
+    """
     function = frame.get("function", "")
     if _GO_RECOVERS.search(function):
         return True
@@ -119,26 +127,31 @@ def _has_recovered(frame: Json, callers: list[Json]) -> bool:
 def _frame_of(chain: list[Json], platform: str) -> str:
     """Name the innermost frame of the application, such as `cart.py:total`.
 
-    Without one, the result is "" if nodes can find a library's frame in the printed trace.
+    If the application has no frame, return "" so that nodes take a library's frame from the printed trace. Only if they
+    cannot parse that trace is a library's frame named here. A *place* is the path and function of a frame.
     """
     language = LANGUAGE_OF_PLATFORM.get(platform, "")
-    sent = [frame for exception in chain for frame in reversed(frames_of(exception))]
-    # The language's reader knows which exception is the real cause, and replaces lambdas and minified names.
-    read = raised_in(printed(language, chain, is_whole=True), platform).frames
-    candidates = read or [place_of(language, frame) for frame in sent]
+    sent_frames = [frame for exception in chain for frame in reversed(frames_of(exception))]
+    # Print the trace and parse it again, because the parser finds the real cause, and replaces lambdas and minified
+    # names.
+    parsed_places = raised_in(printed(language, chain, is_whole=True), platform).frames
+    candidates = parsed_places or [place_of(language, frame) for frame in sent_frames]
 
-    # A reader may change a frame's function, but never its path. So the path decides if the function is unknown.
-    in_app = {place_of(language, frame): is_in_app(frame, language) for frame in reversed(sent)}
-    application_paths = {place.path for place, is_own in in_app.items() if is_own}
-    own = (place for place in candidates if in_app.get(place, place.path in application_paths))
-    chosen: Frame | None = next(own, None)
-    if chosen is None and not read:
+    # The parser may change a frame's function, but never its path. So a place that was not sent is judged by its path.
+    in_app = {place_of(language, frame): is_in_app(frame, language) for frame in reversed(sent_frames)}
+    application_paths = {place.path for place, is_application in in_app.items() if is_application}
+    application_places = (place for place in candidates if in_app.get(place, place.path in application_paths))
+    chosen: Frame | None = next(application_places, None)
+    if chosen is None and not parsed_places:
         chosen = next(iter(candidates), None)
     return innermost_among([Raised(frames=[chosen], language=language)]) if chosen else ""
 
 
 def is_in_app(frame: Json, language: str) -> bool:
-    """Follow the SDK's `in_app`, and judge a frame like a logged one if the SDK has not really decided."""
+    """Check whether a frame belongs to the application, and not to a library.
+
+    The SDK's `in_app` decides. If that is missing or is only a default, the frame is judged like one in a logged trace.
+    """
     place = place_of(language, frame)
     # Go's SDK sets `in_app` for all dependencies, and a browser's also for built-in functions, which have no file.
     is_mere_default = place.path.startswith("<") or (language == "go" and bool(_GO_DEPENDENCY.search(place.path)))
@@ -151,7 +164,10 @@ def _variables_of(text: str, level: str, fields: Json, chain: list[Json], langua
     """Return the values of the variables that a fingerprint may have, such as `{{ transaction }}`."""
     raised = chain[-1] if chain else {}
     frames = frames_of(raised)
-    frame = next((frame for frame in reversed(frames) if frame.get("in_app")), frames[-1] if frames else {})
+
+    # The variables about the stack describe the innermost frame of the application, or else the innermost of all.
+    innermost = frames[-1] if frames else {}
+    frame = next((frame for frame in reversed(frames) if frame.get("in_app")), innermost)
     tags = fields.get(names.TAGS)
     return {
         **dict.fromkeys(("type", "error.type"), type_of(language, raised)),
@@ -175,19 +191,21 @@ def _fingerprint_of(given: Sequence[str], variables: Mapping[str, str]) -> str:
     """
     unused = dict(variables)
     parts = []
-    has_own_part = False
+    has_custom_part = False
     for part in given[:FINGERPRINT_PARTS]:
         variable = _VARIABLE.fullmatch(part)
         name = variable[1] if variable else ""
-        has_own_part |= name != "default"
+        has_custom_part |= name != "default"
         parts.append(variables[name] if name == "default" else unused.pop(name, part))
-    if not has_own_part:
+    if not has_custom_part:
         return DEFAULT
 
-    # `<*>` would be a wildcard in the query for this kind.
-    own = " ".join(", ".join(part for part in parts if part != DEFAULT).split()).replace("<*>", "*") or "-"
-    encoded = own.encode(errors="replace")
+    # Join the parts other than the default into one line, and shorten that with a hash if it is too long.
+    custom = ", ".join(part for part in parts if part != DEFAULT)
+    custom = " ".join(custom.split())
+    custom = custom.replace("<*>", "*") or "-"  # `<*>` would be a wildcard in the query for this kind.
+    encoded = custom.encode(errors="replace")
     if len(encoded) > FINGERPRINT_BYTES:
         start = encoded[: FINGERPRINT_BYTES - HASH_CHARACTERS - 1].decode(errors="ignore")
-        own = f"{start}#{hashlib.sha256(encoded).hexdigest()[:HASH_CHARACTERS]}"
-    return f"{DEFAULT}, {own}" if DEFAULT in parts else own
+        custom = f"{start}#{hashlib.sha256(encoded).hexdigest()[:HASH_CHARACTERS]}"
+    return f"{DEFAULT}, {custom}" if DEFAULT in parts else custom

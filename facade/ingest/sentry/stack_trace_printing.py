@@ -25,7 +25,7 @@ _PYTHON_CONTEXT = "\nDuring handling of the above exception, another exception o
 
 def printed(language: str, chain: list[Json], *, is_whole: bool = False) -> str:
     """Print a chain of exceptions, whose root cause comes first. With `is_whole`, no frame is left out."""
-    if len(chain) > PRINTED_EXCEPTIONS:
+    if len(chain) > PRINTED_EXCEPTIONS:  # Keep the first causes, and the exception that was raised last.
         chain = chain[: PRINTED_EXCEPTIONS - 1] + chain[-1:]
     if not is_whole:
         chain = [_with_fewer_frames(exception, PRINTED_FRAMES // len(chain)) for exception in chain]
@@ -54,24 +54,29 @@ def place_of(language: str, frame: Json) -> Frame:
     if language in ("java", "go") and frame.get("module"):
         function = f"{frame['module']}.{function}"
     if language == "node":
+        # Remove the query from a script's URL. The SDK writes `?` for a function without a name.
         path = path.partition("?")[0]
         function = "" if function == "?" else function.replace(".?", ".<anonymous>")
     return Frame(path, function)
 
 
 def _with_fewer_frames(exception: Json, most: int) -> Json:
+    """Return the exception with at most `most` frames, by removing frames from the middle of its stack."""
     frames = frames_of(exception)
     if len(frames) <= most:
         return exception
-    return with_frames(exception, frames[:OUTERMOST_FRAMES] + frames[OUTERMOST_FRAMES - most :])
+    innermost_count = most - OUTERMOST_FRAMES
+    return with_frames(exception, frames[:OUTERMOST_FRAMES] + frames[-innermost_count:])
 
 
 def _heading(language: str, exception: Json) -> str:
+    """Return the line that names an exception, such as `ValueError: bad input`."""
     parts = type_of(language, exception) or "Error", exception.get("value", "")[:MESSAGE_CHARACTERS]
     return ": ".join(filter(None, parts))
 
 
 def _python_lines(language: str, chain: list[Json]) -> Iterator[str]:
+    """Yield a trace as Python prints it: the root cause first, and each exception below its frames."""
     for index, exception in enumerate(chain):
         if index:
             is_explicit = chain[index - 1].get("mechanism", {}).get("source") == "__cause__"
@@ -89,6 +94,7 @@ def _python_lines(language: str, chain: list[Json]) -> Iterator[str]:
 
 
 def _node_lines(language: str, chain: list[Json]) -> Iterator[str]:
+    """Yield a trace in the layout of Node.js: the root cause last, and each exception above its frames."""
     for index, exception in enumerate(reversed(chain)):
         yield ("Caused by: " if index else "") + _heading(language, exception)
         for frame in reversed(frames_of(exception)):
@@ -99,6 +105,7 @@ def _node_lines(language: str, chain: list[Json]) -> Iterator[str]:
 
 
 def _java_lines(language: str, chain: list[Json]) -> Iterator[str]:
+    """Yield a trace as Java prints it: the root cause last, and each exception above its frames."""
     for index, exception in enumerate(reversed(chain)):
         yield ("Caused by: " if index else "") + _heading(language, exception)
         for frame in reversed(frames_of(exception)):
@@ -108,6 +115,7 @@ def _java_lines(language: str, chain: list[Json]) -> Iterator[str]:
 
 
 def _go_lines(language: str, chain: list[Json]) -> Iterator[str]:
+    """Yield a trace in the layout of Go, with the root cause first. A frame is a function above its file."""
     for index, exception in enumerate(chain):
         yield ("Which led to: " if index else "") + _heading(language, exception)
         if exception.get("type") == PANIC:
@@ -119,6 +127,7 @@ def _go_lines(language: str, chain: list[Json]) -> Iterator[str]:
 
 
 def _other_lines(language: str, chain: list[Json]) -> Iterator[str]:
+    """Yield a trace for a language without a layout of its own: the root cause first, each above its frames."""
     for index, exception in enumerate(chain):
         yield ("Which led to: " if index else "") + _heading(language, exception)
         for frame in reversed(frames_of(exception)):

@@ -69,6 +69,8 @@ def fitted_fields(trusted: Mapping[str, str], content: EventContent, shortened: 
     """
     fields: Json = {name: truncated(value, TRUSTED_BYTES) for name, value in trusted.items()}
     plain = _flattened(content.fields)
+
+    # Divide the bytes that the trusted fields leave among the four parts, and fit each part into its share.
     sizes = {
         "plain": _size(plain),
         "stacktrace": _size(content.stacktrace),
@@ -85,6 +87,8 @@ def fitted_fields(trusted: Mapping[str, str], content: EventContent, shortened: 
         _fitted_exceptions(content.exceptions, shares["exception"]),
         _fitted_breadcrumbs(content.breadcrumbs, shares["breadcrumbs"]),
     )
+
+    # Encode the large parts, and name all parts that have lost something.
     losses = shortened | _lost_parts(content._replace(fields=plain), kept)
     large = {
         names.STACKTRACE: kept.stacktrace,
@@ -98,8 +102,10 @@ def fitted_fields(trusted: Mapping[str, str], content: EventContent, shortened: 
 def fair_shares(sizes: Mapping[str, int], total: int) -> dict[str, int]:
     """Divide `total` among things of the given sizes. Small ones get all they need, and large ones an equal share."""
     shares = {}
+    # The smallest come first, so that what they do not need goes to the larger ones.
     for index, name in enumerate(sorted(sizes, key=sizes.__getitem__)):
-        shares[name] = min(sizes[name], total // (len(sizes) - index))
+        remaining_count = len(sizes) - index
+        shares[name] = min(sizes[name], total // remaining_count)
         total -= shares[name]
     return shares
 
@@ -134,13 +140,18 @@ def _fitted_plain(fields: Json, most_fields: int, most_bytes: int) -> Json:
     room_for_texts = most_bytes - (_size(kept) - sum(sizes.values()))
     for name, share in fair_shares(sizes, room_for_texts).items():
         kept[name] = truncated(texts[name], max(share, SHORTEST_VALUE_BYTES), _size)
+
+    # Values are not cut below SHORTEST_VALUE_BYTES, so the last fields may have to go too.
     while kept and _size(kept) > most_bytes:
         kept.popitem()
     return kept
 
 
 def _fair_selection(fields: Json, most: int) -> Json:
-    """Keep at most `most` fields. Each part keeps its first ones, so that a large request leaves room for the tags."""
+    """Keep at most `most` fields, divided fairly among the parts of the event, such as `request` and `tags`.
+
+    Each part keeps its first fields. So a request with many headers still leaves room for the tags.
+    """
     if len(fields) <= most:
         return fields
     names_by_part: dict[str, list[str]] = {}
@@ -157,9 +168,11 @@ def _fitted_exceptions(exceptions: list[Json], most_bytes: int) -> list[Json]:
         return exceptions
     for detail in _DETAILS:
         checkpoint()
-        # The root cause is the first, and the exception that the program saw is the last.
-        outermost = (detail.exceptions + 1) // 2
-        chain = exceptions[:-outermost][: detail.exceptions - outermost] + exceptions[-outermost:]
+        # Keep both ends of the chain: the root cause is the first, and the exception that the program saw is the last.
+        last_count = (detail.exceptions + 1) // 2
+        first_count = detail.exceptions - last_count
+        earlier = exceptions[:-last_count]
+        chain = earlier[:first_count] + exceptions[-last_count:]
         reduced = [_reduced_exception(exception, detail) for exception in chain]
         if _size_as_string(reduced) <= most_bytes:
             return reduced
@@ -169,17 +182,23 @@ def _fitted_exceptions(exceptions: list[Json], most_bytes: int) -> list[Json]:
 def _reduced_exception(exception: Json, detail: _Detail) -> Json:
     """Keep the most useful frames: those of the application before those of libraries, and inner before outer ones."""
     frames = frames_of(exception)
-    by_usefulness = sorted(range(len(frames)), key=lambda index: (frames[index].get("in_app", False), index))[::-1]
+    innermost_first = range(len(frames))[::-1]
+    of_application = [index for index in innermost_first if frames[index].get("in_app")]
+    of_libraries = [index for index in innermost_first if not frames[index].get("in_app")]
+    by_usefulness = of_application + of_libraries
     detailed = set(by_usefulness[: detail.detailed_frames])
     kept = [
         _reduced_frame(frames[index], detail, is_detailed=index in detailed)
         for index in sorted(by_usefulness[: detail.frames])
     ]
+
+    # Shorten the exception's other members, without the frames, which are done.
     reduced: Json = _with_short_values({**exception, "stacktrace": {}}, detail.text_bytes)
     return reduced | {"stacktrace": {"frames": kept}}
 
 
 def _reduced_frame(frame: Json, detail: _Detail, *, is_detailed: bool) -> Json:
+    """Truncate the texts of a frame. It keeps its variables and surrounding source lines only if `is_detailed`."""
     reduced: Json = _with_short_values(
         {name: frame[name] for name in frame if name not in _FRAME_DETAILS}, detail.text_bytes
     )

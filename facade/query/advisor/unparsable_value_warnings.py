@@ -119,7 +119,7 @@ def _find_example(client: Client, query: Query, suspects: Iterable[_Suspect], mu
 
 
 def _with_condition_after(staged: StagedQuery, depth: int, condition: Condition) -> StagedQuery:
-    """The query with a further condition after `depth` stages."""
+    """Return the query with `condition` inserted as a filter after its first `depth` stages."""
     if not depth:
         return replace(staged, condition=And((condition, staged.condition)))
     return replace(staged, stages=(*staged.stages[:depth], Where(condition), *staged.stages[depth:]))

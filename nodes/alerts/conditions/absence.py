@@ -313,6 +313,7 @@ class Absence(Condition):
             self._apply_signs_of_life(group, _Arrivals(streaks, arrivals.messages, arrivals.ids), arrival_span)
 
     def _remember_unconfirmed(self, group: GroupState) -> None:
+        """Remember a group that has shown no sign of life yet. Beyond the limit, forget the least recent such group."""
         self._unconfirmed[group.group] = group
         if len(self._unconfirmed) > MAX_UNCONFIRMED_GROUPS:
             del self._unconfirmed[next(iter(self._unconfirmed))]
@@ -332,7 +333,8 @@ class Absence(Condition):
         if not arrival_span.is_on_time(newest_ms + group.lag_ms):
             # The log does not record lags. So store a group's first one, and one that is found just after a start, or
             # each restart would put off the absence. Other changes wait for the next commit.
-            if not (group.lag_ms and self._has_advanced):
+            is_first_lag = not group.lag_ms
+            if is_first_lag or not self._has_advanced:
                 self.must_store = True
             group.lag_ms = 0 if arrival_span.is_on_time(newest_ms) else arrival_span.to_ms - newest_ms
 

@@ -114,12 +114,16 @@ def add_window(group: GroupState, rule: Rule, window: FiringWindow, event: Burst
 def continues_alert(group: GroupState, rule: Rule, announced_ms: int) -> bool:
     """Check whether the group's running burst belongs to an open alert, whose first window ended at `announced_ms`.
 
-    After a split, a side finds the burst that the other side has announced. It finds the latest windows first, so
-    it takes them for a new burst. The burst is new only if the announced one is known, and has ended before it.
+    After a network split, this node may discover a burst that a node on the other side has already announced. It
+    evaluates the latest windows first, so that burst seems to begin later than it did. The running burst therefore
+    counts as new only if the announced window lies in one of the group's earlier bursts.
     """
     if phase_of(group) is not BurstPhase.FIRING or not group.bursts or _reports_each_window(rule):
         return False
-    return not time_range_sets.contains(group.bursts[:-1], announced_ms - 1)
+    earlier_bursts = group.bursts[:-1]
+    last_announced_ms = announced_ms - 1  # The end of a window is exclusive.
+    announced_burst_has_ended = time_range_sets.contains(earlier_bursts, last_announced_ms)
+    return not announced_burst_has_ended
 
 
 def keep_firing(group: GroupState, steps: Span) -> None:

@@ -47,41 +47,50 @@ class LastingProblems(Condition):
         """The search of such a rule matches nothing."""
 
     def observe_diagnosis(self, diagnosis: Diagnosis, now_ms: int, *, reports_down_hosts: bool) -> None:
-        """Take in what one facade sees. `reports_down_hosts` is False if another rule does that."""
+        """Apply one facade's diagnosis: fire the problems that have lasted, and resolve those that are gone.
+
+        `reports_down_hosts` is False if another rule reports the hosts that are down, so that this one leaves them out.
+        """
         # A time without diagnoses shows neither that a problem has lasted, nor that it is gone.
         if not self._diagnoses or now_ms - self._diagnoses.last_ms > GAP_MS:
             self._diagnoses = _Streak(now_ms, now_ms)
             self._problems = {key: _Streak(now_ms, now_ms) for key, group in self.groups.items() if group.is_firing}
-        step_ms = now_ms - self._diagnoses.last_ms
+        since_last_diagnosis_ms = now_ms - self._diagnoses.last_ms
         self._diagnoses.last_ms = now_ms
 
-        # A problem that another one explains does not begin to fire. But if it fires already, it is not over.
+        # Note each problem that fires already, or that no other problem or rule explains.
         for problem in diagnosis.problems:
             is_explained = problem.is_side_effect or (problem.is_host_down and not reports_down_hosts)
             if self._is_firing((problem.subject,)) or not is_explained:
                 self._note_problem(problem, diagnosis, now_ms)
 
+        # Resolve the firing problems that are gone, and forget the others once they have not been seen for a while.
         for key, streak in list(self._problems.items()):
             if self._is_firing(key):
                 if _is_out_of_sight(self.groups[key], diagnosis):  # That time does not count towards its end.
-                    streak.last_ms = min(streak.last_ms + step_ms, now_ms)
+                    streak.last_ms = min(streak.last_ms + since_last_diagnosis_ms, now_ms)
                 self._end_if_gone(self.groups[key], streak, now_ms)
             elif now_ms - streak.last_ms > GAP_MS:
                 del self._problems[key]
         self._announce_joins(diagnosis.hosts, now_ms)
 
     def shift_clock(self, jump_ms: int) -> None:
+        """Move all remembered times along with a clock that was set forward or back, so that durations stay right."""
         for streak in filter(None, (self._diagnoses, *self._problems.values())):
             streak.first_ms += jump_ms
             streak.last_ms += jump_ms
 
     @property
     def is_settled(self) -> bool:
-        """A new evaluator must watch for the whole duration before it can contradict what receivers were told."""
+        """True once diagnoses have arrived for the rule's whole duration, without a gap.
+
+        Until then, a new evaluator knows too little to contradict the notifications that an earlier one has sent.
+        """
         diagnoses = self._diagnoses
         return diagnoses is not None and diagnoses.last_ms - diagnoses.first_ms >= self.rule.status_ms
 
     def covers(self, group: Group) -> bool:
+        """True if the state of a group is known. A group without a state is quiet, unless it was retired."""
         return group in self.groups or group not in self.retirements
 
     def firing_since_ms(self, group: GroupState) -> int:
@@ -110,10 +119,15 @@ class LastingProblems(Condition):
         group.latest = MatchRange(0, (), min(group.since_ms, now_ms), now_ms + 1)
 
     def _has_lasted(self, streak: _Streak, diagnosis: Diagnosis) -> bool:
-        """True if a problem is due. Hosts differ throughout a rolling restart, so each restart begins the wait anew."""
+        """Check whether a problem has lasted long enough to fire, which is normally the rule's duration.
+
+        If a node has started within that duration, the problem must last MOST_POSTPONEMENT times as long, because the
+        hosts are expected to differ throughout a rolling restart.
+        """
         duration_ms = self.rule.status_ms
         lasted_ms = streak.last_ms - streak.first_ms
-        if 1_000 * diagnosis.uptime_s < duration_ms:
+        has_recent_restart = 1_000 * diagnosis.uptime_s < duration_ms
+        if has_recent_restart:
             return lasted_ms >= MOST_POSTPONEMENT * duration_ms
         return lasted_ms >= duration_ms
 
@@ -128,11 +142,13 @@ class LastingProblems(Condition):
     def _announce_joins(self, hosts: Sequence[HostEntry], now_ms: int) -> None:
         """Queue a notification for each host that is new, or has joined again. The first list is only remembered."""
         known = self.state.hosts
+        # `known` has the `since` of each host by address. That number is at least 0, and rises when a host joins again.
         joined = [host for host in hosts if host.since > known.get(host.address, -1)]
         if not joined:
             return
 
-        # The oldest host has joined nobody. It looks new when its first invitation moves it off the loopback address.
+        # `hosts[0]` has founded the cluster, so it is never announced. It only looks new when its first invitation
+        # moves it off the loopback address.
         if known:
             self.state.closing += [self._join_notification(host, now_ms) for host in joined if host != hosts[0]]
         self.state.hosts = known | {host.address: host.since for host in joined}
@@ -154,6 +170,10 @@ class LastingProblems(Condition):
 
 
 def _is_out_of_sight(group: GroupState, diagnosis: Diagnosis) -> bool:
-    """True if a problem names a silent host. A full disk vanishes from the status when its host stops answering."""
-    wording = f"{group.group[0]} {dict(group.values).get(PROBLEM)}"
+    """Check whether a problem names a host that does not answer, so that nobody can tell whether it is gone.
+
+    For example, a full disk vanishes from the status when its host stops answering.
+    """
+    subject = group.group[0]
+    wording = f"{subject} {dict(group.values).get(PROBLEM)}"
     return any(address in wording for address in diagnosis.silent)

@@ -63,4 +63,5 @@ async def ignored_forms(
 
 
 def _kind_of(form: GroupForm) -> str:
+    """Return the kind of a form, spelled as in marks. The kind is the last of its values, after the rule's group."""
     return classify_record.spelled(form.values[-1] or "")

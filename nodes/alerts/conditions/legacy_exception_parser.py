@@ -216,7 +216,9 @@ def _root_cause(text: str, fields: Mapping[str, object]) -> RootCause | None:
 
 def _parse_any_trace(text: str) -> Raised | None:
     """Parse a stack trace that is plain text, a JSON array, or JSON-escaped. Return None if there is none."""
-    raised = (from_fields.in_array(text, _parse_trace) if text.startswith(('["', "[{")) else None) or _parse_trace(text)
+    is_array = text.startswith(('["', "[{"))
+    raised_in_array = from_fields.in_array(text, _parse_trace) if is_array else None
+    raised = raised_in_array or _parse_trace(text)
     if raised or "\\n" not in text:
         return raised
     for escaped, character in _ESCAPES:  # a logger has appended JSON to its line
@@ -266,9 +268,9 @@ def _frame_name(frame: Frame) -> str:
 
 def _parse_trace(text: str) -> Raised | None:
     """Try each language's parser on a text, and return the first result that has frames, or None."""
-    for marker, read in _READERS:
+    for marker, parse in _READERS:
         if marker in text:
-            raised = read([_shortened(line).rstrip() for line in text.split("\n")])
+            raised = parse([_shortened(line).rstrip() for line in text.split("\n")])
             if raised.frames:
                 return raised
     return None
@@ -297,7 +299,7 @@ def _raised(match: re.Match[str]) -> Raised:
 
 
 def _parse_exception_line(line: str) -> Raised:
-    """A line that is known to be that of an exception, whatever its class is called."""
+    """Split a line that is known to name an exception into its type and message, whatever the type is called."""
     line = line.strip().removesuffix(" {")
     match = _WHOLE_LINE.match(line)
     return Raised(match["type"], match["message"] or "", line) if match else Raised("", line, line)
@@ -333,6 +335,7 @@ def _parse_python(lines: list[str]) -> Raised:
     pending: list[Frame] = []  # those whose exception has not come yet
     is_handling = False  # the next exception was raised while the previous one was handled
     for printed in lines:
+        # The lines inside an ExceptionGroup have a margin with `|`. Without it, a frame is indented as usual.
         margin = _PYTHON_MARGIN.match(printed) if "|" in printed else None
         line = printed[margin.end() :] if margin else printed
         if not (line[:1].isalpha() or line.startswith("_")):
@@ -341,6 +344,7 @@ def _parse_python(lines: list[str]) -> Raised:
         elif line.startswith("During handling"):
             is_handling = True
         elif pending or (margin and group_frames and "Traceback (" not in line):
+            # This line names an exception. The first one is the root cause, unless that was a handled cache miss.
             if line.partition(":")[0].endswith("ExceptionGroup"):  # its causes follow it
                 group_frames[:0] = reversed(pending)
             else:
@@ -368,14 +372,14 @@ def _parse_java_node_or_dotnet(lines: list[str]) -> Raised:
     """Parse a trace of Java, Node.js or .NET. These print the cause last, and each exception above its frames."""
     header_lines: list[str] = []
     cause = ""
-    stacks: list[list[Frame]] = [[]]
+    stacks: list[list[Frame]] = [[]]  # the frames of each exception; each "Caused by" begins a new list
     for line in lines:
         if "at " in line and (frame := _frame_after_at(line)):
             stacks[-1].append(frame)
         elif caused := _CAUSED_BY.match(line):
             cause = line[caused.end() :]
             stacks.append([])
-        elif not stacks[0]:
+        elif not stacks[0]:  # The line is above the first frame.
             header_lines.append(line)
     frames = [frame for stack in reversed(stacks) for frame in stack]
     if not frames:
@@ -434,8 +438,8 @@ def _parse_ruby(lines: list[str]) -> Raised:
     for line in lines:
         frame = _RUBY_FRAME.search(line)
         text = (frame[3] or "") if frame else line
-        if error := _RUBY_ERROR.match(text) or _RAILS_ERROR.search(text):
-            root = _raised(error)
+        if exception_match := _RUBY_ERROR.match(text) or _RAILS_ERROR.search(text):
+            root = _raised(exception_match)
             stacks.append([])
         if frame:
             stacks[-1].append(Frame(frame[1], frame[2]))
@@ -443,8 +447,8 @@ def _parse_ruby(lines: list[str]) -> Raised:
             header_lines.append(line)
     frames = [frame for stack in reversed(stacks) for frame in stack]
     root = root or _exception_above_frames(header_lines)
-    if not root.type and (error := next(filter(None, map(_RUBY_CLASS.search, header_lines)), None)):
-        root = _raised(error)
+    if not root.type and (exception_match := next(filter(None, map(_RUBY_CLASS.search, header_lines)), None)):
+        root = _raised(exception_match)
     return root._replace(frames=frames)
 
 
@@ -464,9 +468,9 @@ def _parse_php(lines: list[str]) -> Raised:
             paths.append(frame[1] or "<internal>")
         elif paths and line.startswith("Next "):
             break
-        elif error := _PHP_ERROR.search(line, max(line.rfind(_MONOLOG_OBJECT), 0)):
-            root = _raised(error)
-            paths = [error["path"]]
+        elif exception_match := _PHP_ERROR.search(line, max(line.rfind(_MONOLOG_OBJECT), 0)):
+            root = _raised(exception_match)
+            paths = [exception_match["path"]]
             functions = []
     if not root.type:  # the file of the first function is unknown
         paths = ["", *paths] if paths else []

@@ -328,7 +328,7 @@ class NewKinds(Condition):
         self._started_ms = self._started_ms or self._now_ms
 
     async def _learn_history(self, tables: Tables) -> None:
-        """Make the forms known that were last read from the log's history, and then read the next part of it."""
+        """Learn the forms in the part of the log's history that was read last, and then read the next part."""
         # The last rows are held back until Match has reported the late records that they may include.
         if self._past.is_read or self._past.is_held:
             return

@@ -109,11 +109,13 @@ def name_before(text: str, position: int) -> str:
     """The name whose value begins at a position, such as `order` in `order=4711`; "" if there is none."""
     before = text[max(position - NAME_CHARACTERS, 0) : position]
     name = before.rstrip("\\\"' :=>#")
-    return _trailing_dotted_name(name) if name != before else ""
+    has_separator = name != before  # such as the `=` between a name and its value
+    return _trailing_dotted_name(name) if has_separator else ""
 
 
 def _trailing_dotted_name(before: str) -> str:
-    """The letters, digits, dots and dashes with which a text ends."""
+    """Return the letters, digits, dots and dashes with which a text ends, such as `db.user` for `set db.user`."""
+    # A regular expression cannot match backwards from the end, so the text is reversed.
     ending = _DOTTED_NAME.match(before[::-1])
     return ending[0][::-1] if ending else ""
 
@@ -147,6 +149,7 @@ def _after_names(expression: re.Pattern[str], text: str) -> Iterator[tuple[str, 
 
 
 def _edits(kind: SecretKind, text: str, span: Span, origin: int) -> Iterator[Edit]:
+    """Yield an edit for each secret part of the value at `span` in the text. Its name begins at `origin`."""
     start, end = span
     for secret_start, secret_end in secret_spans(kind, text[start:end]):
         yield Edit(start + secret_start, start + secret_end, origin)
@@ -234,7 +237,10 @@ def _unquoted_value(name: re.Match[str], kind: SecretKind, start: int) -> Span:
 
 
 def _is_source_code(name: re.Match[str], word: str, before: str) -> bool:
-    """True for a value such as `self.password`, or a variable in a source line of a stack trace."""
+    """True for a value such as `self.password`, or a variable in a source line of a stack trace.
+
+    `word` is the value with any trailing punctuation, and `before` is the text before the matched `name`.
+    """
     if _SOURCE_CODE.match(word):
         return True
 

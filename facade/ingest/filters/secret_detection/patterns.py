@@ -29,6 +29,7 @@ class SecretPattern(NamedTuple):
 
 
 def _pattern(clue: str, expression: str, is_secret: Callable[[str], bool] | None = None) -> SecretPattern:
+    """Build a SecretPattern from an expression in verbose syntax. By default, all but placeholders are secrets."""
     compiled = lazy_regex(expression, re.VERBOSE | re.ASCII)
     return SecretPattern(clue, compiled, is_secret) if is_secret else SecretPattern(clue, compiled)
 
@@ -43,6 +44,7 @@ def _is_login(encoded: str) -> bool:
 
 
 def _is_encoded_key(encoded: str) -> bool:
+    """True if a PEM block that was encoded in Base64 again is a private key, and not a certificate, for example."""
     return b"PRIVATE KEY" in base64.b64decode(encoded[:56])  # These characters hold the whole first line.
 
 
@@ -108,10 +110,12 @@ _ARGUMENT = r"""(?P<value>(?<=['"])[^'"\\\n]{1,256}+(?=['"])|[^\s'"\\-][^\s'"\\]
 
 
 def _option(programs: str, option: str) -> SecretPattern:
-    """The pattern for a password that follows an option of some programs.
+    """Build the pattern for a password that follows a command-line option, as in `redis-cli -h db -a hunter2`.
 
-    A match includes the quote before the program, so that it is not attributed to that one JSON string.
+    `programs` and `option` are regular expressions. A match includes any quote before the program's name. In a command
+    that is a JSON list, the match would otherwise seem to belong to that one string.
     """
+    # Other arguments may precede the option, but not the start of the next command.
     other_arguments = rf"""(?:(?!;[ ]|[ ](?:&&|\||(?:{programs})[ ]))[^\n]){{0,400}}?"""
     return _pattern(
         rf"(?:{programs})[ \"'\\+%].*-",

@@ -54,11 +54,16 @@ _SUFFIX = (
 
 
 def _relaxed(expression: str, separator: str = "_") -> str:
-    """The expression with each underscore replaced by an optional separator."""
+    """Replace each underscore in an expression by an optional separator, so that `api_key` becomes `api_?key`."""
     return expression.replace("_?", "_").replace("_", f"{separator}?")
 
 
 def _at_end(long_names: str, short_names: str) -> re.Pattern[str]:
+    """Build the expression for a name that ends in one of these alternatives, plus any suffixes such as `_2`.
+
+    One of `long_names` may be the end of a longer word. One of `short_names` must not follow a letter, so that `pass`
+    does not match `bypass`.
+    """
     return lazy_regex(rf"(?:{_relaxed(long_names)}|(?<![a-z])(?:{_relaxed(short_names)})){_SUFFIX}{{0,3}}\Z")
 
 

@@ -106,6 +106,8 @@ def looks_random(value: str) -> bool:
         return False
     if any(map(_is_random_word, _WORD.findall(value))):
         return True
+
+    # No single word is random. Letters beside digits still count, except in a name such as `default-token-x7k2p`.
     return bool(_LETTER_BESIDE_DIGIT.search(value)) and not _RESOURCE_NAME.match(value)
 
 
@@ -116,7 +118,8 @@ def _is_random_word(word: str) -> bool:
     if not word.isalpha():
         return not word.isdigit()
     # A name in CamelCase has a capital every five letters or so, and random letters have one much more often.
-    return len(_CAPITAL_IN_WORD.findall(word)) * 4 >= len(word) >= 2 * SHORTEST_TOKEN
+    has_many_capitals = len(_CAPITAL_IN_WORD.findall(word)) * 4 >= len(word)
+    return has_many_capitals and len(word) >= 2 * SHORTEST_TOKEN
 
 
 def _is_secret(kind: SecretKind, value: str) -> bool:

@@ -52,7 +52,9 @@ def select(match: Match[str], draft: Draft) -> str | None:
         """Replace the selected expressions in a clause with their column names."""
         clause = re.sub(_TIME_BUCKET, _bin, clause)
         for name, expression in expressions.items():
-            clause = name.join(re.split(rf"(?i)(?<![\w.(]){re.escape(expression)}(?![\w.])", clause))
+            # Match the expression only as a whole, and not as a part of a longer name or after an opening parenthesis.
+            whole_expression = rf"(?i)(?<![\w.(]){re.escape(expression)}(?![\w.])"
+            clause = name.join(re.split(whole_expression, clause))  # Unlike `re.sub`, this takes the name literally.
         return clause
 
     def clause_items(clause: str) -> list[str]:
@@ -224,18 +226,18 @@ def _label_matcher(name: str, operator: str, value: str, draft: Draft) -> str:
         a=~"x.+"   becomes  a~"^(x.+)$"     because Loki's pattern must match the whole value
     """
     text = quote_masking.content(value)
-    sign = "!" if operator[0] == "!" else ""
+    negation = "!" if operator[0] == "!" else ""
     if not text:
-        return f"{name}=*" if sign else f"-{name}=*"
+        return f"{name}=*" if negation else f"-{name}=*"
     if re.fullmatch(r"[\w/-]+", text):
-        return f"{name}{sign}={text}"
+        return f"{name}{negation}={text}"
     if "~" not in operator:
         return name + operator + value
     if re.fullmatch(r"[\w-]+(?:\|[\w-]+)+", text):
-        return f"{name}{sign}=({text.replace('|', ', ')})"
+        return f"{name}{negation}=({text.replace('|', ', ')})"
     if _matches_empty(text):  # Then Loki also matches a line without the label.
         draft.flag_if_found(f"-{draft.field_for(name)}=*")
-    return f"{name}{sign}~{_regex(f'^({text})$')}"
+    return f"{name}{negation}~{_regex(f'^({text})$')}"
 
 
 def _matches_empty(pattern: str) -> bool:

@@ -157,12 +157,12 @@ def _complex_value(name: str, value: str, draft: Draft) -> str | None:
         return _value_group(name, listed[1], draft)
     if re.fullmatch(_REGEX, value):
         # Lucene matches a whole value or a whole word, by the type of the field. Other tools match any part.
+        # So flag the translation if the log has a value of which the pattern matches only a part.
         field = draft.field_for(name)
         pattern = value[1:-1]
         draft.flag_if_found(f"{field}~{quote_masking.regex(pattern)} {field}!~{quote_masking.regex(f'^({pattern})$')}")
-        if re.search(
-            "[/<@&~#]", quote_masking.revealed(pattern).replace("\\/", "")
-        ):  # a path, or an operator of Lucene
+        without_escaped_slashes = quote_masking.revealed(pattern).replace("\\/", "")
+        if re.search("[/<@&~#]", without_escaped_slashes):  # a path, or an operator of Lucene
             draft.flag_ambiguous()
         return f"{name}~{quote_masking.regex(pattern)}"
     return None
@@ -204,7 +204,9 @@ def _range_comparisons(name: str, text: str) -> str | None:
     opening, low, high, closing = match.groups()
     bounds = ((">=" if opening == "[" else ">", low), ("<=" if closing == "]" else "<", high))
     tests = [name + operator + bound for operator, bound in bounds if bound != "*"]
-    return f"({' '.join(tests)})" if len(tests) > 1 else "".join(tests) or f"{name}=*"
+    if not tests:
+        return f"{name}=*"
+    return tests[0] if len(tests) == 1 else f"({' '.join(tests)})"
 
 
 def value_list(match: Match[str], _draft: Draft) -> str:
