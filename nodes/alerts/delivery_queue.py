@@ -294,7 +294,7 @@ class DeliveryQueue:
                     credible.append(waiting)
                 case Verdict.DROP:
                     self.drop(waiting.delivery)
-                case Verdict.HOLD:
+                case Verdict.HOLD:  # It is reviewed again later, and does not count as failing meanwhile.
                     waiting.turn_s = loop_time() + RECHECK_S
                     waiting.failed_s = None
                     waiting.delivery.error = ""
@@ -355,12 +355,11 @@ class DeliveryQueue:
 
         # If more are due than the flood threshold, send the similar ones together. New kinds have their own threshold.
         batch = [first]
-        flood_threshold, max_messages = self._limits.flood, self._limits.batch
+        flood_threshold = self._limits.flood
+        max_messages = self._limits.batch
         if first.is_new_kind:
-            flood_threshold, max_messages = (
-                new_message_kinds_text.flood_of(self._sender.find_rule(first.delivery)),
-                len(due),
-            )
+            flood_threshold = new_message_kinds_text.flood_of(self._sender.find_rule(first.delivery))
+            max_messages = len(due)
         if len(due) > flood_threshold:
             similar = [waiting for waiting in due if waiting.summary_key == first.summary_key]
             batch = similar[: min(first.max_batch, max_messages)]
@@ -659,12 +658,12 @@ def _in_flight(dispatches: Sequence[Dispatch]) -> Iterator[None]:
     A pager's message may stand for several deliveries. If it fails, only the first counts as attempted. The others get
     `is_unsent` back, so that the changes of a flapping group can still be merged while the pager is down.
     """
-    later = [waiting for dispatch in dispatches for waiting in dispatch.settled[1:] if waiting.is_unsent]
+    merged_unsent = [waiting for dispatch in dispatches for waiting in dispatch.settled[1:] if waiting.is_unsent]
     for dispatch in dispatches:
         for waiting in dispatch.settled:
             waiting.is_unsent = False
     try:
         yield
     finally:
-        for waiting in later:
+        for waiting in merged_unsent:
             waiting.is_unsent = True

@@ -170,7 +170,8 @@ class RuleEvaluator:
         """Show a facade's diagnosis to the status rules. The next round makes their notifications."""
         self._follow_clock()
 
-        # A dead host is one notification, so it is left to a rule on the hosts' warnings about it, if there is one.
+        # A dead host must cause only one notification. So if a rule searches the log for the warning that a host is
+        # down, the status rules do not report such hosts.
         has_rule_for_hosts = any(HOST_DOWN in active.rule.query for active in self._rules.values())
         for active in self._rules.values():
             if isinstance(active.condition, LastingProblems):
@@ -544,7 +545,7 @@ class RuleEvaluator:
         elif not (active.has_ended and active.condition.is_settled) or active.condition.needs_query:
             return
 
-        # The new version may notify and be stored at once.
+        # Reset the earliest times of its next notification and commit, so that the new version need not wait.
         active.quiet_s = active.store_s = -math.inf
         active.follow(active.later, self._now_ms())
 

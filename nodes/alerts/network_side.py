@@ -20,7 +20,7 @@ class NetworkSide:
         self._missed_s = -math.inf  # when a host was last missing
 
     def note(self, reached: int, hosts: int) -> None:
-        """Record that this node reaches that many of all `hosts`, including its own."""
+        """Record how many hosts this node has `reached`, and how many the cluster has. Both include its own."""
         self.lacks_majority = 2 * reached <= hosts
         if reached < hosts:
             self._missed_s = loop_time()

@@ -51,7 +51,11 @@ class HostSighting(NamedTuple):
 
 
 def blames_a_host(delivery: StoredDelivery, rule: Rule) -> bool:
-    """True for a state of a rule such as `hosts` of setup, whose groups are the hosts that are logged as down."""
+    """True if a delivery is about a host being down.
+
+    Its rule must be like the rule `hosts` that setup creates: a threshold on the logged warnings that a host is down,
+    with one group for each such host.
+    """
     is_about_hosts = HOST_DOWN in rule.query and rule.by == delivery.by == (DOWN_HOST_FIELD,)
     return is_about_hosts and rule.kind is RuleKind.ABOVE and bool(delivery.notification.group)
 
@@ -66,47 +70,63 @@ class SplitEvidence:
         self._steps: dict[tuple[str, Span], dict[Group, Row]] = {}  # by the name of the rule
 
     async def refutes(self, firing: StoredDelivery, rule: Rule, until_ms: int) -> bool:
-        """Check whether a firing is false, both for its own time and at `until_ms`, up to which its group has fired."""
+        """Check whether the log proves that a firing, about a host that is down or about an absence, is false.
+
+        It must be false both for the time that it reports and at `until_ms`, up to which its group has fired.
+        """
         notification = firing.notification
         until_ms = max(until_ms, notification.to_ms)
         if blames_a_host(firing, rule):
             return await self._was_serving(rule, str(notification.group[0]), (notification.from_ms, until_ms))
 
-        # The last match is dated before `from_ms` if its sender's clock is behind, and then so is the gap.
+        # It reports an absence, which is a gap between matches. The gap begins at the last match, which is dated before
+        # `from_ms` if its sender's clock is behind.
         last_match_ms = max(map(ids.time_ms, notification.sources), default=notification.from_ms)
-        reported = min(last_match_ms, notification.from_ms), notification.to_ms
+        reported_span = min(last_match_ms, notification.from_ms), notification.to_ms
 
-        # A real silence between these two spans is reported by the side that has the matches.
-        latest = max(until_ms - 2 * _allowed_ms(rule), reported[0]), until_ms
-        for span in (reported, latest):
+        # Check the time just before `until_ms` too. The time between the two spans needs no check, because the side
+        # that has the matches reports a real silence there.
+        latest_span = max(until_ms - 2 * _allowed_ms(rule), reported_span[0]), until_ms
+        for span in (reported_span, latest_span):
             if await self._may_have_gap(rule, notification.group, span):
                 return False
         return True
 
     async def _may_have_gap(self, rule: Rule, group: Group, span: Span) -> bool:
-        """False if the group has matches throughout `span`, each within the rule's time of the one before."""
+        """Return False if the log shows that a group was never silent for longer than its rule allows in `span`.
+
+        The span is queried in steps that are shorter than the allowed silence. A query tells only the time of the
+        group's last match in its step, so the gaps are measured between those times, and may be overestimated.
+        """
         allowed_ms = _allowed_ms(rule)
         step_ms = max(allowed_ms // STEPS, 1)
-        last_ms, end_ms = span
+        span_start_ms, end_ms = span
+        first_step_start_ms = span_start_ms - span_start_ms % step_ms  # Aligned steps let firings share their queries.
+        last_match_ms = span_start_ms  # Until a match is found, the silence counts from here.
         has_match = False
-        for start_ms in range(last_ms - last_ms % step_ms, end_ms, step_ms):
-            if start_ms - last_ms > allowed_ms:
+        for start_ms in range(first_step_start_ms, end_ms, step_ms):
+            if start_ms - last_match_ms > allowed_ms:
                 return True
-            row = (await self._step(rule, (start_ms, start_ms + step_ms))).get(group)
-            if row and row.last_ms > last_ms:
-                if row.last_ms - last_ms > allowed_ms:
+            row = (await self._counts_in(rule, (start_ms, start_ms + step_ms))).get(group)
+            if row and row.last_ms > last_match_ms:
+                if row.last_ms - last_match_ms > allowed_ms:
                     return True
-                last_ms = row.last_ms
+                last_match_ms = row.last_ms
                 has_match = True
-        return not has_match or end_ms - last_ms >= allowed_ms
+        return not has_match or end_ms - last_match_ms >= allowed_ms
 
-    async def _step(self, rule: Rule, span: Span) -> dict[Group, Row]:
+    async def _counts_in(self, rule: Rule, span: Span) -> dict[Group, Row]:
+        """Return the row of each group that has matches of a rule in `span`. The result is cached."""
         if (rule.name, span) not in self._steps:
             self._steps[rule.name, span] = await self._tables.counts(rule, span)
         return self._steps[rule.name, span]
 
     async def _was_serving(self, rule: Rule, host: str, span: Span) -> bool:
-        """True if there are lines in `span` that report the host as down, and each one is contradicted."""
+        """Check whether a host that was reported as down in `span` was in fact serving on another side of a split.
+
+        An *accusation* is a logged line which says that the host is down. A *witness* is a line whose writer could
+        reach the host. There must be an accusation, and witnesses must contradict each one.
+        """
         from_ms, to_ms = span
         sightings = await self._sightings(rule, (from_ms - SAME_TIME_MS, to_ms + SAME_TIME_MS))
         accusations = [line for line in sightings if line.down_host == host and from_ms <= line.time_ms < to_ms]
@@ -114,26 +134,35 @@ class SplitEvidence:
         return bool(accusations) and all(self._is_contradicted(line, witnesses, rule) for line in accusations)
 
     def _is_contradicted(self, accusation: HostSighting, witnesses: Sequence[HostSighting], rule: Rule) -> bool:
-        """Check whether another side, which wins over the accuser's, had the accused host at that time."""
-        if not accusation.side:
+        """Check whether a line which says that a host is down came from the losing side of a split.
+
+        `witnesses` are the lines, oldest first, whose writers could reach the accused host. Only those count that were
+        logged at about the same time, on a side that shares no host with the accuser's. The larger side wins. Of two
+        equal sides, the witnesses' wins if it has delivered a notification that a host of the accuser's side is down.
+        """
+        if not accusation.side:  # Release 0.8.0 does not log its side.
             return False
         first = bisect.bisect_left(witnesses, accusation.time_ms - SAME_TIME_MS, key=attrgetter("time_ms"))
         end = bisect.bisect_right(witnesses, accusation.time_ms + SAME_TIME_MS, key=attrgetter("time_ms"))
-        sizes = [len(line.side) for line in witnesses[first:end] if line.side.isdisjoint(accusation.side)]
-        largest = max(sizes, default=0)
-        if largest == len(accusation.side):
+        other_side_sizes = [len(line.side) for line in witnesses[first:end] if line.side.isdisjoint(accusation.side)]
+        largest_other_side = max(other_side_sizes, default=0)
+        if largest_other_side == len(accusation.side):
             return any(self._was_reported_down(rule, accuser, accusation.time_ms) for accuser in accusation.side)
-        return largest > len(accusation.side)
+        return largest_other_side > len(accusation.side)
 
     def _was_reported_down(self, rule: Rule, host: str, time_ms: int) -> bool:
         """True if a destination was told that the host is down during the split that includes `time_ms`."""
-        states = [delivery for delivery in self._ledger.of_rule(rule.name) if delivery.notification.group == (host,)]
-        told_ms = [state.notification.made_ms for state in states if state.is_firing and state.arrived_in_split]
-        ends_ms = [state.notification.made_ms for state in states if not state.is_firing]
+        deliveries = [
+            delivery for delivery in self._ledger.of_rule(rule.name) if delivery.notification.group == (host,)
+        ]
+        firings = [delivery for delivery in deliveries if delivery.is_firing and delivery.arrived_in_split]
+        resolutions = [delivery for delivery in deliveries if not delivery.is_firing]
 
-        # An end between the two times shows that they belong to different splits.
-        for made_ms in told_ms:
-            if not any(min(made_ms, time_ms) < end_ms < max(made_ms, time_ms) for end_ms in ends_ms):
+        # A firing belongs to the same split as `time_ms`, unless the alert was resolved between the two.
+        for firing in firings:
+            earlier_ms, later_ms = sorted((firing.notification.made_ms, time_ms))
+            was_resolved_between = any(earlier_ms < end.notification.made_ms < later_ms for end in resolutions)
+            if not was_resolved_between:
                 return True
         return False
 
@@ -153,10 +182,12 @@ class SplitEvidence:
 
 
 def _sighting_of(message: Message) -> HostSighting:
+    """Parse a host's logged line about the hosts that it misses. Its side is a comma-separated list of hosts."""
     fields = json.loads(message.fields or "{}")
     side = frozenset(str(fields.get(SIDE_FIELD, "")).split(",")) - {""}
     return HostSighting(ids.time_ms(message.id), side, str(fields.get(DOWN_HOST_FIELD, "")))
 
 
 def _allowed_ms(rule: Rule) -> int:
+    """Return the longest silence for which a rule for an absence does not fire."""
     return rule.absent_ms + rule.delay_ms

@@ -75,11 +75,14 @@ class SplitReview:
         self._ledger = ledger
         self._sender = sender
         self._now_ms = now_ms
-        self._merged_s = -math.inf  # until when suspects wait for the logs to merge
+        self._hold_until_s = -math.inf  # until when suspects wait for the logs to merge
         self._refuted: dict[Subject, _Refuted] = {}
 
     async def verdicts(self, due: Sequence[QueuedDelivery], queue_of: QueueOf) -> dict[QueuedDelivery, Verdict]:
-        """Return those of the due deliveries that must not be sent now. `queue_of` gives all those of a subject."""
+        """Return a verdict for each of the due deliveries that must not be sent now.
+
+        `queue_of` returns all queued deliveries of a subject, which is one group of one rule.
+        """
         suspects = [waiting for waiting in due if not waiting.is_reviewed and self._is_suspect(waiting.delivery)]
         verdicts = await self._judge(suspects, queue_of) if suspects else {}
         if not self._refuted:
@@ -92,7 +95,7 @@ class SplitReview:
             delivery = waiting.delivery
             if delivery.is_firing and waiting not in verdicts:
                 self._refuted.pop(delivery.subject, None)
-            elif not delivery.is_firing and self._ends_nothing(delivery):
+            elif not delivery.is_firing and self._is_needless_end(delivery):
                 verdicts[waiting] = Verdict.DROP
         return verdicts
 
@@ -107,19 +110,29 @@ class SplitReview:
         delivery.arrived_in_split = self._side.lacks_majority and self._is_suspect(delivery)
 
     def note_refuted(self, firing: StoredDelivery) -> None:
-        """Remember to drop the end of a firing that this evaluator or, just after a merge, another one has dropped."""
+        """Remember that a firing was dropped as false, so that its end is dropped too.
+
+        It was dropped by this evaluator or, just after the sides of a split have merged, by another one.
+        """
         earlier = self._refuted.get(firing.subject)
         may_have_arrived = firing.may_have_arrived or bool(earlier and earlier.may_have_arrived)
         self._refuted[firing.subject] = _Refuted(loop_time(), may_have_arrived)
 
     def _is_suspect(self, delivery: StoredDelivery) -> bool:
+        """Check whether a delivery is a firing that a split may have caused.
+
+        It is if it says that a host is down, or reports an absence and was made while a host was missing. It can be
+        checked only while its rule exists with the same grouping, and its group's values have not been erased
+        (`had_values`).
+        """
         rule = self._sender.find_rule(delivery)
         if not (rule and delivery.is_firing) or delivery.had_values:
             return False
-        is_same_absence = rule.kind is RuleKind.ABSENT and rule.by == delivery.by
-        return (delivery.may_lack_matches and is_same_absence) or blames_a_host(delivery, rule)
+        is_absence_with_same_groups = rule.kind is RuleKind.ABSENT and rule.by == delivery.by
+        return (delivery.may_lack_matches and is_absence_with_same_groups) or blames_a_host(delivery, rule)
 
-    def _ends_nothing(self, end: StoredDelivery) -> bool:
+    def _is_needless_end(self, end: StoredDelivery) -> bool:
+        """True if an end belongs to a firing that was dropped as false, and that the destination has never received."""
         refuted = self._refuted.get(end.subject)
         if not refuted or refuted.may_have_arrived:
             return False
@@ -130,7 +143,7 @@ class SplitReview:
         await self._try_connecting()
         if self.connection_error:
             return dict.fromkeys(suspects, Verdict.UNREACHABLE)
-        if loop_time() < self._merged_s:
+        if loop_time() < self._hold_until_s:
             return dict.fromkeys(suspects, Verdict.HOLD)
 
         # If the log cannot tell in time, the remaining suspects are in doubt, and so are sent.
@@ -156,7 +169,7 @@ class SplitReview:
         if self._side.lacks_majority:
             self.connection_error = await self._sender.connection_error(self._destination)
         if was_unreachable and not self.connection_error:
-            self._merged_s = loop_time() + MERGE_S
+            self._hold_until_s = loop_time() + MERGE_S
 
     def _fired_until_ms(self, firing: StoredDelivery, queued: Sequence[QueuedDelivery]) -> int:
         """Return the time up to which a firing stands for its group: until the next delivery, or else until now."""
@@ -166,10 +179,15 @@ class SplitReview:
         return self._now_ms() if self._still_fires(firing) else firing.notification.to_ms
 
     def _still_fires(self, firing: StoredDelivery) -> bool:
+        """True unless the latest delivery for this firing's group says that it has ended."""
         return self._ledger.latest.get(firing.subject, firing).is_firing
 
     def _dispose_of(self, refuted: QueuedDelivery, queued: Sequence[QueuedDelivery]) -> Verdict:
-        """Hold a refuted firing if nothing else would report that its group fires, and otherwise drop it."""
+        """Decide whether a firing that the log has refuted is held back or dropped.
+
+        `queued` are all queued deliveries of its group. If it is the last one and the group still fires, it is held:
+        the fault may yet become real, and nothing else would report that.
+        """
         firing = refuted.delivery
         is_last = not queued or queued[-1] is refuted
         if is_last and self._still_fires(firing):

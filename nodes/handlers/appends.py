@@ -155,7 +155,10 @@ def refusal_if_ahead(entries: Sequence[Message], now_ms: int, address: str) -> F
     Such a message would stay the newest one until the clock reaches its time.
     """
     highest = max(ids_of(entries), default="")
-    if not highest or (ahead_ms := ids.time_ms(highest) - now_ms) <= ids.AHEAD_MS:
+    if not highest:
+        return None
+    ahead_ms = ids.time_ms(highest) - now_ms
+    if ahead_ms <= ids.AHEAD_MS:
         return None
     return Failure(
         code=Code.AHEAD,
@@ -204,26 +207,27 @@ def vector_of(finishes: Iterable[FinishAppend]) -> tuple[VectorEntry, ...]:
 def combined_reply(node: str, entries: Sequence[Message], results: Sequence[AppendResult]) -> Appended:
     """Combine the outcomes of the appends into which a request was split into one reply.
 
-    Each result has the request's indexes of its keyed messages, and an outcome whose own indexes refer to that list.
+    Each result is a pair: the indexes in `entries` of one part's keyed messages, and that part's outcome. The indexes
+    within an outcome refer to its part. So for a part with the indexes [2, 5], the conflict 1 becomes 5.
     """
     if len(results) == 1:
-        _indexes, finish = results[0]
-        if not (finish.stored_as or finish.conflicts):  # the usual case, and always so without keys
-            return Appended(node=node, vector=vector_of([finish]))
+        _indexes, outcome = results[0]
+        if not (outcome.stored_as or outcome.conflicts):  # the usual case, and always so without keys
+            return Appended(node=node, vector=vector_of([outcome]))
 
     # `stored_as` names an id either for every message or for none. A part that names none has kept its own ids.
     stored_as = []
-    if any(finish.stored_as for _indexes, finish in results):
+    if any(outcome.stored_as for _indexes, outcome in results):
         stored_as = list(ids_of(entries))
     conflicts = []
-    for request_indexes, finish in results:
-        if finish.stored_as:
-            for request_index, message_id in zip(request_indexes, finish.stored_as, strict=True):
+    for request_indexes, outcome in results:
+        if outcome.stored_as:
+            for request_index, message_id in zip(request_indexes, outcome.stored_as, strict=True):
                 stored_as[request_index] = message_id
-        conflicts += [request_indexes[index] for index in finish.conflicts]
+        conflicts += [request_indexes[index] for index in outcome.conflicts]
     return Appended(
         node=node,
-        vector=vector_of(finish for _indexes, finish in results),
+        vector=vector_of(outcome for _indexes, outcome in results),
         stored_as=tuple(stored_as),
         conflicts=tuple(sorted(conflicts)),
     )
@@ -245,6 +249,7 @@ def with_known(reply: Appended, entries: Sequence[Message], new_indexes: Sequenc
 
 
 def stored_indexes(request: Append, reply: Appended) -> Sequence[int]:
-    """The indexes of the messages of a request that the reply confirms."""
-    places, refused = range(len(request.messages)), set(reply.conflicts)
-    return [place for place in places if place not in refused] if refused else places
+    """Return the indexes of a request's messages that were stored, which are all but the reply's conflicts."""
+    indexes = range(len(request.messages))
+    refused = set(reply.conflicts)
+    return [index for index in indexes if index not in refused] if refused else indexes

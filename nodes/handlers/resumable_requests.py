@@ -96,7 +96,10 @@ class ResumableRequests:
         return ticket in self._pending_reads
 
     def _restart_expiry_timer(self, ticket: Hashable, work: _Work) -> None:
-        """Restart the timer that cancels the work if its client does not ask again."""
+        """Restart the timer that cancels the work if its client does not ask again.
+
+        The longer the work has run, the more would be lost. So the timeout is half of that time, within bounds.
+        """
         loop = asyncio.get_running_loop()
         worked_s = loop.time() - work.began_s
         timeout_s = min(max(worked_s / 2, ABANDONED_S), LONGEST_ABANDONED_S)
@@ -110,17 +113,17 @@ class ResumableRequests:
         Raises StoreError if replication is stuck here and there are other members, so that the client tries those.
         """
         now_s = asyncio.get_running_loop().time()
-        stuck = self._core.why_stuck(now_s)
-        if stuck and self._core.replica.members:
-            raise StoreError(stuck)
+        stuck_reason = self._core.why_stuck(now_s)
+        if stuck_reason and self._core.replica.members:
+            raise StoreError(stuck_reason)
 
         # Without other members there is nowhere else to go, so the client keeps waiting. Only Cause.PROGRESS lets it
         # extend its deadline.
-        stalled = stuck
-        if is_read and not stuck:  # Stalled reading threads matter only for reads.
-            stalled = self._journal.health.why_stalled(now_s)
-        if stalled:
-            return failure(Code.PENDING, f"{self._address} is waiting: {stalled}")
+        waiting_reason = stuck_reason
+        if is_read and not stuck_reason:  # Stalled reading threads matter only for reads.
+            waiting_reason = self._journal.health.why_stalled(now_s)
+        if waiting_reason:
+            return failure(Code.PENDING, f"{self._address} is waiting: {waiting_reason}")
         return failure(Code.PENDING, f"{self._address} is still working on the request", Cause.PROGRESS)
 
     def _end(self, ticket: Hashable) -> None:

@@ -27,7 +27,8 @@ class OpenRequests:
     def is_responsive(self) -> bool:
         """True if the client is connected, and no request has been open for HUNG_S."""
         now_s = self._loop.time()
-        return self._client.is_connected and now_s - next(iter(self._began_s.values()), now_s) < HUNG_S
+        oldest_began_s = next(iter(self._began_s.values()), now_s)
+        return self._client.is_connected and now_s - oldest_began_s < HUNG_S
 
     def start(self, request: Coroutine[Any, Any, None]) -> "asyncio.Task[bool]":
         """Run a request in a task that continues if the caller stops waiting. The task's result is True on success."""

@@ -204,11 +204,13 @@ class MapClient:
     def _client_options(self, address: str) -> dict[str, Any]:
         """Return the options for a new HazelcastClient that connects to one member, and reset the connection state."""
         self._is_disconnected = False
-        self._current_attempt = started = object()  # a client that was replaced may still report its end
+        # This marker identifies the new client's events, because a client that was replaced may still report its end.
+        this_attempt = object()
+        self._current_attempt = this_attempt
 
         def changed(state: str) -> None:  # must not raise: an exception here would break the client's connection
             """Track whether the current client is connected, and wake those who wait for a change."""
-            if started is self._current_attempt:
+            if this_attempt is self._current_attempt:
                 self._is_disconnected = state not in {
                     LifecycleState.STARTING,
                     LifecycleState.STARTED,

@@ -80,6 +80,7 @@ class FeederSupervisor:
                 self._feeder = None
 
     def _overwritten(self, key: str, value: str | None) -> None:
+        """Tell the running feeder, if any, that an entry of the map was overwritten."""
         if self._feeder:
             self._feeder.overwritten(key, value)
 
@@ -89,7 +90,10 @@ class FeederSupervisor:
             self._loop.call_soon_threadsafe(feeder.removed, message_ids)
 
     def _expired(self, until: str) -> None:
-        """Pass a cut-off on to the feeder; the journal calls this in the thread that commits."""
+        """Tell the feeder that retention has removed the messages up to the id `until`.
+
+        The journal calls this in the thread that commits.
+        """
         if feeder := self._feeder:
             self._loop.call_soon_threadsafe(feeder.expired, until)
 
@@ -109,8 +113,8 @@ class FeederSupervisor:
                 await self._feeder.run()
             # Restart even after a bug, because no other node takes over while this one is elected.
             except Exception as error:
-                defect = {} if isinstance(error, StoreError) else {"exc_info": error}
-                log.warning("feeding the Hazelcast map failed and starts again", reason=str(error), **defect)
+                traceback_of_bug = {} if isinstance(error, StoreError) else {"exc_info": error}
+                log.warning("feeding the Hazelcast map failed and starts again", reason=str(error), **traceback_of_bug)
                 await asyncio.sleep(RETRY_S)
 
     # Status
@@ -124,7 +128,7 @@ class FeederSupervisor:
 
         A node that is not the feeder starts a new count in the background, at most every SIZE_S.
         """
-        if self._feeder and self._feeder.held >= 0:
+        if self._feeder and self._feeder.held >= 0:  # The feeder counts the map itself; -1 means not yet.
             return self._feeder.held
         if self._requests.is_responsive() and self._loop.time() - self._counted_s >= SIZE_S:
             self._counted_s = self._loop.time()
@@ -161,4 +165,7 @@ def feeder_of(cluster: HazelcastCluster, listed: Sequence[str], visible: Collect
 
     So each side of a split map has a feeder. If no node's member is known to be visible, it is the first listed node.
     """
-    return next((node for node in listed if cluster.member_of.get(node) in visible), listed[0] if listed else None)
+    for node in listed:
+        if cluster.member_of.get(node) in visible:
+            return node
+    return listed[0] if listed else None

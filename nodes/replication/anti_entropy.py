@@ -183,6 +183,8 @@ class AntiEntropy:
 
         An hour that we lack gets an empty digest. Hours that only we have are left out, because each node repairs only
         its own journal.
+
+        The comparison begins with the hour `from_hour`, and ends at the id `until`.
         """
         ours = await self._journal.hours(from_hour, until)
         theirs = await self._fetch_digests(address, from_hour, until)
@@ -196,7 +198,7 @@ class AntiEntropy:
         """Fetch a peer's digests page by page, and return them by hour. Return {} if any request fails."""
         digests: dict[int, HourDigest] = {}
         while isinstance(reply := await self._ask(address, Digest(from_hour=from_hour, until=until)), Digested):
-            digests |= {hour.hour: hour for hour in reply.hours}
+            digests |= {digest.hour: digest for digest in reply.hours}
             if len(reply.hours) < PAGE_MESSAGES:
                 return digests
             from_hour = reply.hours[-1].hour + 1

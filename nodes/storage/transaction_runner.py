@@ -252,7 +252,11 @@ class StorageEngine:
         self._check_briefly()
 
     def _check_briefly(self) -> None:
-        """Check for damage as far as does not delay the start: a small catalog, the first messages, a small file."""
+        """Run those checks for damage that are quick enough not to delay the start.
+
+        They cover the catalog if it is small, and the first messages. If those were all messages, and the file is
+        small, they also cover SQLite's own structure.
+        """
         writer = self._writer.connection
         if catalog.count(writer) <= START_SEGMENTS:
             sqlite_integrity_check.check_catalog(writer)

@@ -170,9 +170,10 @@ class RetentionJob:
                 await asyncio.sleep(pause_s)
 
     async def _expire_keys(self) -> None:
-        """Forget old idempotency keys, by a time that a wrong clock cannot have advanced.
+        """Forget old idempotency keys, judging their age by a time that a wrong clock cannot have advanced.
 
-        That is the earliest of several readings, or else one that a peer has confirmed. Both are 0 until known.
+        `steady_ms` is the earliest of several readings of the time, and `confirmed_ms` is a time that a peer has
+        confirmed. Each is 0 until it is known, and without either, no key is forgotten.
         """
         trusted_ms = self._clock.steady_ms or self._clock.confirmed_ms
         if trusted_ms:
@@ -297,7 +298,7 @@ class RetentionJob:
 
     async def _limit_removed_keys(self, topic: str, limit_bytes: int) -> None:
         """Limit the idempotency keys of a topic's removed messages, which could fill the disk. `default` is exempt."""
-        if topic and limit_bytes:
+        if topic and limit_bytes:  # The topic `default` is "", and a limit of 0 means none.
             key_bytes = max(KEY_SHARE * limit_bytes, KEY_BYTES)
             with contextlib.suppress(StoreError):  # the status reports a journal that fails
                 await self._journal.maintenance.forget_removed_keys(topic, key_bytes)

@@ -719,7 +719,10 @@ class Client:
     def _ids_arrived_since(
         self, position: str, search: Parameters, lowest_id: str, highest_id: str
     ) -> tuple[set[str], str]:
-        """Return the ids in a range of the matches that arrived after `position`, and the position after all these."""
+        """Return the ids of the matches that arrived after `position`, and the position after all of them.
+
+        Only the ids from `lowest_id` to `highest_id`, inclusive, are returned.
+        """
         arrived_ids: set[str] = set()
         while True:
             page = self._page(position, {**search, "limit": str(PAGE_MESSAGES)})

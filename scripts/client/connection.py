@@ -477,8 +477,8 @@ def _body_then_call(body: bytes, work: Callable[[], object]) -> Iterator[bytes]:
 def _most_informative(failures: Sequence[UnavailableError]) -> UnavailableError:
     """Choose the failure to raise after all servers have failed: the last one that is informative.
 
-    A server's own error says more than an abandoned attempt or a proxy's 404. And a rejected certificate says more than
-    another server that is down, because it does not end by itself.
+    An abandoned attempt or a proxy's 404 is chosen only if there is nothing else. Unless the chosen failure is a
+    server's own answer, a rejected certificate takes its place, because that problem does not end by itself.
     """
     last = failures[-1]
     informative = (error for error in reversed(failures) if not isinstance(error, AbandonedError | NoServerError))
@@ -611,7 +611,10 @@ def _failure(error: Exception) -> UnavailableError:
 
 
 def _readable_reason(error: Exception) -> str:
-    """Return the text of an error's cause or last argument, because urllib3's own names its pools and connections."""
+    """Return the text of an error's cause, or else of its last argument.
+
+    The text of a urllib3 error itself names pools and connections, which mean nothing to users.
+    """
     if error.__cause__:
         return str(error.__cause__)
     if error.args:

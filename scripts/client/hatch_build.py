@@ -17,6 +17,7 @@ def copy_programs(scripts: Path, target: Path) -> None:
     """Copy the parts of the folder `scripts` that work without the server into a new package at `target`."""
 
     def left_out(folder: str, names: list[str]) -> list[str]:
+        """Return those of a folder's entries that `copytree` must not copy."""
         paths = (Path(folder, name) for name in names)
         return [path.name for path in paths if not _is_needed(path, scripts)]
 
@@ -26,6 +27,10 @@ def copy_programs(scripts: Path, target: Path) -> None:
 
 
 def _is_needed(path: Path, scripts: Path) -> bool:
+    """Check whether a file or folder below `scripts` belongs in the client's package.
+
+    Python packages, modules and systemd's unit files do, except for this build hook and what needs the server.
+    """
     if path.relative_to(scripts).as_posix() in NEEDS_SERVER or path.name == Path(__file__).name:
         return False
     is_package = (path / "__init__.py").is_file()  # unlike the `build` or `.venv` of whoever builds the wheel

@@ -17,7 +17,10 @@ OTHER_OWNER = "file|header|refer|upstream|param|query|body|err|exception|caller|
 
 
 def status_of(fields: Mapping[str, object]) -> str:
-    """Return the `@record(status)` of a record with these fields, such as "502", or "" if it has none."""
+    """Return the `@record(status)` of a record with these fields, such as "502", or "" if it has none.
+
+    A field with a clear name, such as `http_status`, is enough. One such as `code` counts only beside an HTTP method.
+    """
     for name in _fields_among(STATUS_NAMES, fields):
         status = re.search(HTTP_STATUS, str(fields[name]), re.IGNORECASE)
         if status and (re.search(STATUS_BY_ITSELF, name, re.IGNORECASE) or _has_method(fields)):
@@ -30,7 +33,11 @@ def _has_method(fields: Mapping[str, object]) -> bool:
 
 
 def _fields_among(expressions: Sequence[str], names: Iterable[str]) -> list[str]:
-    """The names whose last part fits one of some expressions, the best one first."""
+    """Return the field names whose last part matches one of the regular expressions, the best name first.
+
+    For "http.status_code", the part "statuscode" is matched. A name such as "upstream.status" is left out, because it
+    describes something else. An earlier expression is better, and then a shorter name.
+    """
     ranked = []
     for name in names:
         owner, _, last = name.lower().rpartition(".")

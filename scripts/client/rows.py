@@ -179,7 +179,10 @@ def _rank_fields(fields: dict[str, Any], matches: dict[str, list[list[int]]]) ->
 
 
 def _shortened_value(value: object, spans: list[list[int]] | None) -> object:
-    """Cut a long value down to the text around the first of its matching `spans`, or else to its start."""
+    """Cut a long value down to the text around the first of its matching `spans`, or else to its start.
+
+    A value that is not a string stays as it is if it is short, and is otherwise cut as JSON.
+    """
     if isinstance(value, str):
         text = value
     elif len(str(value)) > VALUE_CHARACTERS:

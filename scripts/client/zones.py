@@ -86,15 +86,21 @@ def _equivalent_zone_names(content: bytes) -> list[str]:
     names = []
     for name in sorted(zoneinfo.available_timezones() - {"localtime"}):
         zone = _load_zone(name)
-        if zone and all(
-            _offset_and_abbreviation(time.astimezone(zone)) == _offset_and_abbreviation(time) for time in times
-        ):
+        if not zone:
+            continue
+        if all(_offset_and_abbreviation(time.astimezone(zone)) == _offset_and_abbreviation(time) for time in times):
             names.append(name)
 
     # Prefer a zone with identical bytes, and then one in zone1970.tab, because a server may lack the obsolete names
-    # that this table leaves out. False sorts first.
+    # that this table leaves out.
     current_names = {"UTC", *_database_file("zone1970.tab").decode(errors="replace").split()}
-    return sorted(names, key=lambda name: (_database_file(name) != content, name not in current_names))
+
+    def rank(name: str) -> tuple[int, int]:
+        by_content = 0 if _database_file(name) == content else 1
+        by_name = 0 if name in current_names else 1
+        return by_content, by_name
+
+    return sorted(names, key=rank)
 
 
 def _load_zone(name: str) -> ZoneInfo | None:
@@ -103,7 +109,8 @@ def _load_zone(name: str) -> ZoneInfo | None:
         zone = ZoneInfo(name)
     except (LookupError, OSError, ValueError):
         return None
-    # `docker run -v /etc/localtime:/etc/localtime` follows the image's link, and so covers the file of UTC.
+    # In an image, /etc/localtime may be a link to the file of UTC. `docker run -v /etc/localtime:/etc/localtime`
+    # follows that link, and so replaces the file of UTC with the host's zone.
     if _UTC_NAME.fullmatch(name) and any(_recent_offsets(zone)):
         return None
     return zone
@@ -111,8 +118,9 @@ def _load_zone(name: str) -> ZoneInfo | None:
 
 def _parse_zone(content: bytes) -> ZoneInfo | None:
     """Parse the content of a zone file such as /etc/localtime. Return None if it is invalid or truncated."""
-    # zoneinfo would wait for ever for the end of the last line of a truncated file.
-    if re.search(rb"\n[ -~]*\n\Z", content):
+    # A complete file ends with a line of text. Without its line break, zoneinfo would keep reading for ever.
+    is_complete = re.search(rb"\n[ -~]*\n\Z", content)
+    if is_complete:
         with suppress(ValueError, AssertionError, struct.error):
             return ZoneInfo.from_file(io.BytesIO(content))
     return None

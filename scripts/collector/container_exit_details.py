@@ -143,14 +143,16 @@ class ContainerFacts:
         facts: Facts = {"name": _container_name(settings)}
         if daemon == self._stopping_daemon or container_id in self._stopping:
             return facts | {"stopped": True}
-        # With `run --rm`, it would be a matter of luck whether the files are still there.
+        # A line about a restart gets only the name. So does the exit of a container that was started with `run --rm`,
+        # because it would be a matter of luck whether its files are still there.
         if not is_exit or self._settings(container_id, "hostconfig.json").get("AutoRemove"):
             return facts
 
         # Wait until the state file describes this exit. Give up if the entry is too old, or is dated in the future.
         logged_s = _entry_time_s(fields)
         while not _has_saved_exit(settings["State"], logged_s):
-            if not 0 <= self._clock() - logged_s < SAVE_S:
+            age_s = self._clock() - logged_s
+            if age_s < 0 or age_s >= SAVE_S:
                 return facts
             self._sleep(POLL_S)
             settings = self._settings(container_id)
@@ -195,7 +197,10 @@ class ContainerFacts:
 
 
 def _has_saved_exit(state: dict[str, Any], logged_s: float) -> bool:
-    """False while Docker's file still describes the run that has ended."""
+    """Check whether Docker has updated a container's `state` since the exit that it logged at `logged_s`.
+
+    It has if the container is stopped, is restarting, or was started again after that time.
+    """
     return not state["Running"] or state["Restarting"] or _epoch_seconds(state["StartedAt"]) > logged_s
 
 

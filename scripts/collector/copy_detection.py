@@ -127,6 +127,7 @@ def _length_and_time_fit(file: OpenFile, stream: Stream, *, is_compared: bool) -
     A rotated name is not enough: the next generation of a log may begin with the same banner, and a job may print the
     same each day. `is_compared` says that all common bytes are known to be equal, and not just the samples.
     """
+    # A copy cannot be longer than the stream. A complete one must be compared, and not be older than the last write.
     if file.length() >= stream.length:
         return is_compared and file.length() == stream.length and not _is_older(file, stream.mtime_ns)
 
@@ -269,8 +270,9 @@ def _may_be_copy(file: OpenFile, stream: Stream, labels: Container[str]) -> bool
 
 def _has_preserved_time(file: OpenFile, stream: Stream) -> bool:
     """Check whether a file has taken over a stream's modification time, as compressors and `cp -p` make it do."""
-    is_backdated = not file.birth_ns or file.mtime_ns < file.birth_ns
-    if file.compression or is_backdated:
+    # A file that was modified before its creation (`birth_ns`, or 0 if unknown) has had its time set explicitly.
+    may_be_backdated = not file.birth_ns or file.mtime_ns < file.birth_ns
+    if file.compression or may_be_backdated:
         return _has_same_time(file, stream)
     return False
 

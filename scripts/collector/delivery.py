@@ -119,7 +119,11 @@ class Delivery:
         return True
 
     def _make_way_after_refusal(self) -> None:
-        """Replace a refused request that is certainly not stored, if another is ready. Its source offers it again."""
+        """Let another request that is ready go ahead of a refused one, so that a refusal does not block all sources.
+
+        `_may_withdraw` says that the pending request was refused, and is certainly not stored. Its batch goes back to
+        its source, which offers it again later.
+        """
         if self._pending and self._may_withdraw:
             other = self._next_request()
             if other:

@@ -131,11 +131,12 @@ class Listing:
 
     def _files_of_pattern(self, pattern: str, scanned: dict[str, _Entries]) -> list[Name]:
         """Return the files that match a pattern and their rotated copies, before any exclusions are applied."""
-        text = pattern.rstrip(REPEAT)  # These suffixes only tell equal patterns of different sources apart.
-        folder_pattern, name_pattern = os.path.split(f"{text}/*" if text.endswith("/**") else text)
+        # If several sources have the same pattern, REPEAT characters at its end tell them apart. They are not matched.
+        glob_text = pattern.rstrip(REPEAT)
+        folder_pattern, name_pattern = os.path.split(f"{glob_text}/*" if glob_text.endswith("/**") else glob_text)
 
         # The last folder before any wildcard is scanned, too, so that `has_changed` notices new folders in it.
-        before_wildcard = re.split(r"[*?[]", text)[0]
+        before_wildcard = re.split(r"[*?[]", glob_text)[0]
         base = os.path.dirname(before_wildcard)
         self._scan(base, scanned)
 
@@ -282,10 +283,8 @@ class Listing:
         """Yield the files in a subfolder such as `old_folder` that are rotated copies of the files named `logs`."""
         # The records of `old/app.log.1` get the path (label) of `app.log` in the parent folder. Joining with "" adds a
         # final slash.
-        real_folder, label_folder = (
-            os.path.join(os.path.realpath(old_folder), ""),
-            os.path.join(os.path.dirname(old_folder), ""),
-        )
+        real_folder = os.path.join(os.path.realpath(old_folder), "")
+        label_folder = os.path.join(os.path.dirname(old_folder), "")
         for entry in self._scan(old_folder, scanned):
             if has_rotated_name(entry.name) and unrotated(entry.name) in logs:
                 yield Name(real_folder + entry.name, label_folder + unrotated(entry.name), pattern)
@@ -364,7 +363,11 @@ def _subfolders(folder: str, wanted: str) -> list[str]:
 
 
 def _names_for_exclusion(path: str, label: str) -> tuple[str, ...]:
-    """What an exclusion is compared with. The rotated copies of an excluded file are excluded, too."""
+    """Return the names of a file with which the patterns for excluded files are compared.
+
+    These are its path, its base name and its label. The base name and the path are also given without a suffix of
+    rotation, so that excluding app.log also excludes app.log.1.
+    """
     folder, _, name = path.rpartition("/")
     return path, name, label or path, unrotated(name), f"{folder}/{unrotated(name)}"
 

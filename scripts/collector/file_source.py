@@ -113,9 +113,11 @@ class Files(Source):
         return batch if batch.chunks else None
 
     def _longest_waiting_first(self, unread: Mapping[OpenFile, Stream]) -> list[OpenFile]:
-        """Sort files by their log's last turn, so that a busy log cannot starve another, and then the oldest first.
+        """Return the files with unread bytes in the order in which they are to be read.
 
-        This also updates `_turns`: a log that has not had a turn gets 0, and one with nothing unread is forgotten.
+        The log whose last turn is longest ago comes first, so that a busy log cannot starve another. Within a log, the
+        oldest file comes first. This also updates `_turns`: a log that has not had a turn gets 0, and one with nothing
+        unread is forgotten.
         """
         self._turns = {stream.label: self._turns.get(stream.label, 0) for stream in unread.values()}
         return sorted(unread, key=lambda file: (self._turns[unread[file].label], file.mtime_ns))

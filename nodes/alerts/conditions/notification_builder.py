@@ -148,12 +148,13 @@ class RuleNotifier:
     def _announce_or_remind(self, group: GroupState, last: Notification | None) -> Iterator[Notification]:
         """Announce a firing group that receivers do not know of, or remind them of one if that is due.
 
-        `last` is the last notification which told them that it fires, or None. A cooldown (`fired_ms`) holds back the
-        announcement.
+        `last` is the last notification which told them that it fires, or None. A cooldown holds back the announcement.
+        A rule whose `remind_ms` is 0 sends no reminders.
         """
         # `latest` has the matches of its last window. An absence has none, and reports the time of its silence.
         matches = group.latest or MatchRange(0, (), min(group.since_ms, self._now_ms), self._now_ms)
-        if not last and not group.fired_ms:
+        is_in_cooldown = bool(group.fired_ms)
+        if not last and not is_in_cooldown:
             yield self._with_unused_id(self._build(group, Occasion.FIRING, matches))
         elif last and 0 < self._rule.remind_ms <= abs(self._now_ms - last.made_ms):
             reminder = self._build(group, Occasion.REMINDER, matches)
@@ -170,17 +171,17 @@ class RuleNotifier:
         if last:
             # Without such matches, the resolution covers the time since `last`.
             matches = group.ending or MatchRange(0, (), min(last.made_ms, self._now_ms), self._now_ms + 1)
-            end = replace(self._build(group, Occasion.RESOLVED, matches), sources=group.sources or last.sources)
+            resolution = replace(self._build(group, Occasion.RESOLVED, matches), sources=group.sources or last.sources)
 
-            # If this end was not seen, or was sent already, `last` may be about a later burst that a previous evaluator
-            # found. So wait until the pending queries have shown whether the group fires.
-            if not self._knows_all_firing and (not group.ending or self._is_known(end.id)):
+            # If this evaluator has not seen the end, or its resolution was sent already, `last` may be about a later
+            # burst that a previous evaluator found. So wait until the pending queries have shown which groups fire.
+            if not self._knows_all_firing and (not group.ending or self._is_known(resolution.id)):
                 return
             if not group.ending or group.ending.to_ms <= last.from_ms:
                 # The id normally comes from the group's last burst. If the state knows only a burst from before `last`,
                 # as after a restore, the end of that one has used the id already. So derive it from `last`.
-                end = replace(end, id=digest(last.id, Occasion.RESOLVED, characters=ID_CHARACTERS))
-            yield self._with_unused_id(replace(end, lasted_ms=max(self._lasted_ms(group, last), 0)))
+                resolution = replace(resolution, id=digest(last.id, Occasion.RESOLVED, characters=ID_CHARACTERS))
+            yield self._with_unused_id(replace(resolution, lasted_ms=max(self._lasted_ms(group, last), 0)))
 
         # The alert is closed, so its end and the spelling by which receivers knew it are not needed any more.
         group.ending, group.told_as = None, ()
@@ -202,7 +203,10 @@ class RuleNotifier:
         return _notification(self._state, self._rule, group, occasion, matches, now_ms=self._now_ms)
 
     def _with_unused_id(self, notification: Notification) -> Notification:
-        """A change of state needs a new id, because receivers may drop a repeated one."""
+        """Return the notification with an id that no earlier one has, because receivers may drop a repeated id.
+
+        A used id is hashed until it is new, so that every evaluator chooses the same replacement.
+        """
         while self._is_known(notification.id):
             notification = replace(notification, id=digest(notification.id, characters=ID_CHARACTERS))
         return notification

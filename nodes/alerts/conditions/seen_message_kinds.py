@@ -45,11 +45,16 @@ class KindMemory(KnownKinds):
     """
 
     def __init__(self, duration_ms: int, digests: dict[str, int], *, has_all_digests: bool) -> None:
+        """Start with the stored `digests`, which map the hash of each form to the time of its last message.
+
+        `has_all_digests` says that the previous evaluator ran this release, and stored the digests of all its forms.
+        """
         super().__init__(duration_ms)
         self.has_all_digests = has_all_digests
         self.before_edit_ms: dict[str, int] = {}
         self.trusts_before_edit = False
         self._inherited = dict(digests)  # The stored digests whose forms have not been seen again yet.
+
         # After an upgrade, a known error may have another form, and so another digest. The time of its latest message
         # is still the same, so `learn` finds the old digest by that time, unless several digests share it.
         counts = Counter(digests.values())
@@ -63,8 +68,8 @@ class KindMemory(KnownKinds):
         """
         # The digests from before an edit count only once the history has been read, because the log knows better.
         if self.trusts_before_edit:
-            for kept in self._digests_before_edit(key):
-                self.add(key, self.before_edit_ms[kept])
+            for old_digest in self._digests_before_edit(key):
+                self.add(key, self.before_edit_ms[old_digest])
         if not self._inherited:
             return
         # The second digest is that of release 0.5.0, which hashed a form without the signature of its exception.
@@ -85,8 +90,8 @@ class KindMemory(KnownKinds):
         for kind in _earlier_kinds(example, rule):
             key = GroupForm.of((*group, kind))
             last_ms = self._inherited.pop(digest(key), None)
-            for kept in self._digests_before_edit(key):
-                last_ms = self.before_edit_ms.pop(kept)
+            for old_digest in self._digests_before_edit(key):
+                last_ms = self.before_edit_ms.pop(old_digest)
             if last_ms is not None and last_ms > time_ms - self._duration_ms:
                 return True
         return False
@@ -145,14 +150,16 @@ class KindMemory(KnownKinds):
             self.add(row.key, row.first_ms)
 
     def expire(self, before_ms: int) -> None:
+        """Forget the forms and the digests whose last message is older than `before_ms`."""
         super().expire(before_ms)
         self._inherited = {key: last_ms for key, last_ms in self._inherited.items() if last_ms >= before_ms}
         self.before_edit_ms = {key: last_ms for key, last_ms in self.before_edit_ms.items() if last_ms >= before_ms}
 
     def keep_from(self, earlier: "KindMemory", *, only_lost: bool) -> None:
-        """Take over the digests of the rule from before an edit.
+        """Fill `before_edit_ms` with the digests that `earlier`, the memory of the rule before an edit, has.
 
-        With `only_lost`, leave out the forms that the earlier rule has found in the log.
+        With `only_lost`, leave out the forms that the earlier rule has found in the log. If there are too many digests,
+        the oldest are kept, as in `digests`.
         """
         digests = earlier.before_edit_ms | (earlier._inherited if only_lost else earlier.digests())
         self.before_edit_ms = dict(heapq.nsmallest(STORED_DIGESTS, digests.items(), key=itemgetter(1)))
@@ -179,7 +186,7 @@ class KindMemory(KnownKinds):
         if not self.before_edit_ms:
             return []
         digests = (digest(key._replace(group=group)) for group in enclosing_groups(key.group))
-        return [kept for kept in digests if kept in self.before_edit_ms]
+        return [old_digest for old_digest in digests if old_digest in self.before_edit_ms]
 
 
 def _kind_of(text: str, encoded_fields: str, rule: Rule) -> str:

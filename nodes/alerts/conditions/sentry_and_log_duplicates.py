@@ -43,19 +43,28 @@ class UnpairedReports:
         self._first_ms: dict[_ReportedKind, int] = {}  # the oldest first
 
     def claim_counterpart(self, rule: Rule, key: GroupForm, example: Message) -> bool:
-        """Return True if a kind was just reported for its other record. Otherwise remember that it is reported now."""
+        """Return True if this exception was just reported from its other record, and so needs no second report.
+
+        The two records of an exception are its Sentry event and its logged line. `example` is one of them, and `key`
+        has its group and its masked text. Each report excuses only one counterpart, so it is forgotten when that comes.
+        A report that finds no counterpart is remembered.
+        """
         if ENVIRONMENT not in rule.by:
             return False
         index = rule.by.index(ENVIRONMENT)
-        report = _ReportedKind(key.group[:index] + key.group[index + 1 :], key.form, key.signature, was_sent(example))
+        group_without_environment = key.group[:index] + key.group[index + 1 :]
+        report = _ReportedKind(group_without_environment, key.form, key.signature, was_sent(example))
+        # A logged line that names its environment is in the same group as its event, so it needs no pairing.
         if not report.was_sent and key.group[index] is not None:
             return False
 
         first_ms = ids.time_ms(example.id)
-        counterpart_ms = self._first_ms.pop(report._replace(was_sent=not report.was_sent), None)
+        counterpart = report._replace(was_sent=not report.was_sent)
+        counterpart_ms = self._first_ms.pop(counterpart, None)
         if counterpart_ms is not None and abs(first_ms - counterpart_ms) <= SAME_OCCURRENCE_MS:
             return True
         self._first_ms[report] = first_ms
         if len(self._first_ms) > REMEMBERED_REPORTS:
-            del self._first_ms[next(iter(self._first_ms))]
+            oldest = next(iter(self._first_ms))
+            del self._first_ms[oldest]
         return False

@@ -244,12 +244,14 @@ class Windows(Condition):
         next stale one. They are handled at once with `empty_rows`, the rule's known result for a window without
         matches.
         """
-        step_ms, stale = self.state.checked_ms, self._stale.all
-        if time_range_sets.contains(stale, step_ms):
-            await self._evaluate_step(tables, step_ms)
+        start_ms = self.state.checked_ms
+        stale = self._stale.all
+        if time_range_sets.contains(stale, start_ms):
+            await self._evaluate_step(tables, start_ms)
         else:
-            end_ms = min([self._timing.closed_ms, *(from_ms for from_ms, _ in stale if from_ms > step_ms)])
-            self._apply_rows((step_ms, end_ms), empty_rows)
+            later_stale_starts = [from_ms for from_ms, _ in stale if from_ms > start_ms]
+            end_ms = min([self._timing.closed_ms, *later_stale_starts])
+            self._apply_rows((start_ms, end_ms), empty_rows)
             self.state.checked_ms = end_ms
             self._end_bursts()
 
@@ -264,28 +266,29 @@ class Windows(Condition):
             self._late_limit = QUERIED_STEPS
             return late_steps
         length_ms = self.rule.step_ms
-        windows = {step_ms: self._timing.windows_of((step_ms, step_ms + length_ms)) for step_ms in late_steps}
+        windows = {start_ms: self._timing.windows_of((start_ms, start_ms + length_ms)) for start_ms in late_steps}
         self._stale.begin_query()
         quiet = await tables.quiet_windows(self.rule, windows.values())
 
         # Two sorts of step are queried even if they are quiet. The last firing step of a group may no longer fire, and
         # must then be removed from its burst. And the very last step is needed to refresh the caveats and to end
         # bursts.
-        needed = {late_steps[-1], *(group.bursts[-1][1] - length_ms for group in self.groups.values() if group.bursts)}
+        burst_ends_ms = [group.bursts[-1][1] for group in self.groups.values() if group.bursts]
+        needed = {late_steps[-1], *(end_ms - length_ms for end_ms in burst_ends_ms)}
         remaining = []
-        for step_ms, window in windows.items():
-            if window in quiet and step_ms not in needed:
-                self._stale.remove((step_ms, step_ms + length_ms))
+        for start_ms, window in windows.items():
+            if window in quiet and start_ms not in needed:
+                self._stale.remove((start_ms, start_ms + length_ms))
             else:
-                remaining.append(step_ms)
+                remaining.append(start_ms)
 
         # While screening rules out nearly everything, the next query may take on many more late steps.
         self._late_limit = SCREENED_STEPS if quiet and len(remaining) < QUERIED_STEPS else QUERIED_STEPS
         return remaining
 
-    async def _evaluate_step(self, tables: Tables, step_ms: int) -> None:
-        """Query the window of one stale step that has ended, and update the groups with its rows."""
-        steps = step_ms, step_ms + self.rule.step_ms
+    async def _evaluate_step(self, tables: Tables, start_ms: int) -> None:
+        """Query the window of the stale step that begins at `start_ms`, and update the groups with its rows."""
+        steps = start_ms, start_ms + self.rule.step_ms
 
         # Matches that arrive during the query keep the step stale, in spite of `remove`.
         self._stale.begin_query()

@@ -150,7 +150,11 @@ class TracedPlan:
     def _quoted_ids(
         self, name: str, cells: Mapping[str, Cell], group: Group, ids_by_group: Mapping[_QuotedValues, _IdsByGroup]
     ) -> list[str] | None:
-        """Return the ids of the messages that column `name` of a row quotes, or None if there are too many."""
+        """Return the ids of the messages that column `name` of a row quotes, or None if there are too many.
+
+        `cells` is the row, with its hidden columns, and `group` is its group. `ids_by_group` has the result of
+        `_listed_ids` for each further query.
+        """
         message_ids = []
 
         # A str names a hidden column of this row with one id, as for `last(error)`. Any other source is a further

@@ -85,8 +85,8 @@ class Lateness:
         """
         for shipper in self._slower_at(group, end_ms):
             # The next batch is due as long after the last one arrived (`fed_at_ms`) as that one has covered.
-            moment_ms = min(shipper.batch_ms + 2 * JITTER_MS, MEMORY_MS)
-            if not shipper.is_recurring and now_ms - shipper.fed_at_ms < moment_ms:
+            patience_ms = min(shipper.batch_ms + 2 * JITTER_MS, MEMORY_MS)
+            if not shipper.is_recurring and now_ms - shipper.fed_at_ms < patience_ms:
                 return True
         return False
 
@@ -125,20 +125,27 @@ class Lateness:
             shippers.main = shipper
 
     def inherit(self, earlier: "Lateness") -> None:
+        """Take over the estimates that `earlier` has made for its groups."""
         self._groups = earlier._groups
 
     def shift(self, jump_ms: int) -> None:
-        """Adapt to a jump of our clock. If it was set back, matches are less late than they seemed."""
+        """Adapt to a jump of our clock by `jump_ms`, which is negative if the clock was set back.
+
+        In that case, matches are less late than they seemed. Each group keeps only the lateness of its main shipper,
+        reduced by the jump. A jump forward changes nothing.
+        """
         if jump_ms < 0:
-            late = {group: shippers.main.late_ms + jump_ms for group, shippers in self._groups.items()}
-            self._groups = {group: GroupShippers(ShipperProgress(late_ms=late_ms)) for group, late_ms in late.items()}
+            self._groups = {
+                group: GroupShippers(ShipperProgress(late_ms=shippers.main.late_ms + jump_ms))
+                for group, shippers in self._groups.items()
+            }
 
     def is_crowded(self, remembered: int) -> bool:
-        """True if it follows so many more groups than the rule remembers that `keep_only` is worth its time."""
+        """True if so many more groups are tracked than the `remembered` ones of the rule that `keep_only` pays off."""
         return len(self._groups) > 2 * remembered + SPARE_GROUPS
 
     def keep_only(self, groups: Collection[Group]) -> None:
-        """Forget all other groups, except for ()."""
+        """Forget the estimates of all but these groups. Those of the group (), which hold for every group, stay."""
         self._groups = {group: shippers for group, shippers in self._groups.items() if group in groups or not group}
 
     def _group(self, group: Group) -> GroupShippers:
@@ -147,6 +154,7 @@ class Lateness:
         return self._groups[group]
 
     def _applying_to(self, group: Group) -> list[GroupShippers]:
+        """Return the shippers that matter for a group: its own, and those of the group (), which hold for all."""
         return [self._groups[key] for key in {group, ()} if key in self._groups]
 
     def _slower_at(self, group: Group, end_ms: int) -> list[ShipperProgress]:

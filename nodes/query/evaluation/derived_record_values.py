@@ -65,15 +65,16 @@ def _given_by(source: ValueSource, batch: Batch, mask: pa.Array | None) -> pa.Ar
         encoded = encoded.dictionary_decode().dictionary_encode()
 
     # Convert each distinct stored value once. `codes` points each row to its result, or is null if there is none.
-    readings = _read(source, encoded.dictionary.cast(pa.string())).dictionary_encode()
-    codes = readings.indices.take(encoded.indices)
+    converted = _read(source, encoded.dictionary.cast(pa.string())).dictionary_encode()
+    codes = converted.indices.take(encoded.indices)
 
     # A value counts only where one of the sources in `needs` gives a value too, and none of those in `unless` does.
+    # Each test is skipped if no row has a value left.
     if source.needs and codes.null_count < len(codes):
         codes = columns.only(codes, _any_gives(source.needs, batch, mask, len(codes)))
     if source.unless and codes.null_count < len(codes):
         codes = columns.only(codes, pc.invert(_any_gives(source.unless, batch, mask, len(codes))))
-    return pa.DictionaryArray.from_arrays(codes, readings.dictionary) if codes.null_count < len(codes) else None
+    return pa.DictionaryArray.from_arrays(codes, converted.dictionary) if codes.null_count < len(codes) else None
 
 
 def _any_gives(sources: tuple[ValueSource, ...], batch: Batch, mask: pa.Array | None, length: int) -> pa.Array:

@@ -49,15 +49,15 @@ def kinds(batch: Batch, mask: pa.Array, *, per_frame: bool) -> pa.Array:
     """Return the kind of each selected message (`exception_dimensions.kind_text`), as a dictionary array.
 
     The kind joins the message's form, which is its text with the variable parts masked, with the features of its error,
-    such as the type of the exception. `numbers` has each message's index into `distinct` and `cause_forms`.
+    such as the type of the exception.
     """
     read = functools.partial(exception_dimensions.features_of, per_frame=per_frame)
-    distinct, cause_forms, numbers = features(batch.as_stored(), mask, read)
+    distinct_features, cause_forms, feature_indices = features(batch.as_stored(), mask, read)
 
     def join(form: str, index: int) -> str:
-        return exception_dimensions.kind_text(form, cause_forms[index], distinct[index], per_frame=per_frame)
+        return exception_dimensions.kind_text(form, cause_forms[index], distinct_features[index], per_frame=per_frame)
 
-    return masked_message_patterns.joined(masked_message_patterns.of_batch(batch, mask), numbers, join)
+    return masked_message_patterns.joined(masked_message_patterns.of_batch(batch, mask), feature_indices, join)
 
 
 def features(
@@ -73,8 +73,10 @@ def features(
         into those two lists.
     """
     distinct, indices = _read_distinct(batch, mask, read, lambda result: result.signature)
-    lines = [result.cause for result in distinct]
-    cause_forms = masked_message_patterns.of_texts(pa.array(lines)).to_pylist() if any(lines) else lines
+    cause_lines = [result.cause for result in distinct]
+    cause_forms = (
+        masked_message_patterns.of_texts(pa.array(cause_lines)).to_pylist() if any(cause_lines) else cause_lines
+    )
     return distinct, cause_forms, pa.DictionaryArray.from_arrays(indices, pa.arange(0, len(distinct)))
 
 
@@ -223,23 +225,27 @@ def _error_fields(batch: Batch, mask: pa.Array, fields_with_clues: list[str]) ->
 
 
 def _without_circumstances(fields: dict[str, pa.Array]) -> dict[str, pa.Array]:
-    """Remove the values of Sentry events that cannot change their errors, such as their breadcrumbs.
+    """Return the columns without those values of Sentry events that cannot change their errors, such as breadcrumbs.
 
-    These differ in each event, so they would keep the events of one bug from sharing a result.
+    These differ in each event, so they would keep the events of one bug from sharing a result. A record counts as an
+    event if it has Sentry's fingerprint. All other records keep their values.
     """
-    is_other_record = fields[sentry_fields.FINGERPRINT].is_null()
+    is_not_event = fields[sentry_fields.FINGERPRINT].is_null()
     kept = {}
     for name, column in fields.items():
         if name in sentry_events.FIELDS or not name.startswith(sentry_fields.PREFIX):
             kept[name] = column
-        elif (remaining := only(column, is_other_record)).null_count < len(remaining):
+        elif (remaining := only(column, is_not_event)).null_count < len(remaining):
             kept[name] = without_unused(remaining)
     return kept
 
 
 @hook
 def columns_to_examine(batch: Batch) -> set[str]:
-    """The fields with a column of their own that may have a clue."""
+    """Return the fields with a column of their own that may have a sign of an error.
+
+    Without a shortcut for this hook, these are all of them.
+    """
     return set(batch.columns)
 
 
@@ -256,6 +262,7 @@ def _fields_to_examine(batch: Batch) -> list[str]:
 
 
 def _always_counts(field: str) -> bool:
+    """True for a field that is a sign of an error whatever its value is, such as one with an exception's type."""
     return root_cause_exception.is_clue(field) or field in ERROR_PARTS or field == FAILED_UNIT
 
 

@@ -335,8 +335,8 @@ class Evaluator:
         known = self._derived.get(Builtin.RECORD_KIND)
         missing = wanted if known is None else pc.and_(wanted, known.is_null())
         if missing.true_count:
-            further = spread(message_kinds.of_batch(self.batch, missing), missing)
-            known = further if known is None else message_kinds.coalesced([known, further])
+            computed = spread(message_kinds.of_batch(self.batch, missing), missing)
+            known = computed if known is None else message_kinds.coalesced([known, computed])
             self._derived[Builtin.RECORD_KIND] = known
         return self._derived[Builtin.RECORD_KIND].filter(wanted)
 
@@ -461,7 +461,10 @@ class _TermEffort(enum.IntEnum):
 
 
 def _rows_with_member(members: FieldArrays, is_wanted: Callable[[str], bool], length: int) -> pa.Array:
-    """Return a mask of a batch's `length` rows: those that have one of these overflow fields under a wanted name."""
+    """Return a mask of a batch's `length` rows that says which have an overflow field whose name `is_wanted`.
+
+    `members` lists the fields without a column of their own. It has the name and the row of each occurrence.
+    """
     name_is_wanted = pa.array(map(is_wanted, members.names.dictionary.to_pylist()), pa.bool_())
     rows = members.rows.filter(name_is_wanted.take(members.names.indices))
     return pc.is_in(pa.arange(0, length), rows)

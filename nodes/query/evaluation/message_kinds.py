@@ -148,7 +148,10 @@ def _taken(encoded: pa.Array, indices: pa.Array) -> pa.Array:
 
 
 def coalesced(columns: Sequence[pa.Array]) -> pa.Array | None:
-    """The first value of each row in some dictionary arrays; None if they have no value."""
+    """Merge dictionary arrays into one that has each row's first value that is not null, like SQL's COALESCE.
+
+    For example, ["a", null] and ["b", "c"] give ["a", "c"]. Return None if no array has any value.
+    """
     columns = list(filter(_has_values, columns))
     if len(columns) <= 1:
         return columns[0] if columns else None

@@ -521,10 +521,10 @@ def _grouped(keys: pa.Array) -> tuple[pa.Array, pa.Array]:
 @functools.lru_cache(maxsize=256)
 def _without_last_group(pattern: FormatExpression) -> FormatExpression:
     """Return a pattern without its last group if that only takes the rest of the line, which is slow to capture."""
-    start = pattern.expression.removesuffix(f"(?P<g{len(pattern.names) - 1}>.*)")
-    if start == pattern.expression or len(pattern.names) == 1:
+    shortened = pattern.expression.removesuffix(f"(?P<g{len(pattern.names) - 1}>.*)")
+    if shortened == pattern.expression or len(pattern.names) == 1:
         return pattern
-    return pattern._replace(expression=start, names=pattern.names[:-1])
+    return pattern._replace(expression=shortened, names=pattern.names[:-1])
 
 
 def _first_lines(texts: pa.Array) -> pa.Array:

@@ -22,10 +22,11 @@ def accepted(term: condition_tree.ParsingTerm, values: pa.Array) -> pa.Array:
             return _compare(term, values)
         case condition_tree.CompareQuantity():
             return RELATIONS[term.relation](_READERS[term.kind](values), term.bound)
-        case condition_tree.HasElement() if not (is_array := pc.starts_with(values, "[")).true_count:
-            # No value is an array, so this mask has no true, and is the answer.
-            return is_array
-        case condition_tree.HasElement() | condition_tree.InNetwork():
+        case condition_tree.HasElement():
+            is_array = pc.starts_with(values, "[")
+            # Only an array can pass. If there is none, this mask has no true, and is itself the answer.
+            return _has_member(term, values) if is_array.true_count else is_array
+        case condition_tree.InNetwork():
             return _has_member(term, values)
         # These terms find the values that cannot be parsed, as examples for a hint to the user.
         case condition_tree.Unreadable(kind="address"):
@@ -46,12 +47,10 @@ def _has_member(term: condition_tree.HasElement | condition_tree.InNetwork, valu
 
     # A value that did not match may still pass if it is an array. One that lacks the element's last word cannot.
     is_undecided = pc.and_not(pc.starts_with(values, "["), results)
-    if (
-        is_undecided.true_count
-        and isinstance(term, condition_tree.HasElement)
-        and (words := json_array_search.words_of(term.parts))
-    ):
-        is_undecided = pc.and_(is_undecided, pc.match_substring(folded, words[-1]))
+    if is_undecided.true_count and isinstance(term, condition_tree.HasElement):
+        element_words = json_array_search.words_of(term.parts)
+        if element_words:
+            is_undecided = pc.and_(is_undecided, pc.match_substring(folded, element_words[-1]))
     if not is_undecided.true_count:
         return results
 

@@ -319,21 +319,21 @@ class CountReducer(ParallelReducer[Count, BatchSteps], answers=Count):
 
         With `sort`, it is always a dict: a statistic can rank any value first, so the summary needs them all.
         """
-        # Each conversion from Arrow to Python has a high fixed cost, so rows are converted ahead. `pairs` buffers the
-        # (value, count) of several steps, beginning at the row `first`, and is refilled when a step reaches beyond it.
-        pairs: list[tuple[str, int]] = []
-        first = 0
+        # Each conversion from Arrow to Python has a high fixed cost, so rows are converted ahead. `buffered` has the
+        # (value, count) of several steps, and is refilled when a step reaches beyond it.
+        buffered: list[tuple[str, int]] = []
+        buffer_start = 0
         for start, stop in itertools.pairwise([*starts, len(partial)]):
             if stop - start > FEW_VALUES and not self.request.sort:
                 yield partial[start:stop]
                 continue
-            if stop > first + len(pairs):
-                pairs = list(zip(*partial[start : stop + FEW_VALUES].to_pydict().values(), strict=True))
-                first = start
+            if stop > buffer_start + len(buffered):
+                buffered = list(zip(*partial[start : stop + FEW_VALUES].to_pydict().values(), strict=True))
+                buffer_start = start
 
             # A group may repeat in a partial, so add up its counts.
             counts: dict[str, int] = {}
-            for value, count in pairs[start - first : stop - first]:
+            for value, count in buffered[start - buffer_start : stop - buffer_start]:
                 counts[value] = counts.get(value, 0) + count
             yield counts
 

@@ -184,7 +184,10 @@ class Scan:
 
     @hook
     def compute(self, batch: Batch, limits: ScanLimits) -> list[ScannedBatch]:
-        """The work of `prepare` on rows for which no earlier scan has left a result."""
+        """Apply the search's stages to a batch, and let the reducer prepare its result for the matches.
+
+        `prepare` calls this for the rows for which no earlier scan has left a result.
+        """
         unmatched: list[pa.Array] = []
         reducer = cast("ParallelReducer[Any, object]", self.reducer)
         return [ScannedBatch(reducer.prepare(self._after_stages(batch, limits, unmatched), limits), unmatched)]
@@ -219,9 +222,8 @@ class Scan:
             # nodes. That does not pay here. Fields, for example, may be in the cache of this node.
             limits.end_as_usual()
 
-        planned = self._portions(snapshot)
-
         # `planned` yields the portions that are still to start, and `started` queues those that wait to be added.
+        planned = self._portions(snapshot)
         ahead = partial(self._portions_ahead, searches_texts=searches_texts)
         started = deque[_Portion]()
         was_large = reducer.is_large()

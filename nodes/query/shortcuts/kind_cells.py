@@ -552,7 +552,11 @@ def _as_one_result(reducer: TableReducer, pieces: list[ScannedBatch]) -> Scanned
 
 
 def _results_for_cells(reducer: TableReducer, answer: GroupAnswer, cells: pa.RecordBatch) -> list[ScannedBatch]:
-    """Return the result of `Scan.compute` for the rows behind some cells."""
+    """Return the result of `Scan.compute` for the rows that some cells sum up.
+
+    `answer` says which groups match the search, and which did not fit one of its stages.
+    """
+    # The rows that did not fit a stage are not read, so an array with one null for each stands in for them.
     unmatched = [pa.nulls(lines_in(_in_groups(cells, answer.unmatched)))] if any(answer.unmatched) else []
     return _results_for_matches(reducer, answer, _in_groups(cells, answer.selected), unmatched)
 
@@ -572,11 +576,13 @@ def _results_for_matches(
 
     # Count the lines whose value an aggregate could not read, and take the first such value as the example.
     for aggregate, aggregate_input in zip(cast("Stats", reducer.stats).aggregates, answer.inputs, strict=True):
-        if aggregate_input.skipped and len(
-            skipped := _in_groups(cells, [value is not None for value in aggregate_input.skipped])
-        ):
-            example = aggregate_input.skipped[skipped["group"][0].as_py()]
-            caveats.skip(aggregate.name, lines_in(skipped), example)
+        if not aggregate_input.skipped:
+            continue
+        skipped_cells = _in_groups(cells, [value is not None for value in aggregate_input.skipped])
+        if len(skipped_cells):
+            first_group = skipped_cells["group"][0].as_py()
+            example = aggregate_input.skipped[first_group]
+            caveats.skip(aggregate.name, lines_in(skipped_cells), example)
     if steps := _table_steps(reducer):
         cells = cells.append_column("step_ms", steps.starts(cells["first_ms"]))
     return [caveats_result, ScannedBatch(PartCells(answer, cells), [])]

@@ -29,7 +29,8 @@ class _FormCache:
         """Return the form of each of some distinct normalised texts, and compute only those that are not cached."""
         if self._size_bytes > CACHE_BYTES:
             self._forms, self._size_bytes = {}, 0
-        known, wanted = self._forms, normalised.to_pylist()  # another thread may replace the dict
+        known = self._forms  # Keep this dict, because another thread may replace it meanwhile.
+        wanted = normalised.to_pylist()
         if missing := [normalised_text for normalised_text in wanted if normalised_text not in known]:
             unknown = pa.array(missing, pa.string())
             forms = masked_message_patterns.forms_of(unknown).dictionary_decode()
@@ -43,6 +44,10 @@ _CACHE = _FormCache()
 
 @shortcut_for(masked_message_patterns.normalised_in)
 def _normalised(batch: Batch, mask: pa.Array | None) -> pa.Array | None:
+    """Return the normalised texts of the selected messages from the index. Decline if it does not have them.
+
+    The index's dictionary covers the whole part, so for fewer messages the unused entries are removed.
+    """
     normalised = batch.normalised_texts()
     if normalised is None or (mask is None and batch.is_whole_part):
         return normalised
@@ -51,6 +56,7 @@ def _normalised(batch: Batch, mask: pa.Array | None) -> pa.Array | None:
 
 @shortcut_for(masked_message_patterns.of_stored_texts)
 def _forms(batch: Batch, mask: pa.Array | None) -> pa.Array:
+    """Return the form of each selected message. Each distinct normalised text is masked once, or is cached."""
     normalised = masked_message_patterns.normalised_in(batch, mask)
     return _CACHE.of_normalised(normalised.dictionary).take(normalised.indices)
 

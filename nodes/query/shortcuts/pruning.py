@@ -452,7 +452,10 @@ def _may_be_within(term: condition_tree.IsNumber, bounds: tuple[float, float] | 
 
 
 def _may_occur_in_one_text(required: Words, part: PartIndex) -> bool:
-    """False if no single text has all that is required. Among many normalised texts, each word alone often occurs."""
+    """Return False if the index proves that no single text of a part has the required words together.
+
+    This rules out more than a test of each word alone, because each may occur in a different text.
+    """
     if len(list(required)) <= 1 or part.normalised_texts(TEXT_COLUMN) is None:
         return True
     return bool(normalised_with(required, part).true_count)

@@ -661,8 +661,9 @@ class Membership:
 
     def _expected_replicas(self) -> list[str]:
         """The addresses of replicas that may have records that this one lacks, when no replica is listed."""
-        last = [member.address for member in self._others_of_last_set().members]
-        return [address for address in dict.fromkeys([*self.configured, *last]) if address != self.replica.own]
+        last_members = [member.address for member in self._others_of_last_set().members]
+        addresses = dict.fromkeys([*self.configured, *last_members])
+        return [address for address in addresses if address != self.replica.own]
 
     def _try_founding(self, live: Sequence[str]) -> None:
         """Ask the registries to found the next in-sync set, unless there is a reason to wait. Each tick tries again.
@@ -760,7 +761,10 @@ class Membership:
         return self.replica.last is not None or any(peer.state and peer.state.in_sync.term for peer in reachable)
 
     def _incompatible_peers(self) -> list[str]:
-        """The peers that refuse messages of this version: they live, and may be in sync with each other."""
+        """Return the peers that have recently refused a message because they speak another version of the protocol.
+
+        They are running, and may be in sync with each other.
+        """
         recent_s = self.replica.now_s - 5 * self.replica.settings.retry_s
         return [peer.address for peer in self.replica.peers.values() if peer.other_version_s > recent_s]
 
@@ -876,7 +880,9 @@ class Membership:
         replica = self.replica
         if joiner.address != replica.own or joiner == replica.identity:
             return False
-        return reply.in_sync.find(joiner) is not None if reply else bool(replica.member() and not replica.members)
+        if reply:
+            return reply.in_sync.find(joiner) is not None
+        return bool(replica.member() and not replica.members)  # `members` has only the other members.
 
     def _apply_registry_answer(self, reply: Renewed, asked_s: float) -> None:
         """Apply a registry's answer: end a suspension, adopt a newer set, or leave if this replica was fenced.

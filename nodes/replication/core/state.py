@@ -262,8 +262,9 @@ class Replica:
         at most `confirm_max_s`. If our ticks run late (`late_s`), the machine is busy, and that delay is added for each
         of the HOPS times that a request and its answer wait for a processor.
         """
-        usual_s = min(max(peer.likely_s, COMMITS * self.commit_s, self.settings.confirm_s), self.settings.confirm_max_s)
-        return usual_s + HOPS * self.late_s
+        needed_s = max(peer.likely_s, COMMITS * self.commit_s)
+        bounded_s = min(max(needed_s, self.settings.confirm_s), self.settings.confirm_max_s)
+        return bounded_s + HOPS * self.late_s
 
     def why_suspect(self, peer: Peer) -> str:
         """Return the reason why a member should be fenced, worded for operators, or "" if it is healthy."""
@@ -368,13 +369,13 @@ class Replica:
         )
 
     def next_vector_chunk(self, peer: Peer) -> Vector:
-        """Return the next chunk of this replica's vector for a peer, and advance the peer's position in it.
+        """Return the next chunk of this replica's vector for a peer, and advance `peer.part`, where it starts.
 
         A message has room for VECTOR_ENTRIES entries. A shorter chunk is the last one, and the next call starts over.
         """
-        part = to_wire(self.vector)[peer.part : peer.part + VECTOR_ENTRIES]
-        peer.part = peer.part + VECTOR_ENTRIES if len(part) == VECTOR_ENTRIES else 0
-        return part
+        chunk = to_wire(self.vector)[peer.part : peer.part + VECTOR_ENTRIES]
+        peer.part = peer.part + VECTOR_ENTRIES if len(chunk) == VECTOR_ENTRIES else 0
+        return chunk
 
     def lineage(self) -> Lineage:
         """Return the summary by which the registry judges how complete this replica's log is.

@@ -524,7 +524,8 @@ def limit_records(records: Iterable[Record], max_records: int, max_bytes: int) -
 
     # `bisect` counts how many of the running totals are within `max_bytes`.
     running_bytes = list(itertools.accumulate(_sizes(candidates)))
-    return candidates[: bisect.bisect(running_bytes, max_bytes) or 1]
+    fitting_count = bisect.bisect(running_bytes, max_bytes)
+    return candidates[: max(fitting_count, 1)]
 
 
 def total_bytes(records: Iterable[Record]) -> int:

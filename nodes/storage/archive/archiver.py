@@ -386,6 +386,7 @@ class Archiver:
             self._uploader.step_down()
         else:
             # Only a node with all archived records may upload. That also keeps out another cluster of the same name.
+            # It must also be allowed to write segments (`sealing`).
             self._is_uploader = covers(vector, head.vector) and self._engine.sealing
 
     async def _recheck_lost(self) -> None:
@@ -628,7 +629,8 @@ class Archiver:
     ) -> bool:
         """Check whether this node has all records of a group's objects, and may drop the objects that they replace.
 
-        `vector` is the journal's version vector. `settled` is as in `_follow`.
+        `vector` is the journal's version vector. `settled` is that of the records which have been on this node for a
+        few seconds, or None if a flush skips that wait.
         """
         replaced_names = [change.listed.name for change in group if change.listed]
 

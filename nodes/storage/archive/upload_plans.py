@@ -131,10 +131,11 @@ def oldest(
 def _highest_uploadable(
     log: Log, head: Head, settled: Mapping[int, int], quiet: Collection[str], *, spools_unresolved: bool
 ) -> dict[int, int]:
-    """Return the highest sequence number of each origin that an upload may include; see `oldest` for the arguments.
+    """Return the highest sequence number of each origin that an upload may include.
 
-    The archive's vector promises every message up to it. So an upload stops at the last confirmed record, and before
-    the first one that is still in SQLite, unless that goes into the spool.
+    The archive's vector promises every message up to it. So an upload stops at the last confirmed record, which is in
+    `settled`, and before the first one that is still in SQLite, unless that goes into the spool. The messages of the
+    `quiet` topics go there, and with `spools_unresolved` so do the rows that cannot be sealed yet.
     """
     busy_topics = log.narrowed(lambda topic: topic not in quiet)
     first_unsealed = messages_still_in_sqlite.first_sequences(busy_topics, head.vector, only_resolved=spools_unresolved)
@@ -146,7 +147,11 @@ def _highest_uploadable(
 
 
 def _max_upload_rows(log: Log, limits: SegmentLimits) -> int:
-    """Return the number of rows in FAN_IN segments that are full by their rows or, at the mean size, by their bytes."""
+    """Return the most rows that one upload may have, which is as many as fill FAN_IN segments.
+
+    A segment is full at its limit on rows or on bytes. The bytes are converted to rows by the mean size of the messages
+    in the local files.
+    """
     totals = catalog.totals(log.sql, Tier.FILE)
     rows_by_size = limits.segment_bytes * totals.messages // max(totals.content_bytes, 1)
     return max(FAN_IN * min(limits.segment_rows, rows_by_size), 1)

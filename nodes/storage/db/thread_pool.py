@@ -22,16 +22,20 @@ class WorkerThreads:
     def __init__(self, limit: int) -> None:
         self._limit = limit
         self._jobs = queue.SimpleQueue[_Job | None]()  # None tells one thread to end
-        self._unfinished: set[asyncio.Future[Any]] = set()
+        self._unfinished: set[asyncio.Future[Any]] = set()  # the futures of the queued and running calls
         self._threads: list[threading.Thread] = []
-        self._lock = threading.Lock()  # so that no job is queued behind the end of the threads
-        self._stop = weakref.finalize(self, _stop, self._jobs, self._threads)  # also if `close` is never called
+
+        # `start` and `close` take this lock, so that no job is queued after the threads were told to end.
+        self._lock = threading.Lock()
+
+        # If `close` is never called, this ends the threads when the pool is garbage-collected or Python exits.
+        self._finalizer = weakref.finalize(self, _end_threads, self._jobs, self._threads)
 
     def start(self, call: Callable[[], T]) -> "asyncio.Future[T]":
         """Run a call in a thread, unless its future is cancelled first. Raises RuntimeError after `close`."""
         future: asyncio.Future[T] = asyncio.get_running_loop().create_future()
         with self._lock:
-            if not self._stop.alive:  # This finalizer is alive until `close` has called it.
+            if not self._finalizer.alive:  # `close` has detached it.
                 raise RuntimeError("the threads have been closed")
             are_all_busy = len(self._unfinished) >= len(self._threads)
             if are_all_busy and len(self._threads) < self._limit:
@@ -49,12 +53,12 @@ class WorkerThreads:
     def close(self) -> None:
         """Finish the calls that were started, and end the threads."""
         with self._lock:
-            self._stop.detach()
-        _stop(self._jobs, self._threads)
+            self._finalizer.detach()
+        _end_threads(self._jobs, self._threads)
 
 
 def _work(jobs: queue.SimpleQueue[_Job | None], unfinished: set[asyncio.Future[Any]]) -> None:
-    """The main function of a thread."""
+    """Run the queued jobs in this thread, one after another, until the queue gives None."""
     while job := jobs.get():
         _run(*job, unfinished)
         del job  # An idle thread must not keep a large batch or page alive.
@@ -79,6 +83,7 @@ def _run(future: asyncio.Future[T], call: Callable[[], T], unfinished: set[async
 
 
 def _complete(future: asyncio.Future[Any], result: object, failure: BaseException | None) -> None:
+    """Give a future its result or exception, unless it was cancelled. This runs in the event loop's thread."""
     if future.cancelled():
         return
     if failure is None:
@@ -87,7 +92,7 @@ def _complete(future: asyncio.Future[Any], result: object, failure: BaseExceptio
         future.set_exception(failure)
 
 
-def _stop(jobs: queue.SimpleQueue[_Job | None], threads: list[threading.Thread]) -> None:
+def _end_threads(jobs: queue.SimpleQueue[_Job | None], threads: list[threading.Thread]) -> None:
     """Tell each thread to end after the queued jobs, and wait for them."""
     for _ in threads:
         jobs.put(None)

@@ -270,9 +270,9 @@ def _sums_of_removed_rows(log: Log, segment: Segment) -> list[Sums]:
     """Return the sums of a segment's rows that its stored mask still shows, although their removal is committed."""
     if log.pending.has_expired(segment):
         return catalog.hours(log.sql, segment.name)
-    reader = log.reader(segment)
+    reader = log.reader(segment)  # Unlike the stored mask, a reader also hides the rows whose removal is pending.
     if reader.segment.messages == segment.messages:
         return []
     flags = enumerate(zip(segment.visible(), reader.visible, strict=True))
-    removed_rows = [row for row, (in_mask, in_reader) in flags if in_mask != in_reader]
+    removed_rows = [row for row, (is_counted, is_readable) in flags if is_counted != is_readable]
     return reader.sums(removed_rows)

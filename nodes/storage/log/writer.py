@@ -296,7 +296,11 @@ class LogWriter(Log):
         self.sql.executemany(delete, entries)
 
     def flag_stale(self, cutoff: Cutoff) -> bool:
-        """Hide what a cut-off covers in segments; False if it reaches none."""
+        """Mark the segments that a retention cut-off may cover as stale, and return whether there were any.
+
+        Reads then hide the covered messages, until the compactor applies the cut-off. That needs a newer format of the
+        database, so its format number is raised.
+        """
         if is_flagged := catalog.flag_stale(self.sql, cutoff):
             raise_format(self.sql, schema.DEFERRED_FORMAT)
         return is_flagged
@@ -337,7 +341,7 @@ class LogWriter(Log):
         raise ChangedError(f"the segment {name} was removed during a job")
 
     def _note_change(self, segment: Segment) -> Segment:
-        """Note that the entry of a segment changes, for the search for merges."""
+        """Record that a segment has changed, so that the merge planner looks at it again. Return the same segment."""
         if not segment.is_block:
             self.segments.changed[Tier.OBJECT if segment.is_archived else Tier.FILE].note(segment)
         return segment

@@ -144,7 +144,12 @@ class ExcessSearch:
         return last_in_excess
 
     def _share_in_excess(self, low_bytes: int, high_bytes: int) -> float:
-        """Estimate which share of an interval of ids must go, from the sizes of the topic from its two ends on."""
+        """Estimate which share of an interval of ids must be removed to bring the topic down to its limit.
+
+        `low_bytes` is the topic's size if everything before the interval is removed, and `high_bytes` if the interval
+        is removed too. With 120 and 80 bytes and a limit of 110, the share is about a quarter. It aims at the middle of
+        the tolerance above the limit.
+        """
         excess_bytes = low_bytes - self._limit - self._tolerance / 2
         return excess_bytes / max(low_bytes - high_bytes, 1)
 

@@ -201,12 +201,16 @@ def _with_ids(log: Log, topic: str, message_ids: Sequence[str]) -> list[_Repeate
 
 
 def _find_repeated_rows(log: Log, segment: Segment, missing: set[str]) -> _RepeatedRows:
-    """Find the rows of an object whose ids a later object of its topic has, too."""
+    """Find the rows of an object whose ids a later object of its topic has, too.
+
+    `missing` names the objects that the bucket no longer has, which are left out.
+    """
     later = _later_overlapping_objects(log, segment, missing)
     if not later:
         return _RepeatedRows(segment.name, [], [])
 
-    # Only the ids within the range of the later objects can be repeated.
+    # Only the ids within the range of the later objects can be repeated. The bounds are exclusive: a shortened id is
+    # just below the id, and one with "~" is just above.
     reader = log.file_reader(segment)
     after = min(other.first_id for other in later)[:-1]
     before = max(other.last_id for other in later) + "~"
@@ -225,7 +229,10 @@ def _find_repeated_rows(log: Log, segment: Segment, missing: set[str]) -> _Repea
 
 
 def _later_overlapping_objects(log: Log, segment: Segment, missing: set[str]) -> list[Segment]:
-    """Return the objects of the same topic that were uploaded after `segment`, and may share ids with it."""
+    """Return the objects of the same topic that were uploaded after `segment`, and may share ids with it.
+
+    `missing` names the objects that the bucket no longer has, which are left out.
+    """
     later = []
     # Ranges of ids are exclusive: a shortened id is just below the id, and one with "~" is just above.
     for other in log.within([segment.topic]).overlapping(segment.first_id[:-1], f"{segment.last_id}~"):

@@ -615,6 +615,7 @@ def flag_claimed(connection: sqlite3.Connection, name: str) -> None:
 
 
 def flag_indexed(connection: sqlite3.Connection, names: Iterable[str]) -> None:
+    """Record that these segments have the present version of the search index, or need none."""
     connection.executemany(
         "UPDATE segment_states SET has_index = ? WHERE name = ?", [(schema.INDEX_VERSION, name) for name in names]
     )

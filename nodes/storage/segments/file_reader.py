@@ -1046,16 +1046,16 @@ class FileReader(Reader):
 
         Raises StoreError instead if a fetch of this object has already failed, or if the bucket is unavailable.
         """
-        for key, error in ((DAMAGED, DamagedError), (FAILED, StoreError)):
+        for key, error_type in ((DAMAGED, DamagedError), (FAILED, StoreError)):
             if (reason := self._fetched.get((self.segment.name, key))) is not None:
-                raise error(reason.decode())
+                raise error_type(reason.decode())
         self._segments.require_remote()
         return NotFetchedError(self.segment.name, names, [fetch], group)
 
     def _fetched_range(self, byte_range: ByteRange) -> bytes | None:
-        return self._fetched.get((self.segment.name, byte_range)) or self._segments.cached(
-            self.segment.name, byte_range
-        )
+        """Return a range of this archived file's bytes if it was fetched for this read or is cached, else None."""
+        name = self.segment.name
+        return self._fetched.get((name, byte_range)) or self._segments.cached(name, byte_range)
 
 
 def fetch_for(segments: Segments, segment: Segment, read: Callable[[FileReader], object]) -> Fetched:

@@ -108,7 +108,11 @@ def look_up(log: Log, entries: Sequence[Unresolved]) -> Findings:
 def _copies_to_apply(
     copies: Iterable[SealedCopy], answered: Sequence[Unresolved], entries: Sequence[Unresolved]
 ) -> list[SealedCopy]:
-    """Select the copies that belong to the `answered` entries, or to any of all `entries` that is erased."""
+    """Select the sealed copies that can be dealt with now.
+
+    `entries` are all unresolved ids and keys that were looked up, and `answered` are those that no unreadable segment
+    may have. A copy is selected if it belongs to an answered entry, or to an erased one.
+    """
     ready_keys = {entry.key for entry in answered if entry.key is not None}
     ready_ids = {entry.id for entry in answered}
     # An erased text leaves the readable segments now, even if its entry stays unresolved because of another segment.

@@ -152,9 +152,10 @@ def _framework_places(machine: Machine) -> Iterator[str]:
 
 
 def _folders_down_to(machine: Machine, top: str, depth: int) -> Iterator[str]:
-    """A folder and the visible ones below it, level by level.
+    """Yield the folder `top`, and then its subfolders that are not hidden, level by level for `depth` levels.
 
-    A log is listed under its first path, so Capistrano's `shared` must come before the links in each release.
+    The order matters, because a log is listed under the first path that leads to it. For example, Capistrano's `shared`
+    must come before the links to it in each release.
     """
     level = [top]
     yield top

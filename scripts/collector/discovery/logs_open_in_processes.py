@@ -36,7 +36,8 @@ def find_open_logs(machine: Machine) -> list[str]:
     processes = [path.removeprefix("/proc/") for path in machine.glob("/proc/[0-9]*")]
     our_processes = _our_processes(machine, processes)
     our_files = set()
-    descriptors = defaultdict[str, list[tuple[str, int]]](list)  # by path, the number and the flags of each
+    # For each path, this has the number and the open flags of each descriptor that writes to it.
+    descriptors = defaultdict[str, list[tuple[str, int]]](list)
     for process in processes:
         for path, number, flags in _written_files(machine, process):
             descriptors[path].append((number, flags))
@@ -48,17 +49,19 @@ def find_open_logs(machine: Machine) -> list[str]:
 def _our_processes(machine: Machine, processes: list[str]) -> set[str]:
     """The ids of Threefold's processes and of their descendants, such as the nodes."""
     children = defaultdict[str, list[str]](list)
-    pending = []
+    to_visit = []
     for process in processes:
         if parent := re.search(r"(?m)^PPid:\s*(\d+)", machine.read(f"/proc/{process}/status")):
             children[parent[1]].append(process)
         if _OUR_COMMAND.match(machine.read(f"/proc/{process}/cmdline")):
-            pending.append(process)
+            to_visit.append(process)
+
+    # Walk down from Threefold's own commands to all their descendants.
     ours = set()
-    while pending:
-        process = pending.pop()
+    while to_visit:
+        process = to_visit.pop()
         ours.add(process)
-        pending += children.pop(process, [])
+        to_visit += children.pop(process, [])
     return ours
 
 

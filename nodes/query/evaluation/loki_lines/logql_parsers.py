@@ -119,15 +119,15 @@ class JsonLines:
           - Any other line that may be a JSON object is passed to `test`, which returns True for an error.
           - The remaining lines are plain text. They count as errors if `of_plain_text` is true.
         """
-        no_mistakes = columns.constant(len(self._records), value=False)
+        all_false = columns.constant(len(self._records), value=False)
         lines = self._lines_of([not self._is_known(layout) for layout in self._records.layouts.distinct])
         if lines is None:
-            return no_mistakes
+            return all_false
         object_results = mapped(columns.only(lines, _may_be_object(lines)), test, pa.bool_(), self._records.budget)
 
         # Fill in the lines that were not tested. Among them, `lines` is null for the known layouts and has a value for
         # plain text. Arrow's `is_valid` means "is not null".
-        untested_results = lines.is_valid() if of_plain_text else no_mistakes
+        untested_results = lines.is_valid() if of_plain_text else all_false
         return pc.coalesce(object_results, untested_results)
 
     def _is_known(self, layout: LineLayout) -> bool:
@@ -209,7 +209,10 @@ def logfmt_value(lines: pa.Array, name: str, budget: TimeBudget) -> pa.Array:
 
 
 def _key_expression(name: str) -> str:
-    """Return a regular expression for the logfmt keys that Loki would give the label name `name`."""
+    """Return a regular expression for the logfmt keys that Loki would give the label name `name`.
+
+    Loki replaces each character that a label may not have by "_", so `user_id` may come from `user.id` or `user-id`.
+    """
     # Loki puts "_" before a key that starts with a digit, so the key itself may lack that character.
     if name.startswith("_"):
         return f"{_NOT_IN_NAME}?{name[1:].replace('_', _NOT_IN_NAME)}"
@@ -234,7 +237,7 @@ def _plain_logfmt_values(lines: pa.Array, name: str, key: str) -> pa.Array:
 
     # Strip the character that ends the value, and any opening quote.
     values = pc.utf8_ltrim(pc.utf8_slice_codeunits(tokens, 0, -1), '"')
-    if name.startswith("_"):
+    if name.startswith("_"):  # Its key may lack the "_" (see `_key_expression`), so all lines are left to Python.
         return pa.nulls(len(values), pa.string())
     return columns.only(values, is_real_key)
 

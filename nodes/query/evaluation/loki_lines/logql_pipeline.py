@@ -339,7 +339,8 @@ class _Pipeline:
     def _error_label(self, earlier: Stages, stage: PipelineStage) -> pa.Array | None:
         """Return the label `__error__` after a stage, or None if it must be computed record by record.
 
-        A filter sets it if it cannot parse a number, and `| json` sets it if a line is not valid JSON.
+        `earlier` are the stages before it. A filter sets the label if it cannot parse a number, and `| json` sets it if
+        a line is not valid JSON.
         """
         before = columns.plain(self.label(earlier, ERROR))
         if isinstance(stage, LabelFilter):
@@ -360,7 +361,8 @@ class _Pipeline:
         if not parser.paths:
             return lines.has_mistake()
 
-        # With paths, a line that starts like JSON fails only if it is invalid at one of those paths.
+        # With paths, a line that starts like JSON fails only if it is invalid at one of those paths. Any other line
+        # fails unless it is empty.
         starts = lines.first_characters()
         starts_like_json = _is_among(starts, JSON_STARTS)
         has_invalid_member = lines.has_invalid([path for _, path in parser.paths])
@@ -382,17 +384,17 @@ class _Pipeline:
                     pa.bool_(),
                     self._budget,
                 )
-                return results.fill_null(filters_to_conditions.matches_pushed(label_filter, "")), self._constant(
-                    value=False
-                )
+                passes_if_absent = filters_to_conditions.matches_pushed(label_filter, "")
+                return results.fill_null(passes_if_absent), self._constant(value=False)
             case NumberFilter(name):
                 values = self.label(earlier, name)
                 results = numeric_comparisons.compared(values, label_filter, self._budget)
                 # `results` is null where the value is missing or unreadable. A strict filter rejects both.
                 if label_filter.is_strict:
                     return results.fill_null(fill_value=False), self._constant(value=False)
-                fails = pc.and_(values.is_valid(), results.is_null())
-                return pc.coalesce(results, fails), fails  # A record with an unreadable value passes, with its error.
+                is_unreadable = pc.and_(values.is_valid(), results.is_null())
+                # A record with an unreadable value passes, with its error.
+                return pc.coalesce(results, is_unreadable), is_unreadable
 
         return self._apply_filter_group(earlier, label_filter)
 
@@ -402,16 +404,16 @@ class _Pipeline:
         if _reads_own_error(label_filter):
             results = self._records.for_each(PushReading(Asked.PASSES, stages=(*earlier, label_filter)).of_entry)
             return results.is_valid(), self._constant(value=False)
-        passes, fails = self._apply_label_filter(earlier, label_filter.operands[0])
+        passes, gets_error = self._apply_label_filter(earlier, label_filter.operands[0])
         for operand in label_filter.operands[1:]:
-            next_passes, next_fails = self._apply_label_filter(earlier, operand)
+            next_passes, next_gets_error = self._apply_label_filter(earlier, operand)
             if label_filter.operator == "and":
-                fails = pc.or_(fails, next_fails)
+                gets_error = pc.or_(gets_error, next_gets_error)
                 passes = pc.and_(passes, next_passes)
-            else:  # `or` does not try this operand for a record that has passed already, so it cannot fail there.
-                fails = pc.or_(fails, pc.and_not(next_fails, passes))
+            else:  # `or` does not try this operand for a record that has passed already, so it sets no error there.
+                gets_error = pc.or_(gets_error, pc.and_not(next_gets_error, passes))
                 passes = pc.or_(passes, next_passes)
-        return passes, fails
+        return passes, gets_error
 
     def _json_lines(self, earlier: Stages) -> logql_parsers.JsonLines:
         stages = _up_to_last(earlier, changes_line)

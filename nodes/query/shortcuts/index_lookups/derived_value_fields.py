@@ -44,7 +44,10 @@ def sources_in(part: PartIndex, spelling: str) -> tuple[ValueSource, ...] | None
 
 
 def listed_values(part: PartIndex, source: ValueSource) -> list[str | None] | None:
-    """What a source reads in each distinct value of its field; None unless the index lists them all."""
+    """Return what a source derives from each distinct value of its field, with None for a value that it rejects.
+
+    The result itself is None unless the index lists all values of the field.
+    """
     values = part.few_values(source.field, FEW_VALUES) if source.field in part.entry.fields else None
     return [read(source, value) for value in values] if values else None
 
@@ -58,7 +61,8 @@ def gives_all(part: PartIndex, source: ValueSource) -> bool:
 
 def fields_of(sources: Iterable[ValueSource]) -> list[str]:
     """The fields that some sources read, including those that only decide whether another one counts."""
-    return list(dict.fromkeys(one.field for source in sources for one in (source, *source.needs, *source.unless)))
+    involved = [other for source in sources for other in (source, *source.needs, *source.unless)]
+    return list(dict.fromkeys(source.field for source in involved))
 
 
 def derived(sources: Sequence[ValueSource], fields: Mapping[str, Sequence[str | None]], rows: int) -> list[str | None]:
@@ -84,9 +88,11 @@ def derived(sources: Sequence[ValueSource], fields: Mapping[str, Sequence[str | 
 
 
 def axis(sources: Sequence[ValueSource], axes: Sequence[Subject], cube: Cube) -> tuple[list[str], bytes] | None:
-    """Compute a derived value for each row of a cube of counts, as a further axis: its values and one-byte codes.
+    """Compute a derived value, such as `@record(status)`, for each row of a cube, as a further axis of that cube.
 
-    `axes` has the subject of each of the cube's axes. Return None if there are too many values.
+    A cube is a table of counts in the index, and an axis is one of its columns: the distinct values, and a one-byte
+    code for each row. `axes` has the subject of each existing axis. Return the new axis's values and codes, or None if
+    there are too many values.
     """
     # Decode each field's axis into a value for each row. On every axis, the code after the last value means absent.
     columns = {}

@@ -133,7 +133,7 @@ def _sections(part: Batch, known_keys: pa.Array, normalised: pa.Array, rest: Cal
     # Keep further columns only if they add few groups.
     for name in OPTIONAL_DIMENSIONS:
         column = group_by_dimensions.column(part, name, everything)
-        if finer := _hardly_divided(groups, most_groups, column):
+        if finer := _divided_within_limit(groups, most_groups, column):
             groups = finer
             kept[name] = column
     rest()
@@ -169,7 +169,10 @@ def _sections(part: Batch, known_keys: pa.Array, normalised: pa.Array, rest: Cal
 
 
 def _completed_keys(part: Batch, known_keys: pa.Array, limit: int) -> pa.Array:
-    """Return the key of each row's kind, and derive only those that are not known. See `keys_of` for the limit."""
+    """Return the key of each row's kind: that in `known_keys`, or a newly derived one where that is null.
+
+    Raises TooDiverseError if the rows to derive have more than `limit` different forms or errors.
+    """
     if not known_keys.null_count:
         return known_keys
     is_unknown = known_keys.is_null()
@@ -179,7 +182,10 @@ def _completed_keys(part: Batch, known_keys: pa.Array, limit: int) -> pa.Array:
 def _keep_record_fields(
     part: Batch, groups: pa.Array, most_groups: int, kept: dict[str, pa.Array], present: dict[str, pa.Array]
 ) -> pa.Array:
-    """Add the fields from which `@record(status)` and the like are derived to `kept`, and return the finer groups.
+    """Divide the groups by the fields behind `@record(status)` and the like, and return the finer groups.
+
+    This adds to two dicts of columns: `kept` has those whose values the groups store, and `present` those of which they
+    store only whether there is a value.
 
     A field may add too many groups, as the environment does when two of them run the same programs. Then its values are
     kept only for errors, and `present` says which of the other rows have one.
@@ -191,14 +197,14 @@ def _keep_record_fields(
             continue
 
         # `finer` has the groups divided by this field, or is None if that would add too many.
-        if finer := _hardly_divided(groups, most_groups, column):
+        if finer := _divided_within_limit(groups, most_groups, column):
             groups = finer
             kept[name] = column
             continue
         is_error = _is_error(part, kept[LEVEL])
         of_errors = columns.only(column, is_error)
         is_not_kept = pc.and_not(column.is_valid(), is_error)
-        if finer := _hardly_divided(groups, most_groups, of_errors, is_not_kept):
+        if finer := _divided_within_limit(groups, most_groups, of_errors, is_not_kept):
             groups = finer
             kept[name] = of_errors
             present[name] = is_not_kept
@@ -209,9 +215,8 @@ def _fields_of_record_values(part: Batch) -> list[str]:
     """The fields of a part from which its status, its environment and its release are derived."""
     names = part.names()
     sources = [source for spelling in (STATUS, ENVIRONMENT, RELEASE) for source in sources_among(spelling, names)]
-    return list(filter(group_by_dimensions.is_stored_name, derived_value_fields.fields_of(sources)))[
-        :MOST_RECORD_FIELDS
-    ]
+    fields = list(filter(group_by_dimensions.is_stored_name, derived_value_fields.fields_of(sources)))
+    return fields[:MOST_RECORD_FIELDS]
 
 
 def _is_short(column: pa.Array) -> bool:
@@ -227,8 +232,8 @@ def _is_error(part: Batch, levels: pa.Array) -> pa.Array:
     return pc.or_(has_level, has_status.fill_null(fill_value=False))
 
 
-def _hardly_divided(groups: pa.Array, most_groups: int, *others: pa.Array) -> pa.Array | None:
-    """Like `_divided`, but return None if that would add many groups, or make more than `most_groups`."""
+def _divided_within_limit(groups: pa.Array, most_groups: int, *others: pa.Array) -> pa.Array | None:
+    """Split groups further by the values of the columns `others`; None if that would make too many groups."""
     finer = _divided(groups, *others)
     limit = min(most_groups, OPTIONAL_GROWTH * len(groups.dictionary) + OPTIONAL_GROUPS)
     return finer if len(finer.dictionary) <= limit else None

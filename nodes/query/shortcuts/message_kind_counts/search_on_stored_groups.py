@@ -186,11 +186,8 @@ class GroupReader:
         """
         # `field=*` only asks whether there is a value, which True answers. For a derived value such as
         # `@record(status)`, True leaves even that open.
-        if (
-            isinstance(term, condition_tree.Contains)
-            and not term.text
-            and term.subject not in condition_tree.RECORD_SPELLINGS
-        ):
+        asks_for_any_value = isinstance(term, condition_tree.Contains) and not term.text
+        if asks_for_any_value and term.subject not in condition_tree.RECORD_SPELLINGS:
             return values - {None}
         if True in values:
             raise NotStoredError

@@ -204,7 +204,10 @@ class Compactor:
         await self._wait_until_space_is_free()
 
     async def _recheck_strays(self) -> None:
-        """Check all files that the catalog does not list at once, so that the next sweep deletes the redundant ones."""
+        """Check the strays now, so that the next sweep deletes the redundant ones.
+
+        A stray is a file that the catalog does not list. Each has a time for its next check, which this makes due.
+        """
         next_checks_s = self._segments.strays
         next_checks_s.update(dict.fromkeys(next_checks_s, -math.inf))
         await file_checks.compare_with_folder(self._journal, 0)

@@ -102,7 +102,7 @@ class MergePlanner:
         return None
 
     def _add_changed(self) -> None:
-        """Make the ids of segments due that have changed, or that were skipped earlier and can be merged now."""
+        """Queue the id ranges of the segments that have changed, or that were skipped and can be merged now."""
         for topic, changed in self._journal.segments.changed[self._tier].take().items():
             self._topics[topic].add(changed)
         for segment in list(filter(self._is_replaceable, self._skipped.values())):
@@ -110,7 +110,11 @@ class MergePlanner:
             del self._skipped[segment.name]
 
     async def _add_awaited(self) -> None:
-        """Make the ranges due that have waited for retries to end, if some segments are no longer recent."""
+        """Queue again the id ranges whose merge was put off because of recent segments, once those may have aged.
+
+        A segment is recent while a client may still retry one of its messages. `recent_after` is the arrival number
+        above which that holds, so nothing is queued until it changes.
+        """
         # This is read in the writer's thread, which waits for the commit: a change is announced before its commit ends.
         recent_after = await self._journal.in_writer(lambda log: meta_number(log.sql, RECENT_AFTER))
         if recent_after == self._recent_after:
@@ -215,6 +219,7 @@ class MergePlanner:
         if not runs:
             return []
         sets = {run.run_set for run in runs}
+        # The bounds are exclusive: a shortened id is just below the id, and one with "~" is just above.
         just_below = min(run.first_id for run in runs)[:-1]
         just_above = max(run.last_id for run in runs) + "~"
         near = catalog.overlapping(log.sql, just_below, just_above, tiers=[self._tier], topic=topic)
@@ -246,7 +251,10 @@ class MergePlanner:
 
 
 def _segment_after(segments: Iterable[Segment], count: int, limits: SegmentLimits) -> Segment | None:
-    """Return the first segment after `count` full segments of content. Each segment counts as at least an eighth."""
+    """Pass over as much content as `count` full segments hold, and return the next segment, or None at the end.
+
+    Each segment counts as at least an eighth of a full one, which limits how many tiny ones are read.
+    """
     passed = 0.0
     for segment in segments:
         if passed >= count:

@@ -298,6 +298,7 @@ def _ids_in_other_segments(log: Log, old: Segment, message_ids: list[str]) -> se
     """Return those of the ids that a sealed segment other than the damaged one, `old`, has."""
 
     def is_searched(segment: Segment) -> bool:
+        """Return False for a damaged file, and for a damaged (`lost`) object of another topic."""
         if segment.name in log.segments.damaged:
             return False
         # A damaged object of the same topic is searched, so that the repair fails rather than store a message twice.

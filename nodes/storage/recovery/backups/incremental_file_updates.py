@@ -302,7 +302,8 @@ def _segments_to_skip(backup: Path) -> tuple[set[str], str]:
     Each update verifies VERIFIED_BYTES, and goes on where the last one ended. A file whose size or time has changed is
     always verified.
 
-    Returns: the names of the segments to skip, and that of the last one to verify in turn; "" if none is skipped.
+    Returns: the names of the segments to skip, and the name after which the next update goes on verifying. That name is
+    "" if nothing is skipped.
     """
     if not backup.exists():
         return set(), ""
@@ -314,7 +315,7 @@ def _segments_to_skip(backup: Path) -> tuple[set[str], str]:
     in_turn = _in_order_of_verification(backup, sorted(sizes))
 
     # The first ones, up to the budget, are verified. The others are skipped if they look unchanged.
-    trusted = set()
+    skipped = set()
     last_verified = ""
     budget_bytes = VERIFIED_BYTES
     for name in in_turn:
@@ -323,10 +324,10 @@ def _segments_to_skip(backup: Path) -> tuple[set[str], str]:
             budget_bytes -= sizes[name]
             continue
         with contextlib.suppress(FileNotFoundError):
-            status = (folder / name).stat()
-            if status.st_size == sizes[name] and status.st_mtime_ns <= backed_up_ns:
-                trusted.add(name)
-    return trusted, last_verified if trusted else ""
+            file_status = (folder / name).stat()
+            if file_status.st_size == sizes[name] and file_status.st_mtime_ns <= backed_up_ns:
+                skipped.add(name)
+    return skipped, last_verified if skipped else ""
 
 
 def _in_order_of_verification(backup: Path, names: list[str]) -> list[str]:

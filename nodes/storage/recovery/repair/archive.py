@@ -116,7 +116,11 @@ class ArchiveRepair:
         return [old for old in leaving if _overlaps_any(old, gone)]
 
     async def _check_objects(self, backups: Sequence[Salvage], *, downloads: bool) -> list[Segment]:
-        """Report each missing or damaged object, and look for a copy. Return those of which there is none."""
+        """Report each missing or damaged object, and look for a copy. Return those of which there is none.
+
+        Without `downloads`, an object counts as intact if the bucket lists it. The names of the objects with a copy are
+        added to `_copied`, and the slots of the others to `emptied`.
+        """
         draft, bucket = self._draft, self._bucket
         present = set(bucket.names(HISTORY))
 
@@ -125,22 +129,22 @@ class ArchiveRepair:
                 return False
             return not downloads or catalog.is_intact(name, self.download(name))
 
-        gone = []
+        lost = []
         for start in range(0, len(self._archive.slots), local_segment_copies.AT_ONCE):
             batch = self._archive.slots[start : start + local_segment_copies.AT_ONCE]
-            verdicts = await local_segment_copies.all_of(
+            are_intact = await local_segment_copies.all_of(
                 draft.engine, [partial(is_intact, slot.name) for slot in batch]
             )
-            suspects = [slot for slot, verdict in zip(batch, verdicts, strict=True) if not verdict]
+            suspects = [slot for slot, is_slot_intact in zip(batch, are_intact, strict=True) if not is_slot_intact]
             for slot in await self._still_listed(suspects):
                 state = "damaged" if slot.name in present else "missing"
                 self._report.damage.append(f"{bucket.url}/{slot.name} is {state}")
                 if draft.folder.has(slot.name) or segments.copy_from_backup(draft, slot.name, backups, self._report):
                     self._copied.append(slot.name)
                 elif slot.segment:
-                    gone.append(slot.segment)
+                    lost.append(slot.segment)
                     self.emptied.add(slot.number)
-        return gone
+        return lost
 
     async def add_strays(self, *, has_peers: bool) -> None:
         """Read the objects that no manifest lists, and add to the draft those of their messages that it lacks.

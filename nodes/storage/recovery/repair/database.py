@@ -80,7 +80,11 @@ class DatabaseRebuild:
 
         @cache
         def peer_upto(origin: int) -> int:
-            """Return the last sequence number that the peer has of an origin. Ours is tried before a search."""
+            """Return the last sequence number that the peer has of an origin.
+
+            It is usually the same as this node's, so that is tried before a search. The origin 0 stands for an unknown
+            one, about which the peer is not asked.
+            """
             upto = remains.vector.get(origin, 0)
             if not origin or (upto and peer_has(origin, upto) and not peer_has(origin, upto + 1)):
                 return upto
@@ -95,6 +99,7 @@ class DatabaseRebuild:
         entries += [entry for entry, _ in external_segment_files.intact_files(draft.original, sorted(unlisted))]
 
         def sealed_messages() -> Iterator[Stored]:
+            """Yield all messages of each segment that has a record which the peer lacks."""
             for segment, spans, _ in entries:
                 if any(span.upto > peer_upto(span.origin) for span in spans):
                     data = external_segment_files.content_of(draft.original, segment.name)

@@ -140,11 +140,16 @@ class RepairPlan:
     async def _keep_database(
         self, draft: DraftJournal, backups: Sequence[Salvage], names: Sequence[str], intact: set[str]
     ) -> None:
-        """Complete a draft that is a copy of the intact database. `names` are all segment files on the disk."""
+        """Complete a draft that is a copy of the intact database.
+
+        `names` are all segment files on the disk, and `intact` are those that are not damaged.
+        """
         # If listed files are missing while unlisted ones exist, the database may be outdated.
         listed = await draft.listed()
         files = {name for name, segment in listed.items() if not segment.is_archived}
-        if files.difference(names) and any(not name.startswith(HISTORY) for name in intact - files):
+        has_missing_files = bool(files.difference(names))
+        has_unlisted_files = any(not name.startswith(HISTORY) for name in intact - files)
+        if has_missing_files and has_unlisted_files:
             self.report.doubts.append(f"the SQLite file may be older than its segments. If so, {LOST_ERASURES}")
         await self._mend_segments(draft, backups)
         await self._add_strays(draft, intact)
@@ -153,7 +158,10 @@ class RepairPlan:
     async def _prepare_rejoining(
         self, draft: DraftJournal, backups: Sequence[Salvage], remains: Salvage, intact: set[str], peer_has: PeerHas
     ) -> None:
-        """Fill the draft with only what the serving peer lacks, and report the named backups that have more."""
+        """Fill the draft with only what the serving peer lacks, and report the named backups that have more.
+
+        `remains` is what can still be read in the old database, and `intact` names the undamaged segment files.
+        """
         await DatabaseRebuild(draft, remains, intact, self.report).for_rejoining(peer_has)
         for backup in backups:
             if backup.path.parent not in self._available.named:
@@ -168,7 +176,10 @@ class RepairPlan:
     async def _rebuild_database(
         self, draft: DraftJournal, backups: Sequence[Salvage], remains: Salvage, intact: set[str]
     ) -> None:
-        """Fill the draft of a host without peers from the segments, the archive, the old database and the backups."""
+        """Fill the draft of a host without peers from the segments, the archive, the old database and the backups.
+
+        `remains` is what can still be read in the old database, and `intact` names the undamaged segment files.
+        """
         rebuild = DatabaseRebuild(draft, remains, intact, self.report, is_outdated=self._is_outdated)
         backups = self._of_this_log(backups, remains, intact)
         await rebuild.list_segments(self._available.bucket, backups)

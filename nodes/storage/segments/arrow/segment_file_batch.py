@@ -256,7 +256,7 @@ class FileBatch(Batch):
         """Allow the use of the levels in a part's index if all its row groups were checked, and none was corrected."""
         for group in self.reader.groups_of(index.rows):
             correction = self.reader.corrected_levels(group)
-            if correction is None or len(correction) > 0:
+            if correction is None or len(correction) > 0:  # None means that the group was not checked yet.
                 return
         index.confirm_levels()
 

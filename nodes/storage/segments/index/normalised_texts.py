@@ -73,7 +73,9 @@ def forms_of(word: str) -> WordForms:
 def among_colours(word: str) -> str:
     """Return an RE2 expression for the normalised texts that may contain a word once colour codes are removed.
 
-    Colour codes may divide a hex string, so only the word's other characters are looked for.
+    Colour codes may divide a hex string, so only the word's other characters are looked for. For "timeout", these are
+    t, i, m, o, u, t, with any colour codes and remains of hex strings between them. A word that is not ASCII gives the
+    empty expression, which matches every text.
     """
     kept = re.sub("[0-9a-f]", "", word)[:_GAPPED_CHARACTERS] if word.isascii() else ""
     return _GAP.join(map(re2.escape, kept))
@@ -85,12 +87,17 @@ def normalise(folded: pa.Array) -> pa.Array:
 
 
 def blanked(masks: ByteMasks) -> pa.Array:
-    """Return the texts with _BLANK for each byte that a normalised text replaces, as a dictionary array.
+    """Return the texts with _BLANK in place of each byte of a number or an id, as a dictionary array.
 
-    Few of these are distinct, so `of_blanked` has few texts to shorten.
+    With _ for a blank, "retry 12 of 7f3" becomes "retry __ of ___". Few of these are distinct, so `of_blanked` has few
+    texts to shorten.
     """
+    # `qwords` are the texts' bytes as 64-bit words. _BLANK has all bits set, so an OR overwrites the flagged bytes.
     qwords = pc.bit_wise_or(masks.qwords, masks.expanded(_replaced_bytes(masks)))
-    buffers = [None, masks.texts.buffers()[1], qwords.buffers()[1]]
+
+    # The lengths have not changed, so the new array shares the offsets of the texts. It has no nulls.
+    offsets = masks.texts.buffers()[1]
+    buffers = [None, offsets, qwords.buffers()[1]]
     return pa.Array.from_buffers(pa.binary(), len(masks.texts), buffers).dictionary_encode()
 
 
@@ -103,10 +110,10 @@ def of_blanked(texts: pa.Array) -> pa.Array:
     if not len(texts):
         return pa.array([], pa.string()).dictionary_encode()
     data = array_of(strings.content(texts.dictionary), pa.uint8())
-    is_other = pc.not_equal(data, pa.scalar(ord(_BLANK), pa.uint8()))
+    is_not_blank = pc.not_equal(data, pa.scalar(ord(_BLANK), pa.uint8()))
     # Work on the joined bytes of the distinct texts, each of which begins with the byte GAP. Drop each blank that
     # follows a blank, and the very first GAP, so that splitting at the others gives the texts.
-    kept = data[1:].filter(pc.or_(is_other[1:], is_other[:-1]))
+    kept = data[1:].filter(pc.or_(is_not_blank[1:], is_not_blank[:-1]))
     normalised = bytes_of(kept).replace(_BLANK, b"0").split(GAP)
 
     # Texts that differed only in the length of a number are now equal, so encode them again.
@@ -120,12 +127,12 @@ def joined(normalised: pa.Array) -> bytes:
 
 
 def is_among(normalised_text: bytes, normalised: bytes) -> bool:
-    """Return True if a whole normalised text is one of some joined ones."""
+    """Return True if `normalised_text` is a whole item of `normalised`, which is a result of `joined`."""
     return SEPARATOR + normalised_text + SEPARATOR in SEPARATOR + normalised + SEPARATOR
 
 
 def split(normalised: bytes) -> pa.Array:
-    """Return the inverse of `joined`, for at least one normalised text."""
+    """Split a result of `joined` into its normalised texts again. It must have had at least one."""
     return pa.array(normalised.split(SEPARATOR), pa.binary()).view(pa.string())
 
 

@@ -298,8 +298,8 @@ class PartIndex:
         """Return the normalised text of each message as a dictionary array, or None if the index does not have them."""
         if self.normalised_texts(TEXT_COLUMN) is None:
             return None
-        codes = [None, self._section(stored_format.NORMALISED_CODES, pa.py_buffer)]
-        indices = pa.Array.from_buffers(pa.int16(), len(self.rows), codes)
+        codes = self._section(stored_format.NORMALISED_CODES, pa.py_buffer)
+        indices = pa.Array.from_buffers(pa.int16(), len(self.rows), [None, codes])  # None means that none is null.
         return pa.DictionaryArray.from_arrays(indices, self.distinct_normalised(), safe=False)
 
     def distinct_normalised(self) -> pa.Array:
@@ -308,6 +308,7 @@ class PartIndex:
 
     def normalised_allowing(self, word: str) -> pa.Array:
         """Flag each of `distinct_normalised` whose messages may contain `word`."""
+        # A word may appear in several variants: "failed" also as "0iled", for example. Any of them is enough.
         first, *others = map(self._normalised_containing, _forms(word).variants)
         if self.may_have_colours(TEXT_COLUMN):
             others.append(self._coloured_texts_allowing(TEXT_COLUMN, word))
@@ -315,10 +316,11 @@ class PartIndex:
 
     def normalised_proving(self, word: str) -> pa.Array | None:
         """Flag each of `distinct_normalised` whose messages all contain `word`. None if the index cannot prove that."""
-        if not _forms(word).is_literal:
+        if not _forms(word).is_literal:  # It has a digit, and normalised texts do not keep those.
             return None
         containing = self._normalised_containing(word.encode())
-        if self.may_have_colours(TEXT_COLUMN):  # the word may be a part of a code
+        # In a text with an escape character, the word may be only a part of a colour code, which proves nothing.
+        if self.may_have_colours(TEXT_COLUMN):
             return pc.and_not(containing, self._normalised_containing(ESCAPE.encode()))
         return containing
 
