@@ -249,7 +249,10 @@ class Stream:
 
 
 def _new_sample_ends(old_length: int, new_length: int) -> list[int]:
-    """Return where the new samples of a grown file end: at each power of two that it has passed, and at its end."""
+    """Return the offsets at which the new samples of a grown file end: each power of two that it passed, and its end.
+
+    For example, growth from 3,000 to 10,000 bytes gives [4096, 8192, 10000].
+    """
     if new_length <= old_length:
         return []
     exponents = range(max(old_length, SAMPLE_BYTES).bit_length(), new_length.bit_length())

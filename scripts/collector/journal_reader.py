@@ -245,7 +245,7 @@ class BootReader:
         A boot is finished if it is over and was read to its end. `_headers` has the headers of the journal files as of
         the previous pass, or None in the first pass.
         """
-        headers, listed, boots, _ = survey
+        headers, listed, boots, _latest = survey
         unfinished = {boot for boot in boots if not self._is_finished(boot)}
         # There is nothing to compare with yet. A finished boot of this machine cannot grow, but a `--journal-dir` may
         # still receive entries for any boot.
@@ -256,7 +256,7 @@ class BootReader:
         grown = {header.last_boot for header in headers - self._headers}
         # A header names a boot that journalctl does not list: old releases of systemd-journal-remote write the
         # receiver's boot there. Then any boot may have grown.
-        if not grown <= listed:
+        if grown - listed:
             return boots
         return unfinished | grown
 
@@ -284,7 +284,10 @@ class BootReader:
         return True
 
     def _end_vacuumed_boots(self, survey: _Survey, first_entries: dict[str, Cursor | None]) -> None:
-        """End each earlier boot that has a position but no entries any more, and report what was not read of it."""
+        """End each earlier boot whose entries journald has deleted, and report any that were deleted unread.
+
+        `first_entries` maps each examined boot to its first entry from its position on, or to None if it has none.
+        """
         remaining = [first for first in first_entries.values() if first]
         for boot in self._positions.keys() - {survey.latest}:
             is_empty = boot in first_entries and not first_entries[boot]
@@ -302,12 +305,16 @@ class BootReader:
             self._reports.unreadable(f"the boot {boot} of the journal", error)
 
     def _first_entry(self, boot: str, *options: str) -> Cursor | None:
-        """The first entry of a boot that these options select; by default the one at its position."""
+        """Return the cursor of a boot's first entry that the journalctl `options` select, or None if there is none.
+
+        Without options, it looks from the boot's saved position on.
+        """
         with closing(self._journal.entries(boot, *(options or self._options_from_position(boot)))) as entries:
             return next((cursor for _, cursor in entries), None)
 
     def _options_from_position(self, boot: str) -> list[str]:
-        # --after-cursor would hide that the entry is gone.
+        """Return the options that make journalctl print a boot from its saved position on, or else from its start."""
+        # --cursor prints the entry at the position too. With --after-cursor, its deletion would go unnoticed.
         position = self._positions.get(boot)
         return ["--no-tail", *([f"--cursor={position.cursor}"] if position else [])]
 
@@ -425,6 +432,7 @@ class BootReader:
         return boot in self._positions and self._positions[boot].cursor == self._ends.get(boot)
 
     def _end_boot(self, boot: str) -> None:
+        """Record that a boot is over and was read up to its current position, unless that is recorded already."""
         if not self._is_finished(boot):
             self._ends[boot] = self._positions[boot].cursor
             self._sink.ended(boot, self._ends[boot])
@@ -459,9 +467,14 @@ class BootReader:
 
 
 def _recency_key(file: Path) -> tuple[bool, bool, int]:
-    """A sort key that puts the file being written last. Its time counts least, because clocks may be set back."""
-    is_active = "@" not in file.name
+    """Return a sort key that is highest for the journal file that is most likely being written now.
+
+    The active system journal ranks first, then any other active file. The modification time only breaks ties, because
+    the clock may have been set back.
+    """
+    is_system_journal = file.name == "system.journal"
+    is_active = "@" not in file.name  # journald adds "@" and a suffix when it archives a file.
     try:
-        return file.name == "system.journal", is_active, file.stat().st_mtime_ns
+        return is_system_journal, is_active, file.stat().st_mtime_ns
     except OSError:
         return False, False, 0

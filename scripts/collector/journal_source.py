@@ -160,7 +160,10 @@ def _with_sorted_fields(entry: bytes) -> bytes:
 
 
 def _positions_by_folder(batch: Batch) -> dict[str, Any]:
-    """The positions that a batch reaches, under its folder. One of release 0.4.0 has a single cursor instead."""
+    """Return how far a batch reaches, as {journal folder: [the last position in each boot]}.
+
+    A batch that release 0.4.0 has saved lacks the key _BOOTS, and gives {journal folder: cursor} instead.
+    """
     by_folder: dict[str, Any] = batch.position.get(_BOOTS, batch.position)
     return by_folder
 
@@ -255,7 +258,7 @@ class Journal(QueuedSource[Position]):
         running_bytes = accumulate(len(entry) * 3 // 4 for entry in self._leftover)  # they are in Base64
         fitting = len([size for size in running_bytes if size <= most_bytes])
         entries = self._leftover[: max(1, fitting)]
-        self._sent = 0
+        self._sent = 0  # So the acknowledgement removes no entry from the queue.
 
         # `backlog_end_us` is non-zero while entries from before the collector's first start are being sent.
         backlog = len(entries) if self._progress.backlog_end_us else 0
@@ -420,6 +423,7 @@ class Journal(QueuedSource[Position]):
         self._state.set(self._position_prefix + position.boot, position)
 
     def _save_leftover(self, leftover: list[str]) -> None:
+        """Replace the entries that must start the next batch, and write them to the state if they have changed."""
         if leftover != self._leftover:
             self._leftover = leftover
             self._state.set(f"journal left {self._folder}", leftover)

@@ -78,7 +78,9 @@ class NewFiles:
         An old rotated file still gets a stream, which starts at its end. Its later archive is then not taken for a new
         log.
         """
-        if file.name.pattern and not file.compression and not self._longest_repeated(file, similar):
+        # Of the unwanted files, only those that are too old have a pattern.
+        is_old_plain_file = file.name.pattern and not file.compression
+        if is_old_plain_file and not self._longest_repeated(file, similar):
             self._begin_stream(file, offset=file.length(), is_passed_over=True)
         else:
             self._assignments.skip(file)
@@ -148,7 +150,10 @@ class NewFiles:
             self._begin_stream(file)  # No rotation came in time, so the file is stored.
 
     def _doubt_if_likely_copy(self, file: OpenFile, stream: Stream) -> None:
-        """Report that a file may be stored twice, if it repeats too much of a stream for that to be a coincidence."""
+        """Warn that the lines of a file may be stored twice, if it looks like a copy of `stream` but proof is lacking.
+
+        It looks like one if it repeats too much for a coincidence. Proof would be timestamps that no other log has.
+        """
         is_substantial = file.length() >= SAMPLE_BYTES and has_distinctive_content(file)
         if is_substantial and not is_unique(file, file.length()):
             self._assignments.reports.doubt(

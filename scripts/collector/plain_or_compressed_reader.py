@@ -289,9 +289,9 @@ class OpenFile:
         self._blocks, self._buffer, self._offset = None, bytearray(), 0
 
     def forget_first_sample(self) -> None:
-        """Free the cached first sample, which the stream also has.
+        """Drop the cached result of `first_sample` to save memory.
 
-        An archive keeps it, because rereading it is slow.
+        A compressed file keeps it, because reading it again would be slow.
         """
         if not self.compression:
             self._first_sample = None

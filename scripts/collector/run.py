@@ -185,7 +185,11 @@ class _Loop:
             self._reports.outage(error, f"{error}{RETRYING}")
 
     def _check_source(self, name: str, query: str, general: str) -> None:
-        """Raise RefusedError with the `name` of a source, if a server refuses that source's query string."""
+        """Send an empty request with a source's `query` string, and raise RefusedError if the server refuses it.
+
+        The error includes the source's `name`. `general` is the collector's own query string, which serves to find out
+        whether the server is merely too old for an option.
+        """
         error = self._refusal(query)
         if not error:
             return
@@ -241,6 +245,7 @@ class _Loop:
             time.sleep(max(0.0, poll_at_s - time.monotonic()))
 
     def _warn_of_retry(self, error: Error) -> None:
+        """Report that a request has failed and will be retried: as an outage if no server is available."""
         if isinstance(error, UnavailableError):
             self._reports.outage(error, f"{error}{RETRYING}")
         else:

@@ -180,6 +180,7 @@ def _make_paths_absolute(values: Values, folder: str) -> None:
         return os.path.join(start, os.path.expanduser(path)) if path else path
 
     def resolved_pattern(pattern: str) -> str:
+        """Make a glob pattern absolute. Any `*` or `[` in the name of `folder` must not act as a wildcard."""
         path = resolved(pattern, folder)
         if os.path.lexists(path):
             return path  # `Settings` escapes the path of an existing file itself.
@@ -250,7 +251,10 @@ def _merged(defaults: Values, values: Values) -> Values:
 
 
 def _checked_source(source: Settings, earlier: Mapping[str, Settings]) -> Settings:
-    """Validate a source and return it. It needs an input, and must not share a journal or a syslog address."""
+    """Validate a source, and return it unchanged. Raises ValueError.
+
+    It needs an input, and must not share a journal or a syslog address with the `earlier` sources, keyed by name.
+    """
     if not source.has_input():
         raise ValueError('name what to collect, such as patterns = ["/var/log/nginx/*.log"] or journal = true')
     for name, other in earlier.items():

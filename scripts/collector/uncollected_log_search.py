@@ -76,7 +76,7 @@ class Discovery:
             post(self._plan.general.query(), self._unsent)
         except Error as error:
             self._send_at_s = self._clock() + RETRY_S
-            if isinstance(error, RefusedError):  # The delivery reports an outage.
+            if isinstance(error, RefusedError):  # An outage needs no warning here, because `Delivery` reports it.
                 self._reports.warn(f"the list of logs that are not collected is not stored: {error}", NAME)
         else:
             self._unsent = None

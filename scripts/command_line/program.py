@@ -134,9 +134,9 @@ class LazyCommand(click.Command):
         # Find the data folder. For commands that look for a host, `--data` after the command's name wins.
         data = program_options.get("data")
         if self.name in (*FIND_HOST, *ON_SERVED_HOST):
-            later_data, args = process_setup.take_option("--data", args)
-            if later_data:
-                data = Path(later_data)
+            data_after_command, args = process_setup.take_option("--data", args)
+            if data_after_command:
+                data = Path(data_after_command)
         if self.name == "tokens" and parent:
             data = data or selection.installed_data(local_server.client_config_path())
             parent.meta[f"{NAME}.data"] = data  # With --cluster it talks to a server, and `new_client` reads this.
@@ -203,11 +203,11 @@ class Program(CommandGroup):
         return TASKS
 
     def listed(self, name: str) -> click.Command:
-        """A command or its placeholder, which needs no import."""
+        """Return a command for the list in `--help`. It may be a placeholder, so that listing it imports nothing."""
         return COMMANDS.data[name]
 
     def invoke(self, ctx: click.Context) -> Any:
-        """Run a command."""
+        """Run a command, and turn the client's errors into short messages for the user."""
         from scripts.command_line.commands import http_client_setup
 
         with http_client_setup.explained_errors(ctx):

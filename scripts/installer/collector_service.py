@@ -245,8 +245,9 @@ def read_variables(machine: Machine) -> Mapping[str, str]:
 
 def save_token(machine: Machine, token: str) -> None:
     """Replace the token in ENVIRONMENT, and keep all other variables."""
-    others = re.sub(r"(?m)^FACADE_TOKEN=.*\n?", "", machine.read(ENVIRONMENT))
-    machine.write(ENVIRONMENT, environment_text("", token, "") + others, 0o600)
+    other_lines = re.sub(r"(?m)^FACADE_TOKEN=.*\n?", "", machine.read(ENVIRONMENT))
+    token_line = environment_text(url="", token=token, ca_file="")  # Empty values get no line.
+    machine.write(ENVIRONMENT, token_line + other_lines, 0o600)
 
 
 def read_config(machine: Machine) -> CollectorConfig:
@@ -306,7 +307,7 @@ def _checked_pattern(plan: SetupPlan, typed: str) -> str:
 
 
 def _check_environment(environment: str | None) -> None:
-    """Raise SetupError for a name that the collector would refuse."""
+    """Raise SetupError if the collector would refuse the value of --environment. None means that it was not given."""
     try:
         if environment is not None:
             options.checked_environment(environment)
@@ -359,13 +360,14 @@ def _environment_line(environment: str) -> str:
 
 
 def _as_toml(value: object) -> str:
-    """Write a value of a source. Except for a table, JSON is valid TOML."""
+    """Format a value as TOML. A dict becomes an inline table, and for the other values JSON is valid TOML."""
     if isinstance(value, dict):
         return "{ " + ", ".join(f"{key} = {_as_toml(inner)}" for key, inner in value.items()) + " }"
     return json.dumps(value, ensure_ascii=False)
 
 
 def _as_toml_tables(sources: Sequence[SourceTable]) -> str:
+    """Format the sources as `[[source]]` tables, each after an empty line."""
     lines = []
     for source in sources:
         lines += ["", "[[source]]"]
@@ -374,7 +376,10 @@ def _as_toml_tables(sources: Sequence[SourceTable]) -> str:
 
 
 def _plan_environment(plan: SetupPlan, config: CollectorConfig, environment: str | None) -> None:
-    """Add a step that names the machine's environment in the existing SOURCES. Refuse the plan if it has another."""
+    """Add a step that writes the value of --environment, such as "staging", into the existing file SOURCES.
+
+    No step is needed if the option was not given, or if the file has that value. Another value refuses the plan.
+    """
     configured = config.document.get("environment")
     if environment in (None, configured):
         return

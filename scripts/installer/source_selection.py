@@ -63,10 +63,11 @@ def source_for(plan: SetupPlan, pattern: str, is_excluded: Callable[[str], bool]
 
 
 def with_site_names(machine: Machine, sources: Sequence[SourceTable]) -> list[SourceTable]:
-    """Give the logs of each website its name as their service, because the collector would call all of them `laravel`.
+    """Return the sources, with the field `service` set to the website's name for the logs of each website.
 
-    A pattern that covers several sites, such as /var/www/*/storage/logs/*.log, gets a source for each existing site.
-    The pattern itself follows them, and so collects only the sites that are created later.
+    Otherwise the collector would give the logs of all sites the same service, such as `laravel`. A pattern that covers
+    several sites, such as /var/www/*/storage/logs/*.log, gets a source for each existing site. The pattern itself
+    follows them, and so collects only the sites that are created later.
     """
     result = []
     for source in sources:
@@ -81,14 +82,17 @@ def with_site_names(machine: Machine, sources: Sequence[SourceTable]) -> list[So
 
 
 def _site_names(machine: Machine, pattern: str) -> dict[str, str]:
-    """Split a pattern into one for each site that it covers, and return the names of the sites by these patterns."""
+    """Split a pattern into one narrower pattern for each website that it covers, and map these to the sites' names.
+
+    For example, /var/www/*/storage/logs/*.log may give {"/var/www/shop/storage/logs/*.log": "shop"}.
+    """
     names = {}
     files = sorted(machine.glob(pattern))
     for file in files:
-        # For /var/www/shop/log/app.log, the site's `name` is "shop", and its `depth` is 3: the third folder.
+        # For a log below /var/www/shop, the site's `name` is "shop", and its `depth` is 3: the third folder.
         if not (site := site_of(file)):
             continue
-        if "**" in pattern:  # Its parts do not correspond to the folders of the file.
+        if "**" in pattern:  # It stands for any number of folders, so take the file's whole folder instead.
             tail = pattern.rpartition("/")[2].replace("**", "*")
             names[f"{glob.escape(file.rpartition('/')[0])}/{tail}"] = site.name
         else:
@@ -98,7 +102,8 @@ def _site_names(machine: Machine, pattern: str) -> dict[str, str]:
             names["/".join([folder, *pattern.split("/")[site.depth + 1 :]])] = site.name
     if not files and (site := site_of(pattern)):  # The site has not logged anything yet.
         folder = pattern.rpartition("/")[0]
-        if glob.escape(folder) == folder:  # A wildcard there could stand for several sites.
+        has_wildcard = glob.escape(folder) != folder  # It could stand for several sites.
+        if not has_wildcard:
             names[pattern] = site.name
     return names
 
@@ -136,7 +141,8 @@ def _docker_source(folder: str) -> SourceTable:
 def _file_sources(plan: SetupPlan, chosen: Collection[str], is_excluded: Callable[[str], bool]) -> list[SourceTable]:
     """Return a source for each pattern of log files in the usual places, without copies of the journal.
 
-    The plan gets notes about the files that are left out, and about those that may be stored twice.
+    The plan gets notes about the files that are left out, and about those that may be stored twice. `chosen` has the
+    user's own patterns, and `is_excluded` tells which files the configuration excludes.
     """
     machine = plan.machine
     if receives_from_network(machine):
@@ -169,9 +175,8 @@ def _file_sources(plan: SetupPlan, chosen: Collection[str], is_excluded: Callabl
             patterns.add(log.pattern)
 
     _note_left_out(plan, reasons)
-    _note_uncollected_and_duplicates(
-        plan, [log for log in logs if log.path not in reasons], {*patterns, *chosen}, copies
-    )
+    remaining_logs = [log for log in logs if log.path not in reasons]
+    _note_uncollected_and_duplicates(plan, remaining_logs, {*patterns, *chosen}, copies)
     return [_with_exclusions(pattern, list(reasons)) for pattern in sorted(patterns)]
 
 
@@ -190,7 +195,7 @@ def _note_uncollected_and_duplicates(
         elif log.is_live:
             remark = f" ({Evidence.PARTIAL.value})" if log.path in copies else ""
             offered.setdefault(log.pattern, []).append(log.path + remark)
-    # A file that repeats another file stays, because two workers may have logged the same so far.
+    # A file that repeats another one only gets a note, because two workers may just have logged the same lines so far.
     for file, original in find_originals(plan.machine, collected).items():
         _note_duplicate(plan, file, original)
     for pattern, files in offered.items():

@@ -6,7 +6,10 @@ from pathlib import Path
 
 
 def template(name: str, replacements: Mapping[str, str] | None = None) -> str:
-    """The text of a file in `units`, with this machine's paths in place of the usual ones."""
+    """Return the text of a file in the folder `units`, with each key of `replacements` replaced by its value.
+
+    Callers use this to put this machine's paths in place of the usual ones.
+    """
     text = (Path(__file__).parent / "units" / name).read_text()
     if not replacements:
         return text

@@ -220,7 +220,10 @@ class Cluster:
             return [path for name in names for path in recovery.remove(self.folder / name)]
 
     def _keep_erasures(self, name: str, warn: Progress) -> None:
-        """Save the erasures of the journal with this file name for a later restore. Raises FatalError."""
+        """Before the journal file `name` is wiped, save which messages were erased, so that a restore can honour that.
+
+        Raises FatalError if that cannot be written. If damage hides some erasures, it only calls `warn`.
+        """
         try:
             has_kept_all = recovery.keep_erasures(self.folder / name)
         except OSError as error:
@@ -441,6 +444,7 @@ class Cluster:
                 raise FatalError(f"the cluster runs on the {running} server: stop it with `cluster down` first")
 
     def _logging_specs(self, numbers: Iterable[int]) -> list[ProcessSpec]:
+        """Return the specs of the logging nodes with these numbers, counted from 1. Raises FatalError for others."""
         wanted = sorted(set(numbers))
         if wrong := [number for number in wanted if not 1 <= number <= len(self._nodes)]:
             raise FatalError(f"there is no logging node {wrong[0]}: they are numbered 1 to {len(self._nodes)}")

@@ -63,17 +63,20 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 
 def _replace_closed_streams() -> None:
-    """Python has None for a stream that the caller has closed, as with `>&-`. The null device takes its place."""
+    """Open the null device for each standard stream that the caller has closed, as with `>&-`.
+
+    Python sets such a stream to None, on which any read or write would fail.
+    """
     for name, mode in (("stdin", "r"), ("stdout", "w"), ("stderr", "w")):
         if getattr(sys, name) is None:
             setattr(sys, name, open(os.devnull, mode))  # noqa: PTH123, SIM115 (open until the program ends)
 
 
 def _command_index(arguments: list[str]) -> int | None:
-    """The index of the command, which options may precede. None if there is none."""
-    take_values = {"--url", "--ca-file", "--token", *(option.name for option in OPTIONS if option.metavar)}
+    """Return the index of the command's name among the arguments, or None. For `--url X read`, it is 2."""
+    options_with_value = {"--url", "--ca-file", "--token", *(option.name for option in OPTIONS if option.metavar)}
     for index, (previous, argument) in enumerate(itertools.pairwise(["", *arguments])):
-        if argument in COMMANDS and previous not in take_values:  # In `--topic search`, that word is a value.
+        if argument in COMMANDS and previous not in options_with_value:  # In `--topic search`, that word is a value.
             return index
     return None
 

@@ -19,10 +19,10 @@ TEXT_CHARACTERS = 300  # of a field, a frame, an exception's message or a relate
 def result_of(page: Json, link: str) -> ToolResult:
     """Build the result of the tool `error` from a response of `GET /v1/error`. Its items are the related lines."""
     # Copy the members that are not empty. Those that may be long lists are shortened.
-    lists = ("releases", "environments", "hosts", "sources", "marks")
+    list_members = ("releases", "environments", "hosts", "sources", "marks")
     facts = ("title", "kind", "service", "state", "query", "messages", "first", "last", "users", "trend", "notes")
     details = {name: page[name] for name in facts if page[name] not in (None, [])}
-    details |= {name: shortened(page[name], TEXT_CHARACTERS, VALUES) for name in lists if page[name]}
+    details |= {name: shortened(page[name], TEXT_CHARACTERS, VALUES) for name in list_members if page[name]}
     left_out = ["The answer is partial; see `notes`."] if page["approximate"] else []
 
     # Each related line gets its offset from the occurrence. The nearest are kept first, but are shown in log order.
@@ -31,8 +31,8 @@ def result_of(page: Json, link: str) -> ToolResult:
     if occurrence := page["occurrence"]:
         details["occurrence"] = _occurrence(occurrence)
         details["related"] = {"by": related["by"], "query": related["query"]}
-        position = [message["id"] for message in related["messages"]].index(occurrence["message"]["id"])
-        lines = [_line(message, index - position) for index, message in enumerate(related["messages"])]
+        occurrence_index = [message["id"] for message in related["messages"]].index(occurrence["message"]["id"])
+        lines = [_line(message, index - occurrence_index) for index, message in enumerate(related["messages"])]
         left_out.append("Frames of libraries and long texts are left out where marked. `context` shows the message.")
     return ToolResult(
         name="lines",
@@ -74,17 +74,21 @@ def _occurrence(occurrence: Json) -> Json:
 
 
 def _frames(frames: Sequence[Json]) -> Iterator[Json | str]:
-    """Yield the frames, but only a count for each run of a library's frames, unless the application has none."""
-    folds = any(frame["in_app"] for frame in frames)
+    """Yield the stack frames, with each run of library frames replaced by a text that counts them.
+
+    If no frame belongs to the application, all frames are kept. Members that are None are left out.
+    """
+    has_app_frames = any(frame["in_app"] for frame in frames)
     for in_app, group in groupby(frames, key=itemgetter("in_app")):
         run = list(group)
-        if folds and not in_app:
+        if has_app_frames and not in_app:
             yield f"[… {len(run)} of libraries left out]"
         else:
             yield from ({name: value for name, value in frame.items() if value is not None} for frame in run)
 
 
 def _line(message: Json, offset: int) -> Json:
+    """Condense a related log message. `offset` is its distance in lines from the error, negative if before it."""
     brief: Json = {name: message[name] for name in ("id", "time", "service", "level") if name in message}
     text = shortened(message.get("text", message["msg"]), TEXT_CHARACTERS)
     cause = {"cause": message["error"]["summary"]} if "error" in message else {}

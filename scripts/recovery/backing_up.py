@@ -137,9 +137,12 @@ def _report(saved: backups.Saved, journal: Path, folder: Path, url: str, command
 
 
 def _explain_failure(error: Exception, folder: Path, command: Commands, *, full: bool) -> str:
-    """Return the explanation of a failed backup, followed by the command that the operator should run."""
+    """Return the explanation of a failed backup into `folder`, followed by the command that the operator should run.
+
+    `command` formats a `threefold` command line for this host, and `full` says whether it was to be a full backup.
+    """
     flags = ["--full"] if full else []
-    again = command("backup", folder, *flags)
+    retry_command = command("backup", folder, *flags)
 
     # The folder has a backup that must not be replaced, such as one with later records than the log (Behind).
     if isinstance(error, backups.OccupiedError):
@@ -152,17 +155,20 @@ def _explain_failure(error: Exception, folder: Path, command: Commands, *, full:
     if isinstance(error, backups.UnprovenError):
         return (
             f"the backup in {folder} is kept, because it may have the only copy of some messages: {error}. If the host "
-            f"reports damage, stop it, and run {command('repair', '--from', folder)}. {ARCHIVE_ADVICE}, and run {again}"
+            f"reports damage, stop it, and run {command('repair', '--from', folder)}. "
+            f"{ARCHIVE_ADVICE}, and run {retry_command}"
         )
     if isinstance(error, backups.ArchiveError):
-        return f"{error}. {ARCHIVE_ADVICE}, and run {again}"
+        return f"{error}. {ARCHIVE_ADVICE}, and run {retry_command}"
     if recovery.is_disk_full(error):
         reason = error.strerror if isinstance(error, OSError) else error
-        return f"the backup does not fit into {folder}: {reason}. Free some space there, and run {again}"
+        return f"the backup does not fit into {folder}: {reason}. Free some space there, and run {retry_command}"
     if is_damage(error):
         sources = ["--from", str(folder)] if (folder / recovery.DATABASE).exists() else []
         return f"{error}. Nothing was saved or deleted. Stop the host, and run {command('repair', *sources)}"
-    return f"{explained(error)}. Check that this user can read the journal and write to {folder}, and run {again}"
+    return (
+        f"{explained(error)}. Check that this user can read the journal and write to {folder}, and run {retry_command}"
+    )
 
 
 def _unused_sibling(folder: Path) -> str:

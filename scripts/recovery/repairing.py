@@ -220,9 +220,10 @@ def _backups(data: Path, named: Sequence[str]) -> tuple[list[Path], list[str]]:
 
 
 def _recorded_backups(data: Path) -> tuple[list[Path], list[str]]:
-    """Return the folders of the last backup and the last full one that can be opened, and any errors of permission.
+    """Find the last backup and the last full one, whose locations are recorded in the data folder `data`.
 
-    The folder `data` records where these backups went. Any other failure to read them only causes a warning.
+    Returns the folders of those that can be opened, and a text for each read that failed for lack of permission. Any
+    other failure to read them only causes a warning.
     """
     try:
         last = last_backup_record.read(data)
@@ -286,13 +287,16 @@ def _find_peer(cluster: Cluster, peers: Sequence[str], command: str) -> Callable
 
 
 def _peers_advice(command: str, *, is_archived: bool) -> str:
-    """Return the error text for damage that is not repaired because other hosts may still have the messages."""
+    """Return the error text for damage that is not repaired because other hosts may still have the messages.
+
+    `command` is this repair's command line. `is_archived` says that objects in the archive's bucket are affected.
+    """
     if is_archived:
-        first = "Stop all hosts, and repair each, which uploads its copies of the objects"
+        first_step = "Stop all hosts, and repair each, which uploads its copies of the objects"
     else:
-        first = "Start this host, which fetches them from its peers"
+        first_step = "Start this host, which fetches them from its peers"
     return (
-        f"this damage is left as it is, because other hosts may have the messages. {first}. "
+        f"this damage is left as it is, because other hosts may have the messages. {first_step}. "
         f"If the damage remains, run `{command} --without-peers`"
     )
 

@@ -25,7 +25,10 @@ NAME_CHARACTERS = 58  # of a host name; an address on the wire has at most 64
 
 
 def own_and_peer_addresses(host: str | None, peers: str, port: int) -> tuple[str, list[str]]:
-    """The host:port of this host and of its peers; raises click.UsageError if one is invalid."""
+    """Parse `--host` and the comma-separated `--peers` into this host's address and the distinct ones of its peers.
+
+    Each is host:port, with `port` as the default. Raises click.UsageError if one is invalid.
+    """
     if peers and host is None:
         raise click.UsageError("--peers needs the address of this host, as in --host 10.0.0.4 --peers 10.0.0.1")
     this_host = parse_address("--host", LOOPBACK if host is None else host, port)
@@ -34,7 +37,7 @@ def own_and_peer_addresses(host: str | None, peers: str, port: int) -> tuple[str
 
 
 def founder_address(text: str, peers: Sequence[str], port: int) -> str:
-    """The host:port in --founder; raises click.UsageError if it is not one of the peers."""
+    """Parse the value of `--founder` into host:port. Raises click.UsageError if it is not one of the `peers`."""
     founder = parse_address("--founder", text, port)
     if founder not in peers:
         raise click.UsageError("--founder must be one of --peers, as in --peers 10.0.0.1,10.0.0.2 --founder 10.0.0.1")
@@ -42,16 +45,20 @@ def founder_address(text: str, peers: Sequence[str], port: int) -> str:
 
 
 def check_reachable(this_host: str, peers: Sequence[str], folder: Path, *, moved_from: str) -> None:
-    """Raise click.UsageError if loopback addresses keep this host apart from its peers, given or remembered."""
+    """Raise click.UsageError if this host and its peers could not reach each other because of a loopback address.
+
+    Besides the given `peers`, it checks those that the last start has stored in the data `folder`. `moved_from` is this
+    host's earlier address, or "".
+    """
     # If this user may not enter the folder, `Path.exists` would raise. Locking the folder reports that.
     stored = read_roster(folder) if os.path.exists(folder / FILE) else None  # noqa: PTH110
-    known = []
+    stored_peers = []
     # Add the hosts that the last start knew. If the folder belongs to another host, ignore them: `stored_roster`
     # refuses that folder later, with better advice.
     if stored and stored.own in (this_host, moved_from):
-        known = [host for host in stored.active if host != stored.own]
-    resolved_own, *resolved_peers = loopback_address_check.resolve([*dict.fromkeys([this_host, *peers, *known])])
-    if reason := loopback_address_check.why_unreachable(resolved_own, resolved_peers, known):
+        stored_peers = [host for host in stored.active if host != stored.own]
+    resolved_own, *resolved_peers = loopback_address_check.resolve([*dict.fromkeys([this_host, *peers, *stored_peers])])
+    if reason := loopback_address_check.why_unreachable(resolved_own, resolved_peers, stored_peers):
         raise click.UsageError(reason)
     loopback_address_check.warn_of_loopback_names(resolved_own, resolved_peers)
 

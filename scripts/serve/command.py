@@ -218,11 +218,15 @@ def _last_roster(host: StartingHost) -> Roster | None:
 
 
 def _admin_token(options: ServeOptions, host: StartingHost, last_roster: Roster | None) -> AdminToken:
-    """Decide how clients authenticate. Raises FatalError if that works only for one host, but there are several."""
+    """Decide where the admin token comes from, such as the operator's token file or `--require-token`.
+
+    Raises FatalError if that way works only for a single host, but this one has peers.
+    """
     token_file = processes_config.operator_token_file(host.user_settings, options.path, host.secrets)
     admin = AdminToken(host.user_settings, options.path, host.folder, token_file, require=options.require_token)
     remembered_hosts = last_roster.active if last_roster else ()
-    if {*host.peers, *remembered_hosts} - {host.address, host.old_address}:
+    other_hosts = {*host.peers, *remembered_hosts} - {host.address, host.old_address}
+    if other_hosts:
         admin.check_for_several_hosts()
     return admin
 
@@ -243,14 +247,15 @@ def _checked_settings(
         given, path, host.address, folder, engine=engine, secrets=host.secrets, tokens=token_file
     )
 
-    # Refuse a data folder that is a copy of another. `joins` is true for a new host whose --peers names other hosts.
+    # Refuse a data folder that is a copy of another.
+    names_other_hosts = bool({*host.peers} - {host.address})
     copy_detection.check_and_record_home(
         folder,
         settings,
         data_folder_lookup.all_known(path, os.environ),
         advice="add --take-over once",
         takes_over=options.take_over,
-        joins=not last_roster and bool({*host.peers} - {host.address}),
+        joins=not last_roster and names_other_hosts,
     )
     listen_address_checks.check_listeners(settings)
     if last_roster:
@@ -271,7 +276,9 @@ def _run_processes(settings: config.Config, path: Path, host: StartingHost, fork
     """Start the four processes, and supervise them until this host stops. `path` is the user's config.toml."""
     # The processes read the configuration that is written into the data folder, so no variable may override it.
     environ = config.without_overrides(os.environ)
-    with closing(Cluster(lock_and_config_files.write_config(host.folder, settings, path), environ=environ)) as cluster:
+    served_config = lock_and_config_files.write_config(host.folder, settings, path)
+    with closing(Cluster(served_config, environ=environ)) as cluster:
+        # A spec's name is its role in START_ORDER, possibly with a number, as in "logging-1".
         specs = sorted(cluster.specs, key=lambda spec: START_ORDER.index(spec.name.partition("-")[0]))
         supervisor = Supervisor({spec.name: spec.arguments for spec in specs}, environ, forks)
         main_loop.run_until_stopped(cluster, supervisor, NotifyRelay(settings, host.folder, path), host.cluster_secret)

@@ -71,7 +71,7 @@ def _check_cluster_https(settings: config.Config) -> None:
     """Raise FatalError if `[facade] cluster_https` is set and has no valid CA or no port of its own."""
     if not settings.facade.cluster_https:
         return
-    tls_settings.host_certificate(settings)
+    tls_settings.host_certificate(settings)  # This is called only because it raises without a valid CA.
     address = https_address(settings.serve.host)
     https_host, https_port = hostport.split(address)
     host, port = hostport.split(settings.facade.address)
@@ -80,4 +80,5 @@ def _check_cluster_https(settings: config.Config) -> None:
 
 
 def _has_member(settings: config.Config) -> bool:
+    """Check whether this host launches a Hazelcast process (a member) of its own."""
     return settings.storage.engine == "hazelcast" and settings.hazelcast.launch

@@ -94,9 +94,10 @@ def stop_signals() -> list[signal.Signals]:
 
 
 def _write_keys(folder: Path, key: bytes, roster: Roster) -> bool:
-    """Derive the keys of all hosts; False if they cannot be written now, which must not stop a running host.
+    """Derive the keys of all hosts from the cluster's secret `key`, and write them into the data folder.
 
-    Removed hosts keep their keys, because they hand over their last messages after the removal.
+    If that fails, it logs a warning, pauses and returns False, because the host must keep running. Removed hosts keep
+    their keys, because they hand over their last messages after the removal.
     """
     try:
         cluster_secret.write_keys(
@@ -125,11 +126,13 @@ def _hand_over(cluster: Cluster, supervisor: Supervisor, watch: RemovalWatch, si
     supervisor.pause("facade")
     ends_s = time.monotonic() + HAND_OVER_S
     while True:
-        if not (roster := watch.roster()).is_removed:
+        roster = watch.roster()
+        if not roster.is_removed:
             log.warning("this host stays, because all other hosts were removed")
             supervisor.resume("facade")
             return False
-        if not cluster.hosts_client(roster).why_not_handed_over(roster):
+        is_handed_over = not cluster.hosts_client(roster).why_not_handed_over(roster)
+        if is_handed_over:
             break
         if signals or time.monotonic() > ends_s:
             raise FatalError(

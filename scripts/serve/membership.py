@@ -76,7 +76,7 @@ def enter_cluster(
     the host must not start.
     """
     this_host = settings.serve.host
-    shared = settings.shared()
+    shared_settings = settings.shared()
     journal = folder / journal_name(ports_of(this_host).node)
     # The log of a single host has vanished. No peer could refill it, so do not silently start with an empty one.
     if stored and len(stored.active) == 1 and recovery.has_vanished(journal):
@@ -95,10 +95,12 @@ def enter_cluster(
         client = HostsClient(transport, settings.hazelcast.cluster_name)
         if stored and stored.own != this_host:  # --moved-from
             stored = client.move(stored, this_host)
-        roster = client.enter(this_host, peers, stored, journal_id=journal_id, settings=shared, founder=founder)
+        roster = client.enter(
+            this_host, peers, stored, journal_id=journal_id, settings=shared_settings, founder=founder
+        )
         if settings.archive.url and roster.cluster_id != journal_id.text:
             # The journal may be a copy from a cluster that still runs. The two must not write to the same archive.
-            check_own_archive(journal_id.text, shared, client.profiles(journal_hosts - set(roster.active)))
+            check_own_archive(journal_id.text, shared_settings, client.profiles(journal_hosts - set(roster.active)))
         if not stored and roster.has_joined:
             client.announce(roster, peers)
 
@@ -119,7 +121,8 @@ def store_roster(folder: Path, roster: Roster) -> None:
         if stored != roster:
             write_roster(folder, roster)
     except FatalError:
-        if not stored or (stored.own, stored.entries) != (roster.own, roster.entries):
+        have_hosts_changed = not stored or (stored.own, stored.entries) != (roster.own, roster.entries)
+        if have_hosts_changed:
             raise
 
 

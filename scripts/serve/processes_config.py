@@ -82,11 +82,18 @@ def operator_token_file(given: config.Config, path: Path, secrets: Path | None) 
     if secrets:
         file = secrets / cluster_secret.TOKENS
         has_admin_token = given.security.admin_token or given.security.admin_token_file
-        return None if has_admin_token and not os.path.lexists(file) else file
-    return path.parent.resolve() / given.security.tokens if given.security.tokens else None
+        if has_admin_token and not os.path.lexists(file):
+            return None
+        return file
+    if given.security.tokens:
+        return path.parent.resolve() / given.security.tokens
+    return None
 
 
 def map_host(given: config.Config, this_host: str) -> str:
-    """The host:port from which the address of the Hazelcast member follows."""
+    """Return the base host:port from which the address of this host's Hazelcast member is derived.
+
+    That is `this_host`, or the same port on 127.0.0.1 if `[hazelcast] loopback` is set.
+    """
     _host, port = hostport.split(this_host)
     return hostport.join(LOOPBACK, port) if given.hazelcast.loopback else this_host

@@ -434,7 +434,11 @@ def _has_secrets(folder: Path) -> bool:
 
 
 def _other_host_advice(hosts: list[Path], command: str, looked_at: Path) -> str:
-    """Return an error text which says that nothing runs in `looked_at`, and suggests `--data` for one of `hosts`."""
+    """Return an error text which says that nothing runs in the folder `looked_at`, and suggests another `--data`.
+
+    `hosts` are the data folders that the user may have meant, the likeliest first. `command` is the one that was tried,
+    such as "backup".
+    """
     if hosts == [looked_at]:
         return _stopped_advice(looked_at)
     is_running = data_folder_lookup.is_running(hosts[0])
@@ -508,7 +512,8 @@ def _journals(folder: Path) -> list[Path]:
 
 def _last_used_s(folder: Path) -> float:
     """When a cluster or host last wrote to a folder, in seconds since 1970; 0 if none has."""
-    times = [folder.stat().st_mtime if os.access(folder / CONFIG, os.F_OK) else 0.0]  # a wipe counts, too
+    # For a host, the time of the folder itself counts too, because a wipe only deletes files.
+    times = [folder.stat().st_mtime if os.access(folder / CONFIG, os.F_OK) else 0.0]
 
     # SQLite's -shm and -wal files are ignored, because merely reading a database touches them.
     for pattern in ("*.sqlite*", "logs/*", CONFIG):

@@ -13,12 +13,15 @@ from scripts.shared.certificate_pinning import PinnedContext, pinned_context
 
 
 def configured_url(data: Path | str | None = None) -> str:
-    """The URL of the server of `serve` or `cluster up`. Another program's config.toml in this folder is ignored."""
+    """Return the URL of the server on this machine. `data` is the value of `--data`, which selects a host."""
     return configured_facade(data)[0]
 
 
 def configured_facade(data: Path | str | None = None) -> tuple[str, PinnedContext | None]:
-    """The URL of `configured_url`, and for HTTPS a context that accepts the certificate of that server."""
+    """Return the URL of the server on this machine, and for HTTPS a TLS context that accepts its certificate.
+
+    `data` is the value of `--data`, which selects a host.
+    """
     path = data_folder_selection.served_config(client_config_path(), data)
     settings = config.load(path, os.environ)
     return settings.facade.local_url, pinned_context(settings, path.parent)
@@ -33,6 +36,7 @@ def client_config_path() -> Path:
 
 
 def config_path() -> Path:
+    """Return the configuration file that the environment names, or else the default one."""
     return expanded(os.environ.get(config.CONFIG_FILE) or config.default_path(os.environ))
 
 
@@ -45,6 +49,7 @@ def _is_foreign(path: Path) -> bool:
         if data_folder_lookup.folders_of(path, os.environ):  # a host has run with it
             return False
     try:
+        # It matches a table's name at the start of a line, as in `[facade]`, `facade.address = …` or `facade = {…}`.
         return not re.search(
             r"""(?m)^[\s\["']*(service_ips|hazelcast|facade)[\s"']*[\].=]""", file_helpers.read_text(path)
         )

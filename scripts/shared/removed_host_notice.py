@@ -2,6 +2,7 @@
 
 
 def removed_host_notice(address: str) -> str:
+    """Return the warning that the removed host at `address` still has valid secrets, with advice."""
     return (
         f"the machine of {address} keeps the cluster's secrets and its tokens, so it can still read, write and erase, "
         "join again, and pose as a host. Unless you erase its disk, run `sudo threefold rotate` on a host that stays; "

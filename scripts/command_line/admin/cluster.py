@@ -119,8 +119,8 @@ def status(cluster: Cluster) -> None:
         state = row.state
         if not state:
             state = "no answer" if row.pid else "down"
-        seen = str(row.members) if row.spec.member else ""
-        table.add_row(row.spec.name, row.spec.address, str(row.pid or ""), state, row.spec.member or "", seen)
+        members_seen = str(row.members) if row.spec.member else ""
+        table.add_row(row.spec.name, row.spec.address, str(row.pid or ""), state, row.spec.member or "", members_seen)
     console = output.PlainConsole()
     console.width = max(console.width, TABLE_COLUMNS)  # so that addresses are never truncated, even in a file
     console.print(table)
@@ -133,7 +133,7 @@ def status(cluster: Cluster) -> None:
 def _warnings(cluster: Cluster) -> list[str]:
     """Collect the cluster's status and return its warnings. The list is empty if no registry answers."""
     with connected(cluster.settings, cluster.path.parent) as client:
-        server_address = cluster.settings.facade.address  # it runs on this machine, and has its clock
+        server_address = cluster.settings.facade.address  # The server runs on this machine, so it has the same clock.
         command_of = partial(cluster_command, cluster.settings, cluster.path)
         parts = [AlertStatusPart(client, answer_s=ANSWER_S)]
         collector = StatusCollector(client, parts=parts, own=server_address, command_of=command_of, answer_s=ANSWER_S)
@@ -172,12 +172,12 @@ def wipe(cluster: Cluster, numbers: tuple[int, ...], yes: bool) -> None:
     where = " and ".join(folders)
 
     # Folders with data that was set aside earlier are not wiped, so the user is told about them.
-    aside = set_aside_old_data.folders(cluster.folder)
+    set_aside_folders = set_aside_old_data.folders(cluster.folder)
     if not yes:
         click.confirm(f"Remove every message {whose} in {where}?", abort=True)
     removed = cluster.wipe(numbers, lambda text: output.warnings([text]))
     click.echo(f"removed {len(removed)} file{'' if len(removed) == 1 else 's'} from {where}")
-    for folder in aside:
+    for folder in set_aside_folders:
         click.echo(f"note: the wipe leaves the messages that were set aside in {folder.resolve()}", err=True)
 
 

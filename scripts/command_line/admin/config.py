@@ -87,11 +87,12 @@ def _setting_rows(path: Path, data: Path | None) -> list[dict[str, Any]]:
     in_file = config.by_heading(config.tables_in(file))
     variables = {(override.table, override.key): override.variable for override in config.overrides(os.environ)}
     configured = config.by_heading(msgspec.to_builtins(settings))
-    if host_path != path:
+    if host_path != path:  # A running host has its own copy of the settings, which is shown instead.
         settings = config.load(host_path, os.environ)
         click.echo(f"note: these are the settings with which the host of {host_path.parent} was started", err=True)
 
     def source_of(table: str, key: str, value: object) -> str:
+        """Name what has set a value: an environment variable, "file:PATH", or "default"."""
         if (table, key) in variables:
             return variables[table, key]
         if value != configured.get(table, {}).get(key):
@@ -145,7 +146,7 @@ def keys() -> None:
 
 
 def _check_files(settings: config.Config, folder: Path) -> None:
-    """Raise FatalError if the tokens or the certificate cannot be used."""
+    """Raise FatalError if the token file or the TLS certificate is unusable. Their paths are relative to `folder`."""
     if settings.security.tokens:
         tokens.read(folder / settings.security.tokens)
     tls_settings.check(settings, folder)

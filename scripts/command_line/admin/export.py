@@ -382,7 +382,8 @@ def _decode_line(line: str | bytes) -> list[tuple[Line, str]]:
     decoded = _decoder.decode(line)
     items = decoded if isinstance(decoded, list) else [decoded]  # A line of `read -o json` is an array of messages.
     fields = [item.fields for item in items]
-    if any(float in map(type, members.values()) for members in fields):
+    has_floats = any(type(value) is float for members in fields for value in members.values())
+    if has_floats:
         # The first decoder has turned 19.90 into 19.9, so the line is decoded again, keeping such spellings.
         lossless = _lossless_decoder.decode(line)
         lossless_items = lossless if isinstance(lossless, list) else [lossless]
@@ -456,6 +457,7 @@ def _parse_topics(names: Iterable[str]) -> tuple[str, ...]:
 
 
 def _has_messages(client: Client, topic: str) -> bool:
+    """Check whether a topic has at least one message. Raises FatalError if no node answers."""
     try:
         return bool(client.within((topic,)).page("", limit=1).entries)
     except ServiceError as error:
@@ -463,4 +465,5 @@ def _has_messages(client: Client, topic: str) -> bool:
 
 
 def _undeclared(name: str, declared: Iterable[str]) -> str:
+    """Return the error text for the unknown topic `name`, with a list of the `declared` topics."""
     return f"the topic {name[:80]!r} is not declared (the topics are {', '.join(map(shown_name, declared))})"

@@ -86,8 +86,10 @@ def make(names: tuple[str, ...], replace: bool, path: Path) -> None:
         if host in hostport.EVERYWHERE and host != hostport.split(settings.facade.address)[0]:
             raise FatalError(f"{name} names no single process: use the address at which others reach it")
         made = write_pair(folder, name, replace=replace)
-        secret = SECRET if (folder / f"{name}{SECRET}").exists() else f"no {SECRET} (it belongs only on its own host)"
-        click.echo(f"{'made' if made else 'kept'} {folder / name}{PUBLIC} and {secret}")
+        secret_note = (
+            SECRET if (folder / f"{name}{SECRET}").exists() else f"no {SECRET} (it belongs only on its own host)"
+        )
+        click.echo(f"{'made' if made else 'kept'} {folder / name}{PUBLIC} and {secret_note}")
     if not settings.security.keys:
         click.echo(f'these keys are not used yet; to use them, add to {path}\n\n[security]\nkeys = "{FOLDER}"')
 
@@ -135,6 +137,7 @@ def write_pair(folder: Path, name: str, *, replace: bool = False) -> bool:
 
 
 def _folder(settings: config.Config, path: Path) -> Path:
+    """Return the folder of the key pairs. `path` is the configuration file, to whose folder it is relative."""
     return path.parent / (settings.security.keys or FOLDER)
 
 

@@ -33,4 +33,5 @@ def main(source: str, node: int, path: Path, **flags: bool) -> None:
 
     with closing(Cluster(path)) as cluster:
         process_setup.write_as_owner_of(cluster.folder)
-        RestoreCommand(source, node, cluster, [f"--{name.replace('_', '-')}" for name in flags if flags[name]]).run()
+        given_flags = [f"--{name.replace('_', '-')}" for name, is_set in flags.items() if is_set]
+        RestoreCommand(source, node, cluster, given_flags).run()

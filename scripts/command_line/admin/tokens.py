@@ -242,13 +242,20 @@ def _revoked_hashes(folders: Sequence[Path]) -> set[str]:
 def _selected_file(path: Path, folder: Path | None, data: Path | None) -> Path:
     """Return the token file that the options `--config` (`path`), `--secrets` (`folder`) and `--data` select."""
     context = click.get_current_context(silent=True)
-    if context and f"{PROGRAM}.url" in context.meta:
+    has_url_option = context and f"{PROGRAM}.url" in context.meta
+    if has_url_option:
         raise click.UsageError("--url needs --cluster; without it, the command uses a token file on this machine")
-    return folder / FILE if folder else data_folder_selection.token_file(path, data, path.parent / FILE)
+    if folder:
+        return folder / FILE
+    return data_folder_selection.token_file(path, data, path.parent / FILE)
 
 
 def _file_to_change(path: Path, folder: Path | None, data: Path | None) -> Path:
-    """Return the selected token file. With `--data`, check that it is that host's own, and write as its owner."""
+    """Return the token file that `--config` (`path`), `--secrets` (`folder`) and `--data` select, for a change.
+
+    If `--data` selects it, this checks that the file belongs to that host, and makes this process write as the owner of
+    the file's folder.
+    """
     file = _selected_file(path, folder, data)
     if data and not folder:
         data_folder_selection.check_token_file_is_own(path, data, file)

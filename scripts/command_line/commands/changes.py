@@ -120,7 +120,11 @@ def _print_notes(answer: Changes) -> None:
 
 
 def _request_changes(terminal: Terminal, parameters: Parameters, *, ranked: bool | None) -> dict[str, Any]:
-    """Request the changes. Unless `ranked` is given, people get the ranked answer, and programs the unranked one."""
+    """Request the changes from the server, and return its JSON response.
+
+    `ranked` is the value of --ranked/--no-ranked. If it is None, a table on a terminal is ranked, unless the server is
+    too old for that, and any other output is not.
+    """
     client = terminal.client()
     if ranked:
         return client.find_changes({**parameters, "ranked": "true"})

@@ -141,6 +141,7 @@ def _print_findings(comparison: Comparison, *, in_words: bool) -> None:
 
 
 def _describe_period(period: Period) -> str:
+    """Describe a period, as in "START to END, 1,000 messages, 50 match (5.0%)". The last part is omitted at 100%."""
     messages = period.matches + period.others
     times = " to ".join(f"{moment.astimezone():%Y-%m-%d %H:%M:%S}" for moment in (period.since, period.until))
     matches = f", {period.matches:,} match ({_percent(period.matches / messages)})" if period.others else ""

@@ -298,10 +298,11 @@ def _count_around(
     """
     length = parse_step(step)  # the server has accepted it
     begin_ms, end_ms = step_at(round(time.timestamp() * 1_000), length, zone)
-    earlier_ms, _ = step_at(max(begin_ms - 1, 0), length, zone)
-    shorter_s = min(max((end_ms - begin_ms) // SHORTER_STEPS // 1_000, 1), DAY_S)
-    changes = {"from": ids.text_of_ms(earlier_ms), "to": ids.text_of_ms(end_ms), "step": f"{shorter_s}s"}
-    return Counts.of(terminal.client().find_counts({**parameters, **changes})).steps
+    previous_begin_ms, _ = step_at(max(begin_ms - 1, 0), length, zone)
+    shorter_s = (end_ms - begin_ms) // SHORTER_STEPS // 1_000
+    shorter_s = min(max(shorter_s, 1), DAY_S)  # from a second to a day
+    overrides = {"from": ids.text_of_ms(previous_begin_ms), "to": ids.text_of_ms(end_ms), "step": f"{shorter_s}s"}
+    return Counts.of(terminal.client().find_counts({**parameters, **overrides})).steps
 
 
 def _report_groups(steps: Sequence[Step], dimensions: Sequence[str]) -> None:

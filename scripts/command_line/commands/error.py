@@ -112,13 +112,15 @@ def _print(page: Json, form: Format, *, as_markdown: bool, is_full: bool) -> Non
 
 
 def _only_kind(client: Client, query: str, further_terms: str) -> Json:
-    """Return the row of the one kind that a query matches. Raises ApiError if there is none, or several.
+    """Return the row of the one kind that the user's query matches. Raises ApiError if there is none, or several.
 
-    Open errors are searched first, then ignored and resolved ones, and finally the messages of lower levels.
+    `further_terms` narrow the search, such as to one service. Open errors are searched first, then ignored and resolved
+    ones, and finally the messages of lower levels.
     """
     parameters: Parameters = {**message_kind_tables.BY_KIND, "with": "services", "top": str(RANKED_KINDS)}
 
     def find(condition: str) -> Json:
+        """Search for the kinds that match both the user's query and `condition`, such as the query for all errors."""
         search = {**parameters, "q": [condition, further_terms, query]}  # The server's hints are about the last query.
         return find_kinds(client, search, query)
 
@@ -213,9 +215,12 @@ def _breadcrumb_lines(breadcrumbs: Sequence[Json], *, is_full: bool) -> Iterator
 
 
 def _exception_lines(exceptions: Sequence[Json], *, has_frames: bool, is_full: bool) -> Iterator[str]:
-    """Yield a chain of exceptions from the root cause on, each with its frames. `has_frames` says that any has some."""
+    """Yield the lines for a chain of exceptions, from the root cause on, each with its stack frames.
+
+    `has_frames` says whether any of them has frames. With `is_full`, each one's original text is added.
+    """
     for number, exception in enumerate(exceptions):
-        if exception["beside"]:
+        if exception["beside"]:  # It is not part of the chain of causes.
             label = "Also: "
         elif len(exceptions) == 1:
             label = ""
@@ -283,13 +288,14 @@ def _one_line_summary(message: Json) -> str:
 
 
 def _command_for(page: Json, message_id: str) -> str:
-    """The command that shows the same error with another occurrence."""
+    """Return the command that shows this page's error again, with the message `message_id` as its occurrence."""
     return message_kind_tables.error_command(
         message_id, page["kind"], page["service"], page["except"], page["environment"]
     )
 
 
 def _facts(facts: dict[str, str | None]) -> Iterator[str]:
+    """Yield an aligned line with the label and the text of each fact that is not empty."""
     return (f"  {click.style(f'{name:<12}', dim=True)} {_visible(text)}" for name, text in facts.items() if text)
 
 
@@ -298,15 +304,18 @@ def _heading(text: str) -> str:
 
 
 def _listed(items: list[str]) -> str:
+    """Join the first NAMED items with commas, and say how many more there are."""
     more = f", and {len(items) - NAMED} more" if len(items) > NAMED else ""
     return ", ".join(items[:NAMED]) + more
 
 
 def _time(text: str) -> str:
+    """Convert an ISO 8601 time to local time, in the form "2026-11-24 08:30:00"."""
     return f"{datetime.fromisoformat(text).astimezone():%Y-%m-%d %H:%M:%S}"
 
 
 def _indented(text: str, columns: int) -> Iterator[str]:
+    """Yield each line of a text, indented by `columns` spaces and with control characters escaped."""
     return (" " * columns + _visible(line.removesuffix("\r")) for line in text.split("\n") if text)
 
 

@@ -132,11 +132,14 @@ def environment_term(name: str) -> str:
     """Return the query term for the value of `--environment`. An empty one, as from an unset variable, is refused."""
     if not name.strip():
         raise click.BadParameter("it needs a name, such as production", param_hint="--environment")
-    return f"{ENVIRONMENT} = {quoted(name)}"  # Without the blanks, 0.8.0 would search for a word.
+    return f"{ENVIRONMENT} = {quoted(name)}"  # Without spaces around "=", a 0.8.0 server would take it for a word.
 
 
 def find_errors(find: Callable[[str], Json]) -> Json:
-    """Call `find` with the query of errors. If the server is too old for it, use the earlier query, and say so."""
+    """Call `find` with the query that matches all errors, and return its response.
+
+    If the server is too old for that query, this repeats the call with EARLIER_ERRORS, and prints a note.
+    """
     try:
         return find(ERRORS)
     except RefusedError as error:
@@ -253,15 +256,21 @@ def _first_and_last(kind: Json) -> list[datetime]:
 
 
 def _environments(kind: Json) -> str:
-    """Say where a kind occurs, as in "in production, staging". Only a list that respects marks has this."""
+    """Say where a kind occurs, as in "in production, staging", or return "" if the response does not tell."""
     names = kind.get("environments", [])
     more = f" and {len(names) - ENVIRONMENTS} more" if len(names) > ENVIRONMENTS else ""
     return f"in {', '.join(names[:ENVIRONMENTS])}{more}" if names else ""
 
 
 def _place(kind: Json) -> str:
-    """The frame, for people. That of a library is labelled, or left out if it has only logged a request."""
-    if not (kind["example"] or {}).get("error", {}).get("in_library"):
+    """Return the stack frame of a kind's example, for display on a terminal.
+
+    A frame in a library gets the label "(library)". For a failed request it is left out instead, because the library
+    has only logged that request.
+    """
+    example = kind["example"] or {}
+    is_in_library = example.get("error", {}).get("in_library")
+    if not is_in_library:
         return _frame(kind)
     return "" if kind.get("category") == "request" else f"{_frame(kind)} (library)"
 

@@ -33,12 +33,16 @@ def find_kinds(client: Client, search: Parameters, query: str = "") -> Json:
 
 
 def _only_named_row(document: Json, terms: list[Condition]) -> Json | None:
-    """Reduce an answer to the row whose kind is spelled out by one of the terms; None unless there is exactly one."""
+    """Return the response `document` reduced to the one row whose kind is named exactly by one of the `terms`.
+
+    Return None if no row is named, or several.
+    """
     rows = [row for row in document["patterns"] if terms and _term_for(row["kind"]) in terms]
     return {**document, "patterns": rows, "more_patterns": 0} if len(rows) == 1 else None
 
 
 def _term_for(kind: str) -> Condition | None:
+    """Return the parsed condition `@record(kind) = "KIND"`, for comparison with the terms of the user's query."""
     return next(iter(_terms_about_kinds(f"{RECORD_KIND} = {quoted(kind)}")), None)
 
 
@@ -53,6 +57,7 @@ def _terms_about_kinds(query: str) -> list[Condition]:
 
 
 def _required_terms(condition: Condition) -> list[Condition]:
+    """Flatten nested ANDs into a list: `a AND (b AND (c OR d))` gives `a`, `b` and `c OR d`."""
     if isinstance(condition, And):
         return [term for operand in condition.operands for term in _required_terms(operand)]
     return [condition]

@@ -92,7 +92,8 @@ def error_command(
     words = ["threefold", "error"]
     if at:
         words.append(at)
-    if not at or ANY in kind or service is None:
+    must_name_kind = not at or ANY in kind or service is None
+    if must_name_kind:
         words += ["--kind", kind]
         if service is not None:
             words += ["--service", service]
@@ -126,7 +127,9 @@ def mark_text(mark: Json) -> str:
 def environment_of(mark: Json) -> str:
     """Name the environment to which a mark is limited, or return "" if it applies to all."""
     environment = mark.get("environment")
-    return "" if environment is None else environment or "(no environment)"
+    if environment is None:
+        return ""
+    return environment or "(no environment)"  # An empty name limits the mark to the records without one.
 
 
 def minute_of(time: str | None) -> str:

@@ -113,7 +113,8 @@ def _print_for_terminal(summary: Patterns, documents: Sequence[Json], *, with_qu
     table = Table(*columns, box=None, pad_edge=False, expand=True)
     for kind, document in zip(summary.patterns, documents, strict=True):
         details = [kind.example_cause or _example(kind), kind.query if with_queries else ""]
-        title = kind.pattern if kind.category == "exception" else kind.title  # That title would repeat the example.
+        # An exception's title would only repeat its example, so its pattern is shown instead.
+        title = kind.pattern if kind.category == "exception" else kind.title
         text = message_kind_tables.description(document.get("services", []), document.get("headline", title), details)
         trend = Text.assemble(
             message_kind_tables.bars(kind.trend), (f"\n{kind.first.astimezone():%m-%d %H:%M:%S}", "dim")

@@ -80,29 +80,31 @@ class QueryCommand(click.Command):
         `takes_value` has the names of the options that need a value. Those get their primary name. `--since` becomes
         `--from` if its value is a time and not a position file.
         """
-        first_names = {name: option.opts[0] for option in self.params for name in option.opts}
-        named: list[Option] = []
+        primary_names = {name: option.opts[0] for option in self.params for name in option.opts}
+        normalised: list[Option] = []
         remaining = iter(arguments)
         for argument in remaining:
             # Split the argument into a name and any attached value, as in `--until=1h` or `-n5`.
             if argument.startswith("--"):
-                name, has_value, value = argument.partition("=")
+                name, equals, value = argument.partition("=")
+                has_value = bool(equals)
             else:
                 letters = argument[1:]
                 if letters[0] == "f" and letters[1:]:  # as in `-fn5`
-                    named.append(("-f",))
+                    normalised.append(("-f",))
                     letters = letters[1:]
                 name = f"-{letters[0]}"
-                has_value = value = letters[1:]
+                value = letters[1:]
+                has_value = bool(value)
 
             # A flag or an unknown option is passed on as typed, so that click can complain about it if need be.
             if name not in takes_value:
-                named.append((argument if has_value else name,))
+                normalised.append((argument if has_value else name,))
                 continue
             value = value if has_value else next(remaining, "")
             is_time = name == "--since" and "--from" in takes_value and _is_time(value)
-            named.append(("--from" if is_time else first_names[name], value))
-        return named
+            normalised.append(("--from" if is_time else primary_names[name], value))
+        return normalised
 
     def _report_repeats(self, named: Sequence[Option]) -> None:
         """Print a note if a single-valued option was given different values, because only the last one counts.

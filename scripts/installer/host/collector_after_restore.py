@@ -19,9 +19,10 @@ from scripts.shared.local_systemd_service import LocalHost
 
 
 def reconnect_collector(machine: Machine, host: LocalHost) -> None:
-    """Drop the URLs of hosts that are not in the cluster, and replace a token that the running host does not know.
+    """Drop the collector's URLs of hosts that are not in the cluster, and replace its token if this host refuses it.
 
-    Only a connection such as an invitation makes is changed: to this host, and with the cluster's CA to the others.
+    This applies only to a collector that is configured as an invitation leaves it: it sends to this host among others,
+    and trusts the cluster's CA. Any other collector is left alone.
     """
     variables = collector_service.read_variables(machine)
     roster = host.roster()
@@ -55,5 +56,6 @@ def _is_refused(url: str, token: str, machine: Machine) -> bool:
 
 
 def _set_variable(machine: Machine, name: str, value: str) -> None:
+    """Set one variable in the collector's environment file, and keep the others."""
     others = re.sub(rf"(?m)^{name}=.*\n?", "", machine.read(collector_service.ENVIRONMENT))
     machine.write(collector_service.ENVIRONMENT, f"{name}={value}\n{others}", 0o600)

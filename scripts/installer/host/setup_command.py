@@ -156,21 +156,35 @@ def main(
 
 
 def _check_usage(
-    patterns: Sequence[str], given: Sequence[str], *, collector: str | None, ca_file: str | None, add: bool, join: bool
+    patterns: Sequence[str],
+    host_options: Sequence[str],
+    *,
+    collector: str | None,
+    ca_file: str | None,
+    add: bool,
+    join: bool,
 ) -> None:
-    """Raise UsageError for options that do not go together. `given` names the options for a host."""
+    """Raise UsageError for options that do not go together.
+
+    `host_options` has the names of those given options that apply only to a host, such as "retention_days".
+    """
     if collector is None and ca_file:
         raise click.UsageError("--ca-file needs --collector URL")
-    if collector is not None and given:
-        raise click.UsageError(f"--{given[0].replace('_', '-')} applies to a host, not to --collector")
-    if add and (collector is not None or given or not patterns):
+    if collector is not None and host_options:
+        raise click.UsageError(f"--{host_options[0].replace('_', '-')} applies to a host, not to --collector")
+    if add and (collector is not None or host_options or not patterns):
         raise click.UsageError(ADD_USAGE)
-    if join and (add or collector is not None or {*given} - {"backup", "port"}):
+    refused_with_join = set(host_options) - {"backup", "port"}
+    if join and (add or collector is not None or refused_with_join):
         raise click.UsageError(JOIN_USAGE)
 
 
 def config_text(days: int, gigabytes: int, *, is_new: bool = True) -> str:
-    """The first config.toml of a host with these limits of retention. Only a new host gets masks and a topic."""
+    """Return the text of a host's first config.toml, which keeps messages for `days` and up to `gigabytes`.
+
+    `is_new` is False for a host that already has a log or a unit. It gets neither the masking of secrets nor the topic
+    for web pages.
+    """
     text = f"# See docs/operate/configuration.md. After a change: systemctl restart {UNIT}\n"
     text += "# With several hosts, run this instead: threefold invite settings\n"
     if is_new:  # This table comes first, so that a key which somebody appends to the file belongs to [storage].
@@ -420,10 +434,11 @@ class HostSetup:
         token_file = self._machine.path(f"{SECRETS}/tokens.toml")
         local_hash = tokens.digest_of(self._local.token())
         name = new_admin_name()
-        shared = self._local.threefold("tokens", "add", name, "--scope", "admin", "--cluster")
-        self._machine.write(ADMIN_TOKEN, f"{shared}\n", 0o600)
+        cluster_token = self._local.threefold("tokens", "add", name, "--scope", "admin", "--cluster")
+        self._machine.write(ADMIN_TOKEN, f"{cluster_token}\n", 0o600)
         content = tokens.load(token_file)
-        tokens.write(token_file, [token for token in content.token if token.sha256 != local_hash], content.position_key)
+        other_tokens = [token for token in content.token if token.sha256 != local_hash]
+        tokens.write(token_file, other_tokens, content.position_key)
 
     def _add_destination(self, kind: str, table: str) -> None:
         """Ask for the destination's URL, save it as a secret, and append the TOML `table` to the configuration."""
@@ -435,6 +450,7 @@ class HostSetup:
         self._machine.append(CONFIG, table)
 
     def _check_url(self, kind: str) -> None:
+        """Ask for the destination's URL again. Raises SetupError unless the answer is empty or the saved URL."""
         if ask_secret(f"The {kind} URL (empty keeps it)") not in ("", self._machine.read(NOTIFY_URL).strip()):
             raise SetupError(f"{NOTIFY_URL} has another URL: to change the destination, edit that file")
 
@@ -496,11 +512,13 @@ class HostSetup:
                 f"the host now serves only HTTPS: in {collector_service.ENVIRONMENT}, change FACADE_URL, and set "
                 "FACADE_CA_FILE unless the CA is public. Then run this command again"
             )
-        # Accept any line from this machine, because the test line is sent only after the journal's whole history. The
-        # collector's own reports do not count, since they do not show that a source is being read.
+        # The wait below writes test lines to systemd's journal. The collector may have to send a long history before
+        # it reaches them, so any line from this machine counts. Only the collector's reports about itself do not,
+        # since they do not show that a source is being read.
         own_reports = f"-@service=threefold-collect -@service={uncollected_log_search.NAME}"
         query = f'collector.host="{socket.gethostname()}" {own_reports}'
-        # Without the journal, the test line cannot arrive and all sources may be quiet, so a heartbeat must do.
+        # If the journal is collected, a real line is sure to arrive, so heartbeats do not count either. Otherwise they
+        # have to count, because all sources may be quiet.
         if "journal" in collector_service.read_config(machine).inputs:
             query += f" -@service={heartbeat.NAME}"
         with self._local.client() as client:
@@ -531,4 +549,5 @@ class HostSetup:
         return token
 
     def _hand_over_secrets(self) -> None:
+        """Make the service's account the owner of the secrets folder, in which root has written files."""
         self._machine.run("chown", "--recursive", "threefold:", SECRETS)

@@ -22,7 +22,11 @@ def issue_code(
     *,
     terms: HostTerms | None = None,
 ) -> InvitationCode:
-    """Store an invitation that is valid for `valid_s` seconds, and return its code. Raises FatalError or OSError."""
+    """Store an invitation that is valid for `valid_s` seconds, and return its code. Raises FatalError or OSError.
+
+    Whoever redeems the code receives `files`, which are texts by their names. A new host also receives `terms`, which
+    describe the cluster. The code includes a digest of them, so that the receiver can verify what it gets.
+    """
     now_s = time.time()
     invitation = Invitation(role, now_s + valid_s, terms, files)
     code_secret = new_secret()
@@ -37,14 +41,18 @@ def issue_code(
 
 
 def invitation_secret(machine: Machine, role: Role, code_secret: str) -> str:
-    """Return the secret that opens an invitation. For settings, only a host of the cluster can derive it."""
+    """Return the secret that redeems an invitation, given the secret in its code.
+
+    For most roles the two are the same. For "settings", it is derived with the cluster's secret, so that the code is
+    useless to anybody but a host of this cluster.
+    """
     if role != "settings":
         return code_secret
     return hosts_only(code_secret, cluster_secret.read_secret(machine.path(SECRETS)))
 
 
 def own_address(host: LocalHost) -> str:
-    """Return the address that the codes of this host name."""
+    """Return this host's HTTPS address, at which its invitation codes are redeemed."""
     return https_address(host.load(host.served).serve.host)
 
 

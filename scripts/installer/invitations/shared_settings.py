@@ -65,7 +65,10 @@ def shared_files(machine: Machine, host: LocalHost) -> dict[str, str]:
 
 
 def settings_for_existing_hosts(machine: Machine) -> dict[str, str]:
-    """Like `shared_files`, but without the tokens, the cluster's secret, the CA, and any key that a host keeps."""
+    """Return the files that pass an edit of the settings on to the other hosts, as texts by their paths.
+
+    They lack the keys and variables that each host sets for itself, and the tokens, the cluster's secret and the CA.
+    """
     files = _settings_files(machine, OWN_KEYS, OWN_VARIABLES)
     return {name: text for name, text in files.items() if name not in IDENTITY_FILES}
 
@@ -73,13 +76,20 @@ def settings_for_existing_hosts(machine: Machine) -> dict[str, str]:
 def _settings_files(
     machine: Machine, local_keys: Collection[tuple[str, str]], local_variables: Collection[str]
 ) -> dict[str, str]:
-    """Return the configuration and the environment without the local entries, and the files that they name."""
+    """Return the files to send to another host, as texts by their paths there.
+
+    They are config.toml without the `local_keys`, the service's variables without the `local_variables`, and each file
+    that one of the remaining settings names.
+    """
     files = {}
 
-    def include_file(named: str, purpose: str) -> str:
-        """Add a file that a setting names, and return its path at the other host."""
-        source = path_of(named)
-        target = source if source.startswith(f"{SECRETS}/") else f"{SECRETS}/{purpose}"
+    def include_file(configured_path: str, setting: str) -> str:
+        """Add the file that a setting names to `files`, and return its path on the other host.
+
+        A file from outside the secrets folder goes into that folder there, under the name of the `setting`.
+        """
+        source = path_of(configured_path)
+        target = source if source.startswith(f"{SECRETS}/") else f"{SECRETS}/{setting}"
         files[target] = _read(machine, source)
         return target
 
@@ -148,7 +158,10 @@ def service_variables(machine: Machine) -> dict[str, str]:
 
 
 def service_environ(machine: Machine, text: str) -> dict[str, str]:
-    """The variables that the host's service gets from its unit, and from VARIABLES if that file has this text."""
+    """Return the variables that the host's service would get if the file VARIABLES contained `text`.
+
+    They are those of its unit, overridden by the assignments in `text`. So an empty `text` gives only the unit's.
+    """
     environ = {}
     for assignment in shlex.split(machine.run("systemctl", "show", "--property=Environment", "--value", UNIT)):
         name, _, value = assignment.partition("=")
@@ -164,12 +177,17 @@ def with_shared_variables(machine: Machine, received: str) -> str:
     """
     text = machine.read(VARIABLES)
     present = service_environ(machine, text)
+
+    # Find the received variables whose values are new to this host.
     shared = {name: value for name, value in _ASSIGNMENT.findall(received) if name.upper() not in OWN_VARIABLES}
     changed = {name: value for name, value in shared.items() if present.get(name) != _unquoted(value)}
+
+    # An override that the other host lacks must go. Only the file is edited here, and not the unit.
     if in_unit := sorted(_shared_overrides(service_environ(machine, "")) - shared.keys()):
         raise SetupError(f"{in_unit[0]} in {UNIT} would override the shared settings on this host: remove it there")
     outdated = {*changed, *(_shared_overrides(present) - shared.keys())}
 
+    # Delete the outdated assignments, the last one first so that the offsets stay valid. Then append the new values.
     for assignment in reversed(list(_ASSIGNMENT.finditer(text))):
         if assignment[1] in outdated:
             text = text[: assignment.start()] + text[assignment.end() :].lstrip(" \t").removeprefix("\n")

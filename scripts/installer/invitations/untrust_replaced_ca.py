@@ -16,14 +16,15 @@ _PEM = re.compile(r"-----BEGIN CERTIFICATE-----.*?-----END CERTIFICATE-----\n?",
 
 
 def with_cluster_ca(trusted: str, ca_pem: str) -> str:
-    """Return the PEM certificates `trusted`, with `ca_pem` as the only CA of a cluster. Other CAs are kept."""
+    """Return the PEM certificates `trusted`, with every CA of a Threefold cluster removed and `ca_pem` put first."""
     return ca_pem + _PEM.sub(lambda block: "" if _is_cluster_ca(block[0]) else block[0], trusted)
 
 
 def replace_cluster_ca(machine: Machine, host: LocalHost) -> None:
     """Put this host's current CA in place of an earlier one, unless its collector sends to another cluster."""
     trusted = machine.read(collector_service.CERTIFICATES)
-    if not any(map(_is_cluster_ca, _PEM.findall(trusted))) or not _sends_to_own_cluster(machine, host):
+    trusts_cluster_ca = any(map(_is_cluster_ca, _PEM.findall(trusted)))
+    if not trusts_cluster_ca or not _sends_to_own_cluster(machine, host):
         return
     updated = with_cluster_ca(trusted, certificate_authority.read_authority(machine.path(SECRETS)).pem)
     if updated != trusted:
@@ -31,7 +32,10 @@ def replace_cluster_ca(machine: Machine, host: LocalHost) -> None:
 
 
 def _sends_to_own_cluster(machine: Machine, host: LocalHost) -> bool:
-    """Check whether the collector has a URL of this host's cluster. Without a collector, the file is only a copy."""
+    """Check whether this machine's collector sends to a host of this host's cluster.
+
+    This is also true if no collector is configured, because then no other cluster depends on the trusted certificates.
+    """
     roster = host.roster()
     if roster is None or not machine.has(f"{SECRETS}/{certificate_authority.CERTIFICATE}"):
         return False
@@ -43,6 +47,7 @@ def _sends_to_own_cluster(machine: Machine, host: LocalHost) -> bool:
 
 
 def _is_cluster_ca(pem: str) -> bool:
+    """Check whether Threefold has made a certificate, judging by the organization in its subject."""
     try:
         subject = x509.load_pem_x509_certificate(pem.encode()).subject
     except ValueError:

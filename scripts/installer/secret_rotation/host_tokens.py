@@ -57,8 +57,8 @@ class HostTokens:
     def collector_tokens(self) -> list[Token]:
         """Return the valid tokens that `setup` and invitations have made for collectors.
 
-        Nothing records which of them a stolen machine has. But each of these collectors trusts the old CA, and so
-        would send its token to the thief.
+        A rotation revokes all of them, because nothing records which one a stolen machine has. Besides, these
+        collectors trust the old CA, so a thief who has its key could pose as a host and receive their tokens.
         """
         invited = {entry.token.name for entry in self._entries().values() if entry.author == TOKEN_AUTHOR}
         writers = [token for token in self._valid() if token.scopes == (Scope.WRITE,)]
@@ -71,7 +71,10 @@ class HostTokens:
         return token.name if token and self.is_revoked(secret) else ""
 
     def store_revocations(self, revocations: Iterable[TokenEntry]) -> None:
-        """Add revocations to the server's copy. The host must be stopped, or it would overwrite them."""
+        """Add revocations to the server's copy of the cluster's tokens. Entries that the copy already has are kept.
+
+        The host must be stopped, or it would overwrite the file.
+        """
         entries = {entry.name: entry for entry in revocations} | self._entries()
         with as_owner_of(self._copy.parent):
             token_cache_file.save(self._copy, entries.values())
@@ -80,8 +83,8 @@ class HostTokens:
     def edit_file(self, *, added: Sequence[Token] = (), removed: Iterable[Token] = ()) -> None:
         """Add tokens to the token file, and delete the `removed` ones and all that are revoked."""
         content = tokens.load(self._file)
-        gone = {token.sha256 for token in removed} | {entry.token.sha256 for entry in self.revocations()}
-        by_name = {token.name: token for token in (*content.token, *added) if token.sha256 not in gone}
+        removed_hashes = {token.sha256 for token in removed} | {entry.token.sha256 for entry in self.revocations()}
+        by_name = {token.name: token for token in (*content.token, *added) if token.sha256 not in removed_hashes}
         with as_owner_of(self._file.parent):
             tokens.write(self._file, list(by_name.values()), content.position_key)
 
@@ -92,6 +95,7 @@ class HostTokens:
         return secret
 
     def _known(self) -> list[Token]:
+        """Return each token of the two files once, including the revoked ones."""
         known = (*self.in_file(), *(entry.token for entry in self._entries().values()))
         return list({token.sha256: token for token in known}.values())
 
@@ -100,6 +104,7 @@ class HostTokens:
         return [token for token in self._known() if token.sha256 not in revoked]
 
     def _entries(self) -> dict[str, TokenEntry]:
+        """Return the additions and revocations in the server's copy of the cluster's tokens."""
         try:
             return token_cache_file.load(self._copy)
         except ValueError as error:
@@ -111,9 +116,13 @@ def revocation_of(token: Token) -> TokenEntry:
 
 
 def is_setup_admin(token: Token) -> bool:
+    """Check whether this is an admin token with a name such as `setup` and `rotate` give."""
     return Scope.ADMIN in token.scopes and bool(SETUP_ADMIN.fullmatch(token.name))
 
 
 def new_admin_name() -> str:
-    """Return a name of its own for a new admin token, because a revocation over HTTP takes all tokens with a name."""
+    """Return a random name for a new admin token, such as `admin-3fa9c1`.
+
+    It must differ from the old token's name, because a revocation over HTTP affects all tokens with that name.
+    """
     return f"admin-{secrets.token_hex(3)}"
