@@ -425,7 +425,7 @@ def _chunks_of_items(undecoded: Iterator[Raw], least_bytes: int) -> Iterator[lis
 
 
 def _has_over_lines(body: bytes, most: int) -> bool:
-    """Check whether a body has over `most` lines that are not blank. One within COUNTED_BYTES is not counted."""
+    """Check whether a body has over `most` lines that are not blank. A body within COUNTED_BYTES gives False."""
     # The cheap tests come first. Line breaks overestimate the number of lines, because blank lines do not count.
     if len(body) <= COUNTED_BYTES or body.count(b"\n") < most:
         return False

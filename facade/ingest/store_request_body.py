@@ -265,7 +265,7 @@ class Upload:
         return self._send(self._prepare(self.pipeline.messages(items)))
 
     def store_premasked(self, records: Iterable[LogRecord]) -> BatchOutcome:
-        """As `store`, for `IngestPipeline.premasked_messages`. A record whose key is taken counts as a retry."""
+        """Store records that the caller has already masked. A record whose idempotency key is taken is a retry."""
         batch = self._prepare(self.pipeline.premasked_messages(records))
         return UploadSender(self._client, self._producer.timing, idempotency_key_conflicts.same_key).send(batch)
 
@@ -367,19 +367,20 @@ def _request_sized_groups(items: Iterable[ParsedBatch]) -> Iterator[Iterator[Par
 
     The caller must consume each group before it takes the next.
     """
-    number = records = 0
+    group_number = 0
+    records_in_group = 0
 
-    def part_of(item: ParsedBatch) -> int:
+    def group_of(item: ParsedBatch) -> int:
         """Return the number of the group for the next batch, starting a new group when the current one is full."""
-        nonlocal number, records
+        nonlocal group_number, records_in_group
         size = len(item.texts)
-        records += size
-        if records > PAGE_MESSAGES:  # this item starts the next part
-            number += 1
-            records = size
-        return number
+        records_in_group += size
+        if records_in_group > PAGE_MESSAGES:  # this batch starts the next group
+            group_number += 1
+            records_in_group = size
+        return group_number
 
-    return map(itemgetter(1), itertools.groupby(items, part_of))
+    return map(itemgetter(1), itertools.groupby(items, group_of))
 
 
 def _read(body: Body, memory: Reservation, limit_bytes: int, *, is_snappy: bool) -> bytes:

@@ -596,7 +596,11 @@ class PatternSearch:
         return term
 
     def _append_term(self, term: str, search: str | None) -> str:
-        """Append a term to a search from `as_one_query`. If that is impossible, return the term and add a note."""
+        """Return a query for the messages that match both the user's `search` and `term`.
+
+        `search` comes from `as_one_query`. If it is None or the result would be too long, return only the term, and add
+        a note for the user.
+        """
         if search is not None and len(search) + len(term) <= QUERY_CHARACTERS:
             return search + term
         self._notes.append("The search is too long to be part of each query; give it as a second q.")

@@ -34,6 +34,8 @@ OTHER_DESTINATION = "the host that evaluates the rules uses its own, so this can
 def setting_warnings(profiles: Mapping[str, Profile]) -> Iterator[str]:
     """Yield a warning for each setting that differs between the logging nodes, whose `profiles` are by address."""
     values = {address: profile.values for address, profile in profiles.items() if profile.values}
+
+    # First compare the summaries, which every release reports. Name the keys behind a digest where they are known.
     reported = set()
     for difference in differences({address: profile.settings for address, profile in profiles.items()}):
         reported.add(difference.key)
@@ -42,6 +44,7 @@ def setting_warnings(profiles: Mapping[str, Profile]) -> Iterator[str]:
             warning += f"; compare {some_names('key', keys)}"
         yield Concern(warning, difference.key, SAME_SETTING)
 
+    # Then compare the single keys that no warning has covered yet.
     further = [
         difference
         for difference in differences(values)
@@ -53,7 +56,10 @@ def setting_warnings(profiles: Mapping[str, Profile]) -> Iterator[str]:
 
 
 def _keys_behind(summary: str, values: Mapping[str, Mapping[str, str]]) -> list[str]:
-    """The keys that make a digest of the summary differ. A key of a table that a host lacks counts as not set."""
+    """Return the single keys whose values differ between nodes, among those that the digest `summary` covers.
+
+    `values` has each node's settings by key. A key that a node lacks counts as not set, and so does the value `false`.
+    """
     pattern = SUMMARISED.get(summary, "")
     keys = sorted({key for of_node in values.values() for key in of_node if fnmatchcase(key, pattern)})
     return [
@@ -72,7 +78,10 @@ def _has_another_warning(key: str) -> bool:
 
 
 def _describe(difference: Difference) -> str:
-    """Such as "[notify.ops] url is one value at a and b, but another at c"."""
+    """Word the warning about one setting, such as "[notify.ops] url is one value at a and b, but another at c".
+
+    A value that is a digest may stand for a secret, so it is only called "one value" or "another".
+    """
     phrases = []
     hidden_value = "one value"
     for value, addresses in difference.addresses.items():

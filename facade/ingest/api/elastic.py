@@ -211,7 +211,8 @@ def _encode_items(results: Iterable[tuple[str, dict[str, Any]]]) -> tuple[bool, 
     for name, result in results:
         if "error" in result:
             has_errors = True
-        items.write((b"," if items.tell() else b"[") + msgspec.json.encode({name: result}))
+        is_first = items.tell() == 0
+        items.write((b"[" if is_first else b",") + msgspec.json.encode({name: result}))
     items.write(b"]")
     return has_errors, msgspec.Raw(items.getbuffer())
 
@@ -240,7 +241,8 @@ def _first_result_per_status(
         checkpoint()
 
         # For the outcome None, `_result` gives "noop" with the status 200.
-        result = _result(action, None if isinstance(outcome, Acknowledgement) and outcome.replayed else outcome)
+        is_replayed = isinstance(outcome, Acknowledgement) and outcome.replayed
+        result = _result(action, None if is_replayed else outcome)
         samples.setdefault(result["status"], (action.name, result))
     return samples.values()
 

@@ -71,7 +71,8 @@ def _receive(
         envelope = parse(data)
         receipt = EnvelopeReceipt(envelope, sender)
         maker = _record_maker(services, sender, upload, received_ns, ns_of(envelope.headers.get("sent_at")))
-        # The events of web pages are not remembered, because a flood of them would displace those of servers.
+        # `logged_exceptions` remembers events, to give their stack traces to the logs that follow. Web pages bypass
+        # it, because a flood of their events would displace those of servers.
         make = maker.record if sender.is_for_web else partial(services.logged_exceptions.record, maker, sender.name)
         batch = upload.store_premasked(map(make, receipt.drafts()))
         _require_stored(batch, has_event=bool(receipt.event))
@@ -80,7 +81,7 @@ def _receive(
         services.declined.add(sender.topic, sender.service, kind, count)
     if rate_limits := receipt.rate_limits:
         response.set_header("X-Sentry-Rate-Limits", rate_limits)
-    if not sender.is_for_web:  # The public has no business with the addresses of nodes.
+    if not sender.is_for_web:  # These headers name logging nodes, which a public web page must not learn.
         set_headers(response, batch)
     response.data = json.dumps({"id": receipt.event.event_id} if receipt.event else {}).encode()
 
@@ -115,10 +116,13 @@ def _record_maker(
 
 
 def _require_stored(batch: BatchOutcome, *, has_event: bool) -> None:
-    """Raise an error if the nodes have failed, or if the event or all records are invalid, such as by their age."""
+    """Raise an error if the nodes have failed, or if the event or all of the records were refused.
+
+    A record is refused if it is too old, for example. `has_event` says that the envelope has an event.
+    """
     if isinstance(batch.error, ServiceError):
         raise batch.error
-    # A key stays taken after its record was erased. That record was stored once, and must not return.
+    # A taken idempotency key is not an error: its record was stored once, and may have been erased since.
     invalid = [index for index in batch.refused if not isinstance(batch.outcomes[index], KeyTakenError)]
     is_event_invalid = has_event and 0 in invalid  # The event is the first record.
     if invalid and (is_event_invalid or len(invalid) == batch.count):
@@ -131,6 +135,7 @@ def _peek_at_dsn(body: Body) -> tuple[str, Body]:
     The sender is not known yet, so this decompresses only a small body.
     """
     start = body.read(SMALL_BYTES)
+    # The next read gets the bytes that were consumed here, followed by the rest.
     whole_body = replace(body, read=lambda size: start[:size] + body.read(max(size - len(start), 0)))
     try:
         text = compression_and_charsets.decoded(

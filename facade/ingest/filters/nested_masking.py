@@ -31,7 +31,10 @@ def masked_nested(members: Mapping[str, Any], mask: GroupMask) -> dict[str, Any]
 
 
 def _groups(value: Any, path: str) -> Iterator[Group]:
-    """Yield the groups of a value, in the order in which `_rebuilt` takes their values."""
+    """Yield the scalars and names in a JSON value as *groups* of flat fields, which the masks can examine.
+
+    `path` is the dotted name of the value. The order must be that in which `_rebuilt` takes the masked values.
+    """
     checkpoint()
     path = path[-_PATH_CHARACTERS:]
     if isinstance(value, Mapping):

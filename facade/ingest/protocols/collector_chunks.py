@@ -734,7 +734,8 @@ class _GrowingFile:
 
         # Search backwards, from LAST_LINES to FLAT_LINES before the end.
         line_format = formats.chosen or formats.detected[0]
-        for index in range(len(offsets) - 1)[-LAST_LINES:-FLAT_LINES:-1]:
+        line_indexes = range(len(offsets) - 1)
+        for index in line_indexes[-LAST_LINES:-FLAT_LINES:-1]:
             checkpoint()
             line = "".join(self._lines(data[offsets[index] : offsets[index + 1]]))
             if is_header_by_format(line, line_format, self._inference.timestamps):
@@ -751,7 +752,9 @@ class _GrowingFile:
         """
         file = self._new_file()
         _consume(self._add(file, self._chunk.data[offsets[start] : offsets[-1]]))
-        return offsets[max(start, len(offsets) - 1 - file.waiting_lines)]
+        line_count = len(offsets) - 1  # `offsets` has the start of each line, and the end of the last complete one.
+        first_waiting_line = line_count - file.waiting_lines
+        return offsets[max(start, first_waiting_line)]
 
     def _new_file(self) -> LogFile:
         """Create a parser that already knows the file's CSV header, or that an entry continues from the last chunk."""

@@ -68,12 +68,16 @@ class RecordMaker:
     sent_ns: int
 
     def record(self, draft: RecordDraft, stacktrace: str = "") -> LogRecord:
-        """Mask and shorten a draft, so that it fits into a message. `stacktrace` is a masked one for a log."""
+        """Mask and shorten a draft, so that it fits into a message.
+
+        `stacktrace` lets a log carry the trace of a related event, and is already masked. An event gets its own trace.
+        """
         masked = self.mask(without_empty({_TEXT: draft.text, **draft.fields}))
         whole_text = masked.pop(_TEXT)
         text = truncated(whole_text, self.limits.message_bytes)
         shortened = draft.shortened if text == whole_text else draft.shortened | {"message"}
 
+        # The *trusted* fields are always kept, however many others the sender has added.
         trusted = {names.SERVICE: self.service, names.LEVEL: draft.level, names.EVENT_ID: draft.event_id}
         trusted |= self._host_fields(masked.pop(names.HOST, ""), text)
 
@@ -91,7 +95,11 @@ class RecordMaker:
         return LogRecord(text, fields, self._time_ns(draft.timestamp), key=draft.key, reading=Reading.VERBATIM)
 
     def _host_fields(self, claimed_host: str, text: str) -> dict[str, str]:
-        """Return the field that decides `@host`. Without one, a text that looks like syslog could name any host."""
+        """Return the field that decides the record's `@host`, if one is needed.
+
+        That is the host that the sender names, if it may name one. Otherwise, a `text` that looks like syslog could
+        claim any host, so it gets a hidden field that denies this.
+        """
         if self.trusts_host and claimed_host:
             return {names.HOST: claimed_host}
         return {HOST_NOTE: DENIALS[HOST_NOTE]} if name_in_text(Builtin.HOST, text) else {}

@@ -92,6 +92,7 @@ def _read_items(body: bytes, position: int) -> Iterator[EnvelopeItem]:
             raise RequestError(f'{name} has no type; expected headers like {{"type":"event"}}')
         position = _end_of_payload(body, start, headers.get("length"), name)
         count = headers.get("item_count", 1)
+        # Ignore an implausible count. Each entry of a batch takes at least one byte of the payload.
         is_batch = type(count) is int and 0 < count <= position - start
         yield EnvelopeItem(item_type, memoryview(body)[start:position], count if is_batch else 1)
 

@@ -41,9 +41,10 @@ class LoggedExceptions:
 
         identity = hash((key_name, trace_id, _logged_text(draft)))
         time_ns = ns_of(draft.timestamp)
-        if not draft.event_id:
+        if not draft.event_id:  # It is a log, so look for its event.
             return maker.record(draft, self._stacktrace_of(identity, time_ns))
 
+        # It is an event, so remember it for the log that may follow.
         record = maker.record(draft)
         self._events.append(_RecentEvent(identity, time_ns, record.fields.get(names.STACKTRACE, "")))
         return record

@@ -76,7 +76,7 @@ class _PruningDecoder:
         if len(raw) <= max(budget_bytes, SMALLEST_SHARE_BYTES):
             return self._normalised(LENIENT.decode(raw), path)
 
-        self.pruned.update(path[:1])
+        self.pruned.update(path[:1])  # The path of the payload itself is empty, and adds no name.
         if len(path) >= MAX_DEPTH:
             return GAP
         most_values = min(MAX_VALUES, budget_bytes // SMALLEST_SHARE_BYTES)
@@ -93,6 +93,7 @@ class _PruningDecoder:
                 return GAP
 
     def _decode_each(self, members: dict[str, Raw], budget_bytes: int, path: tuple[str, ...]) -> dict[str, Any]:
+        """Decode the members of an object, dividing `budget_bytes` fairly among them."""
         shares = fair_shares({name: len(raw) for name, raw in members.items()}, budget_bytes)
         return {as_unicode(name): self.decode(raw, shares[name], (*path, name)) for name, raw in members.items()}
 
@@ -114,7 +115,10 @@ class _PruningDecoder:
 
 
 def _items_at_both_ends(raw: Raw, most: int) -> list[Raw]:
-    """Select items of an array, mostly from its end, which has the innermost frames or the newest breadcrumbs."""
+    """Select at most `most` undecoded items of an array: a fifth from its start, and the rest from its end.
+
+    The end matters more, because it has the innermost frames or the newest breadcrumbs.
+    """
     items = islice(json_decoding.each_item(raw), SCANNED_ITEMS)
     first = list(islice(items, most // 5))
     return [*first, *deque(items, maxlen=most - len(first))]

@@ -35,7 +35,7 @@ class BuiltInMasker(Masker):
         self._key_column = -1  # where the previous line of that key began in its record
 
     def may_change(self, parts: str) -> bool:
-        """False if the next record has no secret, given all of its texts and encoded fields in one string."""
+        """Check whether the next record may need masking. `parts` has all its texts and encoded fields, joined."""
         return bool(self._key_lines_left) or self._masks.may_match(parts)
 
     def masked_records(self, batch: DecodedBatch, *, has_random_keys: bool = False) -> list[LogRecord] | None:

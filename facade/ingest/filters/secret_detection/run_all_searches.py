@@ -44,10 +44,14 @@ class BuiltInMasks(Masks):
         self._exempt = Names(exempt)
 
     def may_match(self, text: str, path: str = "") -> bool:
+        """Check cheaply whether a text may contain a secret, or its field's name, `path`, implies one."""
         return bool(path and secret_names.kind_of(path)) or super().may_match(text)
 
     def protects(self, name: str) -> bool:
-        """A service named `postgres` stays even if that is also the password, and so do hosts and levels."""
+        """True for a field that keeps its value even if that equals a secret found elsewhere in the record.
+
+        These are services, hosts, levels and exempt names. So a service `postgres` stays, even if that is the password.
+        """
         return name in _SOURCE_FIELDS or log_level_from_fields.is_read(name) or self._exempt.has(name)
 
     def edits(self, text: str, found: list[str], path: str = "", depth: int = 0) -> list[Edit]:
@@ -123,6 +127,7 @@ def clue_end(data: bytes, position: int) -> int:
 
 @cache
 def _any_clue() -> Any:
+    """Compile all clues into one RE2 expression, which finds the first match of any of them."""
     return re2.compile(("(?m)" + "|".join(f"(?:{clue})" for clue in _CLUES)).encode(), _options())
 
 
@@ -145,22 +150,31 @@ def _options() -> Any:
 
 
 def _matches(index: int, text: str) -> Iterator[Edit]:
-    """Yield an edit for each secret in the text that `PATTERNS[index]` finds and confirms."""
+    """Yield an edit for each secret that the pattern `PATTERNS[index]` finds in the text.
+
+    Its expression finds candidates in the group `value`, and its `is_secret` rejects the harmless ones.
+    """
     pattern = PATTERNS[index]
     for count, match in enumerate(pattern.expression.finditer(text), 1):
         if pattern.is_secret(match["value"]):
-            yield Edit(*match.span("value"), match.start())
-        if not count % SLICE_ITEMS:
-            checkpoint()
+            start, end = match.span("value")
+            yield Edit(start, end, origin=match.start())  # The match includes context, such as `Bearer `.
+        if count % SLICE_ITEMS == 0:
+            checkpoint()  # Let other requests run during a long text.
 
 
 def _without_padding(text: str, edit: Edit) -> Edit:
-    """Keep Base64's trailing `=` padding. It reveals nothing, and is part of the record's pattern."""
-    last = text[max(edit.end - 2, edit.start + 1) : edit.end]
-    return edit._replace(end=edit.end - (len(last) - len(last.rstrip("="))))
+    """Shorten an edit so that it does not mask the `=` or `==` with which a value in Base64 ends.
+
+    That padding reveals nothing, and is part of the record's pattern.
+    """
+    tail = text[max(edit.end - 2, edit.start + 1) : edit.end]  # The first character is always masked.
+    padding_length = len(tail) - len(tail.rstrip("="))
+    return edit._replace(end=edit.end - padding_length)
 
 
 def _with_mask(edit: Edit, mask: str) -> Edit:
+    """Return the edit with `mask` in place of the default MASK in its replacement."""
     return edit._replace(replacement=edit.replacement.replace(MASK, mask))
 
 
