@@ -374,8 +374,10 @@ class Tools:
         page = client.error(kind, service=service, excepted=excepted, environment=environment, at=at)
         link = _non_empty(view="error", kind=page["kind"], at=at, environment=environment, topic=topic)
 
+        link["except"] = page["except"]
         # An empty service means lines without one, and must stay in the link. Only None means all services.
-        link |= {"except": page["except"]} | ({} if page["service"] is None else {"service": page["service"]})
+        if page["service"] is not None:
+            link["service"] = page["service"]
         return condensed_error_page.result_of(page, self._link(link)).render()
 
     def sources(
@@ -474,8 +476,8 @@ def _absolute_time(argument: str, text: str) -> str:
     try:
         typed_ns = times.ns_of_typed(text, time.time_ns(), UTC)
 
-        # Round up to whole milliseconds, and do not go back before 1970.
-        return ids.text_of_ms(max(-(-typed_ns // 10**6), 0))
+        rounded_up_ms = -(-typed_ns // 10**6)
+        return ids.text_of_ms(max(rounded_up_ms, 0))  # A time before 1970 becomes 1970.
     except (ValueError, OverflowError) as error:
         raise ValueError(f"{argument} must be a time such as 1h (ago) or 2026-11-24T08:00Z, not {text!r}") from error
 

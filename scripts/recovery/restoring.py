@@ -151,10 +151,14 @@ class RestoreCommand:
         return outcome
 
     def _record_restore(self, outcome: backups.Restored) -> None:
-        """Write the marker by which `serve` finds this log, and tell `setup --refill` up to when it is complete."""
+        """Record the restore in the data folder, for two later commands.
+
+        An empty marker file lets `threefold serve` find this log. A second file tells `threefold setup --refill` where
+        the log came from, and up to what time it is complete.
+        """
         write_flushed(self._cluster.folder / RESTORE_MARKER, b"")
         origin = self._source
-        if not self._is_bucket:
+        if not self._is_bucket:  # Make the path absolute, and replace any bytes that are not UTF-8.
             origin = os.fsencode(Path(self._source).resolve()).decode(errors="replace")
         until_ms = max(self._backup_ms, outcome.archive_until_ms or 0)
         last_restore_record.write(self._cluster.folder, last_restore_record.LastRestore(origin, until_ms, ids.now_ms()))

@@ -535,10 +535,14 @@ def _is_same_group(stored: dict[str, str | None], given: dict[str, str | None]) 
     The server keeps only the start of a long value, so the given value is cut likewise: to the stored length, but to no
     fewer than VALUE_CHARACTERS. None stands for messages without that field, and equals only None.
     """
-    return stored.keys() == given.keys() and all(
-        stored[name] == (value and value[: max(len(stored[name] or ""), VALUE_CHARACTERS)])
-        for name, value in given.items()
-    )
+    if stored.keys() != given.keys():
+        return False
+    for name, value in given.items():
+        kept_length = max(len(stored[name] or ""), VALUE_CHARACTERS)
+        shortened = None if value is None else value[:kept_length]
+        if shortened != stored[name]:
+            return False
+    return True
 
 
 def _by(author: str | None) -> str:

@@ -120,7 +120,7 @@ def _notes(new_dsn: str, *, is_for_web: bool, has_public_url: bool) -> Iterator[
     """Yield the reasons why an SDK might not reach the server of a DSN. The SDK itself would fail silently."""
     server = urlsplit(new_dsn)
     host = server.hostname or ""
-    is_local = hostport.is_loopback(hostport.join(host, 1))
+    is_local = hostport.is_loopback(hostport.join(host, 1))  # The check needs host:port, and any port will do.
     if is_local and not has_public_url:
         yield "this DSN works only on this machine; elsewhere, replace its host with this server's address"
     if ":" in host:

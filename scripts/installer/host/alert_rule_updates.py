@@ -65,11 +65,13 @@ def update_of(alert: Mapping[str, Any], current: Settings, earlier: Sequence[Set
     if not is_same_type:
         return None
 
-    # The user has changed what differs from the most similar earlier default, unless it is today's already.
+    # Find the members that the user has changed: they have neither today's default nor the earlier one. It is not known
+    # which release added the rule, so assume the one that leaves the fewest changes.
     outdated = [member for member in _MEMBERS if stored.get(member) != current.get(member)]
-    changed = min(
-        ([member for member in outdated if stored.get(member) != known.get(member)] for known in earlier), key=len
-    )
+    changes_by_release = [
+        [member for member in outdated if stored.get(member) != defaults.get(member)] for defaults in earlier
+    ]
+    changed = min(changes_by_release, key=len)
 
     # Keep the user's changes, and take today's default for all other members.
     updated = {member: stored.get(member) if member in changed else current.get(member) for member in _MEMBERS}
@@ -79,8 +81,9 @@ def update_of(alert: Mapping[str, Any], current: Settings, earlier: Sequence[Set
     if "by" in changed:
         # So append those that are new today, but not any that the user has removed. The kind of error takes up one of
         # the DIMENSIONS that a rule may have.
-        had = {*stored.get("by", ()), *(name for known in earlier for name in known.get("by", ()))}
-        updated["by"] = [*stored.get("by", ()), *(name for name in current["by"] if name not in had)][: DIMENSIONS - 1]
+        old_dimensions = {*stored.get("by", ()), *(name for known in earlier for name in known.get("by", ()))}
+        new_dimensions = [name for name in current["by"] if name not in old_dimensions]
+        updated["by"] = [*stored.get("by", ()), *new_dimensions][: DIMENSIONS - 1]
 
     # An edited query that does not use `@record` yet is outdated. If the user has changed only the threshold after
     # `where`, keep that threshold. Otherwise replace the query.

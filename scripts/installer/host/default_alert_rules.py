@@ -190,7 +190,10 @@ class SetupRules:
         self._machine.append(ADDED_RULES, f"{name}\n")
 
     def _are_all_hosts_upgraded(self) -> bool:
-        """Check by a dry run whether the cluster accepts today's rules, which hosts of 0.8.0 cannot evaluate."""
+        """Check whether all hosts are newer than release 0.8.0.
+
+        It submits, as a dry run, a rule that 0.8.0 cannot evaluate. A cluster with such a host refuses it.
+        """
         try:
             with self._host.client() as client:
                 client.put_alert("setup", f"{STATUS} = *", notify=self._notified, dry_run=True)
@@ -199,7 +202,7 @@ class SetupRules:
         return True
 
     def _offer_updates(self) -> None:
-        """Print a command for each default rule that lacks something of today's, such as the environment."""
+        """Print the commands that would bring the default rules of an earlier setup up to date. No rule is changed."""
         with self._host.client() as client:
             alerts = [alert for alert in client.alerts() if alert["name"] in PREVIOUS_RULES]
         updates = []

@@ -41,7 +41,10 @@ Files = Mapping[str, str | None]  # texts by their paths; None: the file does no
 
 @contextmanager
 def one_change_at_a_time(machine: Machine) -> Iterator[None]:
-    """Raise SetupError if another command is changing the settings. A kill releases the lock."""
+    """Lock the settings folder during the block. Raises SetupError if another command holds the lock.
+
+    The lock ends with the process, so a command that is killed does not leave it behind.
+    """
     folder = os.open(machine.path(SETTINGS), os.O_RDONLY)
     try:
         try:
@@ -91,7 +94,8 @@ class SettingsRestart:
         plan = self._plan
         changes = self._changes()
         is_interrupted = self._machine.has(PENDING)
-        if self._is_running and not (changes or self._new_files or is_interrupted or self._is_edited()):
+        needs_restart = not self._is_running or changes or self._new_files or is_interrupted or self._is_edited()
+        if not needs_restart:
             return False
 
         say("These shared settings change:" if changes else "No shared setting changes its value.")
@@ -126,8 +130,9 @@ class SettingsRestart:
         return sorted(name for name in names if self._old_environ.get(name) != self._environ.get(name))
 
     def _losses(self) -> list[str]:
+        """Return a phrase for each change that could lose messages, such as a lower retention or another archive."""
         losses = list(settings_diff.losses(self._running, self._wanted))
-        if self._running.archive.url.startswith("s3:"):  # The same URL then means a bucket on another server.
+        if self._running.archive.url.startswith("s3:"):  # With another endpoint, the same URL is another bucket.
             endpoints = [name for name in self._changed_variables() if name.startswith("AWS_ENDPOINT")]
             losses += [f"another archive, by {name}" for name in endpoints]
         return losses
@@ -144,6 +149,7 @@ class SettingsRestart:
         return any(map(self._is_newer_than_start, (CONFIG, VARIABLES)))
 
     def _is_newer_than_start(self, name: str) -> bool:
+        """Check whether the file `name` exists, and was written or moved after the host's last start."""
         machine = self._machine
         started_ns = machine.path(self._host.served).stat().st_mtime_ns
         return machine.has(name) and machine.path(name).stat().st_ctime_ns > started_ns
@@ -163,7 +169,10 @@ class SettingsRestart:
     # The earlier files
 
     def _pending_files(self) -> Files:
-        """The earlier files that an interrupted run has saved. They are outdated if the host has started since."""
+        """Return the earlier files that an interrupted run has saved in PENDING.
+
+        The result is empty if there are none, or if they are outdated because the host has started since and runs.
+        """
         has_started = self._is_running and not self._is_newer_than_start(PENDING)
         if not self._machine.has(PENDING) or has_started:
             return {}
@@ -173,17 +182,20 @@ class SettingsRestart:
             raise SetupError(f"{PENDING} is damaged: delete it") from None
 
     def _new_text(self, name: str) -> str:
+        """Return the text that a file will have after the change."""
         return self._new_files.get(name, self._machine.read(name))
 
     def _earlier_text(self, name: str) -> str | None:
+        """Return the text that a file had before this run and any interrupted one, or None if it did not exist."""
         if name in self._pending:
             return self._pending[name]
         return self._machine.read(name) if self._machine.has(name) else None
 
     def _running_config_text(self) -> str:
-        """The text of a config.toml with which the host has started.
+        """Return the text of a config.toml with the settings of the host's last start, for a rollback.
 
-        After an edit, that text is gone. It is then made from the host's own copy, which has no comments.
+        This is the present file, unless that is invalid or has been edited since. Then the text is rebuilt, without
+        comments, from the copy of the settings that the host wrote when it started.
         """
         machine = self._machine
         with suppress(SetupError):
@@ -201,6 +213,7 @@ class SettingsRestart:
     # These methods are the actions that the steps run.
 
     def _save_earlier_files(self) -> None:
+        """Save the files for a rollback in PENDING. Those that an interrupted run has saved take precedence."""
         earlier = {name: self._earlier_text(name) for name in self._new_files}
         earlier[CONFIG] = self._running_config_text()
         self._pending = {**earlier, **self._pending}
@@ -238,26 +251,32 @@ class SettingsRestart:
         self._host.wait_until_in_sync()
 
     def _copy_config(self, name: str) -> None:
-        """Copy the configuration so that the host can read the copy, if somebody moves it back."""
+        """Copy config.toml to the path `name`. The host's group may read the copy, in case somebody moves it back."""
         machine = self._machine
         machine.write(name, machine.read(CONFIG), 0o640, owner=(-1, machine.path(SECRETS).stat().st_gid))
 
     def _write(self, files: Files) -> None:
-        """Write or delete files. The configuration comes after the files that it names, and before any deletion."""
+        """Write the given files, and delete those whose text is None.
+
+        The order ensures that config.toml never names a missing file, even if the command is killed halfway.
+        """
         machine = self._machine
-        secrets_folder = machine.path(SECRETS).stat()
-        for name in sorted(files, key=lambda name: (files[name] is None, name == CONFIG)):
+        secrets_stat = machine.path(SECRETS).stat()  # The host's account owns that folder.
+        config_last = sorted(files, key=lambda name: name == CONFIG)
+        written = [name for name in config_last if files[name] is not None]
+        deleted = [name for name in config_last if files[name] is None]
+        for name in (*written, *deleted):
             text = files[name]
             if text is None:
                 machine.delete(name)
             elif name == CONFIG:  # It may get the URL of a destination, so only the host may read it from now on.
-                os.chown(machine.path(name), -1, secrets_folder.st_gid)
+                os.chown(machine.path(name), -1, secrets_stat.st_gid)
                 machine.path(name).chmod(0o640)
                 machine.rewrite(name, text)
             elif name == VARIABLES:
                 machine.write(name, text, 0o600)
             else:
-                machine.write(name, text, 0o600, owner=(secrets_folder.st_uid, secrets_folder.st_gid))
+                machine.write(name, text, 0o600, owner=(secrets_stat.st_uid, secrets_stat.st_gid))
 
 
 class _MachineSecrets(SecretSources):

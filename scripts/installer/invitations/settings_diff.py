@@ -55,5 +55,6 @@ def losses(old: config.Config, new: config.Config) -> Iterator[str]:
 
 
 def _shown(key: SettingKey, value: object) -> str:
+    """Format a setting's value for the plan, with a placeholder instead of a secret."""
     is_secret = config.is_secret(*key) or (key.heading.startswith("notify.") and key.name in SECRETS)
     return config.HIDDEN if value and is_secret else as_written(value)

@@ -93,6 +93,7 @@ def take_settings(plan: SetupPlan, host: LocalHost, *, allows_loss: bool, dry_ru
 
 
 def _ask_code() -> InvitationCode:
+    """Ask for a code, and return it. Raises SetupError unless it comes from `threefold invite settings`."""
     text = ask_secret("The code from `threefold invite settings` (not shown)")
     if not text:
         raise SetupError(f"--settings needs a code, typed in or as the first line of stdin: {HOW_TO_GET_A_CODE}")
@@ -124,8 +125,9 @@ def _adapted(machine: Machine, received: Mapping[str, str]) -> dict[str, str]:
         present = values_in(present_text)
     except (ConfigError, AttributeError) as error:
         raise SetupError(f"this host's own settings cannot be read, so correct its {CONFIG} first: {error}") from error
-    own = {key: value for key, value in present.items() if is_own(*key)}
+    own = {key: value for key, value in present.items() if is_own(*key)}  # such as this host's address
 
+    # First the files that the settings name, such as passwords. The variables and config.toml follow.
     files = {name: text for name, text in received.items() if name not in (CONFIG, VARIABLES)}
     files = {name: text for name, text in files.items() if text.strip() != machine.read(name).strip()}
     own_files = {shared_settings.path_of(value) for value in own.values() if isinstance(value, str)}
@@ -136,16 +138,20 @@ def _adapted(machine: Machine, received: Mapping[str, str]) -> dict[str, str]:
     if variables != machine.read(VARIABLES):
         files[VARIABLES] = variables
 
-    # The sender has left out its own keys. They are removed here too, so that no bundle can set them.
-    foreign = dict.fromkeys(key for key in values_in(received[CONFIG]) if is_own(*key))
-    text = edited(received[CONFIG], foreign | own)
+    # The sender must not set the keys that each host has for itself. So remove any that it has sent, which `edited`
+    # does for the value None, and put in this host's values.
+    removals = dict.fromkeys(key for key in values_in(received[CONFIG]) if is_own(*key))
+    text = edited(received[CONFIG], removals | own)
     if _meaning_of(text) != _meaning_of(present_text):  # Comments alone are not worth a restart.
         files[CONFIG] = text
     return files
 
 
 def _meaning_of(text: str) -> tuple[object, object]:
-    """What a config.toml says: its keys, and the names of its topics, which need no key."""
+    """Return the content of a config.toml without its comments and layout, for a comparison.
+
+    The names of the topics are listed separately, because an empty table declares a topic but has no values.
+    """
     return values_in(text), set(tomli.loads(text).get("topics", ()))
 
 
@@ -167,7 +173,7 @@ def _check_named_files(machine: Machine, settings: config.Config) -> None:
     if problems := Destinations(settings, machine.path(SETTINGS), environ).problems():
         raise SetupError("; ".join(problems))
 
-    # Root has just written these files, and may have kept them to itself.
+    # Root may have written these files with permissions that keep the service's account out.
     values = values_in(shared_settings.config_text(machine))
     named = [value for (_heading, key), value in values.items() if key.endswith("_file") and value]
     for name in (CONFIG, *map(shared_settings.path_of, named)):

@@ -49,7 +49,10 @@ def after_admin_token(host: RotatingHost) -> str:
 
 
 def after_equal_secrets(host: RotatingHost, source: str) -> str:
-    """Return the summary for a host that has joined before, or has got its code from one that has not joined yet."""
+    """Return the summary for a host whose secrets were already the same as those of the host at `source`.
+
+    Either this host has run `rotate --join` before, or both hosts still have the old secrets.
+    """
     with host.local.client() as client:
         tokens = client.tokens()["tokens"]
     check_source = (
@@ -81,6 +84,7 @@ def _client_tasks(host: RotatingHost, tokens: ListedTokens) -> Iterator[str]:
 
 
 def _token_tasks(host: RotatingHost, tokens: ListedTokens) -> Iterator[str]:
+    """Yield the tasks that find what a thief may have left behind: tokens, and changes to the alert rules."""
     if others := _other_tokens(host, tokens):
         yield (
             "Replace every other token, and revoke any that you do not know. A thief may have added one, or got it "
@@ -112,11 +116,11 @@ def _service_tasks(host: RotatingHost) -> Iterator[str]:
 def _other_tokens(host: RotatingHost, tokens: ListedTokens) -> str:
     """Return a line for each valid token, except this host's admin token and the renewed ones of collectors."""
     admin = host.tokens.find(host.local.token())
-    renewed = {token["name"] for token in tokens if token["changed_by"] == AUTHOR}
+    revoked_by_rotation = {token["name"] for token in tokens if token["changed_by"] == AUTHOR}
     lines = ""
     for token in tokens:
         is_own_admin = admin is not None and token["name"] == admin.name and token["state"] == "file"
-        is_renewed = token["name"] in renewed and _is_from_rotation(token, admin.name if admin else "")
+        is_renewed = token["name"] in revoked_by_rotation and _is_from_rotation(token, admin.name if admin else "")
         if token["state"] == "revoked" or is_own_admin or is_renewed:
             continue
         origin = f"added by {token['changed_by']} at {token['changed']}" if token["changed"] else "in the token file"
@@ -125,7 +129,10 @@ def _other_tokens(host: RotatingHost, tokens: ListedTokens) -> str:
 
 
 def _is_from_rotation(token: dict[str, Any], admin_name: str) -> bool:
-    """Check that a token with a collector's name is not one that a thief has added under that name."""
+    """Check whether `rotate` has added a listed token, rather than a thief who has used the same name.
+
+    `rotate` writes it to the token file, or adds it with the new admin token, which is named `admin_name`.
+    """
     return bool(token["state"] == "file" or token["changed_by"] == admin_name)
 
 

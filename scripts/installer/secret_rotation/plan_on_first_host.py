@@ -23,8 +23,8 @@ def plan_all_secrets(plan: SetupPlan, host: RotatingHost) -> None:
     has_ca = host.served.facade.cluster_https or any(map(host.machine.has, CA_FILES))
     admin_names = _names(host.tokens.admin_tokens())
     collector_names = _names(host.tokens.collector_tokens())
-    made = "cluster secret, CA and admin token" if has_ca else "cluster secret and admin token"
-    plan.add(f"stop {UNIT}, make a new {made}, and start it", partial(_replace_secrets, host, has_ca=has_ca))
+    secret_names = "cluster secret, CA and admin token" if has_ca else "cluster secret and admin token"
+    plan.add(f"stop {UNIT}, make a new {secret_names}, and start it", partial(_replace_secrets, host, has_ca=has_ca))
     plan.add("restart this machine's collector with its new token", host.update_collector)
     plan.add("wait until the host answers", host.wait_until_serving)
     plan.add("give the saved searches to the new admin token", partial(host.hand_over_searches, admin_names))
@@ -71,7 +71,7 @@ def _replace_secrets(host: RotatingHost, *, has_ca: bool) -> None:
                 certificate_authority.ensure_authority(folder)
 
         # The token goes into the file, because this host may be unable to write to the log until another one joins it.
-        # It keeps its name, to which the idempotency keys belong, so a request that is repeated is stored once.
+        # It gets the old token's name, because the server recognizes a repeated request only under the same name.
         if name := tokens.revoked_collector_name():
             collector_service.save_token(machine, tokens.add_to_file(name, Scope.WRITE))
         host.save_admin_token(tokens.add_to_file(new_admin_name(), Scope.ADMIN))

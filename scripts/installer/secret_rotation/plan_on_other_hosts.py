@@ -29,7 +29,8 @@ def plan_join(plan: SetupPlan, host: RotatingHost, code: InvitationCode) -> None
         raise SetupError("this host has made the code, and has its secrets: use the code on another host")
     Enrollment(machine, code).inviter.check()
 
-    # Only the admin token is installed after the CA. So a running host with the code's CA lacks at most that token.
+    # Another CA requires a restart. A running host that already has the code's CA lacks at most the admin token,
+    # because `_install_all` installs everything else before the CA.
     must_restart = host.ca_fingerprint() != code.fingerprint or not machine.is_active(UNIT)
     if must_restart:
         plan.add(f"get the secrets from {code.address}, and restart with them", partial(_install_all, host, code))
@@ -78,6 +79,7 @@ def _install_admin_token(host: RotatingHost, code: InvitationCode) -> None:
 
 
 def _install_tokens(host: RotatingHost, secrets: SecretsBundle) -> None:
+    """Add the bundle's tokens to this host's token file, remove the outdated ones, and cancel this host's codes."""
     revoked = [entry.token for entry in secrets.revocations]
     host.tokens.edit_file(added=secrets.file_tokens, removed=[*revoked, *_earlier_admin_tokens(host, secrets)])
     host.cancel_invitations()
@@ -105,16 +107,19 @@ def _has_cluster_secret(host: RotatingHost, secrets: SecretsBundle) -> bool:
 
 
 def _renew_collector(host: RotatingHost) -> None:
-    """Replace the collector's token if it is revoked, and restart the collector with the current CA.
+    """Give this machine's collector a new token if its own is revoked, and restart it with the current CA.
 
-    The token keeps its name, to which the idempotency keys belong, so a request that is repeated is stored once.
+    The new token gets the old one's name. The server remembers idempotency keys per token name, so a request that the
+    collector repeats with the new token is still stored only once.
     """
     if name := host.tokens.revoked_collector_name():
         try:
             with host.local.client() as client:
                 listed = client.tokens()["tokens"]
-                if any(token["name"] == name and token["state"] != "revoked" for token in listed):
-                    client.revoke_token(name)  # An interrupted run has added it, but has not saved its secret.
+                # An interrupted run may have added the new token without saving its secret. Revoke that token first.
+                is_name_taken = any(token["name"] == name and token["state"] != "revoked" for token in listed)
+                if is_name_taken:
+                    client.revoke_token(name)
                 secret = client.add_token(name, ["write"])["secret"]
         except UnavailableError as error:
             raise SetupError(

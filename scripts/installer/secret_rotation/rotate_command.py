@@ -56,6 +56,7 @@ def main(*, admin_token: bool, join: bool, code: bool, dry_run: bool, yes: bool)
 
 
 def _rotate(plan: SetupPlan, host: RotatingHost, *, only_admin_token: bool, dry_run: bool, yes: bool) -> None:
+    """Replace the secrets on the first host, and print what is left to do by hand."""
     if only_admin_token:
         plan_on_first_host.plan_admin_token(plan, host)
     else:
@@ -67,6 +68,7 @@ def _rotate(plan: SetupPlan, host: RotatingHost, *, only_admin_token: bool, dry_
 
 
 def _join(plan: SetupPlan, host: RotatingHost, *, dry_run: bool, yes: bool) -> None:
+    """Ask for another host's code, install its secrets, and print what is left to do by hand."""
     text = ask_secret("The code from `threefold rotate` (not shown)")
     code = parse_code(text) if text.startswith(PREFIX) else None
     if code is None or code.role != "secrets":
@@ -106,6 +108,7 @@ def _check_has_secrets_to_share(host: RotatingHost) -> None:
 
 
 def _make_codes(host: RotatingHost, count: int, *, dry_run: bool) -> list[InvitationCode]:
+    """Make `count` codes for this host's secrets, and print how to use them. A dry run makes none."""
     if not count:
         return []
     if dry_run:

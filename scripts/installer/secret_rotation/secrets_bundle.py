@@ -44,7 +44,8 @@ def make_code(host: RotatingHost) -> InvitationCode:
     authority = certificate_authority.read_authority(folder)
     revocations = host.tokens.revocations()
 
-    # The new token of this host's collector has the name of a revoked one.
+    # Send the tokens that a rotation has added to the token file: the admin token, and the collector's new token,
+    # which is recognized by having the name of a revoked one.
     revoked_names = {entry.token.name for entry in revocations}
     file_tokens = [token for token in host.tokens.in_file() if is_setup_admin(token) or token.name in revoked_names]
     bundle = SecretsBundle(

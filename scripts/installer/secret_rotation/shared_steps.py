@@ -88,7 +88,10 @@ class RotatingHost:
             self.machine.restart_if_edited(collector_service.UNIT, *files)
 
     def hand_over_searches(self, further_names: Iterable[str] = ()) -> None:
-        """Give the saved searches of revoked admin tokens to the new one. A failure is only reported."""
+        """Give the saved searches of the old admin tokens to the new one. A failure is only reported.
+
+        The old tokens are the revoked admin tokens that `setup` or `rotate` has made, and those in `further_names`.
+        """
         names = {entry.token.name for entry in self.tokens.revocations() if is_setup_admin(entry.token)}
         admin = self.tokens.find(self.local.token())
         if admin is None:
