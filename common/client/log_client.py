@@ -176,7 +176,12 @@ class LogClient:
         return addresses
 
     def _in_order(self, addresses: Sequence[str], exchange: RequestExchange[ReplyType]) -> Sequence[str]:
-        """Shuffle the addresses. Then move `exchange.first` to the front, and those likely to fail to the end."""
+        """Return the addresses in the order in which to try them, which is random apart from three rules.
+
+        An Append tries last the nodes that have recently refused a message as ahead of their clocks. `exchange.first`,
+        if set, goes to the front. Nodes that are suspected to be down go to the very end. Each rule overrides those
+        before it.
+        """
         order = self.shuffled(addresses)
         if self._refused_ends_s and isinstance(exchange.request, Append):
             now_s = self._clock()
@@ -219,7 +224,7 @@ class LogClient:
     def _send(self, address: str, request: Request, exchange: RequestExchange[ReplyType]) -> Awaitable[ReplyType]:
         """Send the request once, and poll for the reply until the timeout; raises PeerError."""
         timeout_s = exchange.left_s()
-        # The short timeout exists to leave a hung node for a healthy one, so it does not apply to the only node.
+        # An attempt has a shorter timeout if the request is optional, or if another node could replace a hung one.
         if exchange.policy.is_optional or not self._discovery.is_only_address(exchange.service, address):
             timeout_s = min(timeout_s, exchange.timeout_s)
         return self._discovery.call(address, request, exchange.expect, timeout_s)

@@ -57,11 +57,15 @@ class RequestExchange(Struct, Generic[ReplyType]):
 
     def may_continue(self, needs_s: float = 0.0) -> bool:
         """True if another attempt is worthwhile, even after a pause of `needs_s`."""
-        return self.left_s() > needs_s and not (self.failures and self.is_unwanted())
+        if self.left_s() <= needs_s:
+            return False
+        is_first_attempt = not self.failures
+        return is_first_attempt or not self.is_unwanted()
 
     def is_unwanted(self) -> bool:
-        """True for a read whose result nobody waits for any more. A node cancels what nobody resumes."""
-        return hasattr(self.request, "search") and self.is_abandoned()
+        """True for a read whose result nobody waits for any more. A node cancels it once it is no longer resent."""
+        is_read = hasattr(self.request, "search")
+        return is_read and self.is_abandoned()
 
     def renew_deadline(self) -> None:
         """Begin the deadline again, because a node has reported progress."""

@@ -50,8 +50,8 @@ async def send_while_pending(
         PeerError: the next node should be tried.
         CostlyQueryError, NotErasableError, UnavailableError: the request has failed, and would do so at any node.
     """
-    has_begun = False
-    progress_s = exchange.clock()
+    has_work_begun = False
+    last_progress_s = exchange.clock()
     while True:
         request = _fresh_unless_late(request, exchange)
         try:
@@ -59,16 +59,17 @@ async def send_while_pending(
         except PeerError as error:
             failure = error
         _raise_if_final(failure)
+        # Any answer other than PENDING ends the attempts at this node.
         if not (isinstance(failure, RefusedError) and failure.code == Code.PENDING):
-            raise _error_after_work_began(failure, exchange, quarantine) if has_begun else failure
-        has_begun = True
+            raise _error_after_work_began(failure, exchange, quarantine) if has_work_begun else failure
+        has_work_begun = True
         exchange.first = address  # The node keeps its partial work for a while, so the next round should try it first.
 
         # Progress renews the deadline. A node that has reported none for too long is given up.
         if failure.cause == Cause.PROGRESS:
-            progress_s = exchange.clock()
+            last_progress_s = exchange.clock()
             exchange.renew_deadline()
-        elif exchange.clock() - progress_s > exchange.policy.stalled_s:
+        elif exchange.clock() - last_progress_s > exchange.policy.stalled_s:
             raise _error_after_work_began(failure, exchange, quarantine)
 
         # Give up if too little time is left to ask again, or if the caller no longer waits.

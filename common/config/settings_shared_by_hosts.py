@@ -38,47 +38,53 @@ class SettingKey(NamedTuple):
 
 
 def is_own(heading: str, name: str) -> bool:
-    """True for a setting that is never copied to an existing host."""
+    """True for a setting that each host decides for itself, so that it is never copied to an existing host."""
     return heading in OWN_TABLES or name in OWN_KEYS.get(heading, ())
 
 
-def shared_values(settings: Config, secrets: "SecretSources") -> dict[SettingKey, Any]:
+def shared_values(settings: Config, sources: "SecretSources") -> dict[SettingKey, Any]:
     """Return the value of every shared setting, including defaults and secrets.
 
-    For example, `url_file = "ops-url"` in `[notify.ops]` becomes the key `url` with the text of that file.
+    For example, `url_file = "ops-url"` in `[notify.ops]` becomes the key `url` with the text of that file. `sources`
+    reads such files, and the environment variables that keys such as `url_env` name.
     """
     values: dict[SettingKey, Any] = {}
     for heading, table in by_heading(msgspec.to_builtins(settings)).items():
         for name, value in table.items():
             key = SettingKey(heading, name)
-            secret, _, source = name.rpartition("_")
-            if secret in SECRETS and source in ("file", "env"):
-                key = SettingKey(heading, secret)
-                values.setdefault(key, "")
+            base_name, _, suffix = name.rpartition("_")
+            points_to_secret = base_name in SECRETS and suffix in ("file", "env")
+            if points_to_secret:
+                key = SettingKey(heading, base_name)
+                values.setdefault(key, "")  # An unused NAME_file or NAME_env must not erase a secret given otherwise.
                 if value:
-                    values[key] = secrets.file(value) if source == "file" else secrets.variable(value)
+                    values[key] = sources.file(value) if suffix == "file" else sources.variable(value)
             elif not is_own(heading, name) and name not in WITHOUT_EFFECT:
                 values[key] = value
+    # A trailing slash makes no difference, so hosts must not seem to disagree about it.
     values[SettingKey("archive", "url")] = settings.archive.url.rstrip("/")
     return values
 
 
-def compared_values(settings: Config, secrets: "SecretSources") -> dict[str, str]:
+def compared_values(settings: Config, sources: "SecretSources") -> dict[str, str]:
     """Return what a logging node reports of each shared setting: a number or a switch as it is, else only a digest.
 
     For example: {"[limits] queued": "256", "[notify.ops] url": "version 5d41402a", "[notify.ops] token": "not set"}.
     """
     compared = {}
-    for key, value in shared_values(settings, secrets).items():
+    for key, value in shared_values(settings, sources).items():
         may_leak = key.name in GUESSABLE and not settings.security.keys  # Without keys, anybody can ask a node.
         # In a cluster that is configured by hand, only the machines of the messages nodes need the secrets.
-        is_elsewhere = value == UNREADABLE and not settings.serve.host
-        if may_leak or is_elsewhere or key.name == "ca_file":  # That is a path, which may differ.
+        is_secret_not_needed = value == UNREADABLE and not settings.serve.host
+        is_local_path = key.name == "ca_file"
+        if may_leak or is_secret_not_needed or is_local_path:
             continue
         if isinstance(value, int | float):
             compared[str(key)] = as_written(value)
-        elif not value or value == UNREADABLE:
-            compared[str(key)] = value or NOT_SET
+        elif not value:
+            compared[str(key)] = NOT_SET
+        elif value == UNREADABLE:
+            compared[str(key)] = UNREADABLE
         else:
             is_unordered = isinstance(value, tuple | list) and not key.heading.startswith("formats.")
             compared[str(key)] = digest_of({str(key): sorted(value) if is_unordered else value})
@@ -101,4 +107,5 @@ class SecretSources:
             return UNREADABLE
 
     def variable(self, name: str) -> str:
+        """The value of an environment variable without outer whitespace, or UNREADABLE if it is unset or blank."""
         return self._environ.get(name, "").strip() or UNREADABLE

@@ -131,8 +131,10 @@ def why_archive_is_read_only(folder: Path, settings: config.Config) -> str:
     """Return why a folder must not write to the configured archive and how to allow that, or "" if it may write."""
     if not _is_inherited_archive(folder, settings.archive.url):
         return ""
-    is_served = settings.serve.host or os.path.lexists(folder / data_folder_lookup.LOCK)
-    remedy = "start it once with `threefold serve --take-over`" if is_served else f"delete its {FILE}, and restart"
+    is_run_by_serve = settings.serve.host or os.path.lexists(folder / data_folder_lookup.LOCK)
+    remedy = (
+        "start it once with `threefold serve --take-over`" if is_run_by_serve else f"delete its {FILE}, and restart"
+    )
     return f"the data folder may be a copy, so it writes nothing to the archive. If no original is in use, {remedy}"
 
 
@@ -227,7 +229,10 @@ def check_and_record_home(
 
 
 def _has_original_home_file(folder: Path, home: Home) -> bool:
-    """Check whether a folder's home.json is known to be the very file that was written, and not a copy of it."""
+    """Check whether a folder's home.json is the very file that `home` was written to, and not a copy of it.
+
+    The file's inode and creation time are compared with those recorded in `home`. In doubt, the result is False.
+    """
     with contextlib.suppress(OSError):
         return home.identity is not None and home.identity.matches(identity_of(folder / FILE))
     return False
@@ -286,9 +291,8 @@ def _is_source_of(folder: Path, home: Home, other: Path) -> bool:
 def _was_moved_from_home(folder: Path, home: Home) -> bool:
     """Check whether a folder has probably been moved away from its recorded path, so that no original lies there."""
     path = Path(home.path)
-    if _has_original_home_file(
-        folder, home
-    ):  # A snapshot of a file system has it too, so a visible log at home still counts.
+    # A move keeps the original home.json. So does a snapshot of a file system, so the old path is checked too.
+    if _has_original_home_file(folder, home):
         return not os.access(path, os.R_OK, effective_ids=True) or _is_source_of(folder, home, path)
     # If the old path cannot be inspected, being in doubt protects the archive, but would not protect any peers.
     return _is_inaccessible(path) and not _shares_peers(_roster(folder), None)

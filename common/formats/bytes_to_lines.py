@@ -87,7 +87,7 @@ def _decoded_lines(lines: list[bytes]) -> list[str]:
 
 
 def _missing_bom(first_chunk: bytes) -> bytes:
-    """Return the byte order mark for UTF-16 text that lacks one. It is empty for any other text."""
+    """Return the byte order mark to assume for a file that looks like UTF-16 but has none, or else empty bytes."""
     for pattern, bom in _UTF_16_WITHOUT_BOM.items():
         if pattern.match(first_chunk):
             return bom

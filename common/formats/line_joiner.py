@@ -373,9 +373,10 @@ class EntryJoiner:
         """
         if multiline_errors.continues(self._lines, line, _is_dated_or_record):
             chosen = self._format_of(line) if self._format_of else None
-            table = self._catalog.configured.get(chosen.name) if chosen and self._catalog else None
+            configured = self._catalog.configured.get(chosen.name) if chosen and self._catalog else None
             # If the user's format has a `start` pattern, that alone decides where entries begin.
-            return not (table and table.start)
+            has_start_pattern = configured and configured.start
+            return not has_start_pattern
         if len(self._blocks) > 1:
             return multiline_errors.continues([self._lines[self._blocks[-1].start]], line, _is_dated_or_record)
         return False
@@ -439,7 +440,7 @@ class EntryJoiner:
             # further lines, which could be dropped with it.
             return None
         timestamps = self._timestamps or _ANY_ZONE
-        start = _matchable_part(line)
+        matchable = _matchable_part(line)
         started_by = self._started_by if self._lines else None
 
         # `start` may span two lines, and its second line must not begin another entry.
@@ -453,12 +454,12 @@ class EntryJoiner:
                 return entries
             # A format with a `start` begins entries only by that. JSON, logfmt and access lines are left to the usual
             # rules.
-            if line_format.description.start or _RECORD.match(start):
+            if line_format.description.start or _RECORD.match(matchable):
                 continue
             fit = line_format.fit(line, timestamps)
 
             # A pattern without a time may be so loose that it also parses a line of a stack trace.
-            if fit and (fit.time_ns or not (self._may_be_in_trace(start) or _is_request_notice(start))):
+            if fit and (fit.time_ns or not (self._may_be_in_trace(matchable) or _is_request_notice(matchable))):
                 return self._add_header(line, size, _FirstLine.DATED if shows_time(line) else _FirstLine.LEVELLED, fit)
         if started_by and started_by.continues_record(line) and _sender(line) == _sender(self._lines[0]):
             self._last_block().keep(len(self._lines))
@@ -832,7 +833,10 @@ def shows_time(line: str) -> bool:
 
 
 def continues_logged_error(entry: Sequence[str], line: str) -> bool:
-    """True if a line that a process has just passed to syslog is the next one of the error in `entry`."""
+    """Check whether `line` belongs to the error whose lines so far are `entry`.
+
+    The caller must know that the same process has passed `line` to syslog just after those lines.
+    """
     is_part = multiline_errors.continues(entry, line, _is_dated_or_record)
     return is_part or multiline_errors.continues_message(entry, line, _is_dated_or_record)
 

@@ -279,7 +279,9 @@ def names_host(match: re.Match[str], hosts: Hosts) -> bool:
 def _looks_like_host(word: str, stamp: str, hosts: Hosts, *, has_priority: bool) -> bool:
     """Check whether an unknown word after the timestamp `stamp` looks like a host name.
 
-    The less the rest of the line looks like syslog, the more the word itself must look like a host.
+    The less the rest of the line looks like syslog, the more the word itself must look like a host. `has_priority` says
+    that the line begins with a syslog priority such as `<13>`. `hosts.is_syslog` says whether a syslog daemon has
+    written the source, and is None if that is unknown.
     """
     if has_priority:  # RFC 3164 has the host here, but some devices leave it out
         is_ordinary_word = word.istitle() or _NOT_A_HOST.fullmatch(word) or _reads_like_sentence(f"{word} -")
@@ -320,7 +322,9 @@ def _priority_fields(priority: str | None, *, has_program: bool) -> dict[str, st
         return {}
     facility, severity = divmod(int(priority), _SEVERITIES)
     fields = {"syslog.severity": str(severity)}
-    if facility or has_program:  # a service of systemd prints only the severity
+    # The facility 0 counts only in a line that names its program. A service of systemd prints a bare severity, as in
+    # `<3>failed`, which would otherwise look like the kernel's.
+    if facility or has_program:
         fields["syslog.facility"] = _FACILITIES[facility]
     return fields
 

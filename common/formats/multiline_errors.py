@@ -60,7 +60,10 @@ class _SyslogPrefix(NamedTuple):
 
 
 def may_be_continued(text: str) -> bool:
-    """False if no line of a text begins an entry that `continues` would extend. It is quick enough for each line."""
+    """Check whether a text has the marker of any rule. If it has none, `continues` would never extend it.
+
+    This is quick enough to run on each line.
+    """
     return any(map(text.__contains__, _MARKERS))
 
 
@@ -120,10 +123,15 @@ def continues_message(entry: Sequence[str], line: str, is_header: IsHeader) -> b
 
 
 def _is_in_php_message(entry: Sequence[str]) -> bool:
+    """Check whether the message of a PHP error is unfinished after the lines in `entry`.
+
+    It is finished if the last line names the place ("on line 12"), or already belongs to Xdebug's trace.
+    """
     return not (_PHP_MESSAGE_END.search(entry[-1]) or _XDEBUG_TRACE.search(_program_text(entry[-1])))
 
 
 def _continues_xdebug_log(entry: Sequence[str], line: str, _is_header: IsHeader) -> bool:
+    """Check whether `line` belongs to a trace that Xdebug has logged, below a PHP error or more of that trace."""
     if not _XDEBUG_TRACE.search(line):
         return False
     first = _program_text(entry[0])
@@ -131,6 +139,7 @@ def _continues_xdebug_log(entry: Sequence[str], line: str, _is_header: IsHeader)
 
 
 def _continues_xdebug_display(entry: Sequence[str], line: str, _is_header: IsHeader) -> bool:
+    """Check whether `line` belongs to the table of frames that Xdebug prints below an error with display_errors."""
     is_trace = _DISPLAYED_TRACE.match(line) and not _DISPLAYED_ERROR.match(line)
     return bool(is_trace and _DISPLAYED_ERROR.match(_program_text(entry[0])))
 
@@ -215,7 +224,7 @@ def _rails_text(line: str) -> str:
 
 
 def _is_free_text(line: str, is_header: IsHeader) -> bool:
-    """False for a line that another logger or the runtime has written to the same file."""
+    """Check whether a line may be part of a message: it begins no record, and no warning or crash of a runtime."""
     return not (is_header(line) or runtime_warning_patterns.NOTICE.match(line) or DETECTING_GRAMMAR.crash.match(line))
 
 
@@ -234,8 +243,8 @@ def _writer(line: str) -> str:
 
     # Search only before "PHP ", or in a line that certainly has a prefix, so that the message itself is not taken for
     # one.
-    start, is_php, _ = without_colours(line[:EXAMINED_CHARACTERS]).partition("PHP ")
-    writer = _WRITER.search(start) if is_php or is_unmistakable(start) else None
+    start, php_marker, _ = without_colours(line[:EXAMINED_CHARACTERS]).partition("PHP ")
+    writer = _WRITER.search(start) if php_marker or is_unmistakable(start) else None
     return writer[0] if writer else ""
 
 

@@ -168,14 +168,14 @@ def _cause_of_event(text: str, fields: Mapping[str, object]) -> RootCause | None
     trace = without_colours(str(fields.get(sentry_fields.STACKTRACE, "")))
     root = sentry_events.raised_in(trace, str(fields.get(sentry_fields.PLATFORM, "")))
     if not root.type:
-        in_text = root_cause(text, {})
-        return in_text._replace(fingerprint=fingerprint) if in_text else None
+        cause_in_text = root_cause(text, {})
+        return cause_in_text._replace(fingerprint=fingerprint) if cause_in_text else None
 
-    chosen_frame = str(fields.get(sentry_fields.FRAME, ""))  # It is missing if no frame is the application's.
-    parts = root.type, root.message, root.line or root.type, chosen_frame or innermost_among([root])
+    application_frame = str(fields.get(sentry_fields.FRAME, ""))  # It is missing if no frame is the application's.
+    parts = root.type, root.message, root.line or root.type, application_frame or innermost_among([root])
     name, message, line, frame = (as_unicode(part.strip()[:CAUSE_CHARACTERS]) for part in parts)
     cause = RootCause(name, message, line, frame, line, trace, language=root.language, is_minified=root.is_minified)
-    return cause._replace(in_library=bool(frame) and not chosen_frame, fingerprint=fingerprint)
+    return cause._replace(in_library=bool(frame) and not application_frame, fingerprint=fingerprint)
 
 
 def _message_in_fields(values: Mapping[str, str]) -> str:

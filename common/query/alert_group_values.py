@@ -11,10 +11,11 @@ def normalised(by: Iterable[str], values: Iterable[str | None]) -> tuple[str | N
     `by` names the dimension of each value. A pattern gets its readable spelling, and each value is truncated to its
     dimension's limit. None and "" stay as they are.
     """
-    return tuple(
-        value
-        and (masking_for_patterns.spelled(value) if name == group_by_dimensions.PATTERN else value)[
-            : group_by_dimensions.characters_of(name)
-        ]
-        for name, value in zip(by, values, strict=False)
-    )
+    converted: list[str | None] = []
+    for name, value in zip(by, values, strict=False):
+        if not value:
+            converted.append(value)
+            continue
+        text = masking_for_patterns.spelled(value) if name == group_by_dimensions.PATTERN else value
+        converted.append(text[: group_by_dimensions.characters_of(name)])
+    return tuple(converted)

@@ -47,7 +47,10 @@ class ValueSource(NamedTuple):
     unless: "tuple[ValueSource, ...]" = ()
 
     def read(self, stored: str) -> str | None:
-        """Return what a value of the field gives, regardless of the record's other fields."""
+        """Test a stored value of this field, and return the derived value, or None if the test rejects it.
+
+        Unlike `value_in`, this does not look at the record's other fields.
+        """
         value = without_colours(stored)
         if compiled(f"(?i){self.rejects}").search(value):
             return None
@@ -70,6 +73,7 @@ class ValueSource(NamedTuple):
 
 
 def _plain(*fields: str, rejects: str = PLACEHOLDER) -> tuple[ValueSource, ...]:
+    """Build a source for each field, which gives the field's whole value unless that matches `rejects`."""
     return tuple(ValueSource(field, rejects=rejects) for field in fields)
 
 
@@ -177,12 +181,18 @@ FIELDS: dict[str, tuple[str, ...]] = {
 
 
 def value_of(spelling: str, fields: Mapping[str, FieldValue]) -> str | None:
-    """Return a derived value of a record, such as its RELEASE, or None if it has none. A value is never empty."""
+    """Return a derived value of a record, or None if it has none. A value is never empty.
+
+    `spelling` names the value as queries do, such as RELEASE, which is `@record(release)`.
+    """
     return next(iter(source_of(spelling, fields).values()), None)
 
 
 def source_of(spelling: str, fields: Mapping[str, FieldValue]) -> dict[str, str]:
-    """Return {field: value} for the field that gives a record a derived value, or {} if none does."""
+    """Return {field: value} for the field that gives a record a derived value, or {} if none does.
+
+    For example, the `spelling` RELEASE may give {"app_version": "1.5.0"}.
+    """
     for source in sources_among(spelling, fields):
         if value := source.value_in(fields):
             return {source.field: value}

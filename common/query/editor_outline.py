@@ -238,6 +238,7 @@ def _searchable(selection: list[Part]) -> list[Part]:
 def _prefix_for(parts: Sequence[Part], *, has_topics: bool) -> str:
     """Return PIPELINE_PREFIX if these parts need it in order to be read as a pipeline in a search, or else ""."""
     text = joined(parts)
+    # The prefix is unnecessary only if the text is valid both ways, and means the same.
     with contextlib.suppress(QueryError):
         if parser.parse(text, has_topics=has_topics) == parser.parse(PIPELINE_PREFIX + text, has_topics=has_topics):
             return ""
@@ -268,6 +269,7 @@ def _filter_place(prefix: str, selection: Sequence[Part], rest: Sequence[Part] =
 
 
 def _outline_stage(part: Part) -> OutlinedStage:
+    """Describe one stage of a pipeline for the API, and classify it as a filter, a row stage or a table stage."""
     if part.is_filter:
         return OutlinedStage(Where.keyword, part.written, "filter")
     return OutlinedStage(part.keyword, part.text, "row" if part.has_only_row_stages else "table")

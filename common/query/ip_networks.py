@@ -69,7 +69,11 @@ def _ipv6_addresses(network: Network) -> str:
 
 
 def _groups_after_gap(groups: list[str], can_be_zero: list[bool]) -> str:
-    """Join the patterns of the groups after `::`. Leading ones that can be zero are optional: `::` covers them."""
+    """Join the patterns of the groups that follow the `::` of an IPv6 address.
+
+    The `::` may also stand for the leading ones of them, if those can be zero. So the groups a, b and c, of which only
+    a and b can be zero, give `(?:(?:a:)?b:)?c`.
+    """
     pattern = ""
     for index, group in enumerate(groups):
         is_last = index == len(groups) - 1

@@ -236,7 +236,7 @@ class DecodedMessage:
         return [(locate(start), locate(end - 1) + 1) for start, end in spans if start < end]
 
     def _fields_with_number(self, term: IsNumber) -> list[str]:
-        """The fields that pass a term."""
+        """Return the names of the fields that hold a number which `term` accepts, among the fields that it tests."""
         names = [name for name, value in self.fields.items() if not isinstance(value, str) and term.accepts(str(value))]
         return [name for name in names if term.subject in (Builtin.ANY_TEXT, composed(name))]
 

@@ -86,7 +86,10 @@ def _extras_and_level(line_format: CompiledFormat, message: str, stored: Mapping
 
 
 def _new_fields(known: Mapping[str, Any], fields: Mapping[str, Any]) -> dict[str, Any]:
-    """The fields that say something new, under names that are free."""
+    """Return those of `fields` that add something to the `known` ones, under names that are not taken.
+
+    A field that contradicts a known one is renamed, as in `status_extracted`. One that only repeats it is left out.
+    """
     renamed = {
         line_format_to_record.free_name(known, name, value, _as_json_text): value for name, value in fields.items()
     }
@@ -107,13 +110,13 @@ def _guessed_fields(names: Sequence[str], line: str, innermost: Layer, stored: M
     if stored.get("PRIORITY") == "6":
         guessed["level"] = level_of(line, {})
 
-    of_earlier_format = _fields_of_ingestion_format(line, stored)
+    names_from_ingestion_format = _fields_of_ingestion_format(line, stored)
 
     parsed_names = set()
     for name in names:
         if name + EXTRACTED in stored:  # The parsed value went there, so this field is the sender's.
             continue
-        if name in of_earlier_format or guessed.get(name) == stored[name]:
+        if name in names_from_ingestion_format or guessed.get(name) == stored[name]:
             parsed_names.add(name)
     return parsed_names
 

@@ -131,10 +131,10 @@ def _run_and_flush(main: Callable[[], None]) -> None:
     try:
         main()
     except SystemExit:
-        with contextlib.suppress(BrokenPipeError):  # the exit code is that of the program
+        try:
             sys.stdout.flush()
-            raise
-        discard_output()
+        except BrokenPipeError:  # This must not replace the program's own exit code.
+            discard_output()
         raise
     sys.stdout.flush()
 

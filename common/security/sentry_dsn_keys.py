@@ -74,7 +74,10 @@ class DsnKeyEntry(Struct, frozen=True, omit_defaults=True, tag="dsn_key"):
 
     @property
     def name(self) -> str:
-        """A revocation is an object of its own, so that no version of an addition can replace it."""
+        """The name under which this entry is stored, such as `added/HASH`.
+
+        A later entry replaces one with the same name. A revocation has another name, so that no addition can undo it.
+        """
         return f"{'revoked' if self.is_revoked else 'added'}/{self.key.sha256}"
 
 

@@ -355,15 +355,15 @@ def _classify_change(request: falcon.Request, name: str, rule: Rule, stored: _St
         RequestError: there is no room for another rule.
         ForbiddenError: the name is taken by a rule that the request may not see.
     """
-    old = stored.entries.get(name)
-    if old is None or old.rule is None:  # An entry without a rule marks a removed one.
+    old_entry = stored.entries.get(name)
+    if old_entry is None or old_entry.rule is None:  # An entry without a rule marks a removed one.
         rule_count = sum(entry.rule is not None for entry in stored.entries.values())
         if rule_count >= MOST_RULES:
             raise RequestError(f"there are {MOST_RULES:,} rules, which is the limit; remove one first")
         return "created"
-    if not is_within(old.rule.topics, request.context.topics):
+    if not is_within(old_entry.rule.topics, request.context.topics):
         raise ForbiddenError(f"the {request.context.principal} may not use the name {name}; choose another one")
-    return "unchanged" if old.rule == rule else "changed"
+    return "unchanged" if old_entry.rule == rule else "changed"
 
 
 def _parse_rule(services: AlertServices, request: falcon.Request, name: str) -> Rule:

@@ -159,10 +159,14 @@ def group(given: Mapping[str, Scalar | None], rule: Rule) -> Group:
 
 
 def needs_record_values(rule: Rule) -> bool:
-    """True if a rule uses a derived value such as `@record(release)`. Its search names those of its `by` and `plan`."""
-    return uses_record_values(rule.search) or not title_templates.placeholders(rule.title).isdisjoint(
-        group_by_dimensions.RECORD_VALUES
-    )
+    """Check whether a rule uses a derived value such as `@record(release)`, in its search or in its title.
+
+    Its `by` and its `plan` need no check, because the stored search names their derived values too.
+    """
+    if uses_record_values(rule.search):
+        return True
+    placeholders = title_templates.placeholders(rule.title)
+    return any(name in placeholders for name in group_by_dimensions.RECORD_VALUES)
 
 
 def group_to_mute(given: Mapping[str, Scalar | None], rule: Rule, muted: Collection[Group]) -> Group:

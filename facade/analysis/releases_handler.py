@@ -53,7 +53,9 @@ def list_releases(services: QueryServices, request: falcon.Request, response: fa
     requests = find_releases(reader, since_ms, until_ms)
     releases, notes, others = run_requests(services.client, requests, request.context.timing, request.context.must_end)
     listed = [
-        ListedRelease(ids.text_of_ms(one.began_ms), *one.deployment, one.name, one.previous, one.query)
-        for one in releases
+        ListedRelease(
+            ids.text_of_ms(release.began_ms), *release.deployment, release.name, release.previous, release.query
+        )
+        for release in releases
     ]
     response.data = msgspec.json.encode(ReleaseList(listed, others, notes))

@@ -58,6 +58,7 @@ def _router(routes: Routes) -> CompiledRouter:
     if paths not in _routers:
         _routers[paths] = CompiledRouter()
         for path, route in routes.items():
+            # Falcon expects an object with a method such as `on_get` for each HTTP method. HEAD is answered like GET.
             responders = {f"on_{method}": _respond for method in route.operations}
             _routers[paths].add_route(path, SimpleNamespace(**responders, on_head=responders.get("on_get")))
     return _routers[paths]

@@ -152,7 +152,7 @@ def _check_can_add(key: DsnKey, entries: list[DsnKeyEntry]) -> None:
 def _respond_when_effective(services: Services, response: falcon.Response, changed: set[DsnKey]) -> None:
     """Wait until every facade must apply a change, and then respond with the keys that it concerns.
 
-    Facades read the keys again before they admit a request once their copy is MAX_AGE_S old.
+    A facade whose copy of the keys is MAX_AGE_S old reads them again before it admits a request, so this waits as long.
     """
     services.dsn_keys.log.refresh()
     services.client.scheduler.sleep(MAX_AGE_S)

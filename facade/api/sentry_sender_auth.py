@@ -85,6 +85,7 @@ def key_in_request(request: falcon.Request) -> str:
 
 def topic_problem(key: DsnKey, topics: Mapping[str, TopicSettings]) -> str:
     """Explain why a key may not write into its topic, given the declared `topics`. Return "" if it may."""
+    # The default topic is stored as "", and has no size limit of its own.
     has_own_size_limit = bool(key.topic) and key.topic in topics and topics[key.topic].retention_gb > 0
     if key.is_for_web and not has_own_size_limit:
         topic = key.topic or WEB_TOPIC
@@ -113,7 +114,8 @@ def _check_page(key: DsnKey, request: falcon.Request) -> None:
     keeps away only the visitors of other sites.
     """
     origin = request.get_header("Origin")
-    if origin is None and not is_cross_site(request.get_header):
+    is_from_page = origin is not None or is_cross_site(request.get_header)
+    if not is_from_page:
         return
     origin = origin or "null"  # Browsers use this value for a page without an origin, such as a local file.
     if not key.is_for_web:

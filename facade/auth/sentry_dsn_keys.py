@@ -36,7 +36,7 @@ class DsnKeys:
         self.log = CredentialLog(client, DSN_KEYS, copy, noun="DSN key", on_change=self._index, clock=clock)
 
     def poll(self) -> None:
-        """Read new entries in the background. A facade that has never had to do with a key saves this work."""
+        """Read new entries in the background, unless this facade knows no key and has never tried to read any."""
         if self.log.entries or self.log.has_tried_reading:
             self.log.poll()
 

@@ -94,7 +94,10 @@ def heading(contents: Contents, *, rule_first: bool = False) -> str:
 
 
 def _recovery_heading(content: NotificationContent, *, rule_first: bool) -> str:
-    """Return the heading of one resolved alert, such as "web-1: back to normal (disk-full)"."""
+    """Return the heading of one resolved alert, such as "web-1: back to normal (disk-full)".
+
+    With `rule_first`, it is "disk-full: web-1: back to normal". An alert without a group also begins with its rule.
+    """
     rule_name = content.notification.rule
     group = _group_values(content)
     recovery = _recovery(content)
@@ -141,12 +144,16 @@ class NoticeLayout(Layout):
         `environment=staging`. They are left out if the group has no value for them, as in many logs.
         """
         in_title = _dimensions_in_title(content)
-        pairs = zip(content.group.items(), super()._group(content), strict=True)
-        return [
-            pair.replace(name, _DEPLOYMENT[name].lower(), 1) if name in _DEPLOYMENT else pair
-            for (name, value), pair in pairs
-            if name not in in_title and (value or name not in _DEPLOYMENT)
-        ]
+        texts = []
+        for (name, value), text in zip(content.group.items(), super()._group(content), strict=True):
+            if name in in_title:
+                continue
+            if name not in _DEPLOYMENT:
+                texts.append(text)
+            elif value:
+                plain_name = _DEPLOYMENT[name].lower()
+                texts.append(text.replace(name, plain_name, 1))
+        return texts
 
     def _row_finding(self, row: daily_digest_rows.DigestRow, content: NotificationContent, /) -> str:
         """In a ranked digest, a rare line belongs to the finding above it."""
@@ -163,7 +170,7 @@ class NoticeLayout(Layout):
         again".
         """
         text = _error(content)
-        if (frame := new_message_kinds_text.text_of(content.notification, FRAME)) and not _request(content):
+        if (frame := new_message_kinds_text.text_of(content.notification, FRAME)) and not _new_request_kind(content):
             text = f"{new_message_kinds_text.text_of(content.notification, CAUSE)} at {frame}"
         if group := _group_values(content):
             text = f"{group}: {text}"
@@ -321,24 +328,28 @@ def _entry_title(content: NotificationContent) -> str:
 
 
 def _dimensions_in_title(content: NotificationContent) -> set[str]:
-    """Return the dimensions of a group whose values can be read in its `_entry_title`, even after that is cut."""
+    """Return the names of the group's dimensions whose values the title shows, so that they need not be repeated.
+
+    A dimension counts if the title's template has a placeholder for it, and its value survives the title's truncation.
+    """
     title = plain(_entry_title(content), FACT_BYTES)
-    names = title_templates.placeholders(title_templates.template_of(content.rule))
-    if title_templates.IN_ENVIRONMENT in names:
-        names = {*names, ENVIRONMENT}
-    return {name for name, value in content.group.items() if name in names and value and value in title}
+    placeholders = title_templates.placeholders(title_templates.template_of(content.rule))
+    if title_templates.IN_ENVIRONMENT in placeholders:
+        placeholders = {*placeholders, ENVIRONMENT}
+    return {name for name, value in content.group.items() if name in placeholders and value and value in title}
 
 
 def _in_environment(content: NotificationContent) -> str:
     """Return a text such as " in production" for a heading, or "" if the environment is unknown.
 
-    Unless the group tells it, it is known only if all matches are among the examples, or for the first of a new kind.
+    The environment comes from the alert's group. Otherwise it comes from the example lines, but only if they represent
+    the whole notification: it reports a new kind of message, or all its matches are among the examples.
     """
     environment = content.group.get(ENVIRONMENT)
     notification = content.notification
     are_examples_enough = notification.new_kinds or (content.is_event and notification.count <= len(content.lines))
     if not environment and are_examples_enough:
-        environment = _derived(content, ENVIRONMENT)
+        environment = _values_in_examples(content, ENVIRONMENT)
     return f" in {plain(environment, NAME_BYTES)}" if environment else ""
 
 
@@ -353,7 +364,7 @@ def _error(content: NotificationContent) -> str:
     # An alert that has ended, a silence and a computed value are about no particular error.
     if not notification.occasion.is_firing or notification.kind in (RuleKind.ABSENT, RuleKind.COMPUTED):
         return ""
-    if request := _request(content):
+    if request := _new_request_kind(content):
         error = request
     elif unit := unit_failure_text.failed_unit(content.notification):
         error = _unit_error(unit, content)
@@ -376,11 +387,10 @@ def _unit_error(unit: str, content: NotificationContent) -> str:
     return f"{unit} failed ({result})" if result else f"{unit} failed"
 
 
-def _request(content: NotificationContent) -> str:
-    """Return a new kind that is a failing request, such as `GET /cart 500`; "" for any other notification."""
-    request = classify_record.request_of(
-        classify_record.exact(new_message_kinds_text.text_of(content.notification, RECORD_KIND))
-    )
+def _new_request_kind(content: NotificationContent) -> str:
+    """Return the failing HTTP request that a notification reports as new, such as `GET /cart 500`, or else ""."""
+    kind = new_message_kinds_text.text_of(content.notification, RECORD_KIND)
+    request = classify_record.request_of(classify_record.exact(kind))
     return request.kind if request else ""
 
 
@@ -450,8 +460,8 @@ def _facts(content: NotificationContent) -> list[tuple[str, str]]:
 def _failed_unit_facts(content: NotificationContent) -> list[tuple[str, str]]:
     """Return the (caption, text) pairs about a failed systemd unit.
 
-    It is reported as a new kind of message. But "it is new" may be untrue, and the number of lines is not the number of
-    failures, so it has facts of its own.
+    The rule reports such a failure as a new kind of message, but `_new_kind_facts` would mislead here: the unit may
+    have failed before, and the number of its lines is not the number of its failures.
     """
     crash = _crash(content)
     facts = list(crash.facts) if crash else []
@@ -495,7 +505,7 @@ def _places(content: NotificationContent) -> list[tuple[str, str]]:
     places: dict[str, str] = {}
     if content.is_event:
         places |= {name: _sources(content, name) for name in _SOURCES}
-        places |= {name: _derived(content, name) for name in _DEPLOYMENT}
+        places |= {name: _values_in_examples(content, name) for name in _DEPLOYMENT}
 
     # Add the group's values, except those that only repeat the service or the host.
     for name, value in content.group.items():
@@ -522,9 +532,9 @@ def _frame(content: NotificationContent) -> str:
     """Return where an error was raised. A library's frame is labelled, or left out if it only logged a request."""
     if content.lines and (cause := root_cause(content.lines[0].msg, fields_of(content.lines[0].fields))):
         if cause.in_library:
-            return "" if _request(content) else f"{cause.frame} (library)"
+            return "" if _new_request_kind(content) else f"{cause.frame} (library)"
         return cause.frame
-    return "" if _request(content) else new_message_kinds_text.text_of(content.notification, FRAME)
+    return "" if _new_request_kind(content) else new_message_kinds_text.text_of(content.notification, FRAME)
 
 
 def _sources(content: NotificationContent, dimension: str) -> str:
@@ -539,15 +549,21 @@ def _sources(content: NotificationContent, dimension: str) -> str:
     return ", ".join(dict.fromkeys(name for source in line_sources for name in source.values()))
 
 
-def _derived(content: NotificationContent, spelling: str) -> str:
-    """The environments or the releases of the lines."""
+def _values_in_examples(content: NotificationContent, spelling: str) -> str:
+    """List the distinct values that the example lines have for `spelling`, which is ENVIRONMENT or RELEASE.
+
+    An example is "staging, production". The result is "" if no line has such a value.
+    """
     values = (derived_record_values.value_of(spelling, fields_of(line.fields)) for line in content.lines[:LINES])
     return ", ".join(dict.fromkeys(filter(None, values)))
 
 
 def _deployment_beyond_group(content: NotificationContent) -> str:
-    """Describe the environment and the release of the lines, as in "staging, release 1.5.0", unless the group does."""
-    environment, release = ("" if name in content.group else _derived(content, name) for name in _DEPLOYMENT)
+    """Describe the environment and the release of the example lines, as in "staging, release 1.5.0".
+
+    Either is left out if the alert is grouped by it, because the group's values are shown anyway.
+    """
+    environment, release = ("" if name in content.group else _values_in_examples(content, name) for name in _DEPLOYMENT)
     parts = [plain(environment, NAME_BYTES), release and f"release {plain(release, NAME_BYTES)}"]
     return ", ".join(filter(None, parts))
 
@@ -566,14 +582,14 @@ def _useful_fields(message: Message, line: str, content: NotificationContent) ->
     # Only the start of the line is sure to survive truncation. `named_above` has the fields from which the message's
     # environment and release were taken, which are shown above the lines.
     visible = line[: LINE_BYTES // 2]
-    places = (_sources(content, "@service"), _sources(content, "@host"))
+    service_and_host = (_sources(content, "@service"), _sources(content, "@host"))
     line_fields = fields_of(message.fields)
     named_above = {name for spelling in _DEPLOYMENT for name in derived_record_values.source_of(spelling, line_fields)}
     fields = []
     for name, text in rendering.main_fields(message, content):
         is_in_line = len(text) >= DISTINCT_CHARACTERS and text.removesuffix("…") in visible
         is_routine = is_bookkeeping(name, text) or (_LOGGER_FIELDS.fullmatch(name) and name not in content.rule.query)
-        is_shown_above = text in places or name in named_above
+        is_shown_above = text in service_and_host or name in named_above
         if not (is_routine or is_in_line or is_shown_above):
             fields.append((name, text))
     return format_pairs(fields)

@@ -38,17 +38,21 @@ def error_link(page_url: str, contents: Contents, limit: int = LINK_CHARACTERS) 
     if not parameters:
         return ""
 
-    # `at` is the id of the example message. A link needs either that or the error's `kind` to lead anywhere.
+    # The parameter `at` is the id of the occurrence.
     short = {name: value for name, value in parameters.items() if name in ("at", "topic")}
     for candidate in (parameters, short):
         link = f"{page_url}?{urlencode({'view': 'error', **candidate}, quote_via=quote)}"
-        if len(link) <= limit and ("kind" in candidate or "at" in candidate):
+        identifies_error = "kind" in candidate or "at" in candidate
+        if len(link) <= limit and identifies_error:
             return link
     return ""
 
 
 def listed_error_links(page_url: str, contents: Contents) -> dict[str, str]:
-    """Return the links to the first errors in a summary of new kinds, by captions that number them in its order."""
+    """Return a link for each of the first errors in a summary of new kinds, as {"Error 1": URL, "Error 2": URL}.
+
+    The numbers follow the summary's order. A single notification is not a summary, and gets {}.
+    """
     if len(contents) == 1:
         return {}
     listed = [content for content in contents if content.notification.new_kinds and content.notification.values]
@@ -83,7 +87,10 @@ def _parameters(content: NotificationContent) -> dict[str, str]:
 
 
 def _parameters_from_example(example: Message, notified_kind: str) -> dict[str, str]:
-    """Return the URL parameters that open an error's page at `example`. `notified_kind` may be empty."""
+    """Return the URL parameters that open an error's page at the message `example`.
+
+    `notified_kind` is the kind of message that the notification reports as new, or "" if it reports none.
+    """
     fields = fields_of(example.fields)
     key = classify_record.key_of(example.msg, fields)
 

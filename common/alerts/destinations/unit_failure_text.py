@@ -47,7 +47,10 @@ def failed_unit(notification: Notification) -> str:
 
 
 def has_unit_lines(notification: Notification) -> bool:
-    """True if it reports a systemd unit rather than a container, so later lines show what followed the failure."""
+    """Check whether a notification is about a failed systemd unit, rather than a container or anything else.
+
+    Only for such a unit does systemd log further lines, which show what followed the failure.
+    """
     unit = failed_unit(notification)
     return bool(unit) and not unit.startswith(CONTAINER_UNIT)
 
@@ -187,4 +190,4 @@ def _action(line: Message) -> str:
 def _systemd_instance(line: Message) -> object:
     """Identify the systemd process that wrote a line. Each user has their own, whose units may have the same names."""
     fields = fields_of(line.fields)
-    return fields.get("_PID"), fields.get("pid")
+    return fields.get("_PID"), fields.get("pid")  # The journal has the first, and a syslog line the second.

@@ -111,10 +111,13 @@ def named_links(page_url: str, contents: Contents, *, like_example: bool = False
 
 
 def links_for_people(page_url: str, contents: Contents) -> dict[str, str]:
-    """Like `named_links`, for chats, ntfy and e-mail. The page of the error comes first, if there is one."""
+    """Return the links for a message in a chat, ntfy or e-mail, as {caption: URL}.
+
+    These are the `named_links`, preceded by a link to the error's page if the message is about one error.
+    """
     links = named_links(page_url, contents, like_example=True)
-    error = error_link(page_url, contents)
-    return {OPEN_THE_ERROR: _escape_url(error), **links} if error else links
+    error_url = error_link(page_url, contents)
+    return {OPEN_THE_ERROR: _escape_url(error_url), **links} if error_url else links
 
 
 def row_links(page_url: str, contents: Contents) -> dict[str, str]:

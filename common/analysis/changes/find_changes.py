@@ -269,7 +269,10 @@ def _ranked_row(
 
 
 def _ignoring_mark_ids(ignored: IgnoredKinds, series: LineSeries) -> list[str]:
-    """Return the ids of the marks that ignore a series, or [] unless each kind that it merges has such a mark."""
+    """Return the ids of the marks with which people have ignored the messages of a series.
+
+    A series may merge several kinds of messages, its `members`. If any of them is not ignored, the result is [].
+    """
     kinds = series.members or [series]
     marks_by_kind = [ignored.marks_of(series.service, kind.key or "") for kind in kinds]
     if not all(marks_by_kind):

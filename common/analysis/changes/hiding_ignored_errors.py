@@ -70,8 +70,10 @@ class IgnoredKinds:
         places = self._places_by_kind.get((service, key)) or self._places_by_service.get(service, set())
         kind = classify_record.spelled(key)
         marks = [mark for scope, environment in places if (mark := self._marks.find(scope, kind, environment))]
-        return marks if len(marks) == len(places) else []
+        is_ignored_everywhere = len(marks) == len(places)
+        return marks if is_ignored_everywhere else []
 
 
 def _place_of(topic: str, service: str | None, environment: str | None = None) -> _Place:
+    """Build a place from the cells of a table's row, which has an environment only if the table is grouped by it."""
     return MarkScope.of(topic, service), environment

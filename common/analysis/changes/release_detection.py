@@ -89,8 +89,9 @@ class _Sighting(NamedTuple):
 def find_releases(reader: LogReader, since_ms: int, until_ms: int) -> RequestGenerator[NewReleases]:
     """Find the releases whose first line is in a range.
 
-    The reader's search only chooses the services and environments. It does not move a release to its first match, or a
-    search for errors would date each release by its first error.
+    If the reader has a search, only the releases of the services and environments with a match are returned. The
+    releases themselves are found without that search. Otherwise a search for errors would date each release by its
+    first error.
     """
     whole_log = reader.without_search()
     try:
@@ -176,12 +177,18 @@ def _candidates(sightings: dict[Deployment, list[_Sighting]], since_ms: int) -> 
 
 
 def _is_flood(seen: Sequence[_Sighting]) -> bool:
-    """True if a deployment has too many values for them to be releases. `seen` is in the order of time."""
-    pairs = zip(seen, seen[MAX_IN_HOUR:], strict=False)
-    return len(seen) > MAX_IN_RANGE or any(later.first_ms - earlier.first_ms < HOUR_MS for earlier, later in pairs)
+    """Check whether a deployment has too many values for them to be releases. `seen` must be in chronological order.
+
+    That is so with more than MAX_IN_RANGE values in all, or more than MAX_IN_HOUR new ones within an hour.
+    """
+    if len(seen) > MAX_IN_RANGE:
+        return True
+    pairs = zip(seen, seen[MAX_IN_HOUR:], strict=False)  # Each pair spans MAX_IN_HOUR + 1 values.
+    return any(later.first_ms - earlier.first_ms < HOUR_MS for earlier, later in pairs)
 
 
 def _term(name: str, value: str | None) -> str:
+    """Build the query term that selects the lines in which `name` has this value, or has no value if it is None."""
     if name == "@service":  # With spaces, it would be a search for text.
         return "-@service=*" if value is None else f"@service={quoted(value)}"
     return f"-{name} = *" if value is None else f"{name} = {quoted(value)}"

@@ -58,28 +58,28 @@ def errors_of_releases(
 
 
 def _release_to_blame(
-    error: Deviation,
+    finding: Deviation,
     releases: Sequence[NewRelease],
     period: SteppedPeriod,
     *,
     name: str | None,
     environment: str | None,
 ) -> NewRelease | None:
-    """Return the latest release of an error's service with which that error began, if any.
+    """Given a finding about an error, return the latest release of its service with which it began, if any.
 
     `name` and `environment` are the release and the environment in the error's example line, or None if it has none.
     """
-    uncertainty_ms = period.step_ms if error.type == "rose" else 0  # The start of a rise is only an estimate.
+    uncertainty_ms = period.step_ms if finding.type == "rose" else 0  # The start of a rise is only an estimate.
     for release in reversed(releases):
-        if release.deployment.service != error.series.service:
+        if release.deployment.service != finding.series.service:
             continue
         fits_line = name in (None, release.name) and environment in (None, release.deployment.environment)
         if not fits_line:
             continue
 
-        delay_ms = error.began_ms - release.began_ms
+        delay_ms = finding.began_ms - release.began_ms
         began_soon_after = -uncertainty_ms <= delay_ms <= SOON_MS + uncertainty_ms
-        is_new_in_named_release = bool(name) and error.type == "new" and delay_ms >= 0
+        is_new_in_named_release = bool(name) and finding.type == "new" and delay_ms >= 0
         if began_soon_after or is_new_in_named_release:
             return release
     return None
@@ -108,21 +108,24 @@ def with_releases(
     # Each entry is (position, is a release, row), so sorting puts a release right after the row at its position.
     placed = [(index, False, row) for index, row in enumerate(rows)]
     for release in [*with_errors, *harmless][:MAX_RELEASE_ROWS]:
-        errors = sum(error.release is release for error in blamed)
+        error_count = sum(error.release is release for error in blamed)
         position = first_rows.get(release.first_line.id, len(rows))
-        placed.append((position, True, _row_of(release, errors, until_ms)))
+        placed.append((position, True, _row_of(release, error_count, until_ms)))
     placed.sort(key=lambda entry: entry[:2])
     listed = [row for _index, _is_release, row in placed[:MAX_ROWS]]
     return listed, len(rows) + len(releases) - len(listed)
 
 
-def _row_of(release: NewRelease, errors: int, until_ms: int) -> ChangeRow:
-    """Build the row of a release. Its query selects all its lines, whatever the user has searched for."""
+def _row_of(release: NewRelease, error_count: int, until_ms: int) -> ChangeRow:
+    """Build the report's row for a release with which `error_count` errors began.
+
+    The row's query selects all lines of the release, whatever the user has searched for.
+    """
     service, environment = release.deployment
     began = ids.text_of_ms(release.began_ms)
     summary = f"replaces {release.previous}"
-    if errors:
-        summary = f"{counted(errors, 'error')} began with it; {summary}"
+    if error_count:
+        summary = f"{counted(error_count, 'error')} began with it; {summary}"
     title = f"{release.name} in {environment}" if environment else release.name
     return ChangeRow(
         began=began,

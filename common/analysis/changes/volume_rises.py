@@ -74,17 +74,18 @@ def _unexplained_failure_totals(
 ) -> Iterator[Deviation]:
     """Yield the rises in a service's totals of failures, which may be spread over so many kinds that none stands out.
 
-    A total is left out if the `rises` of single kinds explain half of it, unless it is a status with many paths.
+    A total counts all errors, or all requests with one 5xx status. Its rise is yielded if the `rises` of single kinds
+    explain less than half of it. The rise of a status is also yielded if more than FEW_PATHS of its paths have risen.
     """
     for series in service.failures:
-        total = rise_of(series, timeline)
-        if not total:
+        total_rise = rise_of(series, timeline)
+        if not total_rise:
             continue
-        parts = [rise for rise in rises if rise.overlaps(total) and is_part(rise.series, series)]
-        is_explained = 2 * sum(part.lines for part in parts) >= total.lines
+        parts = [rise for rise in rises if rise.overlaps(total_rise) and is_part(rise.series, series)]
+        is_explained = 2 * sum(part.lines for part in parts) >= total_rise.lines
         is_status_with_many_paths = bool(series.key) and len(parts) > FEW_PATHS
         if not is_explained or is_status_with_many_paths:
-            yield total
+            yield total_rise
 
 
 def rise_of(series: LineSeries, timeline: Timeline) -> Deviation | None:
@@ -134,16 +135,18 @@ def rise_of(series: LineSeries, timeline: Timeline) -> Deviation | None:
 
 
 def _most_significant_peak(
-    series: LineSeries, timeline: Timeline, counts: Sequence[int], parts: Sequence[Sequence[int]]
+    series: LineSeries, timeline: Timeline, counts: Sequence[int], earlier_parts: Sequence[Sequence[int]]
 ) -> tuple[float, float]:
     """Return (log-likelihood ratio, lines per step) of the peak that stands out most, or zeros if none does.
 
-    A peak is the highest sum of 1, 2, 4 or more consecutive `counts`. `parts` has the counts of the preceding period.
+    `counts` has the lines of each step in the range. A peak is the highest sum of 1, 2, 4 or more consecutive steps,
+    and their number is its *width*. It must stand out against the usual peaks of that width. `earlier_parts` has the
+    counts of the preceding period, divided into parts.
     """
     # A sparse series often has no lines in most parts of the preceding period, so its usual peak would be 0. Its
     # average rate, without bursts and with one line added for a short history, serves as a minimum.
     scattered_lines = sum(min(lines, SCATTERED_LINES) for lines in series.within(timeline.before).lines) + 1
-    earlier_steps = sum(map(len, parts))
+    earlier_steps = sum(map(len, earlier_parts))
     all_lines = sum(counts)
     most_lines = max(counts)
 
@@ -156,7 +159,7 @@ def _most_significant_peak(
             continue  # This saves computing the sliding sums.
 
         peak = int(max(window_sums(counts, width)))
-        for usual_peak in _usual_peaks(series, timeline, parts, width):
+        for usual_peak in _usual_peaks(series, timeline, earlier_parts, width):
             usual = max(usual, usual_peak)
             if not _stands_out(peak, usual, series.severity):
                 break

@@ -60,13 +60,15 @@ def occurrences_plan(step_ms: int = 0, *, with_record_values: bool = True) -> Pl
 
     # `math first as first` converts a time to a number of milliseconds.
     as_numbers = (Math(name, Value(name)) for name in ("first", "last"))
-    return Plan((stats, *as_numbers), step_ms=step_ms or 1)
+    return Plan((stats, *as_numbers), step_ms=step_ms or 1)  # A plan that does not group by time has the step 1.
 
 
 def occurrences_in(plan: Plan, rows: Iterable[Sequence[Any]]) -> Iterator[Occurrences]:
-    """Convert the rows of the table that `occurrences_plan` has built."""
+    """Convert the rows of a table to Occurrences. `plan` is the table's query, as `occurrences_plan` has built it."""
     columns = plan.stages[0].writes()
-    scope_of, key_of = functools.cache(MarkScope.of), functools.cache(classify_record.listed)  # Most rows repeat these.
+    # Most rows repeat the scope and the key of another row, so these conversions are cached.
+    scope_of = functools.cache(MarkScope.of)
+    key_of = functools.cache(classify_record.listed)
     for cells in rows:
         row = dict(zip(columns, cells, strict=True))
         yield Occurrences(
@@ -101,12 +103,14 @@ class MarkVerdicts:
                 self._ended.add(mark)
 
     def mark_of(self, lines: Occurrences) -> StoredMark | None:
-        place = lines.scope, lines.key, lines.environment
-        if place not in self._marks:
-            self._marks[place] = self._index.find(lines.scope, lines.kind, lines.environment)
-        return self._marks[place]
+        """Return the mark that applies to these lines, or None. Lookups are cached, because many rows repeat them."""
+        cache_key = lines.scope, lines.key, lines.environment
+        if cache_key not in self._marks:
+            self._marks[cache_key] = self._index.find(lines.scope, lines.kind, lines.environment)
+        return self._marks[cache_key]
 
     def state_of(self, lines: Occurrences) -> ErrorState:
+        """Return "open" for lines without a mark, "back" if their resolution has ended, and else the mark's state."""
         mark = self.mark_of(lines)
         if mark is None:
             return "open"
@@ -122,11 +126,13 @@ def state_and_marks(
     """Return the state of one error and the marks that apply to it, given all of its occurrences.
 
     If its parts differ, as when it is ignored in only one environment, the state that needs most attention counts. So
-    it is "back" or "open" exactly if Errors lists some of its lines. An error without lines is open.
+    it is "back" or "open" exactly if the list of errors shows some of its lines. An error without lines is open.
     """
     verdicts = MarkVerdicts(marks)
     verdicts.observe(occurrences)
     states = set(map(verdicts.state_of, occurrences))
     by_urgency: tuple[ErrorState, ...] = "back", "open", "resolved", "ignored"
-    state = next((state for state in by_urgency if state in states), by_urgency[1])
-    return state, set(filter(None, map(verdicts.mark_of, occurrences)))
+    default: ErrorState = "open"
+    state = next((state for state in by_urgency if state in states), default)
+    applied_marks = set(filter(None, map(verdicts.mark_of, occurrences)))
+    return state, applied_marks

@@ -24,12 +24,13 @@ def markable_rows(
     for template, members in rows:
         kind = classify_record.spelled(template)
         wildcards = wildcards_of(kind) if len(members) > 1 else ()
-        apart = {
+        # A mark covers a key if masking the key at the template's wildcards gives the template.
+        uncovered = {
             key for key in paced(members) if wildcards and masked_kind(classify_record.spelled(key), wildcards) != kind
         }
-        if len(apart) < len(members):
-            yield template, [key for key in members if key not in apart]
-        yield from ((key, [key]) for key in sorted(apart))
+        if len(uncovered) < len(members):
+            yield template, [key for key in members if key not in uncovered]
+        yield from ((key, [key]) for key in sorted(uncovered))
 
 
 class FittingKeys:
@@ -68,11 +69,12 @@ class FittingKeys:
         `template_of`. Naming such a template is shorter than naming its keys, but is possible only if it would exclude
         none of the members.
         """
-        own = set(members)
+        member_keys = set(members)
         keys_by_template = defaultdict[str, list[str]](list)
         for key in self._paced(others):
             keys_by_template[template_of.get(key, key)].append(key)
         exceptions = []
         for template, its_keys in keys_by_template.items():
-            exceptions += [template] if own.isdisjoint(self.of(template)) else its_keys
+            spares_all_members = member_keys.isdisjoint(self.of(template))
+            exceptions += [template] if spares_all_members else its_keys
         return sorted(exceptions)

@@ -47,7 +47,7 @@ class MarkScope(NamedTuple):
 
     @classmethod
     def of(cls, topic: object, service: object) -> "MarkScope":
-        """From the cells of a table. A long service is truncated, as in the groups of a rule."""
+        """Build a scope from the cells of a table. A long service is truncated, as in the groups of an alert rule."""
         return cls(str(topic), None if service is None else str(service)[:VALUE_CHARACTERS])
 
 
@@ -91,13 +91,16 @@ class StoredMark(Struct, frozen=True, kw_only=True, omit_defaults=True, cache_ha
         return self.reads_record_values or self.excepted is not None
 
     def has_expired(self, now_ms: int) -> bool:
+        """Check whether the mark's time has run out. An `until_ms` of 0 means that it never does."""
         return 0 < self.until_ms <= now_ms
 
     def is_ended_by(self, time_ms: int, release: str | None) -> bool:
         """Check whether a line of the marked kind, with this time and release, brings a resolved kind back."""
         if self.state != "resolved" or time_ms <= self.at_ms:
             return False
-        return not (self.releases and release and release_hash_of(release) in self.releases)
+        # If it was resolved in the next release, the releases that already had the error do not bring it back.
+        is_known_release = self.releases and release and release_hash_of(release) in self.releases
+        return not is_known_release
 
 
 class MarkEntry(Struct, frozen=True, tag="mark"):
@@ -109,6 +112,7 @@ class MarkEntry(Struct, frozen=True, tag="mark"):
 
 
 def _is_tombstone(entry: MarkEntry) -> bool:
+    """Check whether an entry only records that a mark is gone: it was removed, or expired at least KEEP_MS ago."""
     return entry.mark is None or entry.mark.has_expired(ids.now_ms() - KEEP_MS)
 
 
@@ -118,6 +122,7 @@ MARK_STORES = (MARKS, NARROW_MARKS)
 
 
 def store_of(mark: StoredMark) -> ObjectKind[MarkEntry]:
+    """Return the store in which a mark is kept. Narrow marks have their own, which release 0.8.0 does not read."""
     return NARROW_MARKS if mark.is_narrow else MARKS
 
 
@@ -127,7 +132,11 @@ def environment_key(environment: str | None) -> str:
 
 
 def marks_in_force(entries: Iterable[MarkEntry], topics: Topics, now_ms: int) -> list[StoredMark]:
-    """Return the marks in some topics that are neither removed nor expired, given the entries of all MARK_STORES."""
+    """Return the marks that are neither removed nor expired, given the entries of all MARK_STORES.
+
+    Only the marks in `topics` are returned. None stands for all topics.
+    """
+    # A mark may be in force in both stores. Its later version then overwrites the earlier one here.
     oldest_first = sorted(entries, key=lambda entry: entry.version)
     marks = {entry.name: entry.mark for entry in oldest_first if entry.mark and not entry.mark.has_expired(now_ms)}
     return [mark for mark in marks.values() if topics is None or stored_name(mark.scope.topic) in topics]
@@ -180,5 +189,8 @@ class MarkIndex:
 
 
 def _precedence(mark: StoredMark) -> tuple[bool, int, str, bool]:
-    """The last two members only break ties, so that every process chooses the same mark."""
-    return mark.state == "ignored", mark.at_ms, mark.kind_hash, mark.environment is not None
+    """Rank the marks that apply to the same lines. The highest wins: an ignore beats a resolution, then the latest."""
+    is_ignore = mark.state == "ignored"
+    has_environment = mark.environment is not None
+    # The last two members only break ties, so that every process chooses the same mark.
+    return is_ignore, mark.at_ms, mark.kind_hash, has_environment

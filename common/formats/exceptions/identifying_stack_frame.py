@@ -65,11 +65,13 @@ def is_of_application(frame: Frame, language_name: str) -> bool:
     """
     path = frame.path.replace("\\", "/")
     known = _language_of(frame, language_name)
-    return not any(
-        re.search(any_of([_LIBRARY_PATH, language.library_paths, language.generated_paths]), path)
-        or re.match(any_of([language.library_functions]), frame.function)
-        for language in ([known] if known else LANGUAGES.values())
-    )
+    languages = [known] if known else LANGUAGES.values()
+    for language in languages:
+        if re.search(any_of([_LIBRARY_PATH, language.library_paths, language.generated_paths]), path):
+            return False
+        if re.match(any_of([language.library_functions]), frame.function):
+            return False
+    return True
 
 
 @functools.lru_cache(CACHED_FRAMES)

@@ -44,7 +44,8 @@ def raised_in(trace: str, platform: str) -> Raised:
     if raised and raised.type:
         return raised
 
-    # Python indents its frames, and prints the exception below them.
+    # Take the first line that is not blank, indented or a traceback's title. That skips the frames which Python prints
+    # above its exception.
     lines = (line[:LINE_CHARACTERS] for line in trace.split("\n"))
     line = next((line for line in lines if line.strip() and not line.startswith((" ", "Traceback ("))), "")
     name, _, message = line.partition(": ")
@@ -64,8 +65,8 @@ def kind_with(fingerprint: str, default_kind: str) -> str:
     The brackets keep it apart from the kinds of all other records, such as requests and failed units.
     """
     parts = fingerprint.split(", ")
-    chosen = f"[{', '.join(part for part in parts if part != DEFAULT)}]"[:KIND_CHARACTERS]
+    bracketed = f"[{', '.join(part for part in parts if part != DEFAULT)}]"[:KIND_CHARACTERS]
     if DEFAULT not in parts:
-        return chosen
-    room = max(KIND_CHARACTERS - len(chosen) - 1, 0)
-    return f"{default_kind[:room]} {chosen}".lstrip()
+        return bracketed
+    room = max(KIND_CHARACTERS - len(bracketed) - 1, 0)
+    return f"{default_kind[:room]} {bracketed}".lstrip()

@@ -171,7 +171,11 @@ def _merged_requests(counts: Mapping[Request, int]) -> dict[Request, list[Reques
 
 
 def _rows_beyond_query_limits(rows: set[Request], totals: Mapping[Request, int]) -> list[Request]:
-    """Return the least frequent `rows`, which must join a flood because its query cannot exclude so many rows."""
+    """Return the least frequent `rows`, which must be merged into a flood. `totals` has each row's count.
+
+    A flood's query has to exclude each row that is listed beside it. It can exclude at most ROWS_BESIDE_FLOOD rows,
+    with CHARACTERS_BESIDE_FLOOD characters in all, so only the most frequent rows stay separate.
+    """
     most_frequent_first = sorted(rows, key=lambda row: (-totals[row], row))
     characters = 0
     for index, row in enumerate(most_frequent_first):

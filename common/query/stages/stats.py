@@ -206,6 +206,7 @@ def _parse_argument(parser: StageParser, function: type[AggregateFunction]) -> V
     if not parser.take(r"\s*\(\s*"):
         return None
 
+    # In `sum(took_ms/1000)`, the user means a division, and not a field with a slash in its name.
     if function.reads_numbers and parser.schema.is_open and parser.take(r"(?=[\w.-]+/)"):
         reason = "a function takes one name; divide with math, or quote a name that has a /"
         parser.fail(reason, "| math took_ms / 1000 as took | stats sum(took)")

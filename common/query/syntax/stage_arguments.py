@@ -480,6 +480,7 @@ class StageParser(ConditionParser, ABC):
         return self._column_condition(column, operator[1].replace("==", "="))
 
     def _shape(self, name: str, operator: str) -> Condition:
+        """Parse the value after `@shape(NAME)` and its operator. If the table has such a column, test that column."""
         column = f"@shape({name})"
         if column in self.schema.columns:
             return self._column_condition(column, operator)

@@ -677,18 +677,18 @@ class Ranking:
         """
         if not any(map(self._has_only_gained_matches, outcome.group)):
             return None
-        for source in others:
+        for possible_cause in others:
             # A cause must not be an outcome itself, and must contain nearly all matches of the outcome.
-            if any(map(self._has_only_gained_matches, source.group)):
+            if any(map(self._has_only_gained_matches, possible_cause.group)):
                 continue
-            shared = self._sample.counts(source.group + outcome.group)
+            shared = self._sample.counts(possible_cause.group + outcome.group)
             if shared.matches < NESTED_SHARE * outcome.counts.matches:
                 continue
 
             # It is the cause if its share of the healthy messages, apart from those of the outcome, has clearly fallen.
-            recent, earlier = self._among_others(source.counts - shared)
+            recent, earlier = self._among_others(possible_cause.counts - shared)
             if excess_score(earlier, recent, MIN_ODDS_RATIO) > TWO_SIGMA:
-                return source
+                return possible_cause
         return None
 
     def _has_only_gained_matches(self, value: DimensionValue) -> bool:
@@ -723,14 +723,14 @@ class Ranking:
         service, if the service is healthy with all other providers.
         """
         for part in others:
-            name = part.first_value.field
+            field_name = part.first_value.field
 
             # The part needs a field with few values, and enough matches to account for all failures of `wide`.
-            if name not in self._small_fields or part.counts.matches * LINES_OF_FAILURE < wide.counts.matches:
+            if field_name not in self._small_fields or part.counts.matches * LINES_OF_FAILURE < wide.counts.matches:
                 continue
 
             # The explanation applies only if enough matches of `wide` lack that field.
-            without_field = self._sample.strata(wide.group, name).get(None, MatchCounts())
+            without_field = self._sample.strata(wide.group, field_name).get(None, MatchCounts())
             if without_field.matches < MIN_MATCHES:
                 continue
 

@@ -120,12 +120,15 @@ class _MarkEntries:
         mark may belong in the other store than before, so its old entry is overwritten with an empty one. The new entry
         is written first, with the highest version, so it wins even if the request fails in between.
         """
-        earlier = {store: entries[mark_id] for store, entries in self._entries.items() if mark_id in entries}
-        version = new_version(max(earlier.values(), key=lambda entry: entry.version, default=None))
+        old_entries = {store: entries[mark_id] for store, entries in self._entries.items() if mark_id in entries}
+        newest_entry = max(old_entries.values(), key=lambda entry: entry.version, default=None)
+        version = new_version(newest_entry)
         if mark:
             replicated_objects.write(self._client, store_of(mark), MarkEntry(mark_id, version, mark), self._timing)
-            earlier.pop(store_of(mark), None)
-        for store, entry in earlier.items():
+            old_entries.pop(store_of(mark), None)
+
+        # Remove the mark from every store that has not just received its new version.
+        for store, entry in old_entries.items():
             if entry.mark:
                 replicated_objects.write(self._client, store, MarkEntry(mark_id, version, None), self._timing)
 

@@ -41,7 +41,12 @@ class OccurrenceReader:
         self._must_end = must_end
 
     def read(self, search: Search, after: str = "", before: str = "", step_ms: int = 0) -> Sequence[Occurrences]:
-        """Return the occurrences of a search's matches between two ids, or in the whole log."""
+        """Count the matches of a search by kind, topic, service, environment and release, and return these groups.
+
+        `after` and `before` are exclusive bounds on the ids of the messages, and "" is no bound. With `step_ms`, the
+        groups are also divided by level and into time buckets of that length. Environments and releases are left out
+        once `has_record_values` is False.
+        """
         plan = occurrences_plan(step_ms, with_record_values=self.has_record_values)
         request = Tabulate(after=after, before=before, search=search, plan=encoded_plan(plan))
         with tabulate(self._client, request, self._timing, self._must_end) as table:
@@ -58,5 +63,8 @@ class OccurrenceReader:
             return self.read(search, after, before, step_ms)
 
     def applicable(self, marks: Iterable[StoredMark]) -> list[StoredMark]:
-        """Return the marks that can be applied to the occurrences that were read."""
+        """Return the marks that can be applied to the occurrences that were read.
+
+        That is all of them, unless those lack environments and releases. Marks that depend on these are then left out.
+        """
         return [mark for mark in marks if self.has_record_values or not mark.reads_record_values]

@@ -64,31 +64,33 @@ def draft_marks(
     marks = _excepting(wide_marks, body.excepted)
     if query is None and not body.next_release:
         marks = _in_environment(marks, body.environment)
-        return MarkDraft(marks, 0, _overruled(marks, body.kind, present))
+        return MarkDraft(marks, 0, _warnings_if_ignored(marks, body.kind, present))
 
     # Count all lines of the error, whatever the query says. Old nodes cannot report environments and releases. `read`
     # then fails, while `read_if_possible` does without them.
     has_environments = body.environment is not None or (query is not None and names_environment(query))
     read = reader.read if has_environments or body.next_release else reader.read_if_possible
     condition = of_error(body.kind, body.service)
-    all_lines = _covered(marks, read(narrowed_search(NO_SEARCH, condition)))
+    all_lines = _covered_by(marks, read(narrowed_search(NO_SEARCH, condition)))
     marks = _in_environment(marks, body.environment)
     found: list[Occurrences] = []
     outside_query = 0
     notes = []
     if query is not None:
         # This is read second, so that a line which arrives in between does not seem to be outside the query.
-        found = _covered(marks, reader.read(narrowed_search(query, condition)))
+        found = _covered_by(marks, reader.read(narrowed_search(query, condition)))
         if not found:
             raise RequestError("the query finds no line of this kind and service, so nothing was marked")
         if has_environments and body.environment is None:
             marks = [mark for name in _environments(found) for mark in _in_environment(marks, name)]
 
         # A kind with wildcards covers several exact kinds. Except those that the query does not find.
-        unfound = {lines.kind for lines in _covered(marks, all_lines)} - {body.kind, *(lines.kind for lines in found)}
+        covered_kinds = {lines.kind for lines in _covered_by(marks, all_lines)}
+        found_kinds = {body.kind, *(lines.kind for lines in found)}
+        unfound = covered_kinds - found_kinds
         if len(unfound) + len(body.excepted) <= MOST_EXCEPTIONS:
             marks = _excepting(marks, [*body.excepted, *unfound])
-        outside_query = max(_count(_covered(marks, all_lines)) - _count(found), 0)
+        outside_query = max(_count(_covered_by(marks, all_lines)) - _count(found), 0)
     if outside_query:
         notes.append(
             f"The mark also covers {counted(outside_query, 'line')} that the query excludes, because it applies to the "
@@ -97,14 +99,14 @@ def draft_marks(
 
     if body.next_release:
         # Releases count from all environments: one that had the error in staging does not fix it in production.
-        known = _known_releases([*_covered(_in_environment(marks, None), all_lines), *found], marks, present)
+        known = _known_releases([*_covered_by(_in_environment(marks, None), all_lines), *found], marks, present)
         if len(known) > MOST_RELEASES:
             notes.append(f"The mark remembers only the latest {MOST_RELEASES:,} releases; an older one counts as new.")
         marks = [replace(mark, releases=frozenset(known[:MOST_RELEASES])) for mark in marks]
-    return MarkDraft(marks, outside_query, [*notes, *_overruled(marks, body.kind, present)])
+    return MarkDraft(marks, outside_query, [*notes, *_warnings_if_ignored(marks, body.kind, present)])
 
 
-def _overruled(marks: Sequence[StoredMark], kind: str, present: Mapping[str, StoredMark]) -> list[str]:
+def _warnings_if_ignored(marks: Sequence[StoredMark], kind: str, present: Mapping[str, StoredMark]) -> list[str]:
     """Return a warning if one of the new `marks` resolves an error that an existing mark in `present` ignores.
 
     A resolved error is meant to come back when it occurs again, but the other mark would keep it hidden.
@@ -122,15 +124,18 @@ def _overruled(marks: Sequence[StoredMark], kind: str, present: Mapping[str, Sto
 
 
 def _excepting(marks: Iterable[StoredMark], kinds: Sequence[str]) -> list[StoredMark]:
+    """Return copies of `marks` whose exceptions, the kinds to which they do not apply, are exactly `kinds`."""
     excepted = HashedKinds.of(kinds) if kinds else None
     return [replace(mark, excepted=excepted) for mark in marks]
 
 
 def _in_environment(marks: Iterable[StoredMark], name: str | None) -> list[StoredMark]:
+    """Return copies of `marks` that apply only to the environment `name`: None for all, "" for lines without one."""
     return [replace(mark, environment=name and name[:VALUE_CHARACTERS]) for mark in marks]
 
 
-def _covered(marks: Iterable[StoredMark], occurrences: Iterable[Occurrences]) -> list[Occurrences]:
+def _covered_by(marks: Iterable[StoredMark], occurrences: Iterable[Occurrences]) -> list[Occurrences]:
+    """Return the occurrences to which one of `marks` applies."""
     return list(filter(MarkVerdicts(marks).mark_of, occurrences))
 
 
@@ -156,14 +161,14 @@ def _known_releases(
     They include those that the replaced marks remember, because retention may have removed their lines since.
     """
     newest_first = sorted(occurrences, key=lambda lines: -lines.last_ms)
-    known = [release_hash_of(lines.release) for lines in newest_first if lines.release]
+    release_hashes = [release_hash_of(lines.release) for lines in newest_first if lines.release]
     for mark in marks:
         if replaced := present.get(mark.id):
-            known += sorted(replaced.releases or ())
-    if not known:
+            release_hashes += sorted(replaced.releases or ())
+    if not release_hashes:
         raise RequestError(
             "no line of this error has a release, so it cannot be resolved in the next one; "
             "resolve it without that option, or log the release in a field such as release, service.version or "
             "app_version (a plain version=1.1 does not count, because it may be the version of a protocol)"
         )
-    return list(dict.fromkeys(known))
+    return list(dict.fromkeys(release_hashes))

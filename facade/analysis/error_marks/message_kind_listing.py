@@ -2,8 +2,8 @@
 
 A *mark* is a person's decision to ignore or resolve a kind in one *scope*, which is a topic and a service, and perhaps
 in one environment. The lines that it covers are *hidden*, unless it was a resolution that has ended: then they are
-*back*. Lines that are not hidden are *open*. A *key* (also called a form) identifies a kind before similar kinds are
-merged into one row, and a *tally* holds the counts of a key.
+*back*. Lines that are not hidden are *open*. A *key* identifies a kind before similar kinds are merged into one row,
+and a *tally* holds the counts of a key.
 
 Marks are applied before that merging, so the result does not depend on which kinds a list happens to merge. One table
 of occurrences tells where each kind occurs, and has the tallies of these parts. So the log is read equally often for
@@ -55,9 +55,10 @@ class MarkedSearch(PatternSearch):
         self._template_of: dict[str, str] = {}  # the row of each key, preferably in this list
 
     def answer(self, question: PatternQuestion) -> PatternList:
-        answer = super().answer(question)
+        """List the kinds as usual, and add the number of rows that marks hide."""
+        listing = super().answer(question)
         hidden_rows = self._rows_of(self._listed if self._lists_hidden else self._left_out)
-        return replace(answer, hidden=len(dict(hidden_rows)))
+        return replace(listing, hidden=len(dict(hidden_rows)))
 
     def _listed_tallies(self, request: Classify, tallies: dict[str, PatternTally]) -> dict[str, PatternTally]:
         """Reduce the counts of each kind to the lines that this list shows: the open ones, or those that marks hide.
@@ -105,19 +106,21 @@ class MarkedSearch(PatternSearch):
         verdicts = self._verdicts = MarkVerdicts(self._reader.applicable(self._marks))
         verdicts.observe(self._paced(occurrences))
         resolved = (lines for lines in self._paced(occurrences) if verdicts.state_of(lines) == "resolved")
-        times_ms = {mark.at_ms for mark in map(verdicts.mark_of, resolved) if mark}
-        if not times_ms:
+        resolution_times_ms = {mark.at_ms for mark in map(verdicts.mark_of, resolved) if mark}
+        if not resolution_times_ms:
             return
-        resolution_id = ids.last_id(min(times_ms))
+        resolution_id = ids.last_id(min(resolution_times_ms))
         # An error was resolved before the range began. A new release may have brought it back in between.
         if resolution_id < request.after:
             before = ids.first_id(ids.time_ms(request.after) + 1)
             verdicts.observe(self._paced(self._reader.read(request.search, resolution_id, before)))
+        # The error may also have come back after the range ended.
         if request.before:
             after = max(ids.previous(request.before), resolution_id)
             verdicts.observe(self._paced(self._reader.read(request.search, after)))
 
     def _rows_of(self, occurrences: dict[str, list[Occurrences]]) -> Iterator[merging_similar_kinds.Row]:
+        """Merge similar kinds into rows, given the occurrences of each key. A row is a template with its keys."""
         counts = {key: sum(lines.messages for lines in of_key) for key, of_key in self._paced(occurrences.items())}
         return markable_rows(merging_similar_kinds.merged(counts, self._paced), self._paced)
 
@@ -135,16 +138,20 @@ class MarkedSearch(PatternSearch):
         return final
 
     def _excluded_keys(self, template: str, rows: dict[str, list[str]], _listed_keys: Iterable[str]) -> list[str]:
+        """Return what the query of the row `template` must exclude, so that its wildcards find no other row.
+
+        `rows` has the keys of each row, by template. The result consists of templates and keys.
+        """
         return self._fitting.exceptions(rows[template], self._other_keys(template, rows[template]), self._template_of)
 
-    def _other_keys(self, template: str, forms: list[str]) -> list[str]:
+    def _other_keys(self, template: str, keys: list[str]) -> list[str]:
         """Return the kinds that the wildcards of a row's `template` also select, although they are not in the row.
 
-        `forms` are the keys of the kinds in the row. A kind from the opposite list (hidden instead of open, or the
-        reverse) is omitted if it occurs only in services that the row's query excludes anyway.
+        `keys` identify the kinds in the row. A kind from the opposite list (hidden instead of open, or the reverse) is
+        omitted if it occurs only in services that the row's query excludes anyway.
         """
-        services = {scope.service for scope in self._scopes(forms)}
-        members = set(forms)
+        services = {scope.service for scope in self._scopes_of(keys)}
+        members = set(keys)
         return [
             key
             for key in self._paced(self._fitting.of(template))
@@ -152,28 +159,31 @@ class MarkedSearch(PatternSearch):
             if key in self._listed or any(lines.scope.service in services for lines in self._left_out.get(key, ()))
         ]
 
-    def _is_urgent(self, forms: list[str]) -> bool:
-        """True if the kind is back, which is the only way for open lines to have a mark."""
-        return not self._lists_hidden and any(map(self._verdicts.mark_of, self._lines(self._listed, forms)))
+    def _is_urgent(self, keys: list[str]) -> bool:
+        """Check whether the row with these keys is *back*: it was resolved, and has occurred again.
+
+        In the list of open errors, that is the only way for a line to have a mark.
+        """
+        return not self._lists_hidden and any(map(self._verdicts.mark_of, self._occurrences_of(self._listed, keys)))
 
     def _services_by_template(
         self, _query: search_params.Query, forms_by_template: dict[str, list[str]], _dimension: str
     ) -> dict[str, list[str]]:
-        """Return the names of the services for which each row is listed, the most frequent first."""
+        """Return the services in which each row is listed, the most frequent first, given each row's keys (forms)."""
         return {
-            template: list(dict.fromkeys(service for _, service in self._scopes(forms) if service is not None))
-            for template, forms in forms_by_template.items()
+            template: list(dict.fromkeys(service for _, service in self._scopes_of(keys) if service is not None))
+            for template, keys in forms_by_template.items()
         }
 
-    def _completed(self, row: ListedPattern, template: str, forms: list[str]) -> ListedPattern:
+    def _completed(self, row: ListedPattern, template: str, keys: list[str]) -> ListedPattern:
         """Add to a row what a client needs to mark it: its kind, services, environments, releases and marks.
 
-        `template` is the row's kind, perhaps with wildcards, and `forms` are the keys of the exact kinds that it
-        merges. The row's query is also narrowed to the places in which the row is listed, unless that makes it too
-        long, in which case a note says so.
+        `template` is the row's kind, perhaps with wildcards, and `keys` identify the exact kinds that it merges. The
+        row's query is also narrowed to the places in which the row is listed, unless that makes it too long, in which
+        case a note says so.
         """
-        listed = list(self._lines(self._listed, forms))
-        exclusions = self._exclusions(template, forms, listed)
+        listed = list(self._occurrences_of(self._listed, keys))
+        exclusions = self._exclusions(template, keys, listed)
         query = " ".join([row.query, *exclusions])
         if len(exclusions) <= NAMED_PLACES and len(query) <= QUERY_CHARACTERS:
             row = replace(row, query=query)
@@ -190,43 +200,45 @@ class MarkedSearch(PatternSearch):
         return replace(
             row,
             kind=classify_record.spelled(template),
-            excepted=self._exceptions_of_mark(template, forms),
-            sources=[KindSource(*scope) for scope in self._scopes(forms)],
+            excepted=self._exceptions_of_mark(template, keys),
+            sources=[KindSource(*scope) for scope in self._scopes_of(keys)],
             environments=[name for name, _ in environments.most_common(NAMED_VALUES)],
             releases=_releases_of(listed)[:NAMED_VALUES],
             marks=presented_marks(set(filter(None, map(self._verdicts.mark_of, listed)))),
-            back=self._is_urgent(forms),
+            back=self._is_urgent(keys),
         )
 
-    def _exceptions_of_mark(self, template: str, forms: list[str]) -> list[str]:
+    def _exceptions_of_mark(self, template: str, keys: list[str]) -> list[str]:
         """Return the kinds that a mark on this row must except, so that its wildcards hide no other row.
 
-        `template` is the row's kind, and `forms` are the keys of the exact kinds in it. A new mark replaces an earlier
-        one on the same template. So it must not except the kinds that have no open lines because of that earlier mark,
-        or they would reappear.
+        `template` is the row's kind, and `keys` identify the exact kinds in it. A new mark replaces an earlier one on
+        the same template. So it must not except the kinds that have no open lines because of that earlier mark, or they
+        would reappear.
         """
         kind_hash = hash_of(classify_record.spelled(template))
 
-        def needs_template(key: str) -> bool:
+        def is_hidden_by_same_template(key: str) -> bool:
             """True if this kind has no open lines, and a mark on this very template hides some of its lines."""
             marks = map(self._verdicts.mark_of, self._left_out.get(key, ()))
             return key not in self._listed and any(mark and mark.kind_hash == kind_hash for mark in marks)
 
-        others = (key for key in self._other_keys(template, forms) if self._lists_hidden or not needs_template(key))
-        return [*map(classify_record.spelled, self._fitting.exceptions(forms, others, self._template_of))]
+        others = (
+            key for key in self._other_keys(template, keys) if self._lists_hidden or not is_hidden_by_same_template(key)
+        )
+        return [*map(classify_record.spelled, self._fitting.exceptions(keys, others, self._template_of))]
 
-    def _exclusions(self, template: str, forms: list[str], listed: list[Occurrences]) -> list[str]:
+    def _exclusions(self, template: str, keys: list[str], listed: list[Occurrences]) -> list[str]:
         """Return the query terms that keep a row's query from finding lines of the opposite list.
 
         For example, an open row whose error is ignored in the service `shop` gets a term that excludes that service. If
-        it is ignored only in staging, the term excludes that environment of the service. `forms` are the keys of the
-        row's kinds, and `listed` are their lines in this list.
+        it is ignored only in staging, the term excludes that environment of the service. `keys` identify the row's
+        kinds, and `listed` are their lines in this list.
         """
         services = {lines.scope.service for lines in listed}
         places = {(lines.scope.service, environment_key(lines.environment)) for lines in listed}
-        members = set(forms)
+        members = set(keys)
         terms = set()
-        for lines in self._lines(self._left_out, self._fitting.of(template)):
+        for lines in self._occurrences_of(self._left_out, self._fitting.of(template)):
             service = lines.scope.service
             if service not in services:
                 # The term for lines without a service is already a negation, and two negations cancel out.
@@ -235,15 +247,19 @@ class MarkedSearch(PatternSearch):
                 terms.add(f"-({service_term(service)} {value_term(ENVIRONMENT, lines.environment or None)})")
         return sorted(terms)
 
-    def _scopes(self, forms: list[str]) -> list[MarkScope]:
-        """Return the pairs of topic and service in which the kinds `forms` are listed, the most frequent first."""
+    def _scopes_of(self, keys: list[str]) -> list[MarkScope]:
+        """Return the scopes (topic and service) in which this list has lines of a row, the one with most lines first.
+
+        `keys` identify the kinds of messages in that row.
+        """
         counts = Counter[MarkScope]()
-        for lines in self._lines(self._listed, forms):
+        for lines in self._occurrences_of(self._listed, keys):
             counts[lines.scope] += lines.messages
         return [scope for scope, _ in counts.most_common()]
 
-    def _lines(self, by_key: dict[str, list[Occurrences]], forms: Iterable[str]) -> Iterator[Occurrences]:
-        return (lines for key in self._paced(forms) for lines in by_key.get(key, ()))
+    def _occurrences_of(self, by_key: dict[str, list[Occurrences]], keys: Iterable[str]) -> Iterator[Occurrences]:
+        """Yield the occurrences of all `keys` from `by_key`, which is `_listed` or `_left_out`."""
+        return (lines for key in self._paced(keys) for lines in by_key.get(key, ()))
 
 
 def _tally_of(occurrences: Iterable[Occurrences]) -> PatternTally:
@@ -260,9 +276,10 @@ def _tally_of(occurrences: Iterable[Occurrences]) -> PatternTally:
 
 
 def _releases_of(occurrences: Iterable[Occurrences]) -> list[str]:
-    """Return the releases of some lines. The one in which the error began last comes first.
+    """Return the releases of some lines, ordered by the time of their first line, the latest first.
 
-    During a rolling deployment two releases alternate, so the time of their last lines would not give a stable order.
+    The time of their last line would not give a stable order, because two releases alternate during a rolling
+    deployment.
     """
     first_ms = defaultdict[str, int](lambda: ids.HIGHEST_MS)
     for lines in occurrences:

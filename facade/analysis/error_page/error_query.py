@@ -38,13 +38,14 @@ class ErrorSelection(NamedTuple):
     at: str
 
     def completed_by(self, message: Message) -> "ErrorSelection":
-        """Take the kind from a message, and also the service unless the request has named one."""
+        """Return this selection with the kind of `message`, and with its service unless the request has named one."""
         fields = fields_of(message.fields)
         service = self.service
         if service is None:
             # `source_of` returns {field: name} for the field that names the service, or {} if none does.
             service = next(iter(source_of(Builtin.SERVICE, message.msg, fields).values()), "")[:VALUE_CHARACTERS]
-        return self._replace(kind=classify_record.spelled(classify_record.key_of(message.msg, fields)), service=service)
+        kind = classify_record.spelled(classify_record.key_of(message.msg, fields))
+        return self._replace(kind=kind, service=service)
 
     def query(self, *, only_errors: bool) -> str:
         """The search for the lines of this error. Without `only_errors`, it selects the kind at any level."""

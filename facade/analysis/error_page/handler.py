@@ -29,109 +29,131 @@ from facade.query.handler_dependencies import QueryServices
 
 def get_error(services: QueryServices, request: falcon.Request, response: falcon.Response) -> None:
     """Respond with the page of the error that the parameters name."""
-    log = PageReader(services, request)
+    reader = PageReader(services, request)
     notes: list[str] = []
 
-    # `chosen` is the message that the parameter `at` names, or None. `groups` has the counts of the error's lines, by
-    # service, environment, release and host.
-    error, chosen = _identify(log, error_query.parse(request.params), notes)
-    query, groups = _read_lines(log, error, chosen, notes)
-    if chosen and not log.matches(query, chosen):
+    # Find the error's lines. `chosen` is the message that the parameter `at` names, or None. `groups` has the counts of
+    # the lines, by service, environment, release and host. Both calls may append to `notes`.
+    selection, chosen = _identify(reader, error_query.parse(request.params), notes)
+    query, groups = _read_lines(reader, selection, chosen, notes)
+    if chosen and not reader.matches(query, chosen):
         notes.append(f"The message {chosen.id} does not belong to this error.")
         chosen = None
 
     # Marks are people's decisions to ignore or resolve an error. They determine its state.
     all_marks = read_marks(services.client, request.context.timing)
     state, marks = state_and_marks(all_marks, [group.as_occurrences() for group in groups])
+
+    # Count where the error occurs, and for how many users.
     releases = impact_counts.affected(groups, operator.attrgetter("release"))
     releases.sort(key=operator.attrgetter("first"), reverse=True)
+    releases = _limited(reader, "releases", releases)
+    environments = _limited(reader, "environments", impact_counts.affected(groups, operator.attrgetter("environment")))
+    hosts = _limited(reader, "hosts", impact_counts.affected(groups, operator.attrgetter("host")))
+    users = impact_counts.read_users(reader, query, groups)
+
+    # Only an error that has lines gets a chart, an example message, and the lines around that message.
+    kind = selection.kind or ""
+    title = kind
+    trend = None
+    first = None
+    last = None
+    occurrence = None
+    related = None
+    if groups:
+        first_ms, last_ms = impact_counts.time_span(groups)
+        trend = impact_counts.read_trend(reader, query, groups)
+        first = ids.text_of_ms(first_ms)
+        last = ids.text_of_ms(last_ms)
+        if found := read_occurrence(reader, query, IdBounds.of_times(first_ms, last_ms), chosen):
+            message, occurrence = found
+            related = read_related(reader, message, occurrence.values, has_topics=services.has_topics)
+            title = title_of(message, kind)
+            if selection.at and not chosen:
+                notes.append("The newest occurrence is shown instead.")
+
+    # Each read above that hit a limit has added a sentence to `reader.omissions`.
+    omissions = list(dict.fromkeys(reader.omissions))
     page = ErrorPage(
-        title=error.kind or "",
-        kind=error.kind or "",
-        service=error.service,
-        excepted=list(error.excepted),
-        environment=error.environment,
+        title=title,
+        kind=kind,
+        service=selection.service,
+        excepted=list(selection.excepted),
+        environment=selection.environment,
         state=state,
         marks=presented_marks(marks),
         sources=impact_counts.sources_of(groups),
         query=query,
         messages=sum(group.messages for group in groups),
-        trend=None,
-        first=None,
-        last=None,
-        releases=_limited(log, "releases", releases),
-        environments=_limited(log, "environments", impact_counts.affected(groups, operator.attrgetter("environment"))),
-        hosts=_limited(log, "hosts", impact_counts.affected(groups, operator.attrgetter("host"))),
-        users=impact_counts.read_users(log, query, groups),
-        occurrence=None,
-        related=None,
-        approximate=False,
-        notes=[],
-        markdown="",
+        trend=trend,
+        first=first,
+        last=last,
+        releases=releases,
+        environments=environments,
+        hosts=hosts,
+        users=users,
+        occurrence=occurrence,
+        related=related,
+        approximate=bool(omissions),
+        notes=[*notes, *omissions],
+        markdown="",  # It is written from the rest of the page, below.
     )
-
-    # Only an error that has lines gets a chart, an example message, and the lines around that message.
-    if groups:
-        first_ms, last_ms = impact_counts.time_span(groups)
-        trend = impact_counts.read_trend(log, query, groups)
-        page = replace(page, trend=trend, first=ids.text_of_ms(first_ms), last=ids.text_of_ms(last_ms))
-        if found := read_occurrence(log, query, IdBounds.of_times(first_ms, last_ms), chosen):
-            message, occurrence = found
-            related = read_related(log, message, occurrence.values, has_topics=services.has_topics)
-            page = replace(page, title=title_of(message, page.kind), occurrence=occurrence, related=related)
-            if error.at and not chosen:
-                notes.append("The newest occurrence is shown instead.")
-
-    # Each read that hit a limit has added a sentence to `log.omissions`, so this must come last.
-    page = replace(page, approximate=bool(log.omissions), notes=[*notes, *dict.fromkeys(log.omissions)])
     response.cache_control = ["no-store"]  # A cache would go on showing a message after it was erased.
     json_body.answer(response, replace(page, markdown=markdown_of(page)))
 
 
-def _identify(log: PageReader, error: ErrorSelection, notes: list[str]) -> tuple[ErrorSelection, Message | None]:
-    """Fetch the message `at`, if there is one, and take from it what the request has left out.
+def _identify(reader: PageReader, selection: ErrorSelection, notes: list[str]) -> tuple[ErrorSelection, Message | None]:
+    """Fetch the message whose id is `selection.at`, if any, and take from it the kind if the request names none.
+
+    Return the completed selection, and that message or None. Any explanation for the user is appended to `notes`.
 
     Raises:
         MissingError: the request names no kind, and its message is gone or belongs to another topic.
     """
-    chosen = log.message(error.at) if error.at else None
-    if error.kind is None:
+    chosen = reader.message(selection.at) if selection.at else None
+    if selection.kind is None:
         if chosen is None:
-            raise MissingError(f"there is no message {error.at}; if it was removed, name the error by its kind")
-        error = error.completed_by(chosen)
-    elif error.at and chosen is None:
-        notes.append(f"There is no message {error.at}; retention may have removed it.")
-    if error.excepted and not error.fits_in_query:
-        log.omissions.append("Too many kinds are excepted for one query, so their lines are included.")
-        error = error._replace(excepted=())
-    return error, chosen
+            raise MissingError(f"there is no message {selection.at}; if it was removed, name the error by its kind")
+        selection = selection.completed_by(chosen)
+    elif selection.at and chosen is None:
+        notes.append(f"There is no message {selection.at}; retention may have removed it.")
+    if selection.excepted and not selection.fits_in_query:
+        reader.omissions.append("Too many kinds are excepted for one query, so their lines are included.")
+        selection = selection._replace(excepted=())
+    return selection, chosen
 
 
 def _read_lines(
-    log: PageReader, error: ErrorSelection, chosen: Message | None, notes: list[str]
+    reader: PageReader, selection: ErrorSelection, chosen: Message | None, notes: list[str]
 ) -> tuple[str, list[LineGroup]]:
     """Choose the query for an error's lines, and return it with their counts.
 
     Normally the query selects only the lines that count as errors, so that the numbers agree with the list of errors.
     But an alert may also link to a kind of warning. So lines of all levels are selected if `chosen`, the message that
-    the user has opened, is not an error, or if the kind has no errors at all.
+    the user has opened, is not an error, or if the kind has no errors at all. Any explanation is appended to `notes`.
     """
-    errors = error.query(only_errors=True)
-    all_levels = error.query(only_errors=False)
-    is_lower_level = chosen is not None and not log.matches(errors, chosen) and log.matches(all_levels, chosen)
-    if not is_lower_level and (groups := impact_counts.read_groups(log, errors)):
-        return errors, groups
-    if groups := impact_counts.read_groups(log, all_levels):
+    errors_query = selection.query(only_errors=True)
+    all_levels_query = selection.query(only_errors=False)
+    is_lower_level = (
+        chosen is not None and not reader.matches(errors_query, chosen) and reader.matches(all_levels_query, chosen)
+    )
+    if not is_lower_level and (groups := impact_counts.read_groups(reader, errors_query)):
+        return errors_query, groups
+    if groups := impact_counts.read_groups(reader, all_levels_query):
         notes.append("This kind has lines that are not errors, so its lines of all levels are counted.")
-        return all_levels, groups
+        return all_levels_query, groups
     notes.append(
         "This error has no lines. Retention may have removed them, or they have another kind, service, environment "
         "or topic."
     )
-    return errors, []
+    return errors_query, []
 
 
-def _limited(log: PageReader, name: str, values: list[AffectedValue]) -> list[AffectedValue]:
+def _limited(reader: PageReader, name: str, values: list[AffectedValue]) -> list[AffectedValue]:
+    """Return the first MOST_VALUES values, and note in `reader.omissions` if there are more.
+
+    `name` says what they are, such as "hosts".
+    """
     if len(values) > MOST_VALUES:
-        log.omissions.append(f"Only {MOST_VALUES} of its {len(values):,} {name} are listed.")
+        reader.omissions.append(f"Only {MOST_VALUES} of its {len(values):,} {name} are listed.")
     return values[:MOST_VALUES]

@@ -41,27 +41,28 @@ class LineGroup(NamedTuple):
     last_ms: int
 
     def as_occurrences(self) -> Occurrences:
-        """Convert it to the form in which marks are applied, which saves a scan of their own."""
+        """Convert this group to the type to which marks are applied, so that marks need no query of their own."""
         key = classify_record.exact(self.kind)
         return Occurrences(self.scope, self.environment, self.release, key, self.messages, self.last_ms, self.first_ms)
 
 
-def read_groups(log: PageReader, query: str) -> list[LineGroup]:
+def read_groups(reader: PageReader, query: str) -> list[LineGroup]:
     """Count an error's lines in the whole log, by topic, service, kind, environment, release and host.
 
     The group with the newest line comes first. The groups are also divided by steps of time if possible, so that
     `read_trend` can often draw the error's chart from them without another scan.
     """
-    oldest = log.messages("", IdBounds(), 1)
+    oldest_lines = reader.messages("", IdBounds(), 1)
     now_ms = ids.now_ms()
-    step_ms = trend_step_ms(min(ids.time_ms(oldest[0].id), now_ms) if oldest else now_ms, now_ms)
+    log_start_ms = min(ids.time_ms(oldest_lines[0].id), now_ms) if oldest_lines else now_ms
+    step_ms = trend_step_ms(log_start_ms, now_ms)
 
     # A table with MOST_GROUPS rows has been cut off. Then try again without the steps of time, which gives fewer rows.
-    rows = log.table(query, _GROUPS.format(step=f", bin({step_ms // 1_000}s)", limit=MOST_GROUPS), IdBounds())
+    rows = reader.table(query, _GROUPS.format(step=f", bin({step_ms // 1_000}s)", limit=MOST_GROUPS), IdBounds())
     if len(rows) == MOST_GROUPS:
-        rows = log.table(query, _GROUPS.format(step="", limit=MOST_GROUPS), IdBounds())
+        rows = reader.table(query, _GROUPS.format(step="", limit=MOST_GROUPS), IdBounds())
     if len(rows) == MOST_GROUPS:
-        log.omissions.append(
+        reader.omissions.append(
             f"The error has over {MOST_GROUPS:,} combinations of kind, release and host, so the older ones are not "
             "counted; name a service or an environment."
         )
@@ -89,7 +90,7 @@ def time_span(groups: Sequence[LineGroup]) -> tuple[int, int]:
     return min(group.first_ms for group in groups), max(group.last_ms for group in groups)
 
 
-def read_trend(log: PageReader, query: str, groups: Sequence[LineGroup]) -> ErrorTrend:
+def read_trend(reader: PageReader, query: str, groups: Sequence[LineGroup]) -> ErrorTrend:
     """Count the lines in each step of time. The steps continue until now, to show whether the error has stopped."""
     first_ms, last_ms = time_span(groups)
     end_ms = max(last_ms, ids.now_ms())
@@ -102,21 +103,22 @@ def read_trend(log: PageReader, query: str, groups: Sequence[LineGroup]) -> Erro
     else:
         # `@time + 0` turns the start of a step into a number of milliseconds.
         stages = f"| stats count() as n by bin({step_ms // 1_000}s) | math @time + 0 as start | fields start, n"
-        counts.update(dict(log.table(query, stages, IdBounds.of_times(first_ms, last_ms))))
+        counts.update(dict(reader.table(query, stages, IdBounds.of_times(first_ms, last_ms))))
     steps = range(first_ms - first_ms % step_ms, end_ms + 1, step_ms)
     return ErrorTrend(ids.text_of_ms(steps.start), step_ms // 1_000, [counts[start_ms] for start_ms in steps])
 
 
-def read_users(log: PageReader, query: str, groups: Sequence[LineGroup]) -> int | None:
+def read_users(reader: PageReader, query: str, groups: Sequence[LineGroup]) -> int | None:
     """Count the distinct users. Return None if no line names one, because the number is then unknown, and not 0."""
     if not groups:
         return None
     # The additional term lets indexes skip the parts of the log in which no line has a user.
-    rows = log.table(f"{query} {USER} = *", f"| stats distinct({USER})", IdBounds.of_times(*time_span(groups)))
+    rows = reader.table(f"{query} {USER} = *", f"| stats distinct({USER})", IdBounds.of_times(*time_span(groups)))
     return int(rows[0][0]) or None
 
 
 def sources_of(groups: Sequence[LineGroup]) -> list[KindSource]:
+    """Return the topics and services in which an error occurs, the one with most lines first."""
     counts = Counter[MarkScope]()
     for group in groups:
         counts[group.scope] += group.messages
@@ -129,8 +131,10 @@ def affected(groups: Sequence[LineGroup], value_of: Callable[[LineGroup], str | 
     for group in groups:
         if value := value_of(group):
             by_value[value].append(group)
-    values = [
-        AffectedValue(value, sum(group.messages for group in members), *map(ids.text_of_ms, time_span(members)))
-        for value, members in by_value.items()
-    ]
+
+    values = []
+    for name, members in by_value.items():
+        messages = sum(group.messages for group in members)
+        first_ms, last_ms = time_span(members)
+        values.append(AffectedValue(name, messages, ids.text_of_ms(first_ms), ids.text_of_ms(last_ms)))
     return sorted(values, key=lambda entry: (-entry.messages, entry.value))

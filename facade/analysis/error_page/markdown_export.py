@@ -100,14 +100,20 @@ def _occurrence(occurrence: Occurrence) -> Iterator[str]:
 def _frame_details(exceptions: list[RaisedException]) -> Iterator[str]:
     """Yield the source code and the local variables of the application's innermost frames, if an event has them."""
     frames = [frame for exception in exceptions for frame in exception.frames if frame.source or frame.variables]
-    for frame in [frame for frame in frames if frame.in_app][:DETAILED_FRAMES] or frames[:1]:
+    application_frames = [frame for frame in frames if frame.in_app]
+    shown_frames = application_frames[:DETAILED_FRAMES] or frames[:1]  # Without any, show one frame of a library.
+    for frame in shown_frames:
+        # A `>` points at the frame's own line.
         source = [f"{'>' if line.line == frame.line else ' '} {line.line:>4}  {line.text}" for line in frame.source]
         variables = [f"{variable.name} = {variable.value}" for variable in frame.variables]
         yield f"### In {_code(_place(frame))}"
-        yield from (_fenced("\n".join(map(_one_line, lines))) for lines in (source, variables) if lines)
+        for lines in (source, variables):
+            if lines:
+                yield _fenced("\n".join(map(_one_line, lines)))
 
 
 def _breadcrumb_line(breadcrumb: Breadcrumb) -> str:
+    """Format a breadcrumb, a step that the program took before the error, as one line without its empty parts."""
     details = (f"{detail.name}={detail.value}" for detail in breadcrumb.data)
     parts = breadcrumb.time, breadcrumb.level, breadcrumb.category, breadcrumb.message, *details
     return _one_line(" ".join(filter(None, parts)))
@@ -117,18 +123,20 @@ def _summary(exception: RaisedException) -> Iterator[str]:
     """Yield the line of an exception, and below it the application's frames, or else its innermost frame."""
     yield _one_line(": ".join(filter(None, (exception.type, exception.message))) or "(no message)")
     calls = [frame for frame in exception.frames if frame.path or frame.function]
-    named = [frame for frame in calls if frame.in_app][:NAMED_FRAMES] or calls[:1]
-    yield from (f"    at {_one_line(_place(frame))}{'' if frame.in_app else ' (library)'}" for frame in named)
-    if others := len(calls) - len(named):
-        yield f"    and {others:,} more {'frame' if others == 1 else 'frames'}"
+    shown_frames = [frame for frame in calls if frame.in_app][:NAMED_FRAMES] or calls[:1]
+    yield from (f"    at {_one_line(_place(frame))}{'' if frame.in_app else ' (library)'}" for frame in shown_frames)
+    if omitted := len(calls) - len(shown_frames):
+        yield f"    and {omitted:,} more {'frame' if omitted == 1 else 'frames'}"
 
 
 def _place(frame: StackFrame) -> str:
+    """Describe where a frame is, such as "cart.py:12 in pay". Unknown parts are left out."""
     file = f"{frame.path}:{frame.line}" if frame.path and frame.line is not None else frame.path
     return " in ".join(filter(None, (file, frame.function)))
 
 
 def _related(related: RelatedLines) -> Iterator[str]:
+    """Yield the blocks about the lines around an occurrence: a heading, the lines, and the query that finds them."""
     yield "## Lines of the same request" if related.by == "trace" else "## Lines before it from the same source"
     yield _fenced("\n".join(map(_related_line, related.messages)), limit=None)
     yield f"{'There are more lines. ' if related.more else ''}Query: {_code(related.query)}"
@@ -144,6 +152,7 @@ def _related_line(message: MessageBody) -> str:
 
 
 def _mark(mark: KindMark) -> str:
+    """Describe a mark in words, such as "ignored for `staging` at TIME by `ann` until TIME"."""
     author = f" by {_code(mark.author)}" if mark.author else ""
     until = f" until {mark.until}" if mark.until else ""
     state: str = "resolved in the next release" if mark.next_release else mark.state
@@ -153,10 +162,12 @@ def _mark(mark: KindMark) -> str:
 
 
 def _counted(entry: AffectedValue) -> str:
+    """Format a value with its number of messages, such as "`web-1` (1,200)"."""
     return f"{_code(entry.value)} ({entry.messages:,})"
 
 
 def _listed(items: list[str]) -> str:
+    """Join the first NAMED_VALUES items with commas, and count the rest, as in "a, b, and 3 more"."""
     more = f", and {len(items) - NAMED_VALUES:,} more" if len(items) > NAMED_VALUES else ""
     return ", ".join(items[:NAMED_VALUES]) + more
 
@@ -183,11 +194,13 @@ def _fenced(text: str, limit: int | None = BLOCK_CHARACTERS) -> str:
 
 
 def _one_line(text: str) -> str:
+    """Truncate a text to VALUE_CHARACTERS, and escape its line breaks."""
     shortened = text if len(text) <= VALUE_CHARACTERS else f"{text[:VALUE_CHARACTERS]}…"
     return shortened.replace("\n", "\\n")
 
 
 def _visible(text: str) -> str:
+    """Remove colour codes, and replace invisible characters by their escape sequences."""
     return _INVISIBLE.sub(lambda match: match[0].encode("unicode_escape").decode(), without_colours(text))
 
 

@@ -62,6 +62,7 @@ class PageReader:
         return widened
 
     def message(self, message_id: str) -> Message | None:
+        """Fetch a message by its id. Return None if there is none in this reader's topics."""
         return self._client.find(message_id, self._timing)[0]
 
     def matches(self, query: str, message: Message) -> bool:
@@ -72,7 +73,7 @@ class PageReader:
         """Return up to `limit` matches. If time runs out first, return those found so far, and note the omission."""
         search = search_params.Query(*bounds, newest_first=newest_first, search=self._search(query))
         found: list[Message] = []
-        ends_s = time.monotonic() + SEARCH_S
+        deadline_s = time.monotonic() + SEARCH_S
         request = search.request(limit)
         while True:
             wanted = limit - len(found)
@@ -81,7 +82,7 @@ class PageReader:
             found += page.entries
             if page.next is None or len(found) >= limit:
                 return found
-            if time.monotonic() >= ends_s or self._must_end():
+            if time.monotonic() >= deadline_s or self._must_end():
                 self.omissions.append("A search ran out of time, so occurrences or related lines may be missing.")
                 return found
             request = replace(request, before=page.next) if newest_first else replace(request, after=page.next)

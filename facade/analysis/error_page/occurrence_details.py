@@ -38,7 +38,7 @@ SAME_OCCURRENCE_MS = 5_000
 
 
 def read_occurrence(
-    log: PageReader, query: str, span: IdBounds, chosen: Message | None
+    reader: PageReader, query: str, span: IdBounds, chosen: Message | None
 ) -> tuple[Message, Occurrence] | None:
     """Describe the message `chosen`, or else the newest occurrence among a query's matches, which `span` includes.
 
@@ -46,9 +46,9 @@ def read_occurrence(
     """
     if chosen:
         message = chosen
-        older = log.messages(query, span._replace(before=message.id), 1, newest_first=True)
-        newer = log.messages(query, span._replace(after=message.id), 1)
-    elif newest := log.messages(query, span, RECORDS_PER_OCCURRENCE + 1, newest_first=True):
+        older = reader.messages(query, span._replace(before=message.id), 1, newest_first=True)
+        newer = reader.messages(query, span._replace(after=message.id), 1)
+    elif newest := reader.messages(query, span, RECORDS_PER_OCCURRENCE + 1, newest_first=True):
         index = _index_of_event(newest[:RECORDS_PER_OCCURRENCE])
         message, *older = newest[index:]
         newer = newest[:index][::-1]
@@ -56,7 +56,7 @@ def read_occurrence(
         return None
     fields = fields_of(message.fields)
     return message, Occurrence(
-        message=log.bodies([message])[0],
+        message=reader.bodies([message])[0],
         values=_values_of(message.msg, fields),
         stack=_stack_in(message.msg, fields),
         older=older[0].id if older else None,
@@ -66,25 +66,25 @@ def read_occurrence(
     )
 
 
-def read_related(log: PageReader, message: Message, values: RecordValues, *, has_topics: bool) -> RelatedLines:
+def read_related(reader: PageReader, message: Message, values: RecordValues, *, has_topics: bool) -> RelatedLines:
     """Find the lines around a message that have its trace id, or without one the lines before it in its source."""
     time_ms = ids.time_ms(message.id)
     if values.trace:
-        log = log.in_all_topics()  # The other services of a request may log to other topics than the error's.
+        reader = reader.in_all_topics()  # The other services of a request may log to other topics than the error's.
         query = value_term(TRACE, values.trace)
         window = IdBounds.of_times(time_ms - TRACE_MS, time_ms + TRACE_MS)
         limit = TRACE_LINES
-        later = log.messages(query, window._replace(after=message.id), limit + 1)
+        later = reader.messages(query, window._replace(after=message.id), limit + 1)
     else:
         query = _source_query(message, values, has_topics=has_topics)
         window = IdBounds.of_times(time_ms - SOURCE_MS, time_ms)
         limit = SOURCE_LINES
         later = []
-    earlier = log.messages(query, window._replace(before=message.id), limit + 1, newest_first=True)
+    earlier = reader.messages(query, window._replace(before=message.id), limit + 1, newest_first=True)
     return RelatedLines(
         by="trace" if values.trace else "source",
         query=query,
-        messages=log.bodies([*reversed(earlier[:limit]), message, *later[:limit]]),
+        messages=reader.bodies([*reversed(earlier[:limit]), message, *later[:limit]]),
         more=len(earlier) > limit or len(later) > limit,
     )
 
@@ -128,12 +128,15 @@ def _index_of_event(newest: list[Message]) -> int:
 
 
 def _stack_in(text: str, fields: Mapping[str, FieldValue]) -> StackTraceBody | None:
-    """Return the stack trace of a message. None is taken from the tags or other details of a Sentry event."""
+    """Return the stack trace of a message, or None.
+
+    In a Sentry event, only the fields about its own exception are searched, because its tags and other details may
+    mention other errors.
+    """
     if not sentry_events.is_event(fields):
         return stack_of(text, fields)
-    return event_stack_of(fields) or stack_of(
-        text, {name: fields[name] for name in fields.keys() & sentry_events.FIELDS}
-    )
+    exception_fields = {name: fields[name] for name in fields.keys() & sentry_events.FIELDS}
+    return event_stack_of(fields) or stack_of(text, exception_fields)
 
 
 def _values_of(text: str, fields: Mapping[str, FieldValue]) -> RecordValues:

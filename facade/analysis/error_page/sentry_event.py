@@ -42,6 +42,7 @@ def event_stack_of(fields: Mapping[str, object]) -> StackTraceBody | None:
     chain = chain_of(exceptions, language)
     in_chain = set(map(id, chain))
     others = [exception for exception in exceptions if id(exception) not in in_chain]
+    # A Go panic is shown as one exception, with the message from the first line of the printed trace.
     if language == "go" and trace.startswith(f"{PANIC}: "):
         chain = [as_panic(chain[-1], trace.partition("\n")[0].removeprefix(f"{PANIC}: "))]
 
@@ -71,7 +72,10 @@ def shortened_parts(fields: Mapping[str, object]) -> list[str]:
 
 
 def _entries_in(fields: Mapping[str, object], name: str) -> list[Json]:
-    """Decode the objects in a field of an event. Anything else gives an empty list."""
+    """Decode the JSON array of objects in the field `name` of a Sentry event.
+
+    Return [] if the record is not an event, or if that field is missing or invalid.
+    """
     if not is_event(fields):
         return []
     try:
@@ -83,10 +87,15 @@ def _entries_in(fields: Mapping[str, object], name: str) -> list[Json]:
 
 
 def _exception(exception: Json, language: str, *, is_beside: bool) -> RaisedException:
+    """Convert an exception of a Sentry event to its form on the page, with the innermost frame first.
+
+    `is_beside` says that it is not in the chain of causes, like a further member of an exception group.
+    """
     name = type_of(language, exception)
     message = exception.get("value", "")
     frames = [_frame(frame, language) for frame in reversed(frames_of(exception))]
-    return RaisedException(name, message, frames, ": ".join(filter(None, (name, message))), beside=is_beside)
+    text = ": ".join(filter(None, (name, message)))
+    return RaisedException(name, message, frames, text, beside=is_beside)
 
 
 def _frame(frame: Json, language: str) -> StackFrame:
@@ -109,6 +118,7 @@ def _frame(frame: Json, language: str) -> StackFrame:
 
 
 def _source_lines(frame: Json, line: int) -> list[SourceLine]:
+    """Number the lines of source code that a frame carries. `line` is the number of its own, the `context_line`."""
     before = frame.get("pre_context", [])
     texts = [*before, frame["context_line"], *frame.get("post_context", [])]
     return [SourceLine(number, text) for number, text in enumerate(texts, start=line - len(before))]
@@ -123,5 +133,6 @@ def _named_values(values: Json) -> list[NamedValue]:
 
 
 def _time_of(timestamp: object) -> str | None:
+    """Format the timestamp of a breadcrumb. Return None if it is missing or implausible."""
     time_ms = ns_of(timestamp) // 10**6
     return ids.text_of_ms(time_ms) if 0 < time_ms < LAST_TIME_MS else None

@@ -52,7 +52,10 @@ def find_declined(
 
 
 def _may_be_in_range(last_ms: int, query: search_params.Query) -> bool:
-    """Check whether the query's range overlaps the time from the start of a day to that day's last item."""
+    """Check whether some items of a daily count may lie in the query's range, given the time of the last one.
+
+    Their other times are unknown, so they may lie anywhere between the start of that day (UTC) and `last_ms`.
+    """
     day_start_ms = last_ms - last_ms % DAY_MS
     ends_before_range = bool(query.after) and last_ms <= ids.time_ms(query.after)
     starts_after_range = bool(query.before) and day_start_ms >= ids.time_ms(query.before)

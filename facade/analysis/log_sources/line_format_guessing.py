@@ -99,7 +99,7 @@ def time_near_start(text: str) -> re.Match[str] | None:
 
 
 def layouts_for(value: str) -> tuple[str, ...]:
-    """The strptime formats that could parse a text which is only a date and a time."""
+    """Return the strptime formats that could parse `value`, or () unless all of it is a date and a time."""
     time = _TIME.fullmatch(value)
     return _layouts_of(time) if time else ()
 
@@ -137,7 +137,10 @@ def _parse_prefix(text: str, level_column: int | None) -> _LinePrefix | None:
 
     # `pattern` covers all words so far, and `before_message` only those up to the last time or level. `placeholder` is
     # that of the previous word. `is_clear` says that the level stands apart, and is not a word of a sentence.
-    pattern = before_message = level = placeholder = ""
+    pattern = ""
+    before_message = ""
+    level = ""
+    placeholder = ""
     layouts: tuple[str, ...] = ()
     position = 0
     is_clear = False

@@ -171,8 +171,8 @@ class RemedyFinder:
         """Advise how to join the lines of errors that were stored as several records, if the sample has any.
 
         In order of preference, the advice is to change the sender, to turn on `detect_formats`, or to use a drafted
-        `start` expression. Return None if a built-in multiline format fits, because `_existing_format_remedy` proposes
-        that.
+        `start` expression. Return the remedy and the name of the table that it proposes, or "". Return None if a
+        built-in multiline format fits, because `_existing_format_remedy` proposes that.
         """
         lines = source.lines
         fragments = find_fragments(lines)
@@ -215,7 +215,8 @@ class RemedyFinder:
         table is proposed. `record_starts` holds only the sampled lines that begin records, and `finding` is the first
         sentence of the advice. Return the remedy and the name of the new table, or "".
         """
-        ((current_format, _),) = Counter(line.reading.format for line in record_starts.lines).most_common(1)
+        format_counts = Counter(line.reading.format for line in record_starts.lines)
+        current_format, _ = format_counts.most_common(1)[0]
         service_format = self._catalog.of_service(record_starts.service)
         if current_format in self._catalog.configured or service_format:
             name = service_format.name if service_format else current_format
@@ -241,7 +242,8 @@ class RemedyFinder:
     def _time_remedy(self, source: SourceSample) -> tuple[Remedy, str] | None:
         """Advise how to parse a timestamp that many sampled lines show, but that no format reads.
 
-        If the timestamp is in a field whose layout can be guessed, a table that reads it is proposed.
+        If the timestamp is in a field whose layout can be guessed, a table that reads it is proposed. Return the
+        remedy and the name of that table, or "". Return None if there is nothing to advise.
         """
         unread = find_unread_times(source.lines)
         if len(unread.lines) < max(LEAST_SHARE * len(source.lines), 1):
@@ -399,7 +401,7 @@ class RemedyFinder:
 
         # Of the drafts that improve the most lines, take the one whose times are closest to the stored ones.
         max_improved = max(len(improvements) for _, improvements in results)
-        results = [result for result in results if len(result[1]) == max_improved]
+        results = [(line_format, improved) for line_format, improved in results if len(improved) == max_improved]
         best, improvements = min(results, key=lambda result: _distance_ms(*result))
 
         # Point out what the user must check. A tie means that the lines fit several orders of day, month and year.

@@ -52,7 +52,7 @@ def find_fragments(lines: Sequence[SampledLine]) -> list[SampledLine]:
     frames = []
     undated_below_errors = []
     errors_with_undated = set()
-    error = None  # the dated line that the current one may continue
+    error_line = None  # the dated line that the current one may continue
 
     # Go through the lines from the oldest, each with the line above it.
     for above, line in itertools.pairwise([None, *reversed(lines)]):
@@ -62,18 +62,21 @@ def find_fragments(lines: Sequence[SampledLine]) -> list[SampledLine]:
             frames.append(line)
         elif not _is_undated_text(line):
             # This line begins a record. Only a dated warning or error can be continued by the lines below it.
-            error = line if _has_timestamp(line) and line.level in (WARN, ERROR, FATAL) else None
-        elif error and _are_close(error, line) and line.level in ("", WARN, ERROR, FATAL):
+            error_line = line if _has_timestamp(line) and line.level in (WARN, ERROR, FATAL) else None
+        elif error_line and _are_close(error_line, line) and line.level in ("", WARN, ERROR, FATAL):
             undated_below_errors.append(line)
-            errors_with_undated.add(id(error))
+            errors_with_undated.add(id(error_line))
         else:
-            error = None
+            error_line = None
 
     # Undated lines are evidence only if most of those that are not frames follow errors, and do so after several
     # errors.
     undated_count = sum(map(_is_undated_text, lines)) - sum(map(_is_undated_text, frames))
-    follow_errors = len(errors_with_undated) >= FEWEST_ERRORS and len(undated_below_errors) >= MAJORITY * undated_count
-    fragments = frames + undated_below_errors if follow_errors or len(frames) >= FEWEST_FRAGMENTS else frames
+    mostly_follow_errors = (
+        len(errors_with_undated) >= FEWEST_ERRORS and len(undated_below_errors) >= MAJORITY * undated_count
+    )
+    has_many_frames = len(frames) >= FEWEST_FRAGMENTS
+    fragments = frames + undated_below_errors if mostly_follow_errors or has_many_frames else frames
     return fragments if len(fragments) >= FEWEST_FRAGMENTS else []
 
 
@@ -92,7 +95,8 @@ def are_joined_by(formats: FormatChoice, lines: Sequence[SampledLine], fragment_
             checkpoint()
             entry_count += len(joiner.add(text))
     entry_count += len(joiner.flush())
-    return len(lines) - entry_count >= MAJORITY * fragment_count
+    joined_count = len(lines) - entry_count
+    return joined_count >= MAJORITY * fragment_count
 
 
 def draft_start(record_starts: Sequence[SampledLine], fragments: Sequence[SampledLine]) -> str:
@@ -111,12 +115,16 @@ def draft_start(record_starts: Sequence[SampledLine], fragments: Sequence[Sample
         candidates = [up_to_time, rf"{up_to_time}[^\w\s]* \S", *candidates]
     for start in candidates:
         line_format = CompiledFormat("draft", FormatDescription(start=start))
-        if starts_all(line_format, record_starts) and not any(starts_all(line_format, [line]) for line in fragments):
+        if not starts_all(line_format, record_starts):
+            continue
+        matches_fragment = any(starts_all(line_format, [line]) for line in fragments)
+        if not matches_fragment:
             return start
     return ""
 
 
 def starts_all(line_format: CompiledFormat, lines: Sequence[SampledLine]) -> bool:
+    """Check whether a format takes each of `lines` for the first line of a record."""
     return all(line_format.starts_record(first_line_of(line.text)) for line in lines)
 
 
@@ -141,5 +149,6 @@ def _is_undated_text(line: SampledLine) -> bool:
 
 
 def _are_close(above: SampledLine, line: SampledLine) -> bool:
+    """Check whether `line` follows `above` in the same stream, such as stderr, soon enough to be the same error."""
     is_same_stream = above.stored_fields.get("stream") == line.stored_fields.get("stream")
     return is_same_stream and line.time_ms - above.time_ms <= SAME_ERROR_MS

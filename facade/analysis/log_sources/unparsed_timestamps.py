@@ -63,14 +63,18 @@ def draft_for_field(unread: UnreadTimes) -> FormatDescription | None:
 
     If several layouts do, the one that dates the newest line closest to its stored time is chosen.
     """
-    distances = []
+    candidates = []
 
     # The layout "" leaves the value to the built-in parsing of timestamps.
     for layout in ("", *layouts_for(unread.example)):
         description = FormatDescription(time=layout, time_field=unread.field)
         if times_ns := times_by(CompiledFormat("draft", description), unread):
-            distances.append((abs(unread.lines[0].time_ms * NS_PER_MS - times_ns[0]), description))
-    return min(distances, key=lambda pair: pair[0])[1] if distances else None
+            distance_ns = abs(unread.lines[0].time_ms * NS_PER_MS - times_ns[0])
+            candidates.append((distance_ns, description))
+    if not candidates:
+        return None
+    _, closest = min(candidates, key=lambda candidate: candidate[0])
+    return closest
 
 
 def times_by(line_format: CompiledFormat, unread: UnreadTimes) -> list[int]:
@@ -99,5 +103,6 @@ def _starts_with_time(line: SampledLine) -> bool:
 
 
 def _is_time(value: object) -> bool:
+    """Check whether a field's value looks like a time: a time of day, a date with a time, or a Unix timestamp."""
     text = str(value)
     return len(text) <= VALUE_CHARACTERS and bool(_CLOCK.search(text) or _EPOCH.fullmatch(text) or layouts_for(text))

@@ -149,6 +149,10 @@ def is_refusal(kind: LineSeries) -> bool:
 
 
 def _says_client_was_rejected(kind: LineSeries, text: str) -> bool:
+    """Check whether `text`, from a line of `kind`, is a server's report that it has turned a client away.
+
+    SSH clients describe a broken connection in the same words as servers, so those words count only from a server.
+    """
     if _CLIENT_REJECTED.search(text):
         return True
     return bool(_BROKEN_SSH.search(text) and _SSH_SERVER.search(f"{kind.service} {text}"))
@@ -156,9 +160,11 @@ def _says_client_was_rejected(kind: LineSeries, text: str) -> bool:
 
 def _is_scanner_request(request: Request, finding: Deviation, service: ServiceSeries, timeline: Timeline) -> bool:
     """Check whether a finding about failed requests comes from scanners, and not from a route that has broken."""
+    # A refused request is a scanner's, unless the same request used to succeed and no longer does.
     if is_refusal(finding.series):
         return not _has_ceased_to_work(_successes_of(request, service), finding, timeline)
-    # Some servers answer a scanner with a 5xx.
+
+    # Some servers answer a scanner with a 5xx. That needs a typical probe, which has not been seen to succeed.
     return merging_url_paths.is_probe(request) and not _successes_of(request, service).steps
 
 

@@ -30,16 +30,17 @@ def is_due_to(
         if not is_excluded(kind):
             remaining += [part for part in kind.members or [kind] if not is_excluded(part)]
 
-    # If nothing was excluded, the finding stands.
-    if len(remaining) == sum(len(kind.members or [kind]) for kind in kinds):
+    is_nothing_excluded = len(remaining) == sum(len(kind.members or [kind]) for kind in kinds)
+    if is_nothing_excluded:
         return False
 
     # Judge the sum of the remaining kinds in the way that the finding was made.
     rest = replace(series, steps=sum_steps(part.steps for part in remaining))
-    # Kinds are not counted per host, so the detector cannot run again. Instead, check whether the excluded kinds
-    # usually make up most of the service's lines.
+    # For a finding about one host, the detector cannot run again, because kinds are not counted per host. Instead,
+    # check whether the excluded kinds usually make up most of the service's lines.
     if series.host is not None:
         return 2 * rest.total(*timeline.history) < service.total.total(*timeline.history)
+    # Any finding disappears if no kind remains. For a missed run of a scheduled job, that is the only test.
     if finding.is_missed_run or not remaining:
         return not remaining
     if finding.is_fall:

@@ -30,7 +30,7 @@ def attach_rare_lines(rows: Sequence[Deviation], kinds: Sequence[LineSeries], ti
     observed_ms = min(periods_ms, timeline.range.end_ms - oldest_ms)
 
     # A kind's rarity is measured by the number of steps (time buckets) in which it has lines.
-    steps = {kind: sum(len(active.lines) for active in kind.steps.values()) for kind in paced(kinds)}
+    step_counts = {kind: sum(len(active.lines) for active in kind.steps.values()) for kind in paced(kinds)}
     actions = list(filter(rare_lines.is_action, paced(kinds)))
 
     for line in candidates[:MAX_CANDIDATES]:
@@ -38,8 +38,8 @@ def attach_rare_lines(rows: Sequence[Deviation], kinds: Sequence[LineSeries], ti
         # deployment, is compared only with other actions, and not with every seldom visited page.
         rivals = actions if rare_lines.is_action(line.series) else kinds
 
-        most_steps = max(2 * steps[line.series], rare_lines.MAX_RARE_STEPS)
-        similarly_rare = (kind for kind in paced(rivals) if steps[kind] <= most_steps)
+        most_steps = max(2 * step_counts[line.series], rare_lines.MAX_RARE_STEPS)
+        similarly_rare = (kind for kind in paced(rivals) if step_counts[kind] <= most_steps)
         moments = _other_moments(similarly_rare, line.began_ms)
         # The line counts too, or it would be surprising wherever it stood in a short log.
         _attach_to_first_close_row(line, rows, rate_per_ms=(moments + 1) / observed_ms)
@@ -48,7 +48,11 @@ def attach_rare_lines(rows: Sequence[Deviation], kinds: Sequence[LineSeries], ti
 
 
 def _other_moments(kinds: Iterable[LineSeries], excluded_ms: int) -> int:
-    """Count the moments (intervals of MIN_LEAD_MS) at which any of `kinds` occurred, except around `excluded_ms`."""
+    """Count the distinct moments at which any of `kinds` occurred, apart from those close to `excluded_ms`.
+
+    A *moment* is an interval of MIN_LEAD_MS, so a burst of lines counts once. Only the first line of each step (time
+    bucket) is considered.
+    """
     moments = set[int]()
     for kind in kinds:
         for active in kind.steps.values():

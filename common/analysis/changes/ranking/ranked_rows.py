@@ -100,6 +100,7 @@ def rank(
     reported = {finding.series for finding in findings}
 
     def may_be_trigger(kind: LineSeries) -> bool:
+        """Check whether a kind of message may be shown as an event that preceded a finding."""
         if kind in reported or kind.service in threefold_services:
             return False
         return not is_ignored_kind(kind) and not internet_noise.is_refusal(kind)
@@ -116,10 +117,13 @@ def _demote_noise(
     postgresql_lines: Mapping[Deviation, int],
     paced: Paced,
 ) -> list[Deviation]:
-    """Set `is_minor` on the findings that are only noise, and return all except the missed runs of no real job.
+    """Set `is_minor` on the findings that are only noise, and return the findings that stay in the report.
 
-    `contexts` has each service's series and timeline, and `texts` an example line of some findings. `postgresql_lines`
-    has the unusual lines of a PostgreSQL error across all statements that caused it; 0 means its usual rate.
+    Only one sort of finding is dropped: a missed run of something that turns out not to be a scheduled job.
+
+    `contexts` has each service's series and timeline, and `texts` an example line of some findings. For a finding about
+    a PostgreSQL error, `postgresql_lines` has the number of its unusual lines across all statements that caused it; 0
+    means that the error occurs at its usual rate.
     """
     kept = []
     examined = set(_select_across_services(findings, MAX_EXAMINED))
@@ -148,9 +152,11 @@ def _demote_noise(
 
 
 def _sort_key(finding: Deviation) -> tuple[float, ...]:
-    # A whole service comes before its hosts and kinds, if they have lost as many lines.
-    series = finding.series
-    return (not finding.is_important, -seriousness(finding), series.key is not None, series.host is not None)
+    """Sort important findings first, and then the more serious. In a tie, a service precedes its hosts and kinds."""
+    is_unimportant = not finding.is_important
+    is_about_one_kind = finding.series.key is not None
+    is_about_one_host = finding.series.host is not None
+    return (is_unimportant, -seriousness(finding), is_about_one_kind, is_about_one_host)  # False sorts before True.
 
 
 def _postgresql_lines(
@@ -198,13 +204,16 @@ def _select_across_services(findings: Sequence[Deviation], limit: int) -> list[D
 
     The first finding is always kept. Then important findings are preferred, taken from each service in turn.
     """
-    # A finding's sort key is: not the first, not important, and the number of earlier findings of its service.
-    taken = Counter[str | None]()
-    turns = {}
+    count_by_service = Counter[str | None]()
+    priorities = {}  # The lowest are chosen.
     for finding in findings:
-        turns[finding] = (finding is not findings[0], not finding.is_important, taken[finding.series.service])
-        taken[finding.series.service] += 1
-    chosen = set(sorted(findings, key=turns.__getitem__)[:limit])
+        first_rank = 0 if finding is findings[0] else 1
+        importance_rank = 0 if finding.is_important else 1
+        position_in_service = count_by_service[finding.series.service]
+        priorities[finding] = (first_rank, importance_rank, position_in_service)
+        count_by_service[finding.series.service] += 1
+
+    chosen = set(sorted(findings, key=priorities.__getitem__)[:limit])
     return [finding for finding in findings if finding in chosen]
 
 
@@ -228,17 +237,18 @@ def _group_into_rows(findings: Sequence[Deviation], step_ms: int, paced: Paced) 
     """Group ordered findings into rows, and merge the rows of falls that overlap in time into the first of them.
 
     Falls of one service are always merged. Falls of different services are merged only if at least LULL_SERVICES
-    services fell at about the same time, which suggests a general drop in traffic.
+    services fell at about the same time, which suggests a general drop in traffic. A row is its first finding, with
+    the rest in `others`. `step_ms` is the length of the time buckets in which lines were counted.
     """
     grouped = rows.group_in_order(findings, step_ms, paced)
     falls = [row for row in grouped if row.is_fall and not row.is_missed_run]
     absorbed = set[Deviation]()
-    for number, row in enumerate(paced(falls[: rows.COMPARED_ROWS]), 1):
+    for next_index, row in enumerate(paced(falls[: rows.COMPARED_ROWS]), 1):
         if row in absorbed:
             continue
 
         # Find the later falls that overlap this one, and the services among them that began at about the same time.
-        overlapping = [fall for fall in falls[number:] if fall not in absorbed and fall.overlaps(row)]
+        overlapping = [fall for fall in falls[next_index:] if fall not in absorbed and fall.overlaps(row)]
         services = {row.series.service} | {
             fall.series.service
             for fall in overlapping
@@ -246,7 +256,7 @@ def _group_into_rows(findings: Sequence[Deviation], step_ms: int, paced: Paced) 
         }
         if len(services) < LULL_SERVICES:
             services = {row.series.service}
-        lull = [fall for fall in overlapping if fall.series.service in services]
-        row.others = [*lull, *row.others, *(other for fall in lull for other in fall.others)]
-        absorbed.update(lull)
+        merged_falls = [fall for fall in overlapping if fall.series.service in services]
+        row.others = [*merged_falls, *row.others, *(other for fall in merged_falls for other in fall.others)]
+        absorbed.update(merged_falls)
     return [row for row in grouped if row not in absorbed]

@@ -78,7 +78,10 @@ class TraceSection:
         self.message = "\n".join(lines).rstrip()
 
     def read_as(self, language_name: str) -> Raised:
-        """Let the reader of a language find the exception in this section's lines, as it does for a kind."""
+        """Parse this section's lines by the rules of a language, and return the exception that they name.
+
+        This is the parser that classifies errors. It is given at most LINE_CHARACTERS of each line.
+        """
         language = LANGUAGES[language_name]
         shorten = language.shorten or (lambda line, characters: line[:characters])
         lines = "\n".join([*self.head, *(frame.text for frame in self.frames)]).split("\n")
@@ -86,12 +89,16 @@ class TraceSection:
         return language.read([line.rstrip() for line in lines])
 
     def presented(self) -> RaisedException:
+        """Convert this section to its form in a response. Its text consists of the lines above and below the frames."""
         text = "\n".join([*self.head, *self.tail]).strip("\n")
         return RaisedException(self.type, self.message, self.frames, text)
 
 
 def frame_of(path: str | None, function: str | None, line: str | int | None, text: str, language: str) -> StackFrame:
-    """Build a frame, and decide by the same rules as for a kind whether it is the application's."""
+    """Build a frame from its parts. `line` is its line number, and `text` is the frame as it was printed.
+
+    Whether it is the application's own code is decided by the same rules that classify errors.
+    """
     in_app = is_of_application(Frame(path or "", function or ""), language)
     return StackFrame(path or None, function or None, None if line is None else int(line), in_app, text)
 

@@ -66,7 +66,10 @@ def stack_of(text: str, fields: Mapping[str, object]) -> StackTraceBody | None:
     # Complete the root's type and message from that cause, because Go's loggers, for example, keep them apart from the
     # frames. A section with a type prefers its own message, and one without prefers that of the cause.
     if cause and root.type in ("", cause.type):
-        root.message = (root.message or cause.message) if root.type else (cause.message or root.message)
+        if root.type:
+            root.message = root.message or cause.message
+        else:
+            root.message = cause.message or root.message
         root.type = cause.type
     return StackTraceBody(
         language=next((trace.language for trace in traces if trace.language), None) or _language_of(sections),
@@ -120,7 +123,8 @@ def _printed_trace(values: dict[str, str]) -> _Trace | None:
         if root_cause_exception.has_clue(text) and (trace := escaped_newlines.trace_in(text))
     ]
     if found:
-        name, (raised, text) = min(found, key=lambda candidate: not candidate[1][0].type)
+        with_type = [(name, (raised, text)) for name, (raised, text) in found if raised.type]
+        name, (raised, text) = (with_type or found)[0]
         sections = json_array_traces.sections_of(text, raised) or parse_printed_traces.sections_of(text, raised)
         return _Trace(name, text, raised.language, sections)
 
@@ -133,7 +137,7 @@ def _printed_trace(values: dict[str, str]) -> _Trace | None:
 
 
 def _language_of(sections: list[TraceSection]) -> str | None:
-    """Tell the language of frames that were not printed by the extension of a file."""
+    """Guess the language of a trace from the file extensions in its frames. Return None if none is known."""
     paths = (frame.path for section in sections for frame in section.frames if frame.path)
     names = (name for path in paths for name, language in LANGUAGES.items() if path.endswith(language.extensions))
     return next(names, None)

@@ -77,8 +77,11 @@ def _frame(item: Any) -> StackFrame:
     function = ".".join(filter(None, (_first_value(item, _CLASS_NAMES), _first_value(item, _FUNCTION_NAMES))))
     line = _first_value(item, _LINE_NAMES)
     is_line_number = re.fullmatch(LINE_NUMBER, line)
-    return frame_of(path, function, line if is_line_number else None, text, "") if path or function else remark(text)
+    if not path and not function:
+        return remark(text)
+    return frame_of(path, function, line if is_line_number else None, text, language="")
 
 
 def _first_value(item: dict[str, object], names: tuple[str, ...]) -> str:
+    """Return as text the first string or integer that `item` has under one of `names`, or an empty text."""
     return next((str(value) for value in map(item.get, names) if isinstance(value, str | int)), "")

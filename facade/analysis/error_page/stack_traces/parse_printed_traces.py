@@ -131,9 +131,10 @@ _JAVA_SUPPRESSED = lazy_regex(r"(\s++)Suppressed: ")
 
 
 def _java(lines: list[str]) -> list[TraceSection]:
-    """The JVM prints each exception above its frames, and its cause below them. Logback can reverse that order.
+    """Divide a Java stack trace into one section for each exception, with the root cause first.
 
-    A suppressed exception is no cause, so its lines stay with the exception that has suppressed it.
+    The JVM prints each exception above its frames, and its cause below them. Logback can reverse that order, and then
+    writes "Wrapped by". A suppressed exception is not a cause, so its lines stay with the one that has suppressed it.
     """
     sections = [TraceSection()]
     is_root_first = False
@@ -182,36 +183,38 @@ _DOTNET_BEFORE_CAUSE = lazy_regex(r"(?<=\S)(?= ---> )")  # .NET Framework prints
 
 
 def _dotnet(lines: list[str]) -> list[TraceSection]:
-    """.NET prints all messages first, with the root cause last, and then the frames, with those of that cause first.
+    """Divide a .NET stack trace into one section for each exception, with the root cause first.
+
+    .NET prints all messages first, with the root cause last, and then the frames, with those of that cause first.
 
     The further members of an AggregateException follow all of that. They stay with it as text.
     """
     sections = [TraceSection()]
-    index = None  # of the section whose frames are being printed; None until the first frame
+    section_index = None  # the section whose frames are being printed; None until the first frame
     for number, line in enumerate(lines):
         frame = frame_in(line, [_DOTNET_FRAME], "dotnet")
         ends_inner = "--- End of inner exception" in line
 
         # Before the first frame come the messages. Each ` ---> ` begins a cause, even in the middle of a line.
-        if index is None and not (frame or ends_inner):
+        if section_index is None and not (frame or ends_inner):
             for piece in _DOTNET_BEFORE_CAUSE.split(line):
                 if _DOTNET_CAUSE.match(piece):
                     sections.append(TraceSection())
                 sections[-1].add_line(piece)
             continue
-        if index is None:
-            index = len(sections) - 1
+        if section_index is None:
+            section_index = len(sections) - 1
         if frame:
-            sections[index].add_frame(frame)
-        elif _DOTNET_CAUSE.match(line) and index == 0:
+            sections[section_index].add_frame(frame)
+        elif _DOTNET_CAUSE.match(line) and section_index == 0:
             # A ` ---> ` below the outermost frames begins the further members of an AggregateException.
             sections[0].tail += lines[number:]
             break
         else:
-            sections[index].tail.append(line)
+            sections[section_index].tail.append(line)
             # The frames that follow belong to the next outer exception.
             if ends_inner:
-                index = max(index - 1, 0)
+                section_index = max(section_index - 1, 0)
     _name_causes(sections, "dotnet", _DOTNET_CAUSE)
     return sections[::-1]
 
@@ -231,7 +234,10 @@ _NODE_BEFORE_CAUSE = lazy_regex(rf"{_NODE_CAUSE.pattern}|\s++(?:(?:\[\w++\]|[a-z
 
 
 def _node(lines: list[str]) -> list[TraceSection]:
-    """Node.js prints each error above its frames, and its cause among the properties below them."""
+    """Divide a Node.js stack trace into one section for each exception, with the root cause first.
+
+    Node.js prints each error above its frames, and its cause among the properties below them.
+    """
     frames = [frame_in(line, _NODE_FRAMES, "node") for line in lines]
     sections = [TraceSection()]
     for line, frame, frame_below in zip(lines, frames, [*frames[1:], None], strict=True):
@@ -254,7 +260,9 @@ _GO_FURTHER_PANIC = "\tpanic: "
 
 
 def _go(lines: list[str]) -> list[TraceSection]:
-    """Go prints the panic, and then two lines for each frame of the goroutine that failed. Other goroutines stay text.
+    """Divide a Go stack trace into one section for each exception, with the root cause first.
+
+    Go prints the panic, and then two lines for each frame of the goroutine that failed. Other goroutines stay text.
 
     A panic during a deferred call follows the first one. The package pkg/errors prints each wrapping message with a
     stack of its own, below those of its cause.
@@ -351,7 +359,9 @@ _PHP_BEFORE_PREVIOUS = lazy_regex(r"(?<=.)(?=\[previous exception\])")  # Monolo
 
 
 def _php(lines: list[str]) -> list[TraceSection]:
-    """PHP prints the root cause first, and "Next" before each later exception. Monolog prints the root cause last.
+    """Divide a PHP stack trace into one section for each exception, with the root cause first.
+
+    PHP prints the root cause first, and "Next" before each later exception. Monolog prints the root cause last.
 
     A line such as `#0 cart.php(5): pay()` says where `pay` was called. So it gives its function to the previous frame,
     which is the place inside `pay`, and starts the frame of the caller.
@@ -390,7 +400,7 @@ def _php(lines: list[str]) -> list[TraceSection]:
 
 
 def _start_php_frames(section: TraceSection) -> None:
-    """Add the frame in which an exception was thrown. Its place stands behind the message."""
+    """Add the first frame of a PHP exception, the place at which it was thrown. PHP prints that after the message."""
     for line in reversed(section.head):
         # The place, such as `in /app/cart.php:12`, is the last one in the line. Of a huge line, search only the end.
         end = line[-LINE_CHARACTERS:] if len(line) > 10 * LINE_CHARACTERS else line
@@ -408,24 +418,27 @@ _RUST_TITLE = "stack backtrace:"
 
 
 def _rust(lines: list[str]) -> list[TraceSection]:
-    """Rust prints a panic with its place, and perhaps a backtrace. The library anyhow lists the causes before that."""
+    """Divide a Rust panic or error into one section for each exception, with the root cause first.
+
+    Rust prints a panic with its place, and perhaps a backtrace. The library anyhow lists the causes before that.
+    """
     section = TraceSection()
     is_in_backtrace = False
     for line in lines:
-        start = line[:LINE_CHARACTERS].rstrip()
-        if is_in_backtrace and (call := _RUST_CALL.match(start)):
+        truncated = line[:LINE_CHARACTERS].rstrip()
+        if is_in_backtrace and (call := _RUST_CALL.match(truncated)):
             # A line such as `3: shop::pay` begins a frame. The parser that classifies errors drops the functions of the
             # standard library and of well-known crates, so a frame that it keeps is the application's.
-            in_app = bool(LANGUAGES["rust"].read([_RUST_TITLE, start]).frames)
+            in_app = bool(LANGUAGES["rust"].read([_RUST_TITLE, truncated]).frames)
             section.add_frame(StackFrame(None, call["function"], None, in_app, line))
-        elif section.frames and not section.tail and (place := _RUST_PLACE.match(start)):
+        elif section.frames and not section.tail and (place := _RUST_PLACE.match(truncated)):
             # A line such as `at src/cart.rs:12` gives the place of the frame above it.
             inner = section.frames.pop()
             frame = frame_of(place["path"], inner.function, place["line"], f"{inner.text}\n{line}", "rust")
             section.frames.append(replace(frame, in_app=frame.in_app and inner.in_app))
         else:
             section.add_line(line)
-            is_in_backtrace |= start.lower() == _RUST_TITLE
+            is_in_backtrace |= truncated.lower() == _RUST_TITLE
     section.name(section.read_as("rust"), until="^note: |^[Ss]tack backtrace:|^$")
 
     panics = (_RUST_PANIC_PLACE.search(line[:LINE_CHARACTERS]) for line in section.head)
@@ -438,9 +451,9 @@ def _rust(lines: list[str]) -> list[TraceSection]:
 
     # anyhow prints the outermost message, and then its causes down to the root. `section` already has the root cause
     # and the frames, so add a section for each of the other messages, from the inside out.
-    title = section.head.index("Caused by:")
-    outermost = LANGUAGES["rust"].read([line[:LINE_CHARACTERS] for line in section.head[:title]]).message
-    causes = [line[cause.end() :] for line in section.head[title:] if (cause := _RUST_CAUSE.match(line))]
+    caused_by_index = section.head.index("Caused by:")
+    outermost = LANGUAGES["rust"].read([line[:LINE_CHARACTERS] for line in section.head[:caused_by_index]]).message
+    causes = [line[cause.end() :] for line in section.head[caused_by_index:] if (cause := _RUST_CAUSE.match(line))]
     return [section, *(TraceSection(section.type, message) for message in reversed([outermost, *causes][:-1]))]
 
 
@@ -453,7 +466,9 @@ _ELIXIR_ERROR = lazy_regex(r"(?<!\S)\*\* \(")
 
 
 def _elixir(lines: list[str]) -> list[TraceSection]:
-    """Elixir prints the exception above its frames. An exit is followed by its reason, which is its cause.
+    """Divide an Elixir stack trace into one section for each exception, with the root cause first.
+
+    Elixir prints the exception above its frames. An exit is followed by its reason, which is its cause.
 
     The details of a process that has ended, including the frames of its client, stay text.
     """
