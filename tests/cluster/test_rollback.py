@@ -29,7 +29,7 @@ from tests.support.history import WAIT_S, wait_until
 from tests.support.nodes.runs import divided_sets
 from tests.support.receiver import Receiver
 from tests.support.served import Foreground, wait_until_in_sync
-from tests.support.versions import PREVIOUS, RELEASE_0_8, checkout_of
+from tests.support.versions import PREVIOUS, checkout_of
 
 pytestmark = pytest.mark.needs("git")
 
@@ -155,8 +155,8 @@ def test_a_single_host_rolls_back_with_all_that_this_release_has_stored(host, tm
         wait_until(lambda: host.reported(f"{label}-muted") == host.reported(f"{label}-any") >= matches)  # noqa: B023
 
 
-def test_a_token_with_the_scope_edit_only_reads_after_a_rollback(host, tmp_path):
-    """That holds in the file and in the cluster. Revocations by either release hold, and an upgrade restores `edit`."""
+def test_a_token_with_the_scope_edit_outlives_a_rollback(host, tmp_path):
+    """That holds in the file and in the cluster, and so do the revocations by either release."""
     secrets = {}
 
     def rights():
@@ -185,7 +185,7 @@ def test_a_token_with_the_scope_edit_only_reads_after_a_rollback(host, tmp_path)
     assert 0 == host.running.stop()
     host.start(checkout_of(PREVIOUS, tmp_path), "rolled-back")
     host.call("DELETE", "/v1/tokens/cluster-revoked")
-    assert {"file": (200, 403), "cluster": (200, 403), **revoked} == rights()
+    assert {"file": (200, 200), "cluster": (200, 200), **revoked} == rights()
     assert 400 == host.request("GET", "/v1/messages", token=secrets["cluster"], topic="default").status
 
     assert 0 == host.running.stop()
@@ -210,7 +210,7 @@ def test_release_0_8_keeps_dsn_keys_but_never_takes_one_for_a_token(host, tmp_pa
     keys, tokens = host.call("GET", "/v1/dsn-keys"), host.call("GET", "/v1/tokens")
 
     assert 0 == host.running.stop()
-    host.start(checkout_of(RELEASE_0_8, tmp_path), "rolled-back")
+    host.start(checkout_of(PREVIOUS, tmp_path), "rolled-back")
     assert tokens == host.call("GET", "/v1/tokens")
     for dsn in dsns.values():
         assert 401 == host.request("POST", "/v1/messages", {"msg": "forged"}, token=dsn.username).status
@@ -248,7 +248,7 @@ def test_the_counts_of_declined_items_outlive_a_rollback_and_a_restore(host, tmp
     wait_until(is_saved)
 
     assert 0 == host.running.stop()
-    host.start(checkout_of(RELEASE_0_8, tmp_path), "rolled-back")
+    host.start(checkout_of(PREVIOUS, tmp_path), "rolled-back")
     assert [] == host.call("GET", "/v1/messages")["messages"]
     host.run("cluster", "compact", "--data", host.data)
     assert 0 == host.running.stop()
@@ -333,7 +333,7 @@ def test_release_0_8_neither_widens_nor_deletes_a_narrow_mark(host, tmp_path):
     assert {"disk full": 1, "job mail is stuck": 2} == open_kinds()
 
     assert 0 == host.running.stop()
-    host.start(checkout_of(RELEASE_0_8, tmp_path), "rolled-back")
+    host.start(checkout_of(PREVIOUS, tmp_path), "rolled-back")
     assert [plain["id"]] == [listed["id"] for listed in host.call("GET", "/v1/marks")["marks"]]
     assert dict.fromkeys(texts[1:], 2) == open_kinds()
     for _ in range(60):  # These large entries replace each other, so their topic is compacted.
@@ -365,7 +365,7 @@ def test_the_update_of_a_rule_of_setup_keeps_its_memory_and_its_mutes_and_outliv
         return [(sent["values"]["record_kind"], sent["group"].get("@record(environment)")) for sent in notifications]
 
     previous, current = settings_of(*PREVIOUS_RULES["new-errors"]), settings_of(SETUP_RULES["new-errors"], "")
-    release = checkout_of(RELEASE_0_8, tmp_path)
+    release = checkout_of(PREVIOUS, tmp_path)
     host.start(release, "old")
     host.call("PUT", "/v1/alerts/new-errors", previous | {"notify": "ops"})
     erased = fail("checksum mismatch", "production")
@@ -403,7 +403,7 @@ def test_a_status_rule_outlives_a_rollback_and_stops_no_other_rule(host, tmp_pat
     assert "delete it from the folder set-aside" in host.notifications("health")[0]["values"]["remedy"]
     assert 0 == host.running.stop()
 
-    host.start(checkout_of(RELEASE_0_8, tmp_path), "rolled-back")
+    host.start(checkout_of(PREVIOUS, tmp_path), "rolled-back")
     host.call("POST", "/v1/messages", [{"msg": "wake up", "fields": {"event": "paged"}}])
     wait_until(lambda: host.notifications("paged"))
     host.call("POST", "/v1/alerts/health/mute", {"for": "2h"})  # This copies the rule.

@@ -15,8 +15,9 @@ RELEASES = {
     "0.5.0": "658bf219",
     "0.6.0": "8aca96bf",
     "0.7.0": "5939ea74",
+    "0.8.0": "1cf41a83",
 }
-CURRENT = "0.8.0"  # the working tree; the changelog calls it "Unreleased" until its release
+CURRENT = "0.9.0"  # the working tree; the changelog calls it "Unreleased" until its release
 RESTART = "restart"  # the line of a case that stops and starts the cluster
 VERSIONS = (*RELEASES, CURRENT)
 FOLDER = Path(__file__).parent / "scenarios"

@@ -12,8 +12,8 @@ from tests.replay.player import play, release_checkout
 from tests.replay.scenario import CURRENT, RELEASES, SCENARIOS, VERSIONS, read_answers, read_cases
 
 UPGRADES = {
-    "rules": ["0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0"],
-    "collected": ["0.4.0", "0.6.0", "0.7.0"],
+    "rules": ["0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0"],
+    "collected": ["0.4.0", "0.6.0", "0.8.0"],
     "logql": ["0.5.0"],
 }
 CHANGELOG = {

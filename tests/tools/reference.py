@@ -67,7 +67,7 @@ list that a record has. Nothing is stored for them, so they also work for old re
 works: in filters, counts, tables, live streams, drops, and the queries, `--by` and titles of rules.
 
 - **In a filter, put spaces around the operator**, or the term is a word to search for. A server of 0.8.0 refuses such a
-  filter; see [upgrades](../operate/upgrade.md#derived-values).
+  filter; see [upgrades](../operate/upgrade.md#while-both-releases-run).
 - They come from the stored fields, and not from those that a stage such as `extract` or `format` makes.
 - A field is not usable if it is blank, an array, `-`, `""`, `null`, `nil`, `<nil>`, `none`, `(none)`, `undefined`,
   `unknown`, `n/a`, `true` or `false`, in any case.

@@ -6,12 +6,10 @@ import time
 from functools import partial
 
 import pytest
-import urllib3
 from msgspec.structs import replace
 
 from common import ids
 from common.protocol.requests_and_replies import UPGRADE_ADVICE
-from common.security import tokens
 from common.security.tokens import digest_of
 from tests.support.clusters import another_facade, compact_all, up_until_killed
 from tests.support.commands import run
@@ -20,11 +18,11 @@ from tests.support.http_client import client
 from tests.support.receiver import Receiver
 from tests.support.s3 import s3_mock
 from tests.support.shipper import DAY_S, HOUR_S, Consumer, Shipper, between
-from tests.support.versions import PREVIOUS, RELEASE_0_8, checkout_of, start_unready
+from tests.support.versions import PREVIOUS, checkout_of, start_unready
 
 pytestmark = pytest.mark.needs("git")
 
-OUTDATED = "8aca96bf"  # 0.6.0, whose frames are the same as ours
+OUTDATED = "5939ea74"  # 0.7.0, whose frames are the same as ours
 SWITCHES = (  # the processes that change their release before each comparison; the second time, they go back
     (),
     ("messages-1", "logging-1"),
@@ -232,30 +230,9 @@ def ship_incident(shipper, start_s):
         shipper.ship(shipper.records([start_s + 1_800], service="shop", log=text, level="error"))
 
 
-def test_an_old_server_takes_an_editor_for_a_reader_until_a_new_one_revokes_it(tmp_path):
-    tokens.write(tmp_path / "tokens.toml", [tokens.Token("admin", (tokens.Scope.ADMIN,), digest_of("admin"))])
-
-    def status(address, token, method, path, document=None):
-        headers = {"Authorization": f"Bearer {token}"}
-        return urllib3.request(method, f"http://{address}{path}", json=document, headers=headers, timeout=60).status
-
-    cluster = HistoryCluster(tmp_path, nodes=1)
-    cluster.path.write_text(f'{cluster.path.read_text()}[security]\ntokens = "tokens.toml"\n')
-    cluster.checkouts = dict.fromkeys([spec.name for spec in cluster.specs], checkout_of(PREVIOUS, tmp_path))
-    with up_until_killed(cluster), another_facade(cluster, tmp_path) as new:
-        old = cluster.settings.facade.address
-        assert 201 == status(new, "admin", "PUT", "/v1/tokens/ada", {"scopes": ["edit"], "sha256": digest_of("ada")})
-        assert 200 == status(old, "ada", "GET", "/v1/alerts")
-        assert 403 == status(old, "ada", "DELETE", "/v1/alerts/missing")
-        assert 404 == status(new, "ada", "DELETE", "/v1/alerts/missing")
-
-        assert 200 == status(new, "admin", "DELETE", "/v1/tokens/ada")
-        assert [401, 401] == [status(address, "ada", "GET", "/v1/alerts") for address in (old, new)]
-
-
 def test_a_node_of_0_8_refuses_derived_values_and_errors_are_listed_without_them(tmp_path):
     """That node would take `@record(release)` for an absent field, and answer that nothing matches."""
-    checkout = checkout_of(RELEASE_0_8, tmp_path)
+    checkout = checkout_of(PREVIOUS, tmp_path)
     with history_cluster(tmp_path, nodes=1, checkout=checkout) as cluster, another_facade(cluster, tmp_path) as address:
         new = through(cluster, address)
         fields = {"level": "error", "service": "shop", "release": "1.4.2"}

@@ -1,4 +1,4 @@
-"""What each earlier release has stored opens after a full stop. chaos/test_upgrade.py has the archive of 0.7.0."""
+"""What each earlier release has stored opens after a full stop."""
 
 import contextlib
 import json
@@ -25,7 +25,7 @@ pytestmark = pytest.mark.needs("git")
 TEXTS = ["first", "zweite Zeile\nÄÖß 😀", "last"]
 
 
-@pytest.mark.parametrize("release", ["4a33425", "7f07e3c2", "02387516", "658bf219", "8aca96bf", "5939ea74"])
+@pytest.mark.parametrize("release", ["4a33425", "7f07e3c2", "02387516", "658bf219", "8aca96bf", "5939ea74", "1cf41a83"])
 def test_the_segments_backups_and_buckets_of_a_release_open_whole(tmp_path, release):
     """Keys are still replayed and erased messages stay erased, also after this version has added to the data."""
     with s3_mock() as s3, s3.in_environment():

@@ -87,7 +87,7 @@ def test_their_commands_show_the_cluster(run, host):
         assert all(node in table for node in host.settings.service_ips.logging_service)
 
 
-@pytest.mark.parametrize("checkout", ["02387516", "8aca96bf", "5939ea74"], indirect=True)
+@pytest.mark.parametrize("checkout", ["02387516", "8aca96bf", "5939ea74", "1cf41a83"], indirect=True)
 def test_their_collectors_store_each_line_once(run, tmp_path):
     """Unlike a node, a collector may be older than the previous release."""
     word, file = uuid.uuid4().hex, tmp_path / "shop.log"
