@@ -4,8 +4,8 @@ Only the hashes of tokens are stored. They come from two places: a host's token 
 and *entries* in the log, which add or revoke a token for the whole cluster. A *limited* token may use only some topics,
 and the *position key* seals the read positions that such a token gets.
 
-Release 0.7.0 refuses an unknown scope, and an unknown key in a token or a token file. So `edit` is stored as `read`,
-with a flag that 0.7.0 ignores: a comment in the file, and `may_edit` in an entry of the cluster.
+An entry stores the scope `edit` as `read` with the flag `may_edit`. Release 0.8.0 wrote token files in the same way,
+with the flag in a comment, so that form is still read.
 """
 
 import enum
@@ -95,12 +95,16 @@ class Token(Struct, frozen=True, forbid_unknown_fields=True):
         return Scope.EDIT in self.scopes
 
     def as_reader(self) -> "Token":
-        """The token as it is stored, with `read` in place of `edit`."""
+        """The token as an entry stores it, with `read` in place of `edit`."""
         return self._with_scope_replaced(Scope.EDIT, Scope.READ)
 
     def as_editor(self) -> "Token":
         """The token with `edit` in place of `read`."""
         return self._with_scope_replaced(Scope.READ, Scope.EDIT)
+
+    def without_redundant_scopes(self) -> "Token":
+        """The token without repeated scopes, and without `read` if it has `edit`, which includes that."""
+        return self.as_editor() if self.has_edit else self.as_reader()
 
     def _with_scope_replaced(self, old: Scope, new: Scope) -> "Token":
         scopes = (new if scope is old else scope for scope in self.scopes)
@@ -238,7 +242,7 @@ def load(file: Path) -> TokenFile:
     if len({token.name for token in content.token}) < len(content.token):
         raise ConfigError(f"{file}: two tokens have the same name")
 
-    # Version 0.7.0 refuses the scope `edit`. So the file has `read` instead, and a comment with the token's hash.
+    # Release 0.8.0 wrote the scope `edit` as `read`, with a comment that has the token's hash.
     editors = set(_EDIT_IN_COMMENT.findall(text))
     tokens = tuple(token.as_editor() if token.sha256 in editors else token for token in content.token)
     return replace(content, token=tokens)
@@ -259,10 +263,8 @@ def write(file: Path, tokens: Sequence[Token], position_key: str = "") -> None:
 
 def _table_of(token: Token) -> str:
     """Format a token as a `[[token]]` table of the file."""
-    scopes = json.dumps(token.as_reader().scopes)
+    scopes = json.dumps(token.without_redundant_scopes().scopes)
     table = f'[[token]]\nname = "{token.name}"\nscopes = {scopes}\nsha256 = "{token.sha256}"\n'
     if token.topics:
         table += f"topics = {json.dumps(token.topics)}\n"
-    if token.has_edit:
-        table += f'# may_edit = "{token.sha256}" (this comment turns read into edit)\n'
     return table

@@ -128,9 +128,9 @@ def _new_token(services: Services, request: falcon.Request, name: str) -> Token:
         if topic not in map(shown_name, services.topics):
             raise RequestError(f"the topic {topic[:80]!r} is not declared: add it to [topics] first")
     token = Token(name, body.scopes, body.sha256.strip(), body.topics)
-    # `edit` includes `read`, so both calls only remove redundant and repeated scopes. That makes the token equal to the
-    # one that is read back from the log, which is how a repeated request is recognised.
-    return token.as_editor() if token.has_edit else token.as_reader()
+    # This makes the token equal to the one that is read back from the log, which is how a repeated request is
+    # recognised.
+    return token.without_redundant_scopes()
 
 
 def _respond_when_effective(services: Services, cluster: ClusterTokens, response: falcon.Response, name: str) -> None:

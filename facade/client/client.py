@@ -16,7 +16,7 @@ from common import ids
 from common.client.discovery import LOGGING, MESSAGES, ReplyType
 from common.client.log_client import RetryPolicy, in_random_order
 from common.client.read_your_writes import RESET_AFTER_S, Session
-from common.errors import OverloadError, UnavailableError
+from common.errors import OverloadError
 from common.protocol.codec import Request
 from common.protocol.log_message import Message
 from common.protocol.requests_and_replies import (
@@ -222,15 +222,9 @@ class Client:
 
     def find_all(self, message_ids: Sequence[str]) -> Iterator[Message]:
         """Yield the messages that have these ids, fetching a batch at a time as needed; raises UnavailableError."""
-        policy = structs.replace(self._policy, rounds=1)
         for start in range(0, len(message_ids), READ_IDS):
             batch = tuple(message_ids[start : start + READ_IDS])
-            try:
-                yield from self.ask(LOGGING, Read(after="", limit=len(batch), ids=batch), Page, policy=policy).entries
-            except UnavailableError:
-                # Retry one id at a time, because the only healthy nodes may run 0.7.0, which refuses a batch.
-                yield from (message for message, _node in map(self.find, message_ids[start:]) if message)
-                return
+            yield from self.ask(LOGGING, Read(after="", limit=len(batch), ids=batch), Page).entries
 
     def tail(self, journal: str, after: int, node: str, prefetch: str = "") -> Tailed:
         """Long-poll a node for the messages that its journal received after the sequence number `after`.

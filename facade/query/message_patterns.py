@@ -177,16 +177,15 @@ class _FormMerger(Merger[Classified]):
 
 
 class _FirstTimeMerger(Merger[Classified]):
-    """The time of the first message of each form. It stops at a node of 0.7.0, whose undated replies have no times."""
+    """The time of the first message of each form."""
 
     def __init__(self, paced: Paced) -> None:
         self.first_ms: dict[str, int] = {}
-        self.lacks_times = False
         self._paced = paced
         self._characters = 0  # of all forms together
 
     def add(self, reply: Classified) -> None:
-        """Keep the earliest time of each form, and note whether the reply has no times."""
+        """Keep the earliest time of each form."""
         for form_count in self._paced(reply.forms):
             if form_count.form not in self.first_ms:
                 self._characters += len(form_count.form)
@@ -194,11 +193,8 @@ class _FirstTimeMerger(Merger[Classified]):
                 form_count.first_ms, self.first_ms.get(form_count.form, ids.HIGHEST_MS)
             )
 
-            # A node of 0.7.0 leaves both empty if the request did not ask for trends.
-            self.lacks_times |= not (form_count.first_ms or form_count.last_id)
-
     def is_done(self) -> bool:
-        return self.lacks_times or _is_full(len(self.first_ms), self._characters)
+        return _is_full(len(self.first_ms), self._characters)
 
 
 class _HistoryMerger(Merger[Classified]):
@@ -486,15 +482,11 @@ class PatternSearch:
 
     def _first_times(self, listed_templates: Iterable[str], history: Classify) -> dict[str, int]:
         """Scan the history, and return the time (in ms) of each template's first message there, if it has any."""
-        # Try without trends (`dated`) first, because nodes can then answer for kinds from their indexes alone. Repeat
-        # with them if a node of 0.7.0 returned no times.
-        ends_s = self._clock() + HISTORY_S
-        for request in (structs.replace(history, dated=not history.kinds), history):
-            scan = DividedScan(self._client, request, Classified, self._timing)
-            merger = _FirstTimeMerger(self._paced)
-            cursor = scan.merge(merger, ends_s - self._clock(), self._must_end, self._clock, drains=False)
-            if not merger.lacks_times:
-                break
+        # Kinds have their first times even without trends (`dated`), so nodes can answer from their indexes alone.
+        request = structs.replace(history, dated=not history.kinds)
+        scan = DividedScan(self._client, request, Classified, self._timing)
+        merger = _FirstTimeMerger(self._paced)
+        cursor = scan.merge(merger, HISTORY_S, self._must_end, self._clock, drains=False)
         if cursor:
             self._notes.append(
                 f"Some patterns may be older: the messages before {ids.time_text(cursor)} were not examined; "

@@ -8,7 +8,7 @@ from nodes.replication.io_runtime import RESUMPTION_S
 from registry import in_sync_replicas
 from registry.in_sync_replicas import LEAD_RECORDS
 from tests.simulation import splits
-from tests.simulation.cluster import RARE_RETENTION_S, Simulation
+from tests.simulation.cluster import RARE_RETENTION_S
 from tests.simulation.test_schedules import started
 
 MEAN_STALL_S = 0.1
@@ -76,22 +76,19 @@ def test_a_keyed_batch_is_refused_if_nobody_confirms_that_the_owner_is_in_sync()
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("old_registries", [(), (0,), (1, 2)])
-def test_random_splits_break_no_promise_if_a_small_lead_wins(monkeypatch, old_registries):
-    """Other runs never reach LEAD_RECORDS. An old registry counts no records, as in 0.7.0."""
+def test_random_splits_break_no_promise_if_a_small_lead_wins(monkeypatch):
+    """Other runs never reach LEAD_RECORDS."""
     leads = in_sync_replicas.InSyncDirectory._leads
     verdicts = []
 
-    def leads_unless_old(directory, side, other):
-        old = [Simulation.running[-1].registries[number] for number in old_registries]
-        is_old = any(registry.runs and registry.directory.replicas is directory for registry in old)
-        verdicts.append(not is_old and leads(directory, side, other))
+    def noted_lead(directory, side, other):
+        verdicts.append(leads(directory, side, other))
         return verdicts[-1]
 
     monkeypatch.setattr(in_sync_replicas, "LEAD_RECORDS", 2)
-    monkeypatch.setattr(in_sync_replicas.InSyncDirectory, "_leads", leads_unless_old)
+    monkeypatch.setattr(in_sync_replicas.InSyncDirectory, "_leads", noted_lead)
 
-    for seed in range(len(old_registries), 15, 3):
+    for seed in range(10):
         result = splits.run(seed)
         assert [] == result.problems, (seed, result.faults)
     assert any(verdicts)

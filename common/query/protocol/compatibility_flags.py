@@ -1,25 +1,19 @@
-"""Sets the flags by which a request tells nodes of earlier releases that it names dimensions which they may not know.
+"""Sets the flag by which a request tells nodes of earlier releases that it names dimensions which they may not know.
 
 A node takes an unknown dimension for a field that no message has, and so would answer wrongly. But it refuses a frame
 with an unknown flag, and the client then asks the next node. If all refuse, it raises NotUpgradedError. A term of a
 search needs no flag, because a node cannot decode a subject that it does not know.
 """
 
-import re
-
 from msgspec.structs import force_setattr
 
 from common.query.group_by_dimensions import RECORD_VALUES
 
-# Rules for new kinds group by these dimensions.
-_KINDS_OF_RULES = re.compile(r'"\\u0000form"|"@error\(\\u0000kind')
-
 
 class GroupingRequest:
-    """A mixin for the requests that name dimensions. This release sets these fields in a frame, and never reads them.
+    """A mixin for the requests that name dimensions. This release sets their flag in a frame, and never reads it.
 
     Attributes:
-        kinds: a dimension is a kind of message. Only nodes of 0.7.0 need this, and some requests lack it.
         record_values: a dimension is one of RECORD_VALUES, which nodes of 0.8.0 do not know.
     """
 
@@ -30,9 +24,6 @@ class GroupingRequest:
         raise NotImplementedError
 
     def before_encode(self) -> None:
-        dimensions = self.dimensions_json()
-        if hasattr(self, "kinds") and ("@record(" in dimensions or _KINDS_OF_RULES.search(dimensions)):
-            force_setattr(self, "kinds", True)  # type: ignore[arg-type]
         if self.needs_record_values():
             force_setattr(self, "record_values", True)  # type: ignore[arg-type]
 

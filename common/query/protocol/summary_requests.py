@@ -46,7 +46,8 @@ class Count(GroupingRequest, BaseScan, frozen=True, kw_only=True):
         bins: the reply has histograms of `of` for this many bins; 0 for none.
         final: lets a node leave out the points that the sender will not need. It changes no result.
         errors: ignored. It is accepted because it is part of the documented frame.
-        kinds, record_values: see GroupingRequest.
+        kinds: ignored. It is accepted because processes of 0.8.0 send it.
+        record_values: see GroupingRequest.
     """
 
     ADDED = (
@@ -122,8 +123,8 @@ class Classify(BaseScan, frozen=True, kw_only=True):
     """Asks a logging node for the forms of messages (`value_masking`), newest first. Answered by Classified.
 
     Attributes:
-        dated: False leaves out the times, trend and example of each form, which is faster. From 0.8.0 on, `kinds`
-            still have their first time.
+        dated: False leaves out the times, trend and example of each form, which is faster. With `kinds`, the reply
+            still has the first times.
         kinds: asks for the keys of `@record(kind)` instead of the forms; see
         `common.query.message_kinds.classify_record.listed`.
     """

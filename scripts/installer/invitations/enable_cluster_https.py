@@ -28,7 +28,7 @@ from scripts.machine.files_programs_systemd import UNITS, Machine, SetupError
 from scripts.machine.setup_plan import SetupPlan, say
 from scripts.shared.local_systemd_service import ADMIN_TOKEN, CONFIG, ROTATION_ADVICE, SECRETS, UNIT, LocalHost
 
-CLUSTER_HTTPS = "[facade] cluster_https"  # in the profile of a host; 0.7.0 lacks it
+CLUSTER_HTTPS = "[facade] cluster_https"  # in the profile of a host
 
 
 def profiles_of(machine: Machine, host: LocalHost, roster: Roster) -> Mapping[str, Profile]:
@@ -199,11 +199,9 @@ class HostOpening:
         """Raise SetupError if any host that answers runs a different release than this command."""
         with self._host.client() as client:
             versions = {node["address"]: node["version"] for node in client.cluster()["logging_nodes"]}
-        for address, profile in self._profiles.items():
-            # A host's profile lists its settings. One that lacks the setting for HTTPS is too old, even if its version
-            # is unknown.
+        for address in self._profiles:
             version = versions.get(ports_of(address).node) or VERSION
-            if version != VERSION or CLUSTER_HTTPS not in profile.settings:
+            if version != VERSION:
                 raise SetupError(
                     f"{address} still runs {version}, which is not the release of this command: upgrade all hosts, "
                     "and run `sudo threefold setup --restart` on each. See docs/operate/upgrade.md"
@@ -217,12 +215,12 @@ class HostOpening:
             return
         # Hosts that were joined by hand must not end up with a CA each.
         files = f"{SECRETS}/cluster-ca.*"
-        opened = [peer for peer, profile in self._profiles.items() if profile.settings[CLUSTER_HTTPS] == "true"]
+        opened = [peer for peer, profile in self._profiles.items() if profile.settings.get(CLUSTER_HTTPS) == "true"]
         if not self._machine.has(f"{SECRETS}/{certificate_authority.KEY}"):
             if opened:
                 raise SetupError(f"the cluster has a CA already: copy {files} from {opened[0]}")
             if self.silent:
-                raise SetupError(f"{self.silent[0]} is down, and may run 0.7.0 or have a CA: start or remove it first")
+                raise SetupError(f"{self.silent[0]} is down, and may have a CA: start or remove it first")
 
         # The peers that are not open yet need a copy of this CA.
         if closed := [peer for peer in self.roster.active if peer not in (*opened, self.roster.own)]:

@@ -136,15 +136,20 @@ def test_one_limited_token_among_others_makes_the_key_count(tmp_path):
     assert 2 == len(digests)
 
 
-def test_a_file_with_an_editor_is_that_of_a_reader_to_the_previous_release(tmp_path):
-    editors, readers = tmp_path / "editors.toml", tmp_path / "readers.toml"
-    written = (token_named("ada", (Scope.EDIT,)), token_named("bob"))
-    tokens.write(editors, written)
-    tokens.write(readers, [token_named("ada"), token_named("bob")])
+def write_editor_as_0_8(file):
+    """Write a file with the token `ada`, whose scope `edit` is in a comment."""
+    tokens.write(file, [token_named("ada")])
+    file.write_text(f'{file.read_text()}# may_edit = "{digest_of("ada")}" (this comment turns read into edit)\n')
 
-    assert written == token_files.read(editors)
-    assert tomllib.loads(readers.read_text()) == tomllib.loads(editors.read_text())
-    assert TokenDigest(readers, is_required=True).current() == TokenDigest(editors, is_required=True).current()
+
+def test_an_editor_has_the_same_scope_and_digest_in_the_file_of_the_previous_release(tmp_path):
+    current, previous = tmp_path / "current.toml", tmp_path / "previous.toml"
+    tokens.write(current, [token_named("ada", (Scope.READ, Scope.EDIT))])
+    write_editor_as_0_8(previous)
+
+    assert ["edit"] == tomllib.loads(current.read_text())["token"][0]["scopes"]
+    assert (token_named("ada", (Scope.EDIT,)),) == token_files.read(previous) == token_files.read(current)
+    assert TokenDigest(previous, is_required=True).current() == TokenDigest(current, is_required=True).current()
 
 
 @pytest.mark.parametrize(
@@ -157,7 +162,7 @@ def test_a_file_with_an_editor_is_that_of_a_reader_to_the_previous_release(tmp_p
 )
 def test_the_mark_of_an_editor_grants_nothing_to_a_token_that_was_changed_by_hand(tmp_path, old, new, scope):
     file = tmp_path / "tokens.toml"
-    tokens.write(file, [token_named("ada", (Scope.EDIT,))])
+    write_editor_as_0_8(file)
     file.write_text(file.read_text().replace(old, new, 1))
 
     assert (scope,) == token_files.read(file)[0].scopes

@@ -243,22 +243,6 @@ class RefusingNode(MemoryNode):
         return STARTING if self.address in self._refusing else await super().append(request)
 
 
-def test_ids_are_found_at_a_node_of_the_previous_release_while_the_others_are_starting(system, monkeypatch):
-    stored = system.store_message("a")
-    call = system.transport.call
-
-    def call_during_upgrade(address, request, **options):
-        if address in NODES[1:]:
-            return STARTING
-        if isinstance(request, Read) and request.ids:
-            return Failure(code=Code.INVALID, reason="Object contains unknown field `ids`")
-        return call(address, request, **options)
-
-    monkeypatch.setattr(system.transport, "call", call_during_upgrade)
-    assert [stored.id] == [message.id for message in system.client.find_all([stored.id, ids.new_id()])]
-    assert 0 == system.now_s
-
-
 @pytest.mark.slow
 def test_a_node_that_is_starting_is_passed_over():
     """A refusal is no unknown outcome: the next node is asked, and without one the message is not stored."""

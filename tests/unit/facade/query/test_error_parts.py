@@ -9,7 +9,7 @@ import pytest
 from common.errors import RequestError
 from common.protocol import codec
 from common.protocol.log_message import Message, canonical
-from common.query.group_by_dimensions import KIND, KIND_PER_FRAME
+from common.query.group_by_dimensions import KIND
 from common.query.ingestion_drop_queries import parse_drop
 from common.query.protocol.search import Matcher
 from common.query.protocol.summary_requests import Count
@@ -96,10 +96,7 @@ def test_a_stored_field_of_that_name_keeps_its_groups(shared_get):
     assert {"mine": 1} == step["by"]
 
 
-def test_a_request_that_groups_errors_has_the_mark_that_the_previous_release_requires():
-    def frame(dimension):
-        return codec.encode(Count(step_ms=1_000, group=(dimension,)))
+def test_a_request_may_have_the_flag_that_the_previous_release_sets_when_it_groups_errors():
+    frame = msgpack.unpackb(codec.encode(Count(step_ms=1_000, group=(KIND,))))
 
-    for dimension in ("\0form", KIND, KIND_PER_FRAME):
-        assert msgpack.unpackb(frame(dimension))["kinds"]
-    assert (KIND,) == codec.decode_request(frame(KIND))[0].group
+    assert (KIND,) == codec.decode_request(msgpack.packb(frame | {"kinds": True}))[0].group

@@ -10,7 +10,6 @@ import pyarrow as pa
 import pytest
 
 from common import ids
-from common.errors import InvalidMessageError
 from common.protocol.log_message import Message
 from common.protocol.requests_and_replies import READ_IDS
 from common.query import masking_for_patterns
@@ -20,7 +19,6 @@ from common.telemetry.metrics import Timing
 from facade.query import message_patterns, search_params
 from nodes.query.evaluation import masked_message_patterns as column_forms
 from nodes.query.query_engine import Scanner
-from nodes.storage.journal import SqliteJournal
 from nodes.storage.value_types import SegmentLimits
 from tests.unit.facade.query.conftest import BEGIN_MS
 
@@ -343,18 +341,8 @@ def test_the_query_of_a_pattern_keeps_the_whole_search(store, get, search):
     assert [message["msg"] for message in get("messages", q=kind["query"])["messages"]] == ["disk 1 full"]
 
 
-def test_examples_are_fetched_in_batches_or_singly_from_nodes_of_the_previous_release(store, get, monkeypatch):
+def test_examples_are_fetched_in_several_batches(store, get):
     texts = [f"{name} {name}s {name}ed" for name in NAMES[: READ_IDS + 1]]
     store(lines(texts))
     answer = get("patterns")
     assert {row["pattern"]: row["example"]["msg"] for row in answer["patterns"]} == {text: text for text in texts}
-
-    refused = []
-
-    async def refuse(_journal, message_ids, _topics):
-        refused.append(len(message_ids))
-        raise InvalidMessageError("Object contains unknown field `ids`")
-
-    monkeypatch.setattr(SqliteJournal, "get", refuse)
-    assert get("patterns") == answer
-    assert set(refused) == {READ_IDS}

@@ -5,16 +5,13 @@ import itertools
 import json
 from collections import Counter
 
-import msgpack
 import pytest
 
 from common.errors import RequestError
-from common.protocol import codec
 from common.protocol.log_message import Message, canonical
 from common.query.ingestion_drop_queries import parse_drop
 from common.query.message_kinds import classify_record, merging_similar_kinds
 from common.query.protocol.search import Matcher
-from common.query.protocol.summary_requests import Classify, Count
 from common.query.reducers.message_templates import Seen
 from facade.query import search_params
 from nodes.storage.value_types import SegmentLimits
@@ -227,13 +224,3 @@ def test_a_suggestion_does_not_take_by_kind_for_a_field(http):
 def test_a_drop_of_every_kind_is_refused():
     with pytest.raises(RequestError, match="every record"):
         parse_drop("@record(kind) = *", has_topics=False)
-
-
-def test_only_requests_for_kinds_have_the_field_that_earlier_nodes_refuse():
-    def is_marked(message):
-        return "kinds" in msgpack.unpackb(codec.encode(message))
-
-    assert is_marked(Count(step_ms=1_000, group=("@record(kind)",)))
-    assert is_marked(Classify(kinds=True))
-    assert not is_marked(Count(step_ms=1_000, group=("@error(kind)",)))
-    assert not is_marked(Classify())

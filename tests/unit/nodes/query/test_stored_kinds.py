@@ -8,7 +8,6 @@ from unittest.mock import patch
 
 import pyarrow as pa
 import pytest
-from msgspec.structs import replace
 
 from common import ids
 from common.analysis.changes import slowdowns as durations
@@ -23,7 +22,6 @@ from common.query.message_kinds.duration_field_names import AFTER_AGENT, IN_TEXT
 from common.query.protocol.tables import decoded_plan
 from nodes.query import shortcut_hooks
 from nodes.query.evaluation import message_kinds
-from nodes.query.reducers.message_patterns import PatternReducer
 from nodes.query.reducers.table.reducer import TableReducer
 from nodes.query.shortcuts import kind_cells, message_kind_counts
 from nodes.query.shortcuts.message_kind_counts import (
@@ -637,20 +635,12 @@ def test_changes_asks_for_all_durations_of_a_period_at_once():
     assert [count for count in means if count] == [MAX_SOURCES, MAX_SOURCES]
 
 
-def test_the_first_time_of_a_kind_is_also_found_with_a_node_of_0_7_0():
-    finish = PatternReducer.finish
-
-    def as_earlier(reducer, cursor):
-        reply = finish(reducer, cursor)
-        undated = tuple(form._replace(first_ms=0) for form in reply.forms)
-        return reply if reducer.request.dated else replace(reply, forms=undated)
-
+def test_the_first_time_of_a_kind_is_found_before_the_range():
     with empty_log() as log:
         first_id = min(stored.id for stored in add(log, 20, ["fine"]))
-        for version in (finish, as_earlier):
-            with patch.object(PatternReducer, "finish", version):
-                [kind] = log.ask("/v1/patterns", {"by": "kind", "sort": "new"}, (90, 240))["patterns"]
-            assert kind["first_ever"] == ids.time_text(first_id)
+        [kind] = log.ask("/v1/patterns", {"by": "kind", "sort": "new"}, (90, 240))["patterns"]
+
+    assert kind["first_ever"] == ids.time_text(first_id)
 
 
 def test_a_conditional_count_skips_messages_of_one_part_although_it_takes_all_of_another():

@@ -744,8 +744,6 @@ def test_only_root_invites_and_only_after_the_upgrade(site):
     site.first.nodes.append({"address": ports_of(f"127.0.0.1:{PORT}").node, "version": "0.0.1"})
     assert "still runs 0.0.1" in site.invite(exit_code=1)
     site.first.nodes.pop()
-    site.profile = Profile(name="-")
-    assert "upgrade all hosts" in site.invite(exit_code=1)
     site.first.is_root = lambda: False
     assert "only root" in site.invite(exit_code=1)
 
