@@ -57,14 +57,13 @@ class Rule(Struct, frozen=True, kw_only=True, omit_defaults=True):
         regressions: it also reports a resolved kind once when that is back.
         skip_ignored: it does not report the kinds that users have ignored.
         changes_at, tz: the time of day at which its digest is due, such as "08:00", and the zone of that time.
-        ranked: its digest has the ranked changes. Release 0.7.0 ignores this, and sends the unranked ones.
+        ranked: its digest has the ranked changes.
         status_ms: it reads no messages, and fires for each problem that the cluster's status has had for this time.
         delay_ms: how late records may arrive, for windows and absences; 0 if the evaluator is to learn that.
         for_ms: how long windows must fire before the rule does, and how long none must fire before it resolves.
         remind_ms: the time after which a group that still fires is reported again; 0 for never.
         severity, labels, runbook: passed on to the destinations. Labels are sorted pairs; the runbook is a URL.
-        title: the heading of its notifications for people; see `common.alerts.title_templates`. Release 0.7.0 ignores
-        it.
+        title: the heading of its notifications for people; see `common.alerts.title_templates`.
     """
 
     name: RuleName
