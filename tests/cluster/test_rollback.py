@@ -7,6 +7,7 @@ data to `store` and `stored`.
 
 import json
 import os
+import subprocess
 import sys
 from contextlib import closing
 from sqlite3 import connect
@@ -15,15 +16,21 @@ from urllib.parse import urlsplit
 import pytest
 import urllib3
 
+from common.cluster.host_roster import https_url
 from common.data_folder import set_aside_old_data
+from common.protocol.status_diagnosis import DOWN_HOST_FIELD, HOST_DOWN, SIDE_FIELD
+from common.security.join_codes import HostTerms, content_digest
 from common.security.tokens import digest_of
 from nodes.storage.db import metadata_tables, schema
 from scripts.client import Client
 from scripts.installer.host.alert_rule_updates import settings_of
 from scripts.installer.host.default_alert_rules import PREVIOUS_RULES
 from scripts.installer.host.default_alert_rules import RULES as SETUP_RULES
+from scripts.installer.invitation_codes import parse_code
+from scripts.installer.join_requests import Inviter
 from scripts.launcher.background_processes import ROOT
 from scripts.launcher.free_ports import free_addresses
+from scripts.machine.files_programs_systemd import SetupError
 from tests.support.commands import threefold
 from tests.support.history import WAIT_S, wait_until
 from tests.support.nodes.runs import divided_sets
@@ -70,6 +77,30 @@ READS = (
     ("/v1/searches", {}),
     ("/v1/tokens", {}),
 )
+# This program runs in the previous release. Like its `threefold invite`, which needs systemd, it stores two
+# invitations and prints their codes. The one for a collector is already bound to the machine with the given key.
+INVITE_IN_PREVIOUS = """
+import sys, time
+from pathlib import Path
+from common.cluster.roster import https_address
+from common.invitations import HostTerms, Invitation, InvitationStore, content_digest
+from common.security.authority import read_authority
+from scripts.client.setup.codes import InvitationCode
+
+secrets, data, address, machine = sys.argv[1:]
+store, now_s = InvitationStore(Path(data)), time.time()
+inviter = https_address(address), read_authority(Path(secrets)).fingerprint
+files = {"/etc/threefold/config.toml": "[topics.audit]"}
+terms = HostTerms(
+    engine="embedded", has_open_map=False, destinations={"ops": "webhook"}, added_rules=["digest"],
+    archive_folder="", backup_folder="/backups", is_backup_mounted=True,
+)
+secret = store.add(Invitation("host", now_s + 3600, terms, files), now_s)
+print(InvitationCode("host", *inviter, secret, content_digest(terms, files)).text())
+secret = store.add(Invitation("collector", now_s + 3600), now_s)
+store.bind(secret, machine)
+print(InvitationCode("collector", *inviter, secret).text())
+"""
 
 
 class Host:
@@ -93,6 +124,19 @@ class Host:
         ended = threefold(*arguments, **self._environ)
         assert 0 == ended.returncode, ended.stderr
         return ended.stdout
+
+    def run_python(self, checkout, *arguments):
+        """Run Python with the code of a checkout, and return its output."""
+        command = [sys.executable, *arguments]
+        return subprocess.check_output(command, cwd=checkout, env=os.environ | self._environ, text=True)
+
+    def journal(self):
+        return closing(connect(next(self.data.glob("journal-*.sqlite"))))
+
+    def journal_lines_with(self, text):
+        """Count the rows of the journal that contain a text."""
+        with self.journal() as journal:
+            return sum(text in line for line in journal.iterdump())
 
     def attempt(self, *arguments):
         """Run a command of this release with the host's token, and return how it has ended."""
@@ -141,7 +185,7 @@ def test_a_single_host_rolls_back_with_all_that_this_release_has_stored(host, tm
     switch(host, ROOT, "upgraded", labels=["old"], moves_to=tmp_path / "moved")
 
     store(host, "new", erasures=PACKED_ERASURES)
-    with closing(connect(next(host.data.glob("journal-*.sqlite")))) as journal:
+    with host.journal() as journal:
         assert schema.ERASURE_PAGES in metadata_tables.meta(journal)
     assert divided_sets(file.name for file in host.data.glob("*.segments/*"))
     switch(host, previous, "rolled-back", labels=["old", "new"])
@@ -153,6 +197,36 @@ def test_a_single_host_rolls_back_with_all_that_this_release_has_stored(host, tm
         assert [] == host.notifications(f"{label}-muted") + host.notifications(f"{label}-muted-group")
         host.call("POST", f"/v1/alerts/{label}-muted/mute", {"for": "0s"})
         wait_until(lambda: host.reported(f"{label}-muted") == host.reported(f"{label}-any") >= matches)  # noqa: B023
+
+
+def test_the_ca_and_the_open_invitations_of_the_previous_release_stay_valid(host, tmp_path):
+    """Its codes admit a machine after the upgrade, except for a code that another machine had already used."""
+    first_key, second_key = "a" * 32, "b" * 32  # Each machine draws such a key.
+    previous = checkout_of(PREVIOUS, tmp_path)
+    config = tmp_path / "config.toml"
+    config.write_text(config.read_text().replace("[facade]", "[facade]\ncluster_https = true"))
+    ca_pem = host.run_python(previous, "-m", "scripts.cli", "keys", "ca", tmp_path / "secrets")
+    host.start(previous, "previous")
+    codes = host.run_python(
+        previous, "-c", INVITE_IN_PREVIOUS, tmp_path / "secrets", host.data, host.address, first_key
+    )
+    host_code, collector_code = map(parse_code, codes.split())
+    collector_grant = Inviter(collector_code, first_key).redeem()
+
+    assert 0 == host.running.stop()
+    host.start(ROOT, "upgraded")
+    new_host = Inviter(host_code, second_key)
+    assert ca_pem == new_host.ca_pem
+    terms = HostTerms(**new_host.check()["terms"])
+    assert host_code.content_digest == content_digest(terms, new_host.redeem()["files"])
+
+    assert collector_grant == Inviter(collector_code, first_key).redeem()
+    with pytest.raises(SetupError, match="another machine has used the code"):
+        Inviter(collector_code, second_key).redeem()
+    ca_file = str(tmp_path / "secrets/cluster-ca.pem")
+    with Client(https_url(host.address), collector_grant["token"], ca_file=ca_file) as collector:
+        collector.send("collected")
+    assert 1 == len(host.call("GET", "/v1/messages", q="collected")["messages"])
 
 
 def test_a_token_with_the_scope_edit_outlives_a_rollback(host, tmp_path):
@@ -236,16 +310,11 @@ def test_release_0_8_keeps_dsn_keys_but_never_takes_one_for_a_token(host, tmp_pa
 
 def test_the_counts_of_declined_items_outlive_a_rollback_and_a_restore(host, tmp_path):
     """The previous release neither shows them as messages nor removes them."""
-
-    def is_saved():
-        with closing(connect(next(host.data.glob("journal-*.sqlite")))) as journal:
-            return any("_declined" in line for line in journal.iterdump())
-
     host.start(ROOT, "new")
     host.call("POST", "/v1/traces", {"resourceSpans": [{"scopeSpans": [{"spans": [{}, {}]}]}]})
     declined = host.call("GET", "/v1/sources")["declined"]
     assert [2] == [items["count"] for items in declined]
-    wait_until(is_saved)
+    wait_until(lambda: host.journal_lines_with("_declined"))
 
     assert 0 == host.running.stop()
     host.start(checkout_of(PREVIOUS, tmp_path), "rolled-back")
@@ -259,7 +328,7 @@ def test_the_counts_of_declined_items_outlive_a_rollback_and_a_restore(host, tmp
 
 
 def test_marks_outlive_a_rollback_and_a_restore_and_each_regression_is_reported_once(host, tmp_path):
-    """The previous release ignores marks. What comes back while it runs is reported after the next upgrade."""
+    """One error comes back before the rollback, one while the previous release runs, and one after the restore."""
     kinds = ["disk full", "the card was declined", "timed out: no reply"]
 
     def fail(*texts):
@@ -286,12 +355,11 @@ def test_marks_outlive_a_rollback_and_a_restore_and_each_regression_is_reported_
     assert 0 == host.running.stop()
     host.start(checkout_of(PREVIOUS, tmp_path), "rolled-back")
     fail(kinds[1], "unheard of")
-    wait_until(lambda: "unheard of" in reported() and is_delivered())
+    wait_until(lambda: {kinds[1], "unheard of"} <= set(reported()) and is_delivered())
     host.run("cluster", "compact", "--data", host.data)
     assert 0 == host.running.stop()
     host.start(ROOT, "upgraded")
     assert marks == host.call("GET", "/v1/marks")
-    wait_until(lambda: kinds[1] in reported())
 
     assert 0 == host.running.stop()
     assert 3 == sum(len(request.notifications) for request in host.receiver.requests)
@@ -302,7 +370,7 @@ def test_marks_outlive_a_rollback_and_a_restore_and_each_regression_is_reported_
     assert 2 == host.call("GET", "/v1/patterns", by="kind", marks="open")["hidden"]
     fail("no mta", *kinds)
     wait_until(lambda: kinds[2] in reported())
-    assert [kinds[0], "unheard of", *kinds[1:]] == reported()
+    assert sorted([*kinds, "unheard of"]) == sorted(reported())
 
 
 def test_release_0_8_neither_widens_nor_deletes_a_narrow_mark(host, tmp_path):
@@ -315,10 +383,6 @@ def test_release_0_8_neither_widens_nor_deletes_a_narrow_mark(host, tmp_path):
     def open_kinds():
         rows = host.call("GET", "/v1/patterns", by="kind", marks="open")["patterns"]
         return {row["kind"]: row["messages"] for row in rows}
-
-    def stored_marks():
-        with closing(connect(next(host.data.glob("journal-*.sqlite")))) as journal:
-            return sum('"type":"mark"' in line for line in journal.iterdump())
 
     host.start(ROOT, "new")
     texts = "no mta", "disk full", "timed out", "job mail is stuck", "job sync is stuck"
@@ -338,7 +402,7 @@ def test_release_0_8_neither_widens_nor_deletes_a_narrow_mark(host, tmp_path):
     assert dict.fromkeys(texts[1:], 2) == open_kinds()
     for _ in range(60):  # These large entries replace each other, so their topic is compacted.
         large = mark("<*> " * 480)
-    assert 0 < stored_marks() < 60
+    assert 0 < host.journal_lines_with('"type":"mark"') < 60
     host.call("DELETE", f"/v1/marks/{large['id']}")
     # The command of this release still works with that server, and warns that it cannot narrow the mark.
     marked = host.attempt("--url", f"http://{host.address}", "marks", "ignore", "mta", "-o", "json")
@@ -411,6 +475,40 @@ def test_a_status_rule_outlives_a_rollback_and_stops_no_other_rule(host, tmp_pat
 
     host.start(ROOT, "upgraded")
     assert "10s" == host.call("GET", "/v1/alerts/health")["status"]
+
+
+def test_a_firing_that_a_split_has_caused_stays_withheld_after_a_rollback(host, tmp_path):
+    """The stored deliveries have fields such as `is_refuted`. The previous release sends those that still wait."""
+
+    def report_as_down(address, **fields):
+        host.call("POST", "/v1/messages", {"msg": HOST_DOWN, "fields": {DOWN_HOST_FIELD: address, **fields}})
+
+    def reported():
+        """The hosts that the receiver was told about, each with the occasion."""
+        accepted = [request for request in host.receiver.requests[:] if request.status == 200]
+        notifications = [sent for request in accepted for sent in request.notifications]
+        return {(sent["group"][DOWN_HOST_FIELD], sent["occasion"]) for sent in notifications}
+
+    host.start(ROOT, "new")
+    rule = {"query": f'"{HOST_DOWN}"', "above": 0, "window": "2s", "by": DOWN_HOST_FIELD, "notify": "ops"}
+    host.call("PUT", "/v1/alerts/hosts", rule)
+
+    # A host that is cut off reports "healthy" as down, although that serves on a larger side.
+    host.call("POST", "/v1/messages", {"msg": "a host is missing", "fields": {SIDE_FIELD: "healthy,other"}})
+    report_as_down("healthy", **{SIDE_FIELD: "cut-off"})
+    wait_until(lambda: host.journal_lines_with("is_refuted"))
+
+    # Nothing refutes this report, but its delivery fails.
+    host.receiver.status = 503
+    report_as_down("dead")
+    wait_until(lambda: host.journal_lines_with("may_have_arrived"))
+    assert 0 == host.running.stop()
+
+    host.receiver.status = 200
+    host.start(checkout_of(PREVIOUS, tmp_path), "rolled-back")
+    wait_until(lambda: ("dead", "resolved") in reported())
+    assert {"dead"} == {address for address, _occasion in reported()}
+    assert '"level":"error"' not in host.running.log.read_text()
 
 
 def store(host, label, *, erasures):
