@@ -93,16 +93,20 @@ def test_the_tutorial_leads_from_one_host_to_three_of_which_two_may_die(hosts, r
     assert ["customer\torders\tfailed", "ada\t1\t0", "bob\t2\t1"] == reader.run(table).splitlines()
     assert re.search(r"\bnew\b.*card declined", reader.run(changes))
 
-    assert '"pinned":true' in reader.run(*steps("## 4. Save the search"))
-
-    (destination,) = blocks(PAGE, "## 5. Get an alert", "toml")
+    (destination,) = blocks(PAGE, "## 4. Connect a chat", "toml")
     for number in everyone:
         settings = hosts.home(number) / "logs/config.toml"
         settings.write_text(settings.read_text() + re.sub(r'https?://[^"]+', receiver.url, destination))
-    reader.repeat(*steps("## 5. Get an alert"), until="created")  # the server notices the file within a second
-    assert "shop-errors: payment timed out (1 match)" == notification(b"payment timed out").headers["Title"]
+    reader.repeat(*steps("## 4. Connect a chat"), until="created")  # the server notices the file within a second
 
-    serve, collect, status, write_line, search = steps("## 6. Add two hosts")
+    crash, show_error = steps("## 5. Catch a crash")
+    reader.run(f"{crash.strip()} || true")
+    assert "view=error" in notification(b"KeyError").headers["Click"]
+    assert "cart.py" in reader.run(show_error)
+
+    assert '"pinned":true' in reader.run(*steps("## 6. Save a search"))
+
+    serve, collect, status, write_line, search = steps("## 7. Add two hosts")
     assert 0 == server.stop()
     assert 0 == collector.stop()
     servers = [reader.start(line, number) for number, line in zip(everyone, serve.splitlines(), strict=True)]
@@ -114,5 +118,6 @@ def test_the_tutorial_leads_from_one_host_to_three_of_which_two_may_die(hosts, r
     reader.run(write_line)
     notification(b"out of stock")
     *errors, saved = reader.run(search).splitlines()
-    assert ["card declined", "payment timed out", "out of stock"] == re.findall(r'msg="(.*?)"', "\n".join(errors))
+    expected = ["card declined", "KeyError", "out of stock"]
+    assert expected == re.findall("|".join(expected), "\n".join(errors))
     assert '"query":"@service=shop level>=error"' in saved

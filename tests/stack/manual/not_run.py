@@ -32,7 +32,7 @@ EXEMPTIONS = [
     Exemption("README", "sudo threefold", 5, GROWING),
     Exemption("failover", ALL, 15, WALK),
     Exemption("install", "threefold serve", 1, HOSTS),
-    Exemption("tutorial", ": (sh|toml): (?!pipx)", 21, "tests/cluster/test_tutorial.py"),
+    Exemption("tutorial", ": (sh|toml): (?!pipx)", 23, "tests/cluster/test_tutorial.py"),
     Exemption("backup", "^(Back up the log|Verify)", 2, SERVE),
     Exemption("hosts", "^Remove a host|host by hand", 7, HOSTS),
     Exemption("hosts", "^Replace a dead host:", 2, GROWING),
