@@ -60,7 +60,7 @@ class DsnKeys:
         self.log.require_current()
         entry = self._latest.get(digest_of(sent_key))
         if entry is None:
-            raise UnauthenticatedError("the key of this Sentry DSN is not known; `threefold dsn add SERVICE` makes one")
+            raise UnauthenticatedError("the key of this Sentry DSN is unknown; `threefold dsn add SERVICE` creates one")
         if entry.is_revoked:
             raise UnauthenticatedError("the key of this DSN was revoked; `threefold dsn add SERVICE` creates a new DSN")
         if entry.key.project != project:

@@ -151,7 +151,7 @@ class Batches:
                         request, began_s, failures, timing, policy=self._policy, progress=throttle.progress
                     )
             except TimeoutError as error:
-                raise UnavailableError(LOGGING, "earlier batches still wait for a logging node") from error
+                raise UnavailableError(LOGGING, "earlier batches are still waiting for a logging node") from error
         else:
             appended = self._posts.send(request, began_s, failures, timing)
         for topic in appended.flooded:

@@ -209,7 +209,7 @@ class Client:
                 request = ReadSince(position=position, limit=limit, search=search, each=each)
                 return self.ask(LOGGING, request, Arrived, timing=timing, first=first)
         except TimeoutError as error:
-            raise OverloadError("earlier reads by position still wait for a logging node") from error
+            raise OverloadError("earlier reads by position are still waiting for a logging node") from error
 
     def find(self, message_id: str, timing: Timing | None = None) -> tuple[Message | None, str]:
         """Look up a message by its id. Return it (or None) and the node that answered. Raises UnavailableError.

@@ -110,7 +110,7 @@ async def topic_refusal(topics: Collection[str], agreement: Agreement) -> Failur
             # This node allows it and no host is known to disagree, so some node has not answered yet. STARTING makes
             # the client try again.
             if local_settings and local_settings.erasable and not agreement.dissenters(topic):
-                return failure(Code.STARTING, f"a node has not said yet whether the topic {topic} is erasable")
+                return failure(Code.STARTING, f"a node has not yet reported whether the topic {topic} is erasable")
             reason = (
                 "it has erasable = false"
                 if local_settings and not local_settings.erasable

@@ -95,7 +95,7 @@ class OpenFiles:
             if stat.S_ISDIR(status.st_mode):
                 return None
             if not stat.S_ISREG(status.st_mode):
-                self._reports.unreadable(name.label, "it is no regular file; a pipe can go to `threefold send --parse`")
+                self._reports.unreadable(name.label, "it is not a regular file; send pipes to `threefold send --parse`")
             elif len(self._files) >= self._max_files:
                 self._reports.unreadable(f"all of {name.pattern}", "too many files are open; raise `ulimit -n`")
             else:

@@ -18,7 +18,7 @@ from ..client.durations import typed_ns
 from ..client.zones import machine_zone
 from .source_interface import ENVIRONMENT, HOST
 
-HELP = "Follow log files by PATTERNS, the journal, Docker's logs and syslog, and store each line."
+HELP = "Follow the files that match PATTERNS, the journal, Docker's logs and syslog, and store each line."
 DOCKER_FOLDER = "/var/lib/docker"
 DOCKER_LOGS = "containers/*/*-json.log*"  # in that folder
 POD_LOGS = "/var/log/pods/*/*/*.log*"  # with the copies that the kubelet has rotated
@@ -48,27 +48,27 @@ class Option(NamedTuple):
 OPTIONS = (
     Option("--journal", "", "Follow systemd's journal."),
     Option("--journal-dir", "DIR", "Follow the journal in this folder instead."),
-    Option("--unit-names", "", "In the journal, name a service after its unit instead of python3, node or the like."),
+    Option("--unit-names", "", "Name a service in the journal after its unit, instead of python3, node and so on."),
     Option("--docker", "", "Follow the logs of Docker's containers."),
-    Option("--docker-dir", "DIR", f"The same, if Docker's data is not in {DOCKER_FOLDER}."),
-    Option("--kubernetes", "", "Follow the logs of this machine's pods, with their workload as the service."),
+    Option("--docker-dir", "DIR", f"Like --docker, for when Docker's data is not in {DOCKER_FOLDER}."),
+    Option("--kubernetes", "", "Follow the logs of this machine's pods; the service is the pod's workload."),
     Option("--syslog", "HOST:PORT", "Listen for syslog on TCP and UDP.", is_repeated=True),
-    Option("--sources", "FILE", "A TOML file with sources, each with options of its own."),
-    Option("--exclude", "PATTERN", "Skip the files with such a name or path.", is_repeated=True),
-    Option("--drop", "QUERY", "Do not store the records that match this query.", is_repeated=True),
-    Option("--since", "AGE", "At the first start, skip what is older: `now`, or a duration such as 1h or 7d."),
-    Option("--heartbeat", "INTERVAL", "Store a record with the backlog at this interval, such as 1m."),
-    Option("--discover", "INTERVAL", "Search for logs that no source covers at this interval; `sources` lists them."),
-    Option("--recheck", "PATTERN", "Let --discover list such a file although a source excludes it.", is_repeated=True),
-    Option("--keep-deleted", "SIZE", "Limit on the deleted files that wait for a server; by default up to 1GB."),
-    Option("--state", "DIR", "Folder for the positions; by default ~/.local/state/threefold-collect."),
+    Option("--sources", "FILE", "Read the sources from this TOML file, where each can have its own options."),
+    Option("--exclude", "PATTERN", "Skip files whose name or path matches.", is_repeated=True),
+    Option("--drop", "QUERY", "Do not store records that match this query.", is_repeated=True),
+    Option("--since", "AGE", "On the first start, skip older lines: `now`, or a duration such as 1h or 7d."),
+    Option("--heartbeat", "INTERVAL", "Store a record that reports the backlog at this interval, such as 1m."),
+    Option("--discover", "INTERVAL", "Look for uncollected logs at this interval; `threefold sources` lists them."),
+    Option("--recheck", "PATTERN", "Let --discover list these files even if a source excludes them.", is_repeated=True),
+    Option("--keep-deleted", "SIZE", "Disk space for deleted files that are not yet sent; by default up to 1GB."),
+    Option("--state", "DIR", "Folder for the read positions; by default ~/.local/state/threefold-collect."),
     Option("--field", "NAME=VALUE", "Add this field to each record that lacks it.", is_repeated=True),
-    Option("--environment", "NAME", "The environment of the records that name none, such as production or staging."),
-    Option("--tz", "ZONE", "The zone of times without an offset, such as Europe/Berlin; by default local."),
-    Option("--format", "NAME", "Read the lines by this format: a built-in one, or one of the server's [formats]."),
+    Option("--environment", "NAME", "The environment for records that do not name one, such as production or staging."),
+    Option("--tz", "ZONE", "Time zone for times without an offset, such as Europe/Berlin; by default the local one."),
+    Option("--format", "NAME", "Parse lines with this format: a built-in one, or one of the server's [formats]."),
     Option("--topic", "NAME", "Store in this topic; by default the token's first one, else `default`."),
-    Option("--once", "", "Store what is there, and end."),
-    Option("--again", "", "With --once: store the files anew from their start, whatever was stored before."),
+    Option("--once", "", "Store the existing lines, and exit."),
+    Option("--again", "", "With --once: store the files again from the start, even lines that are already stored."),
 )
 
 
@@ -108,13 +108,13 @@ class Settings:
         if any(isinstance(text, str) and "\0" in text for text in texts):  # No path can have one.
             raise ValueError("a pattern or the value of an option has a NUL character")
         if self.again and not self.once:
-            raise ValueError(f"--again needs --once, or each restart would store everything anew: {_AGAIN_EXAMPLE}")
+            raise ValueError(f"--again needs --once, or each restart would store everything again: {_AGAIN_EXAMPLE}")
         if self.again and any(getattr(self, key) for key in NO_FILES):
             raise ValueError(f"--again reads only files, not the journal or syslog: {_AGAIN_EXAMPLE}")
         if not self.has_input() and not self.sources:
             raise ValueError("name what to collect, such as '/var/log/nginx/*.log', --journal or --sources FILE")
         if self.once and self.syslog:
-            raise ValueError("--syslog has no end, so it cannot be used with --once")
+            raise ValueError("--syslog never ends, so it cannot be used with --once")
         if self.journal_folder() is not None and not shutil.which("journalctl"):
             raise ValueError("--journal needs the program journalctl, which is not in PATH")
         # Each of these raises ValueError for a value that it cannot parse.

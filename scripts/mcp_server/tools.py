@@ -229,7 +229,7 @@ class Tools:
             link=self._link(selection),
             has_more=len(rows) > limit,
             advice="The table has more: use `| sort`, `| where`, a longer `step` or a higher `limit`.",
-            left_out=["Values that are no numbers were `skipped`."] if "skipped" in response else [],
+            left_out=["Values that are not numbers were `skipped`."] if "skipped" in response else [],
         ).render()
 
     def patterns(

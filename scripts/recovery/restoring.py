@@ -318,7 +318,7 @@ class RestoreCommand:
         roster = self._hosts.roster if self._hosts else None
         if roster and self._has_peers and are_of_different_families(restored.family, roster.cluster_id):
             warn(
-                f"{self._source} is of another cluster (id {restored.text}, not {roster.cluster_id}): "
+                f"{self._source} belongs to another cluster (id {restored.text}, not {roster.cluster_id}): "
                 "hosts that still have their journals will refuse this one, "
                 f"unless you run {self._retry('--replace', '--merge')} before its first start"
             )

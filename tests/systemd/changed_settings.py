@@ -50,7 +50,7 @@ def test_one_edit_reaches_all_hosts_and_a_mistake_stops_none():
 
         # No check of the file can know that this machine lacks the address.
         first.run(f"cp -p {CONFIG} /srv/good.toml; sed -i 's/^address = .*/address = \"10.0.0.9:5000\"/' {CONFIG}")
-        assert "runs with its earlier settings" in first.run("threefold invite settings --yes", 1)
+        assert "running with its earlier settings" in first.run("threefold invite settings --yes", 1)
         first.run(f"cp -p /srv/good.toml {CONFIG}")
 
         first.run(EDIT)
@@ -63,7 +63,7 @@ def test_one_edit_reaches_all_hosts_and_a_mistake_stops_none():
         before = third.run(f"cat {CONFIG} /etc/threefold/secrets/ops-url")
         third.run(REFUSE_THE_EDIT)
         third.run(f"code={code}; {KILL_AFTER_THE_WRITE}")
-        assert "runs with its earlier settings" in take(third, code, 1)
+        assert "running with its earlier settings" in take(third, code, 1)
         assert third.run(f"cat {CONFIG} /etc/threefold/secrets/ops-url") == before
 
         third.run("rm /etc/systemd/system/threefold.service.d/fail.conf; systemctl daemon-reload")

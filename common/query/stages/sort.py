@@ -77,7 +77,5 @@ def _hint_for(key: SortKey, cells: Column) -> str:
         if number_and_unit_parsing.size(others[0].as_py()) is not None:
             return f"{name} has sizes, which sort as texts. To sort by their bytes, write sort bytes({name})."
         if len(others) < len(texts):
-            return (
-                f"{name} also has values that are no numbers, which sort above all numbers. {name}>=0 leaves them out."
-            )
+            return f"{name} also has non-numeric values, which sort above all numbers. {name}>=0 leaves them out."
     return ""

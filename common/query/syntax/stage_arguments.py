@@ -520,7 +520,7 @@ class StageParser(ConditionParser, ABC):
         start = self.position
         text = self.quoted() or self._word()
         if relation == "~":
-            self.fail(f"{column} is no text, so it needs =, !=, <, <=, > or >=", _WHERE_EXAMPLE, start)
+            self.fail(f"{column} is not text, so it needs =, !=, <, <=, > or >=", _WHERE_EXAMPLE, start)
         if text in self.schema.columns and not re.fullmatch(NUMBER, text):
             self.fail("to compare two fields, compute their difference", "| math a - b as d | where d>0", start)
         if self.schema.columns[column].kind is Kind.TIME:

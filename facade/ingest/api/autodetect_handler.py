@@ -45,7 +45,7 @@ def post(services: IngestServices, request: falcon.Request, response: falcon.Res
     query_string.refuse_unknown(params, PARAMETERS)
     if request.get_header("Idempotency-Key") is not None:
         raise RequestError(
-            "/v1/ingest has no Idempotency-Key; use /v1/messages or `threefold send --parse --retry 60s`"
+            "/v1/ingest does not support Idempotency-Key; use /v1/messages or `threefold send --parse --retry 60s`"
         )
     timestamps = timestamps_of(params)
     member_names = MemberNames(

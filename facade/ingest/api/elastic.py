@@ -35,7 +35,7 @@ from facade.ingest.protocols.elastic import BulkAction, action_of
 from facade.ingest.sending.outgoing_batch import BatchOutcome
 
 VERSION = "8.19.0"  # clients choose their request format by it
-INGESTION_ONLY = "Threefold supports only ingestion by Elasticsearch's API, such as POST /elastic/_bulk"
+INGESTION_ONLY = "Threefold supports only the ingestion part of Elasticsearch's API, such as POST /elastic/_bulk"
 
 _CHECKS = {  # what shippers request before they send, by path
     "": {

@@ -104,7 +104,7 @@ def drop_conditions(services: IngestServices, request: falcon.Request) -> tuple[
     given = request.params.get("drop", [])
     queries = (given,) if isinstance(given, str) else tuple(given)
     if len(queries) > MOST_DROP_QUERIES:
-        raise RequestError(f"drop may be given {MOST_DROP_QUERIES} times; join queries with OR")
+        raise RequestError(f"drop may be given at most {MOST_DROP_QUERIES} times; join queries with OR")
     budget = TimeBudget(query_string.PARSE_S)  # for all queries together
     conditions = []
     for number, text in enumerate(queries, 1):
@@ -210,7 +210,7 @@ class _TopicChoice:
         # then ignored here; the routes that refuse unknown parameters have already checked it.
         given = request.params.get("topic") if any(declared) else None
         if isinstance(given, list):
-            raise RequestError(f"topic is given {len(given)} times, but a message is in one topic")
+            raise RequestError(f"topic is given {len(given)} times, but a message can be in only one topic")
 
         # `_named` is the topic that the request names, or None. An unusable topic is an error in the parameter, but is
         # ignored in Loki's tenant header, X-Scope-OrgID.

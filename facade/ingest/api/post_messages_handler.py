@@ -94,7 +94,7 @@ def _member_names(params: Mapping[str, str]) -> MemberNames | None:
     if len(set(names)) < len(names):
         raise RequestError("msg_field, time_field and key_field must name different members")
     if any(len(name) > NAME_CHARACTERS for name in names):
-        raise RequestError(f"msg_field, time_field and key_field have at most {NAME_CHARACTERS} characters")
+        raise RequestError(f"msg_field, time_field and key_field may have at most {NAME_CHARACTERS} characters")
     return MemberNames(msg_field, time_field, key_field) if msg_field else None
 
 

@@ -149,7 +149,7 @@ class ChunkResult(Struct):
 
     taken: Annotated[int, Meta(description="Number of bytes of its data that need not be sent again")] = 0
     left: Annotated[list[int], Meta(description="Indexes of its entries that must be sent again")] | UnsetType = UNSET
-    refused: Annotated[str, Meta(description="Why the whole file is no log")] | UnsetType = UNSET
+    refused: Annotated[str, Meta(description="Why the whole file is not a log")] | UnsetType = UNSET
     rejected: Annotated[int, Meta(description="Number of rejected records, if any")] | UnsetType = UNSET
     message: Annotated[str, Meta(description="Why the first of them was rejected")] | UnsetType = UNSET
     ends_history: Annotated[bool, Meta(description="It has a recent record, so no history follows")] | UnsetType = UNSET
@@ -206,7 +206,7 @@ class ChunkReader:
         try:
             request = msgspec.json.decode(body, type=CollectRequest)
         except (msgspec.DecodeError, ValueError, RecursionError) as error:
-            raise RequestError(f"this is no request of `threefold collect`; files go to /v1/ingest: {error}") from error
+            raise RequestError(f"only `threefold collect` uses this path; post files to /v1/ingest: {error}") from error
 
         self._chunks = request.chunks
         self._defaults = defaults

@@ -64,7 +64,7 @@ class BulkRequest:
             # The document is the next line of the same iterator.
             document = b"" if action.name == "delete" else next(lines, None)
             if document is None:
-                raise RequestError('the last action lacks its line with a document, such as {"message":"disk full"}')
+                raise RequestError('the last action has no document line after it, such as {"message":"disk full"}')
             if action.name in ("index", "create"):
                 yield parse_document(document, action.target, action.id, self._inference)
             else:

@@ -205,7 +205,7 @@ def _parts_of_entry(entry: object) -> tuple[object, str, dict[str, Any]]:
         case {"line": str(line), **others}:
             metadata = cast("dict[str, Any]", others)
             return metadata.pop("ts", None) or metadata.pop("timestamp", None), line, metadata
-    raise RequestError(f"a value is a time, a line and perhaps an object of metadata, like {EXAMPLE}")
+    raise RequestError(f"a value must be a time, a line and an optional metadata object, like {EXAMPLE}")
 
 
 def parse_protobuf(body: bytes) -> Iterator[Item]:

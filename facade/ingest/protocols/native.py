@@ -282,7 +282,7 @@ def _checked_fields(fields: Mapping[str, object], limits: Limits) -> str:
     """Validate a message's fields, and return them as JSON without the nulls. Raises RequestError."""
     for name, value in fields.items():
         if not 1 <= len(name) <= NAME_CHARACTERS:
-            raise RequestError(f"the name of a field has 1 to {NAME_CHARACTERS} characters, not {len(name)}")
+            raise RequestError(f"a field name must have 1 to {NAME_CHARACTERS} characters, not {len(name)}")
         if type(value) is str:
             continue
         if value is None:

@@ -260,5 +260,5 @@ class BatchOutcome:
             )
         if self.refused:
             invalid = f"{len(self.refused)} of {self.count} messages are not valid"
-            return RequestError(f"{invalid}, and only they are not stored; see results")
+            return RequestError(f"{invalid}, and only those were rejected; see results")
         return None

@@ -33,7 +33,7 @@ def split_logs(payload: Raw) -> list[Raw]:
     check_container_count(payload, "a log item")
     logs = json_decoding.members(payload, "items").get("items", b"")
     if json_decoding.kind(logs) != b"[":
-        raise RequestError('a log item must be like {"items":[{"body":"disk full"}]}')
+        raise RequestError('a log item must look like {"items":[{"body":"disk full"}]}')
     first_logs = list(islice(json_decoding.each_item(logs), MAX_LOGS + 1))
     if len(first_logs) > MAX_LOGS:
         raise TooLargeError(f"a log item is over the limit of {MAX_LOGS} logs")

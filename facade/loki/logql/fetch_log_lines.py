@@ -65,7 +65,7 @@ class LineScanner:
                 characters += sum(map(len, texts))
                 if characters > ANSWER_CHARACTERS:
                     raise RequestError(
-                        f"the lines have over {ANSWER_CHARACTERS >> 20} MiB together; "
+                        f"the lines exceed {ANSWER_CHARACTERS >> 20} MiB in total; "
                         f"ask for fewer, such as limit={len(entries)}"
                     )
                 self._source.memory.add(LINE_BYTES + COPIES * sum(map(sys.getsizeof, texts)))

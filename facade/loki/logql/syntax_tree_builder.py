@@ -149,7 +149,7 @@ class TreeBuilder(lark.Transformer[Token, metric_syntax_tree.Query]):
         changed: set[str] = set()
         for label, source in assignments:
             if not isinstance(source, str) and any(Placeholder(name) in source for name in changed):
-                raise UnsupportedError("a template that reads a label which its label_format sets", "use two stages")
+                raise UnsupportedError("a template that reads a label set by the same label_format", "use two stages")
             if changed or not isinstance(source, str):
                 changed.add(label)
         return LabelFormat(assignments)
@@ -230,7 +230,7 @@ class TreeBuilder(lark.Transformer[Token, metric_syntax_tree.Query]):
         if isinstance(operand, Scalar):
             raise RequestError('label_replace needs series, such as those of rate({app="web"}[5m]) or vector(1)')
         if not re.fullmatch(LABEL_NAME, self.name(label)):
-            raise RequestError(f"label_replace sets a label with letters, digits and _, such as host, not {label!r}")
+            raise RequestError(f"label_replace needs a label of letters, digits and _, such as host, not {label!r}")
         return metric_syntax_tree.LabelReplacement(operand, label, template, self.name(source), expression)
 
     def function(self, name: str) -> str:
@@ -254,7 +254,7 @@ class TreeBuilder(lark.Transformer[Token, metric_syntax_tree.Query]):
             raise RequestError(f"{function} has two groupings; write one, as in sum by (app, host) (…)")
         grouping = before or after
         if grouping and function in _WITHOUT_GROUPING:
-            raise RequestError(f"{function} takes no grouping; write sum by (host) ({function}(…))")
+            raise RequestError(f"{function} cannot be grouped; write sum by (host) ({function}(…))")
 
         # _PARAMETER_EXAMPLES lists the functions that take a number first, such as `topk`, with an example of it.
         if parameter and function not in _PARAMETER_EXAMPLES:
@@ -281,7 +281,7 @@ def _vector_aggregation(
     if isinstance(operand, _LogRange | Scalar):
         raise RequestError(f'{function} needs series, such as those of rate({{app="web"}}[5m])')
     if k is not None and not (k >= 1 and k.is_integer()):
-        raise RequestError(f"{function} needs a whole number from 1 up, as in {function}(10, …)")
+        raise RequestError(f"{function} needs a whole number of at least 1, as in {function}(10, …)")
     return metric_syntax_tree.VectorAggregation(function, operand, grouping, None if k is None else int(k))
 
 
@@ -295,7 +295,7 @@ def _range_aggregation(
     if not isinstance(operand, _LogRange):
         raise RequestError(f'{function} needs a log query with a range, such as {{app="web"}}[5m]')
     if operand.unwrap and function not in _UNWRAP_FUNCTIONS:
-        raise RequestError(f"{function} takes no unwrap; sum_over_time adds up the values of a label")
+        raise RequestError(f"{function} cannot use unwrap; sum_over_time adds up the values of a label")
     if not operand.unwrap and function not in _LINE_FUNCTIONS:
         raise RequestError(f'{function} needs unwrap, as in {{app="web"}} | unwrap size [5m]')
     if quantile is not None and not 0 <= quantile <= 1:

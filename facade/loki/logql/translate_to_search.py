@@ -136,14 +136,14 @@ class Translation:
         self._conditions: list[list[Condition]] = [[]]  # before the first of `_stages`, and after each
 
         if sum(map(_term_count, (*log.selector, *log.stages))) > TERMS:
-            raise RequestError(f'a log query is over the limit of {TERMS} filters and stages; join some: |~ "a|b|c"')
+            raise RequestError(f'a log query is over the limit of {TERMS} filters and stages; combine some: |~ "a|b|c"')
         self._select(log.selector)
         self._add_stages(log.stages)
 
         self.query = combined([self._staged_query()])
         self.search = encoded_search(self.query)
         if len(self.search.tree) > TREE_CHARACTERS:
-            raise RequestError('the filters are too long together; one like host=~"web-.*" can replace a long list')
+            raise RequestError('the filters are too long in total; one like host=~"web-.*" can replace a long list')
 
     def _staged_query(self) -> StagedQuery:
         """Assemble the search: the first conditions, and then each extraction with the conditions that follow it."""

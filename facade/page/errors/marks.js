@@ -6,7 +6,7 @@ import { shortened } from "./short-value.js";
 import { html } from "../elements.js";
 import { moment, number, visible } from "../format.js";
 
-const DURATIONS = { "for a day": "1d", "for a week": "7d", "for 30 days": "30d", "for good": null };
+const DURATIONS = { "for a day": "1d", "for a week": "7d", "for 30 days": "30d", permanently: null };
 
 /**
  * Store a decision for a kind in each topic and service where it occurs. Returns the new `marks`, and the server's

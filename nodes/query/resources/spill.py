@@ -122,6 +122,6 @@ def release_spilled_pages() -> None:
 
 def _no_room(reason: str) -> TableLimitError:
     return TableLimitError(
-        f"the groups do not fit into memory, and the disk cannot take them: {reason}; free some space, "
+        f"the groups do not fit in memory, and cannot be written to disk: {reason}; free some space, "
         "raise [memory] budget_mb, choose a shorter range, or group by fewer values"
     )

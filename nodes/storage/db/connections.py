@@ -357,7 +357,7 @@ def is_damage(error: BaseException) -> bool:
 
 def reason_of(error: BaseException) -> str:
     """Return the text of an error, without any stored text that it quotes."""
-    return "a text is no valid UTF-8, so the file is damaged" if str(error).startswith(_NO_UTF_8) else str(error)
+    return "a text is not valid UTF-8, so the file is damaged" if str(error).startswith(_NO_UTF_8) else str(error)
 
 
 @contextlib.contextmanager

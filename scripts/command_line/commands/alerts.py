@@ -88,7 +88,7 @@ def alerts() -> None:
 @click.option("--changes", metavar="TIME", help="Send a digest of the day's changes at this time, such as 08:00.")
 @click.option("--tz", metavar="ZONE", help="With --changes: a zone such as Europe/Berlin; by default the local one.")
 @click.option("--ranked", is_flag=True, default=None, help="With --changes: only what matters, worst first.")
-@click.option("--status", metavar="DURATION", help="Fire for each problem of the status lasting so long, such as 2m.")
+@click.option("--status", metavar="DURATION", help="Fire for each status problem that lasts this long, such as 2m.")
 @click.option("--for", "for_", metavar="DURATION", help="With --window: fire and resolve only after this, such as 5m.")
 @click.option("--delay", metavar="DURATION", help="With --window or --absent: how late records may arrive, such as 5m.")
 @click.option("--remind", metavar="DURATION", help="Report a group again this often while it fires, such as 4h.")

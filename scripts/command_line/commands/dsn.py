@@ -39,13 +39,13 @@ def _validate_not_empty(_context: click.Context, _argument: click.Parameter, tex
 
 @dsn.command()
 @click.argument("service", callback=_validate_not_empty)
-@click.option("--topic", metavar="NAME", help=f"Topic of its events. Default: {DEFAULT}, or {WEB_TOPIC} with --web.")
+@click.option("--topic", metavar="NAME", help=f"Topic for its events. Default: {DEFAULT}, or {WEB_TOPIC} with --web.")
 @click.option(
     "--web",
     "origins",
     multiple=True,
     metavar="ORIGIN",
-    help="Make a key for the pages of this site, such as https://shop.example; may be repeated. "
+    help="Create a key for web pages on this site, such as https://shop.example; may be repeated. "
     "Its topic needs its own retention_gb.",
 )
 @click.option(
@@ -73,7 +73,7 @@ def add(
     name: str,
     public_url: str,
 ) -> None:
-    """Make a key that can only send events of SERVICE, and print its DSN.
+    """Create a key that can only send events for SERVICE, and print its DSN.
 
     The DSN cannot be shown again, because only the hash of its key is stored. If the server has tokens, this needs an
     admin token.
@@ -111,7 +111,7 @@ def list_keys(terminal: Terminal) -> None:
 @click.argument("name", callback=_validate_not_empty)
 @click.pass_obj
 def revoke(terminal: Terminal, name: str) -> None:
-    """Revoke the key NAME permanently, at all hosts. Its stored events stay."""
+    """Revoke the key NAME permanently, on all hosts. Its stored events are kept."""
     notify("warning", terminal.client().revoke_dsn(name).get("warning", ""))
     click.echo(f"revoked {name}")
 

@@ -20,7 +20,7 @@ from scripts.machine.setup_plan import SetupPlan
 from scripts.shared.local_systemd_service import LocalHost
 
 OPTIONS = (  # The light client has --restart and --remove, too.
-    click.Option(["--settings"], is_flag=True, help="Take over an edit. Asks for the code from `invite settings`."),
+    click.Option(["--settings"], is_flag=True, help="Apply settings with a code from `invite settings`."),
     click.Option([LOSS_FLAG], is_flag=True, help=f"With --settings: {LOSS_HELP}"),
     click.Option(["--refill"], is_flag=True, help="After a restore: collect the lines since the backup again."),
     click.Option(

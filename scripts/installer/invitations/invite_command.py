@@ -50,13 +50,13 @@ def main(
 ) -> None:
     """Print a code for `threefold setup --join` on one other machine. Needs root, on any host.
 
-    The first invitation opens this host to other machines, with HTTPS. It shows its plan, and asks.
+    The first invitation opens this host to other machines, with HTTPS. It shows its plan, and asks for confirmation.
 
     \b
-    sudo threefold invite host         a machine that stores a further copy
+    sudo threefold invite host         a machine that stores another copy
     sudo threefold invite collector    a machine that only sends its logs
     sudo threefold invite settings     apply an edit here; the code is for `setup --settings` on all other hosts
-    sudo threefold invite cancel       make all codes of this host invalid
+    sudo threefold invite cancel       invalidate all of this host's codes
     """  # noqa: D301 (click keeps the lines after a backspace character)
     valid_s = (durations.typed_ms(expires) or 0) / 1_000
     if not 0 < valid_s <= LONGEST_S:
@@ -155,7 +155,7 @@ def _plan_removals(plan: SetupPlan, host: LocalHost, opening: HostOpening, names
 
     for address in opening.silent:
         if address not in dead:
-            say(f"note: {address} is down. If it is gone for good, use `threefold invite host --replace {address}`")
+            say(f"note: {address} is down. If it will not return, use `threefold invite host --replace {address}`")
 
 
 def _make_code(machine: Machine, host: LocalHost, role: Role, valid_s: float, backup_target: str) -> InvitationCode:
@@ -171,9 +171,9 @@ def _cancel(machine: Machine, host: LocalHost, *, dry_run: bool) -> None:
     """Invalidate all codes that this host has made, by deleting its stored invitations."""
     folder = f"{host.data}/{FOLDER}"
     if not machine.has(folder):
-        say("This machine has no codes. Only the host that has made a code can cancel it.")
+        say("This machine has no codes. Only the host that created a code can cancel it.")
     elif dry_run:
         say(f"A real run would delete {folder}.")
     else:
         machine.delete(folder)
-        say("All codes of this host are invalid now. Machines that have joined stay.")
+        say("All of this host's codes are now invalid. Machines that have joined are not affected.")

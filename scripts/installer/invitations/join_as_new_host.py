@@ -214,7 +214,7 @@ class HostJoin:
         files: dict[str, str] = grant["files"]
         if content_digest(self.terms, files) != self._code.content_digest:
             raise SetupError(
-                f"{self._code.address} has sent other settings than the code was made for, so they were not installed. "
+                f"{self._code.address} sent settings that do not match the code, so they were not installed. "
                 "Somebody may have tampered with that host: get a code from another one"
             )
         _check_paths(list(files))

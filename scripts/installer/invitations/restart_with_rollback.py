@@ -30,7 +30,7 @@ PENDING = f"{SETTINGS}/settings-change.json"  # exists from the first change unt
 REJECTED = f"{CONFIG}.rejected"  # the last configuration with which the host did not start
 REPLACED = f"{CONFIG}.before-settings"
 LOSS_FLAG = "--allow-data-loss"
-LOSS_HELP = "also apply a lower retention, a new drop or another archive."
+LOSS_HELP = "also apply a lower retention limit, a new drop query or a different archive."
 RESTORED = f"# The host did not start with {REJECTED}. These are the settings with which it ran before.\n"
 # `threefold serve` adds these to its copy of the configuration, from its options.
 DERIVED_TABLES = ("serve", "service_ips", "registry", "security")
@@ -50,7 +50,7 @@ def one_change_at_a_time(machine: Machine) -> Iterator[None]:
         try:
             fcntl.flock(folder, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            raise SetupError("another command is changing the settings of this host: wait until it ends") from None
+            raise SetupError("another command is changing the settings of this host: wait for it to finish") from None
         yield
     finally:
         os.close(folder)
@@ -111,9 +111,9 @@ class SettingsRestart:
         plan.add("save the earlier files", self._save_earlier_files)
         if self._new_files:
             plan.add(f"write {', '.join(self._new_files)}", self._write_new_files)
-        plan.add(f"restart {UNIT}, and wait until it is in sync: if that fails, go back", self._restart)
+        plan.add(f"restart {UNIT}, and wait until it is in sync: if that fails, revert", self._restart)
         if CONFIG in self._new_files:
-            plan.note(f"the present {CONFIG} is kept as {REPLACED}")
+            plan.note(f"the current {CONFIG} is kept as {REPLACED}")
         return True
 
     # What changes
@@ -243,7 +243,7 @@ class SettingsRestart:
                 ) from error
             machine.delete(PENDING)
             kept = f" The configuration that failed is in {REJECTED}." if is_config_changed else ""
-            raise SetupError(f"{error}\nThe host runs with its earlier settings again.{kept}") from error
+            raise SetupError(f"{error}\nThe host is running with its earlier settings again.{kept}") from error
         machine.delete(PENDING)
 
     def _restart_and_wait(self) -> None:

@@ -48,7 +48,7 @@ def losses(old: config.Config, new: config.Config) -> Iterator[str]:
             if query not in current_filters.drop:
                 yield f"a new drop in the topic {name}: {query}"
         if filters.drop and filters.drop_whole_entries and not current_filters.drop_whole_entries:
-            yield f"the drops in the topic {name} take whole entries"
+            yield f"the drops in the topic {name} now apply to whole entries"
 
     if new.archive.url.rstrip("/") != old.archive.url.rstrip("/"):
         yield f"another archive: {new.archive.url or 'none'}"

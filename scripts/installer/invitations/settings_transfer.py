@@ -57,7 +57,7 @@ def offer_settings(
         if SettingsRestart(plan, host, {}).plan_steps(allows_loss=allows_loss):
             plan.carry_out(is_confirmed=yes)
         else:
-            say("This host runs with its present settings, so it needs no restart.")
+            say("This host is already running with these settings, so it needs no restart.")
         if dry_run:
             say("A real run would print a code.")
             return None
@@ -73,9 +73,9 @@ def take_settings(plan: SetupPlan, host: LocalHost, *, allows_loss: bool, dry_ru
     code = _ask_code()
     check_host(machine, host)
     if code.fingerprint != own_fingerprint(machine):
-        raise SetupError("the code was made by a host with another CA, so it is not from this host's cluster")
+        raise SetupError("the code was created by a host with a different CA, so it is not from this host's cluster")
     if code.address == own_address(host):
-        say("This host has made the code, so there is nothing to change.")
+        say("This host created the code, so there is nothing to change.")
         return
 
     with one_change_at_a_time(machine):
@@ -111,7 +111,7 @@ def _fetch(machine: Machine, code: InvitationCode) -> dict[str, str]:
     files: dict[str, str] = Inviter(as_host, secrets.token_urlsafe()).redeem()["files"]
     if content_digest(None, files) != code.content_digest:
         raise SetupError(
-            f"{code.address} has sent other settings than the code was made for, so they were not applied. "
+            f"{code.address} sent settings that do not match the code, so they were not applied. "
             "Somebody may have tampered with that host"
         )
     return files
@@ -163,7 +163,7 @@ def _check_replaceable(machine: Machine, name: str, own_files: set[str]) -> None
     # The service's account owns that folder, so it could make root read or write any file through a link.
     folder = machine.path(SECRETS).resolve()
     if machine.path(name).resolve() != folder / name.removeprefix(f"{SECRETS}/"):
-        raise SetupError(f"{name} is a link, and has another text than on the edited host: update or delete it")
+        raise SetupError(f"{name} is a link, and its content differs from the edited host's: update or delete it")
 
 
 def _check_named_files(machine: Machine, settings: config.Config) -> None:

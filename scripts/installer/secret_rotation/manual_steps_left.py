@@ -74,9 +74,9 @@ def _client_tasks(host: RotatingHost, tokens: ListedTokens) -> Iterator[str]:
     }
     if without_token := sorted(revoked_writers - valid_names):
         yield (
-            "Invite each machine that only collects again: `sudo threefold invite collector` here, and "
+            "Re-invite each collector-only machine: `sudo threefold invite collector` here, and "
             "`sudo threefold setup --join` there. On hosts, `rotate` renews the token itself. "
-            f"Including those of old machines, these collectors have no valid token: {', '.join(without_token)}."
+            f"These collectors, some perhaps on retired machines, have no valid token: {', '.join(without_token)}."
         )
     yield f"Give the new admin token to those who need it. It is in {ADMIN_TOKEN}."
     if host.served.facade.cluster_https:
@@ -110,7 +110,7 @@ def _service_tasks(host: RotatingHost) -> Iterator[str]:
     if has_member(served) and not served.hazelcast.loopback:
         yield f"Close the map's port, such as {ports_of(host.roster.own).member}, to the old machine in the firewall."
     if machine.command_of(BACKUP_UNIT) is not None:
-        yield f"Run `sudo systemctl start {BACKUP_UNIT}`, because a restore of the last backup brings the old secrets."
+        yield f"Run `sudo systemctl start {BACKUP_UNIT}`, because the last backup contains the old secrets."
 
 
 def _other_tokens(host: RotatingHost, tokens: ListedTokens) -> str:
@@ -137,4 +137,4 @@ def _is_from_rotation(token: dict[str, Any], admin_name: str) -> bool:
 
 
 def _summary(result: str, tasks: Sequence[str]) -> str:
-    return f"{result} This is left to do by hand:" + "".join(f"\n  - {task}" for task in tasks)
+    return f"{result} These steps are left to do by hand:" + "".join(f"\n  - {task}" for task in tasks)

@@ -42,7 +42,7 @@ def plan_all_secrets(plan: SetupPlan, host: RotatingHost) -> None:
 def plan_admin_token(plan: SetupPlan, host: RotatingHost) -> None:
     """Add the steps that replace only the admin token. The host keeps running."""
     if not host.machine.is_active(UNIT):
-        raise SetupError(f"the host must run to revoke a token: first run `sudo systemctl start {UNIT}`")
+        raise SetupError(f"the host must be running to revoke a token: first run `sudo systemctl start {UNIT}`")
     names = _names(host.tokens.admin_tokens())
     plan.add(f"make a new admin token, revoke the old one, and write {ADMIN_TOKEN}", partial(_replace_admin, host))
     plan.add("give the saved searches to the new admin token", partial(host.hand_over_searches, names))
@@ -94,7 +94,7 @@ def _replace_admin(host: RotatingHost) -> None:
 def _note_revocations(plan: SetupPlan, names: list[str]) -> None:
     if names:
         plan.note(f"these tokens are revoked, so their clients lose their connection: {', '.join(names)}")
-    plan.note("the codes that this host has made become invalid")
+    plan.note("this host's earlier codes become invalid")
 
 
 def _note_peers(plan: SetupPlan, host: RotatingHost) -> None:

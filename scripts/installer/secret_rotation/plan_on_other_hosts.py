@@ -26,7 +26,7 @@ def plan_join(plan: SetupPlan, host: RotatingHost, code: InvitationCode) -> None
     """Add the steps that install the secrets of a code."""
     machine = host.machine
     if code.address == https_address(host.roster.own):
-        raise SetupError("this host has made the code, and has its secrets: use the code on another host")
+        raise SetupError("this host created the code, and already has its secrets: use the code on another host")
     Enrollment(machine, code).inviter.check()
 
     # Another CA requires a restart. A running host that already has the code's CA lacks at most the admin token,
@@ -39,7 +39,7 @@ def plan_join(plan: SetupPlan, host: RotatingHost, code: InvitationCode) -> None
     else:
         plan.add(f"get the admin token from {code.address}", partial(_install_admin_token, host, code))
         plan.note("writes do not pause, and the host does not restart")
-    plan.note("the codes that this host has made become invalid")
+    plan.note("this host's earlier codes become invalid")
 
     plan.add("wait until the host answers", host.wait_until_serving)
     wait_until_in_sync = partial(sync_progress.wait_until_in_sync, machine, host.local, host.roster.own)
@@ -73,7 +73,7 @@ def _install_admin_token(host: RotatingHost, code: InvitationCode) -> None:
     """Install the tokens of a code on the running host, which gets the revocations through the log."""
     secrets = secrets_bundle.fetch(host, code)
     if not _has_cluster_secret(host, secrets):
-        raise SetupError(f"this host has another cluster secret, and must restart: run `sudo systemctl stop {UNIT}`")
+        raise SetupError(f"this host has a different cluster secret and must restart: run `sudo systemctl stop {UNIT}`")
     _install_tokens(host, secrets)
     host.save_admin_token(secrets.admin_token)
 
@@ -124,7 +124,7 @@ def _renew_collector(host: RotatingHost) -> None:
         except UnavailableError as error:
             raise SetupError(
                 f"this host has the new secrets, but cannot store a token for its collector: {error}\n"
-                "If [storage] min_in_sync needs more hosts, go on with the next one."
+                "If [storage] min_in_sync needs more hosts, continue with the next one."
             ) from error
         collector_service.save_token(host.machine, secret)
     host.update_collector()

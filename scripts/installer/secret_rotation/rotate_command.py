@@ -17,14 +17,14 @@ from scripts.shared.local_systemd_service import ADMIN_TOKEN, UNIT, LocalHost
 
 @click.command()
 @click.option("--admin-token", is_flag=True, help="Replace only the admin token. No host restarts.")
-@click.option("--join", is_flag=True, help="Take over the new secrets of another host. Asks for its code.")
-@click.option("--code", is_flag=True, help="Only print a further code for the secrets that this host has.")
+@click.option("--join", is_flag=True, help="Get the new secrets from another host. Asks for its code.")
+@click.option("--code", is_flag=True, help="Only print another code for this host's current secrets.")
 @click.option("--dry-run", is_flag=True, help="Print the plan, and change nothing.")
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 def main(*, admin_token: bool, join: bool, code: bool, dry_run: bool, yes: bool) -> None:
     """Lock out a stolen host, with a new cluster secret, CA and admin token. Needs root.
 
-    It shows its plan, asks, and prints a code for each other host. If it is interrupted, run it again.
+    It shows its plan, asks for confirmation, and prints a code for each other host. If it is interrupted, run it again.
 
     \b
     sudo threefold rotate           on one host that stays
@@ -96,7 +96,7 @@ def _join(plan: SetupPlan, host: RotatingHost, *, dry_run: bool, yes: bool) -> N
 def _check_has_secrets_to_share(host: RotatingHost) -> None:
     """Raise SetupError unless this host has peers, runs, and is not in the middle of an interrupted rotation."""
     if not host.peers:
-        raise SetupError("this host has no other to give its secrets to; a new one needs `sudo threefold invite host`")
+        raise SetupError("there is no other host to give the secrets to; to add one, run `sudo threefold invite host`")
     admin_token = host.machine.read(ADMIN_TOKEN).strip()
     if not host.tokens.find(admin_token) or host.tokens.is_revoked(admin_token):
         raise SetupError(
@@ -104,7 +104,7 @@ def _check_has_secrets_to_share(host: RotatingHost) -> None:
             "that has them. If `sudo threefold rotate` was interrupted here, run it again"
         )
     if not host.machine.is_active(UNIT):
-        raise SetupError(f"the host must run to hand out its secrets: first run `sudo systemctl start {UNIT}`")
+        raise SetupError(f"the host must be running to hand out its secrets: first run `sudo systemctl start {UNIT}`")
 
 
 def _make_codes(host: RotatingHost, count: int, *, dry_run: bool) -> list[InvitationCode]:
@@ -115,6 +115,6 @@ def _make_codes(host: RotatingHost, count: int, *, dry_run: bool) -> list[Invita
         say("A real run would print a code." if count == 1 else f"A real run would print {count} codes.")
         return []
     codes = [secrets_bundle.make_code(host) for _ in range(count)]
-    say("\nOn each other host that stays, run `sudo threefold rotate --join`, and paste a code of its own.")
-    say("A code serves one host within 1h; `sudo threefold rotate --code` prints another. Keep them secret.\n")
+    say("\nOn each other host that stays, run `sudo threefold rotate --join`, and paste a different code.")
+    say("A code works for one host, for 1h; `sudo threefold rotate --code` prints another. Keep them secret.\n")
     return codes

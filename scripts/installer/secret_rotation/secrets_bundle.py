@@ -68,7 +68,7 @@ def fetch(host: RotatingHost, code: InvitationCode) -> SecretsBundle:
     files = Enrollment(host.machine, code).redeem()["files"]
     if content_digest(None, files) != code.content_digest:
         raise SetupError(
-            f"{code.address} has sent other secrets than the code was made for, so they were not installed. "
+            f"{code.address} sent secrets that do not match the code, so they were not installed. "
             "Somebody may have tampered with that host: run `sudo threefold rotate` on another one"
         )
     bundle = msgspec.json.decode(files[NAME], type=SecretsBundle)

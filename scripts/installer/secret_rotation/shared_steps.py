@@ -107,7 +107,7 @@ class RotatingHost:
         """Say whether writes pause while the hosts restart with a new secret, one after the other."""
         needed = self.served.storage.min_in_sync
         if not self.peers:
-            return "writes pause for some seconds while this host restarts; collectors keep their lines"
+            return "writes pause for a few seconds while this host restarts; collectors keep their lines"
         if needed > 1:
             return (
                 f"writes pause at each host that has the new secret until {needed} hosts have it, and at the others "

@@ -166,7 +166,7 @@ def test_a_change_is_ignored_and_reopened(strict_page, log):
     page.goto(url(log, range="1h", q="disk"))
     page.get_by_role("button", name="Changes", exact=True).click()
 
-    for action in ("Ignore", "for good"):
+    for action in ("Ignore", "permanently"):
         page.get_by_role("button", name=action, exact=True).click()
     expect(page.get_by_text("1 ignored change is hidden")).to_be_visible()
     expect(page.locator("li.change")).to_have_count(0)

@@ -111,7 +111,7 @@ def test_the_elasticsearch_client(url, text):
         assert "noop" == client.index(index="logs", id=text, document=document)["result"]
         with pytest.raises(elasticsearch.ConflictError):
             client.create(index="logs", id=text, document=document)
-        with pytest.raises(elasticsearch.NotFoundError, match="only ingestion"):
+        with pytest.raises(elasticsearch.NotFoundError, match="only the ingestion"):
             client.search(index="logs")
 
     assert_arrives(url, text, {"user.id": 7, "_index": "logs"})

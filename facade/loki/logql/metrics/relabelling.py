@@ -37,7 +37,7 @@ class Relabeller:
         except ValueError as error:
             raise RequestError(
                 f"the regular expression {query.expression[:100]!r} of label_replace is not valid: {error}. "
-                'One looks like "(.*):.*"'
+                'A valid one looks like "(.*):.*"'
             ) from error
 
         # The same series come again at each point in time, so their results are cached.
@@ -96,7 +96,7 @@ class Relabeller:
                 group = groups.get(name) or ""
             characters += len(group)
             if characters > VALUE_CHARACTERS:
-                raise RequestError(f"label_replace makes a value of over {VALUE_CHARACTERS:,} characters")
+                raise RequestError(f"label_replace produces a value of over {VALUE_CHARACTERS:,} characters")
             return group
 
         value = _REFERENCE.sub(filled, self._query.template)

@@ -128,7 +128,7 @@ def _encoded(batch: pa.RecordBatch, kinds: Sequence[Kind]) -> Iterator[bytes]:
             yield rows
             return
     if len(batch) == 1:
-        raise TableLimitError(f"one row has over {ROW_BYTES // 10**6} MB; ask for fewer columns with long texts")
+        raise TableLimitError(f"one row exceeds {ROW_BYTES // 10**6} MB; ask for fewer columns with long texts")
     yield from _encoded(batch[: len(batch) // 2], kinds)
     yield from _encoded(batch[len(batch) // 2 :], kinds)
 

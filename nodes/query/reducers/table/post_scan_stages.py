@@ -210,6 +210,6 @@ class ResultTable(WholeTable):
 def check_answer_size(nbytes: int, limit_bytes: int) -> None:
     if nbytes > limit_bytes:
         raise TableLimitError(
-            f"the rows have over {limit_bytes // 10**6} MB, too much to sort and send; "
+            f"the rows exceed {limit_bytes // 10**6} MB, too much to sort and send; "
             "add a stage such as | limit 1000, or raise [memory] budget_mb"
         )

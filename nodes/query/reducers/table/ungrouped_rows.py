@@ -91,7 +91,7 @@ class MessageList:
             limit_bytes //= 2
         if self.nbytes > limit_bytes:
             raise TableLimitError(
-                f"the listed messages have over {limit_bytes // 10**6} MB; "
+                f"the listed messages exceed {limit_bytes // 10**6} MB; "
                 "add a filter, keep fewer rows as with | limit 1000, or raise [memory] budget_mb"
             )
 

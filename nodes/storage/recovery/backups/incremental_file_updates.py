@@ -292,7 +292,7 @@ def _check_replaces(new: Manifest, folder: Path) -> None:
             raise refusal(f"the backup in {folder} has records that this journal lacks, so use another folder")
         if are_of_different_families(new.cluster_id.family, old.cluster_id.family):
             raise OccupiedError(
-                f"the backup in {folder} is of another cluster (id {old.cluster_id.text}), so use another folder"
+                f"the backup in {folder} belongs to another cluster (id {old.cluster_id.text}), so use another folder"
             )
 
 

@@ -262,7 +262,7 @@ class ArchiveRepair:
 
         # Make sure that this is the journal's archive, as far as the remaining manifests can show that.
         if not self._is_lost(number) and manifest.require(bucket, self._cluster, number).head != known.head:
-            raise StoreError(f"{bucket.url} is another archive than this journal's: correct [archive] url")
+            raise StoreError(f"{bucket.url} is not this journal's archive: correct [archive] url")
         if not self._is_lost(1):
             first = manifest.require(bucket, self._cluster, 1)
             manifest.check_owner(bucket, first, self._draft.engine.cluster_id.text, known.head.vector)

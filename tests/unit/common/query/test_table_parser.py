@@ -126,7 +126,7 @@ def test_spellings_of_one_query(typed, meant):
         (f"| math {'lower(' * 21}^a{')' * 21} as x", "20 deep"),
         (f"| stats max(bytes(a)) as m | where m>^{'9' * 400}kB", "plain number"),
         ("| math @time - ^1h * 1e305 as x", "a duration needs"),
-        (f"{BY_HOST} | where n~^1", "no text"),
+        (f"{BY_HOST} | where n~^1", "not text"),
         (f"{BY_HOST} | where n>^", "expected a value"),
         ("| stats max(bytes(a)) as m | where m>^1s", "plain number"),
         ("| stats max(seconds(a)) as m, max(@time) as t | where ^now() - t > m", "seconds with milliseconds"),

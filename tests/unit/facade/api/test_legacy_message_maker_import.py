@@ -469,7 +469,7 @@ def test_a_shipper_gets_a_short_answer(http, records, query, listed):
     ("query", "reason"),
     [
         ("time_field=date", "msg_field must name the member that holds the text, such as msg_field=log"),
-        (f"msg_field=log&key_field={'x' * 129}", "msg_field, time_field and key_field have at most 128 characters"),
+        (f"msg_field=log&key_field={'x' * 129}", "msg_field, time_field and key_field may have at most 128 characters"),
         ("msg_feld=log", "there is no parameter 'msg_feld'; known: msg_field, time_field, key_field, results"),
     ],
 )

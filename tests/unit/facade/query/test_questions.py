@@ -326,7 +326,7 @@ def test_a_sort_that_cannot_find_the_slowest_says_how_it_could(get, store, value
     assert hint in get("table", q="took=* | sort took desc | limit 1")["hint"]
     answer = get("table", q=f"{mended} | limit 1 | fields took, len(took)")
     assert [[slowest, len(slowest)]] == answer["rows"]
-    assert "no numbers" not in answer.get("hint", "")
+    assert "non-numeric" not in answer.get("hint", "")
 
 
 @pytest.mark.parametrize(

@@ -102,7 +102,7 @@ async def test_a_batch_stops_at_its_first_refused_commit_and_is_no_success(monke
     [
         ({}, Code.INVALID, "erasable = false"),
         ({"erasable": True, "dissenters": ["b:1"]}, Code.INVALID, "not every host"),
-        ({"erasable": True}, Code.STARTING, "not said yet"),
+        ({"erasable": True}, Code.STARTING, "not yet reported"),
     ],
 )
 @in_virtual_time

@@ -18,7 +18,7 @@ from scripts.light_cli.program import main
         ([], "--journal"),
         (["."], "*.log"),
         (["--syslog", "514"], "127.0.0.1:5514"),
-        (["--syslog", "[::1]:5514", "--once"], "no end"),
+        (["--syslog", "[::1]:5514", "--once"], "never ends"),
         (["a.log", "--field", "env", "b.log"], "env=prod"),
         (["a.log", "--topic", ""], "empty"),
         (["a.log", "--drop", " "], "empty"),

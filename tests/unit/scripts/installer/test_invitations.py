@@ -371,7 +371,7 @@ def test_the_inviting_server_cannot_add_variables_or_lines_of_the_unit(site, mon
     code = site.open()
     changes = [
         ("JoinOffer", {"hosts": [f"{ADDRESS}\nADDED=1"]}, "invalid address"),
-        ("JoinGrant", {"files": {CONFIG: "", VARIABLES: "ADDED=1"}}, "other settings"),
+        ("JoinGrant", {"files": {CONFIG: "", VARIABLES: "ADDED=1"}}, "do not match the code"),
         ("JoinGrant", {"token": "token\nADDED=1"}, "line break"),
     ]
     for name, change, reason in changes:
@@ -390,7 +390,7 @@ def test_the_inviting_server_cannot_change_the_terms(site, monkeypatch):
 
     monkeypatch.setattr(routes, "JoinOffer", altered_offer)
 
-    assert "other settings" in site.join(code, exit_code=1)
+    assert "do not match the code" in site.join(code, exit_code=1)
     assert not site.new.has(f"{UNITS}/{UNIT}")
 
 

@@ -287,7 +287,7 @@ def test_the_edited_host_goes_back_to_the_settings_with_which_it_ran(hosts):
     hosts.first.fails_with = "queued = 13\n"
     hosts.first.append(CONFIG, FATAL)
 
-    assert "runs with its earlier settings" in hosts.invite(exit_code=1)
+    assert "running with its earlier settings" in hosts.invite(exit_code=1)
 
     assert running(hosts.first) == before
     assert hosts.first.dead_unit is None
@@ -308,7 +308,7 @@ def test_a_host_that_does_not_start_gets_all_its_files_back(hosts):
     hosts.second.fails_with = "queued = 13\n"
     before = settings_files(hosts.second)
 
-    assert "runs with its earlier settings" in hosts.take(big_edit(hosts, FATAL), exit_code=1)
+    assert "running with its earlier settings" in hosts.take(big_edit(hosts, FATAL), exit_code=1)
 
     assert settings_files(hosts.second) == before
     assert hosts.second.dead_unit is None
@@ -383,7 +383,7 @@ def test_a_code_is_useless_outside_the_hosts_of_its_cluster(hosts):
     with pytest.raises(SetupError, match="does not know the code"):
         Inviter(parse_code(code), "k" * 32).redeem()
     assert "setup --settings" in hosts.site.refusal(code)
-    assert "another CA" in hosts.refusal(replace(parse_code(code), fingerprint="ab" * 32).text())
+    assert "a different CA" in hosts.refusal(replace(parse_code(code), fingerprint="ab" * 32).text())
 
     hosts.second.write(CLUSTER_SECRET, "cd" * 32, 0o600)
     assert "does not know the code" in hosts.refusal(code)
@@ -395,7 +395,7 @@ def test_other_codes_and_altered_settings_are_refused(hosts, monkeypatch):
     assert "invite settings" in hosts.refusal(hosts.site.invite("host"))
     assert "has expired" in hosts.refusal(hosts.invite("--expires 1ms"))
     monkeypatch.setattr(routes, "JoinGrant", lambda **fields: fields | {"files": {CONFIG: MASK}})
-    assert "other settings" in hosts.refusal(hosts.invite())
+    assert "do not match the code" in hosts.refusal(hosts.invite())
 
 
 @pytest.mark.slow

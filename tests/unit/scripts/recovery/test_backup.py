@@ -354,7 +354,7 @@ def test_only_a_merge_or_the_configured_bucket_gives_up_the_cluster_id(host, how
 
     gives_up = how in ("merge", "own bucket")
     assert gives_up == (recovery.cluster_id_of(host.journal).certainty is Certainty.PROVISIONAL)
-    assert gives_up != ("is of another cluster" in said)
+    assert gives_up != ("belongs to another cluster" in said)
     assert (how != "merge") == (host.data / RESTORE_MARKER).exists()
     assert (how == "other bucket") == ("set [archive] url" in said)
     assert "may be valid again" in said

@@ -25,7 +25,7 @@ def test_each_message_of_a_batch_has_its_own_result(http, content_type):
 
     assert 400 == posted.status_code
     assert NODES[0] == posted.headers["x-logging-node"]
-    assert "3 of 6 messages are not valid, and only they are not stored; see results" == posted.json["detail"]
+    assert "3 of 6 messages are not valid, and only those were rejected; see results" == posted.json["detail"]
     assert [None, 1, None, 3, 4, None] == [item.get("index") for item in results]
     assert "No message provided" == results[1]["message"]
     assert "the body must be a JSON object, not a number" == results[3]["message"]

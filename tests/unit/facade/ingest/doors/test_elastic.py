@@ -85,7 +85,7 @@ def test_other_paths_say_that_there_is_only_ingestion(http, call):
 
     assert 404 == response.status_code
     assert [] == stored(http)
-    assert "only ingestion" in response.json["error"]["reason"]
+    assert "only the ingestion" in response.json["error"]["reason"]
 
 
 @pytest.mark.parametrize(

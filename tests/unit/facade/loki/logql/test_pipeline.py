@@ -217,7 +217,7 @@ def test_a_line_that_takes_too_long_is_refused(monkeypatch):
 def test_filters_that_are_too_long_for_the_nodes_are_refused(monkeypatch):
     monkeypatch.setattr("facade.loki.logql.translate_to_search.TREE_CHARACTERS", 10)
 
-    with pytest.raises(RequestError, match="too long together"):
+    with pytest.raises(RequestError, match="too long in total"):
         lines('{app="web"}')
 
 

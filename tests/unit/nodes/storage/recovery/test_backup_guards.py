@@ -182,7 +182,7 @@ async def test_a_damaged_journal_replaces_no_backup(tmp_path):
 async def test_the_backup_of_another_cluster_is_not_replaced(tmp_path):
     path = with_cluster_id(await on_disk(tmp_path / "data", sent(11, A)), "c1")
     backup = with_cluster_id(await on_disk(tmp_path / "backup", sent(11, A)), "c2")
-    assert_refused(path, backup, "of another cluster")
+    assert_refused(path, backup, "belongs to another cluster")
 
     with database_inspection.connected(backup, "rw") as connection:
         metadata_tables.set_meta(connection, {"cluster": "other"})

@@ -121,7 +121,7 @@ async def test_only_the_archive_of_this_log_can_be_ahead_of_it_or_be_repaired(tm
     assert not is_ahead(host.bucket, "test", replace(head, token=""), {11: 1})
 
     host.bucket = (await archived(tmp_path / "other", sent(11, A, B))).bucket
-    with pytest.raises(StoreError, match="another archive"):
+    with pytest.raises(StoreError, match="not this journal's archive"):
         await repair_of(host)[0].examine([], downloads=False)
 
 
