@@ -4,7 +4,10 @@ import { html } from "../elements.js";
 import { amount, between, number, visible } from "../format.js";
 import { useAnswer } from "../log/refresh.js";
 import { urlOf } from "../search/query-builder.js";
+import { loadStylesheet } from "../stylesheet.js";
 import { Spread } from "./affected-values.js";
+
+await loadStylesheet(new URL("compare.css", import.meta.url));
 
 const TOP = 20;
 
