@@ -47,7 +47,7 @@ def read_occurrence(
     if chosen:
         message = chosen
         older = reader.messages(query, span._replace(before=message.id), 1, newest_first=True)
-        newer = reader.messages(query, span._replace(after=message.id), 1)
+        newer = reader.messages(query, span._replace(after=message.id), RECORDS_PER_OCCURRENCE)
     elif newest := reader.messages(query, span, RECORDS_PER_OCCURRENCE + 1, newest_first=True):
         index = _index_of_event(newest[:RECORDS_PER_OCCURRENCE])
         message, *older = newest[index:]
@@ -55,12 +55,15 @@ def read_occurrence(
     else:
         return None
     fields = fields_of(message.fields)
+    # The newest occurrence may be an event that is followed by the lines that have logged it.
+    is_newest = len(newer) < RECORDS_PER_OCCURRENCE and _index_of_event([*reversed(newer), message]) == len(newer)
     return message, Occurrence(
         message=reader.bodies([message])[0],
         values=_values_of(message.msg, fields),
         stack=_stack_in(message.msg, fields),
         older=older[0].id if older else None,
         newer=newer[0].id if newer else None,
+        is_newest=is_newest,
         breadcrumbs=breadcrumbs_of(fields),
         shortened=shortened_parts(fields),
     )

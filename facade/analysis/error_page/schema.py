@@ -92,6 +92,7 @@ class Occurrence(Struct, frozen=True):
     stack: Annotated[StackTraceBody | None, Meta(description="null if the message has no exception")]
     older: Annotated[Id | None, Meta(description="The previous occurrence, for `at`; null if this is the first")]
     newer: Annotated[Id | None, Meta(description="The next occurrence, for `at`; null if this is the last")]
+    is_newest: Annotated[bool, Meta(description="Nothing is newer, except perhaps the lines that log this event")]
     breadcrumbs: Annotated[list[Breadcrumb], Meta(description="Those of a Sentry event, the oldest first")] = []
     shortened: Annotated[list[str], Meta(description="The parts of a Sentry event that were cut to fit")] = []
 

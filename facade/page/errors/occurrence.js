@@ -23,7 +23,8 @@ function introductionOf(text, stack) {
 }
 
 /** `onShow` is called with the id of another occurrence, or with null for the newest one. */
-export function Occurrence({ occurrence: { message, values, stack, older, newer, shortened }, onShow }) {
+export function Occurrence({ occurrence, onShow }) {
+  const { message, values, stack, older, newer, is_newest: isNewest, shortened } = occurrence;
   const text = message.text ?? message.msg;
   const hasStack = stack?.exceptions.length > 0;
   const logged = hasStack ? introductionOf(text, stack) : text;
@@ -33,10 +34,10 @@ export function Occurrence({ occurrence: { message, values, stack, older, newer,
     html`<button type="button" aria-disabled=${!isPossible} onClick=${() => isPossible && onShow(id)}>${label}</button>`;
   return html`<section class="card occurrence" aria-labelledby="occurrence-title">
     <div class="card-title">
-      <h2 id="occurrence-title">${newer ? "Occurrence" : "Newest occurrence"}</h2>
+      <h2 id="occurrence-title">${isNewest ? "Newest occurrence" : "Occurrence"}</h2>
       <p aria-live="polite"><time datetime=${message.time} title=${full(message.time)}>${moment(message.time, true)}</time></p>
       <div class="steps" role="group" aria-label="Other occurrences">
-        ${step("Older", older, older)}${step("Newer", newer, newer)}${step("Newest", null, newer)}
+        ${step("Older", older, older)}${step("Newer", newer, newer)}${step("Newest", null, !isNewest)}
       </div>
     </div>
     <div key=${message.id} class="card-body">

@@ -77,8 +77,10 @@ def test_a_row_leads_to_the_release_the_code_the_failing_service_and_the_users(s
     assert_accessible_and_fits(page)
 
     shown = page.locator(".tags")
+    expect(button(page, "Newest")).to_be_disabled()
     button(page, "Older").press("Enter")
     expect(shown).to_contain_text("bob")
+    expect(button(page, "Newest")).to_be_enabled()
     expect(button(page, "Older")).to_be_disabled()  # The occurrence before it was in staging.
     expect(button(page, "Older")).to_be_focused()
     page.reload()
