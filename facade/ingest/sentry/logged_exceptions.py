@@ -17,6 +17,8 @@ from facade.ingest.sentry.lenient_value_readers import as_text
 
 REMEMBERED_EVENTS = 256
 SAME_OCCURRENCE_NS = 5 * 10**9  # Between the two, a busy program may take seconds to serialize its local variables.
+# What a framework logs about the crash of a view, by the `mechanism` of the event.
+_CRASH_LINES = {"django": "Internal Server Error: /{path}", "flask": "Exception on /{path} [{method}]"}
 
 
 class _RecentEvent(NamedTuple):
@@ -60,11 +62,11 @@ class LoggedExceptions:
 
 
 def _logged_text(draft: RecordDraft) -> str:
-    """Return the text of a draft. For the crash of a Django view, return the line that Django logs about it."""
+    """Return the text of a draft. For the crash of a view, return the line that its framework logs about it."""
     exceptions = draft.fields.get(names.EXCEPTION)
-    is_django_crash = exceptions and exceptions[-1].get("mechanism", {}).get("type") == "django"
-    if not is_django_crash:
+    mechanism = exceptions[-1].get("mechanism", {}).get("type") if exceptions else None
+    if mechanism not in _CRASH_LINES:
         return draft.text
-    url = as_text(draft.fields[names.REQUEST].get("url"))
-    path = url.partition("://")[2].partition("/")[2]
-    return f"Internal Server Error: /{path}"
+    request = draft.fields[names.REQUEST]
+    path = as_text(request.get("url")).partition("://")[2].partition("/")[2]
+    return _CRASH_LINES[mechanism].format(path=path, method=as_text(request.get("method")))

@@ -291,6 +291,16 @@ def test_the_sdks_log_of_an_exception_has_the_kind_of_its_event(http, sent):
     assert {KIND: 4} == counts(http)
 
 
+def test_flasks_log_of_a_crash_has_the_kind_of_its_event(http, sent):
+    at_s = time.time() - 60
+    request = {"url": "https://shop.example/cart/7", "method": "GET"}
+
+    sent(traced(missing_key(mechanism={"type": "flask"}), at_s, None, request=request))
+    sent(error_log(at_s, "Exception on /cart/7 [GET]"))
+
+    assert {KIND: 2} == counts(http)
+
+
 @pytest.mark.parametrize(
     ("delay_s", "members"),
     [(30, {}), (0, {"trace_id": "cd" * 16}), (0, {"body": "cannot ship"}), (0, {"level": "info"})],
@@ -326,3 +336,6 @@ def test_the_page_opens_with_the_event_of_an_exception_that_was_logged_a_moment_
     assert shows_event == ("sentry.event_id" in occurrence["message"]["fields"])
     assert shows_event == bool(occurrence["newer"])
     assert shows_event != bool(occurrence["older"])
+    assert occurrence["is_newest"]
+    event_id = occurrence["older"] or occurrence["message"]["id"]
+    assert shows_event == http.simulate_get("/v1/error", params={"at": event_id}).json["occurrence"]["is_newest"]
