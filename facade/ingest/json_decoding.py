@@ -49,6 +49,17 @@ _TOKEN = re.compile(_STRING + rb"|(?P<open>[\[{])|(?P<close>[\]}])|(?P<comma>,)"
 _NESTED_TOKEN = re.compile(  # skips to the next bracket
     rb'(?!\Z)(?:[^"\[\]{}]{1,1000}+|%b){0,100}(?:(?P<open>[\[{])|(?P<close>[\]}]))?' % _STRING, re.DOTALL
 )
+_SKIPPED_BYTES = 16_384  # `_BALANCED` is given this much at a time, which takes about a millisecond.
+_SKIPPED_DEPTH = 8
+
+
+def _balanced(depth: int) -> bytes:
+    """Build an expression for a run of JSON in which all strings and brackets are closed, and nest `depth` deep."""
+    container = rb"|[\[{]%b[\]}]" % _balanced(depth - 1) if depth else b""
+    return rb'(?>(?:[^"\[\]{}]++|"(?>[^"\\]*(?:\\.[^"\\]*)*)"%b)*)' % container
+
+
+_BALANCED = re.compile(_balanced(_SKIPPED_DEPTH), re.DOTALL)
 _DEPTH_CHANGES = {"open": 1, "close": -1, "comma": 0}  # by the group of a token
 _NAME = re.compile(rb"\s*+(%b)\s*+:" % _STRING, re.DOTALL)
 _VISIBLE, _VISIBLE_TEXT = re.compile(rb"\S"), re.compile(r"[^\s\x1e]")
@@ -147,10 +158,8 @@ class JsonDialect:
         try:
             return self.decode(item)
         except RequestError as error:
-            try:
-                msgspec.json.decode(item, type=msgspec.Raw)  # checks only the syntax
-            except _ERRORS:
-                raise error from None
+            if not is_well_formed(item):
+                raise
             return error
 
     def _decode_fast(self, data: bytes) -> list[Any]:
@@ -277,6 +286,15 @@ def json_in(line: str) -> Any:
         except RequestError:
             pass
     return None
+
+
+def is_well_formed(raw: Raw) -> bool:
+    """Check the syntax of standard JSON, without allocating its values. False also if it is nested too deeply."""
+    try:
+        msgspec.json.decode(raw, type=msgspec.Raw)
+    except _ERRORS:
+        return False
+    return True
 
 
 def kind(raw: Raw) -> bytes:
@@ -470,7 +488,7 @@ def _split(raw: Raw, brackets: bytes) -> Iterator[tuple[int, int]]:
 
     # A token is a string, a bracket or a comma. Inside a nested value commas do not matter, so a faster expression
     # skips to the next bracket.
-    while token := (_NESTED_TOKEN if depth > 1 else _TOKEN).search(raw, position):
+    while token := (_next_nested_token if depth > 1 else _TOKEN.search)(raw, position):
         role = token.lastgroup  # "open", "close" or "comma"; None for a string or other skipped text
         position = token.end()
         count += 1
@@ -498,6 +516,12 @@ def _split(raw: Raw, brackets: bytes) -> Iterator[tuple[int, int]]:
         depth += _DEPTH_CHANGES[role]
     if depth or kind(view[start:]):
         raise _invalid(f"it is truncated or malformed after byte {start}")
+
+
+def _next_nested_token(raw: Raw, position: int) -> re.Match[bytes] | None:
+    """Skip whole small values first, because a step for each bracket would take seconds for a million of them."""
+    skipped = _BALANCED.match(raw, position, position + _SKIPPED_BYTES)
+    return _NESTED_TOKEN.search(raw, skipped.end() if skipped else position)
 
 
 def _check_value_count(data: bytes) -> bytes:

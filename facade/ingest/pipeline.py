@@ -169,6 +169,10 @@ class IngestPipeline:
             masked = masked_nested(masked, masker.masked_groups)
         return masked
 
+    def is_exempt(self, name: str) -> bool:
+        """True if the topic's `mask_secrets_except` lists a name."""
+        return any(masker.is_exempt(name) for masker in self._filter.maskers if isinstance(masker, BuiltInMasker))
+
     def premasked_messages(self, records: Iterable[LogRecord]) -> Iterator[Encoded]:
         """Encode and drop records that a protocol has built from the results of `masked_nested`.
 

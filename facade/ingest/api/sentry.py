@@ -109,6 +109,7 @@ def _record_maker(
         service=sender.service,
         trusts_host=not sender.is_for_web,
         mask=upload.pipeline.masked_nested,
+        is_exempt=upload.pipeline.is_exempt,
         limits=services.maker.limits,
         received_ns=received_ns,
         sent_ns=sent_ns,

@@ -39,7 +39,7 @@ def _groups(value: Any, path: str) -> Iterator[Group]:
     path = path[-_PATH_CHARACTERS:]
     if isinstance(value, Mapping):
         prefix = f"{path}." if path else ""
-        yield {prefix + name: _unquoted(member) for name, member in value.items() if _is_scalar(member)}
+        yield {prefix + name: unquoted(member) for name, member in value.items() if _is_scalar(member)}
         for name, member in value.items():
             if path:  # A sender has chosen this name, and it may be a secret, like a token that is the key of a cache.
                 yield {"": name}
@@ -47,12 +47,12 @@ def _groups(value: Any, path: str) -> Iterator[Group]:
                 yield from _groups(member, prefix + name)
     elif _is_named_pair(value):
         yield {path: value[0]}
-        yield {f"{path}.{_unquoted(value[0])}": _unquoted(value[1])}
+        yield {f"{path}.{unquoted(value[0])}": unquoted(value[1])}
     elif isinstance(value, list):
         for previous, item in pairwise([None, *value]):
             yield from _groups(item, _path_of_item(path, previous))
     elif value is not None:
-        yield {path: _unquoted(value)}
+        yield {path: unquoted(value)}
 
 
 def _rebuilt(value: Any, masked_values: Iterator[Any], *, is_top: bool = True) -> Any:
@@ -62,7 +62,7 @@ def _rebuilt(value: Any, masked_values: Iterator[Any], *, is_top: bool = True) -
     """
     checkpoint()
     if isinstance(value, Mapping):
-        scalars = {name: _requoted(member, next(masked_values)) for name, member in value.items() if _is_scalar(member)}
+        scalars = {name: requoted(member, next(masked_values)) for name, member in value.items() if _is_scalar(member)}
         pairs = []
         for name, member in value.items():
             masked_name = name if is_top else next(masked_values)
@@ -71,12 +71,12 @@ def _rebuilt(value: Any, masked_values: Iterator[Any], *, is_top: bool = True) -
         return unique(pairs)
     if isinstance(value, list):
         return [_rebuilt(item, masked_values, is_top=False) for item in value]
-    return None if value is None else _requoted(value, next(masked_values))
+    return None if value is None else requoted(value, next(masked_values))
 
 
 def _path_of_item(path: str, previous: object) -> str:
     """Name an item of an array. In a command line such as ["sync", "--password", "x"], an option names its value."""
-    option = _LONG_OPTION.fullmatch(_unquoted(previous)) if isinstance(previous, str) else None
+    option = _LONG_OPTION.fullmatch(unquoted(previous)) if isinstance(previous, str) else None
     return f"{path}.{option['name']}" if option else path
 
 
@@ -92,13 +92,13 @@ def _is_named_pair(value: object) -> bool:
     return False
 
 
-def _unquoted(value: Any) -> Any:
+def unquoted(value: Any) -> Any:
     """Remove the quotes that Python's `repr` puts around a string, because with them a token does not look like one."""
     quoted = _REPR_OF_STRING.fullmatch(value) if isinstance(value, str) else None
     return quoted["text"] if quoted else value
 
 
-def _requoted(original: Any, masked: Any) -> Any:
-    """Give a masked value the quotes that `_unquoted` has removed from the original."""
+def requoted(original: Any, masked: Any) -> Any:
+    """Give a masked value the quotes that `unquoted` has removed from the original."""
     quoted = _REPR_OF_STRING.fullmatch(original) if isinstance(original, str) else None
     return f"{quoted['opening']}{masked}{quoted['quote']}" if quoted else masked

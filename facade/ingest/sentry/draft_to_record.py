@@ -14,9 +14,10 @@ from common.query.condition_tree import Builtin
 from common.query.service_and_host import DENIALS, name_in_text
 from common.query.text_normalisation import HOST_NOTE
 from facade.ingest.encoding.fields import truncated
+from facade.ingest.filters.sensitive_names import masked_by_name
 from facade.ingest.parsing.record_times import ns_of
 from facade.ingest.record_types import LogRecord, Reading
-from facade.ingest.sentry.exception_validation import Json, valid_breadcrumbs, valid_exceptions
+from facade.ingest.sentry.exception_validation import Json, frames_of, valid_breadcrumbs, valid_exceptions
 from facade.ingest.sentry.grouping_fields import grouping_of
 from facade.ingest.sentry.lenient_value_readers import as_list, without_empty
 from facade.ingest.sentry.truncating_fields import EventContent, fitted_fields
@@ -25,6 +26,8 @@ GIVEN_FINGERPRINT = "sentry.given_fingerprint"  # This field of a draft is maske
 TOLERATED_DRIFT_NS = 60 * 10**9  # A smaller difference between two clocks may be only the time in transit.
 
 _TEXT = "msg"
+# These parts have names that the sender has chosen. So do the variables of frames.
+_DATA_PARTS = (names.USER, names.REQUEST, names.TAGS, names.EXTRA, names.CONTEXTS, names.BREADCRUMBS, names.ATTRIBUTES)
 
 
 class RecordDraft(NamedTuple):
@@ -56,6 +59,7 @@ class RecordMaker:
         service: that of the sender's key.
         trusts_host: the sender may name its host. A web page may not, because anybody can use its key.
         mask: returns a copy of nested fields, with the topic's masks and the built-in ones applied.
+        is_exempt: True for a name that the user has excepted from the built-in masks.
         received_ns: when the envelope arrived.
         sent_ns: when it was sent, by the sender's clock. It is not positive if that is unknown.
     """
@@ -63,6 +67,7 @@ class RecordMaker:
     service: str
     trusts_host: bool
     mask: Callable[[Json], Json]
+    is_exempt: Callable[[str], bool]
     limits: Limits
     received_ns: int
     sent_ns: int
@@ -73,6 +78,7 @@ class RecordMaker:
         `stacktrace` lets a log carry the trace of a related event, and is already masked. An event gets its own trace.
         """
         masked = self.mask(without_empty({_TEXT: draft.text, **draft.fields}))
+        self._mask_sensitive_names(masked)
         whole_text = masked.pop(_TEXT)
         text = truncated(whole_text, self.limits.message_bytes)
         shortened = draft.shortened if text == whole_text else draft.shortened | {"message"}
@@ -93,6 +99,15 @@ class RecordMaker:
         content = EventContent(masked, stacktrace, exceptions, breadcrumbs)
         fields = fitted_fields(without_empty(trusted), content, shortened, self.limits)
         return LogRecord(text, fields, self._time_ns(draft.timestamp), key=draft.key, reading=Reading.VERBATIM)
+
+    def _mask_sensitive_names(self, fields: Json) -> None:
+        """Mask the sender's data in place by its names. Messages and source lines stay, because they decide a kind."""
+        for part in fields.keys() & _DATA_PARTS:
+            fields[part] = masked_by_name(fields[part], "", self.is_exempt)
+        for exception in as_list(fields.get(names.EXCEPTION)):
+            for frame in frames_of(exception):
+                if "vars" in frame:
+                    frame["vars"] = masked_by_name(frame["vars"], "", self.is_exempt)
 
     def _host_fields(self, claimed_host: str, text: str) -> dict[str, str]:
         """Return the field that decides the record's `@host`, if one is needed.

@@ -20,7 +20,7 @@ from facade.ingest import json_decoding
 from facade.ingest.cooperative_yielding import checkpoint
 from facade.ingest.json_decoding import LENIENT
 from facade.ingest.sentry.lenient_value_readers import as_text
-from facade.ingest.sentry.payload_decoding import check_container_count
+from facade.ingest.sentry.payload_decoding import refuse_unmatched_brackets
 
 MAX_ITEMS = 1_000  # SDKs send a few items in an envelope, or at most 100 sessions.
 MAX_HEADER_BYTES = 65_536
@@ -62,7 +62,7 @@ def parse_single_event(body: bytes) -> SentryEnvelope:
         except ValueError as error:
             raise RequestError(f"the event is neither JSON nor valid Base64: {error}") from error
         body = compression_and_charsets.decoded(compressed, compression_and_charsets.DEFLATE, MAX_LEGACY_BYTES)
-    check_container_count(body, "the event")
+    refuse_unmatched_brackets(body, "the event")
     declared_type = json_decoding.members(body, "type").get("type", b"")
     is_transaction = bytes(declared_type).strip() == b'"transaction"'
     return SentryEnvelope({}, [EnvelopeItem("transaction" if is_transaction else "event", memoryview(body))])

@@ -12,7 +12,7 @@ from collections import deque
 from itertools import islice
 from typing import Any, NamedTuple
 
-from common.errors import RequestError, TooLargeError
+from common.errors import RequestError
 from common.formats.unwrap_inner_message import as_unicode
 from facade.ingest import json_decoding
 from facade.ingest.cooperative_yielding import checkpoint
@@ -24,8 +24,7 @@ PAYLOAD_BYTES = 196_608  # A larger payload is pruned to about this size.
 MAX_DEPTH = 16  # The variables of a frame begin at depth 7. Values below this depth are replaced by GAP.
 MAX_VALUES = 250  # of a pruned object or array
 SMALLEST_SHARE_BYTES = 32  # An object or array keeps only as many values as can have this much of its budget.
-SCANNED_ITEMS = 100_000  # The rest of a longer array is not even searched for its last items.
-MAX_CONTAINERS = 500_000  # objects and arrays in a payload; even skipping more would take seconds
+MANY_CONTAINERS = 500_000  # Finding a mistake among more objects and arrays would take seconds.
 
 _WHOLE_ESCAPES = re.compile(rb'"(?:[^"\\]++|\\u[0-9a-fA-F]{4}|\\["\\/bfnrt])*+')
 _LONGEST_SECRET = 256  # in characters
@@ -42,7 +41,7 @@ def decode_payload(raw: Raw, what: str) -> Payload:
     """Decode a JSON object of any size. Raises RequestError, which calls it `what`, if it is not a valid object."""
     if json_decoding.kind(raw) != b"{":
         raise RequestError(f"{what} must be a JSON object")
-    check_container_count(raw, what)
+    refuse_unmatched_brackets(raw, what)
     decoder = _PruningDecoder()
     try:
         members = decoder.decode(raw, PAYLOAD_BYTES, ())
@@ -52,13 +51,14 @@ def decode_payload(raw: Raw, what: str) -> Payload:
     return Payload(members, decoder.pruned)
 
 
-def check_container_count(raw: Raw, what: str) -> None:
-    """Raise TooLargeError for JSON with too many objects and arrays. To be quick, it counts brackets in strings too."""
-    if len(raw) <= MAX_CONTAINERS:
+def refuse_unmatched_brackets(raw: Raw, what: str) -> None:
+    """Raise RequestError at once for a mass of brackets that is not valid JSON. Less is decoded leniently."""
+    if len(raw) <= MANY_CONTAINERS:
         return
     data = bytes(raw)
-    if data.count(b"{") + data.count(b"[") > MAX_CONTAINERS:
-        raise TooLargeError(f"{what} is over the limit of {MAX_CONTAINERS} objects and arrays")
+    has_many_containers = data.count(b"{") + data.count(b"[") > MANY_CONTAINERS
+    if has_many_containers and not json_decoding.is_well_formed(data):
+        raise RequestError(f"{what} is not valid JSON, or its objects and arrays are nested too deeply")
 
 
 class _PruningDecoder:
@@ -85,7 +85,8 @@ class _PruningDecoder:
                 members = dict(islice(json_decoding.each_member(raw), most_values))
                 return self._decode_each(members, budget_bytes, path)
             case b"[":
-                items = {str(index): item for index, item in enumerate(_items_at_both_ends(raw, most_values))}
+                kept = _items_at_both_ends(raw, most_values, scanned=budget_bytes // 2)
+                items = {str(index): item for index, item in enumerate(kept)}
                 return list(self._decode_each(items, budget_bytes, path).values())
             case b'"':
                 return _start_of_string(raw, budget_bytes) + GAP
@@ -114,12 +115,13 @@ class _PruningDecoder:
         return {as_unicode(name): self._normalised(member, (*path, name)) for name, member in value.items()}
 
 
-def _items_at_both_ends(raw: Raw, most: int) -> list[Raw]:
+def _items_at_both_ends(raw: Raw, most: int, *, scanned: int) -> list[Raw]:
     """Select at most `most` undecoded items of an array: a fifth from its start, and the rest from its end.
 
-    The end matters more, because it has the innermost frames or the newest breadcrumbs.
+    The end matters more, because it has the innermost frames or the newest breadcrumbs. To save time, a very long
+    array is treated as if it ended after `scanned` items.
     """
-    items = islice(json_decoding.each_item(raw), SCANNED_ITEMS)
+    items = islice(json_decoding.each_item(raw), scanned)
     first = list(islice(items, most // 5))
     return [*first, *deque(items, maxlen=most - len(first))]
 

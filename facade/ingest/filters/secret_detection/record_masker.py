@@ -31,6 +31,7 @@ class BuiltInMasker(Masker):
 
     def __init__(self, masks: BuiltInMasks, defaults: Mapping[str, Any]) -> None:
         super().__init__(masks, defaults, are_read=True)
+        self.is_exempt = masks.is_exempt
         self._key_lines_left = 0  # It is positive between the BEGIN and the END of a private key.
         self._key_column = -1  # where the previous line of that key began in its record
 

@@ -47,6 +47,9 @@ class BuiltInMasks(Masks):
         """Check cheaply whether a text may contain a secret, or its field's name, `path`, implies one."""
         return bool(path and secret_names.kind_of(path)) or super().may_match(text)
 
+    def is_exempt(self, name: str) -> bool:
+        return self._exempt.has(name)
+
     def protects(self, name: str) -> bool:
         """True for a field that keeps its value even if that equals a secret found elsewhere in the record.
 

@@ -285,8 +285,22 @@ def test_a_mass_of_brackets_is_refused_without_parsing_it(http, dsn):
     responses.append(http.simulate_post(dsn.path("store"), body=brackets, headers=dsn.headers))
 
     for response in responses:
-        assert 413 == response.status_code
+        assert 400 == response.status_code
         assert "objects and arrays" in response.json["detail"]
+
+
+@pytest.mark.parametrize(
+    "rows", ["[" * 510_000, pytest.param([{}] * 510_000, marks=pytest.mark.slow)], ids=["text", "objects"]
+)
+def test_an_event_with_a_mass_of_brackets_is_shortened_and_keeps_what_follows_them(http, dsn, rows):
+    item = crash(frame(vars={"rows": rows}), release="1.5.0")
+
+    assert 200 == send(http, dsn, item).status_code
+
+    _, fields = only_record(http)
+    assert "exception" == fields["sentry.shortened"]
+    assert "1.5.0" == fields["sentry.release"]
+    assert "cart.py:total" == fields["sentry.frame"]
 
 
 @pytest.mark.parametrize(
@@ -363,6 +377,41 @@ def test_secrets_are_masked_even_if_the_host_has_no_masks(http, dsn, item):
     record = json.dumps(only_record(http))
     assert HIDDEN not in record
     assert BUILT_IN_MASK in record
+
+
+@pytest.mark.parametrize(
+    "item",
+    [
+        crash(frame(vars={"session": "'letmein'"})),
+        crash(frame(vars={"credentials": {"a": "letmein", "b": [{"c": "letmein"}]}})),
+        event(extra={"password_of_ann": "letmein"}, tags={"token": "letmein"}, user={"authCode": "letmein"}),
+        event(contexts={"bank": {"privateKeyPem": "letmein"}}, breadcrumbs=[{"data": {"bearer": "letmein"}}]),
+        event(request={"url": "https://shop.example/?token=letmein&page=2", "data": '{"secret": "a letmein"}'}),
+        logs("connected", attributes={"auth": {"value": "letmein", "type": "string"}}),
+    ],
+)
+def test_a_name_that_sentry_scrubs_masks_even_an_ordinary_word(http, dsn, item):
+    send(http, dsn, item)
+
+    record = json.dumps(only_record(http))
+    assert "letmein" not in record
+    assert BUILT_IN_MASK in record
+
+
+def test_harmless_and_exempt_values_stay_in_an_event_and_doubtful_ones_in_a_log_line(system):
+    http = http_with(system, mask_secrets=True, mask_secrets_except=("share_token",))
+    variables = {"author": "'ann'", "token": "None", "is_authenticated": True, "tokens": 512, "share_token": "abc"}
+    variables |= {"link": "/?share_token=abc", "reason": "wrong password for ann"}
+    line = 'session=letmein credentials={"a": "x"}'
+
+    send(http, add_dsn(http), crash(frame(vars=variables, context_line="login(token=form)")))
+    http.simulate_post("/v1/ingest", body=line)
+
+    records = {text: fields for text, _, fields in stored(http)}
+    (innermost,) = frames_in(records["KeyError: 'vat'"])
+    assert variables == innermost["vars"]
+    assert "login(token=form)" == innermost["context_line"]
+    assert line in records
 
 
 def test_a_word_in_a_cookie_is_masked_only_if_the_cookie_is_a_password(http, dsn):
