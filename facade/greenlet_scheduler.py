@@ -336,17 +336,24 @@ class Scheduler:
             if timer:
                 timer.cancel()
 
-    def when_idle(self, callback: Callable[[], object], at_most_s: float) -> None:
-        """Call back once: after a turn of the loop in which no greenlet ran, or after about `at_most_s`."""
-        due_s = self.time() + at_most_s
+    def when_idle(
+        self, callback: Callable[[], object], at_most_s: float, *, turns: int = 1, in_cpu_time: bool = False
+    ) -> None:
+        """Call back once: after that many turns in a row in which no greenlet ran, or after about `at_most_s`.
 
-        def check_if_idle(switches_a_turn_ago: int | None) -> None:
-            if switches_a_turn_ago == self._switches or self.time() >= due_s:
+        With `in_cpu_time`, that limit does not count the time in which the system runs other threads.
+        """
+        clock = time.thread_time if in_cpu_time else self.time
+        due_s = clock() + at_most_s
+
+        def check_if_idle(switches_a_turn_ago: int | None, idle_turns: int) -> None:
+            idle_turns = idle_turns + 1 if switches_a_turn_ago == self._switches else 0
+            if idle_turns == turns or clock() >= due_s:
                 callback()
             else:
-                self.loop.call_soon(check_if_idle, self._switches)
+                self.loop.call_soon(check_if_idle, self._switches, idle_turns)
 
-        self.loop.call_soon(check_if_idle, None)
+        self.loop.call_soon(check_if_idle, None, 0)
 
     @property
     def turn(self) -> int | None:

@@ -78,7 +78,7 @@ class Producer(Struct, frozen=True):
         topic_of: returns the stored name of the topic for records with an Elasticsearch index, or with "" for none.
         timing: collects the time that the upload waits for nodes.
         peer, source: of a shipper whose repeated requests are to be recognised; see `Attempt`.
-        untrusted_name: the name of a sender that may hold only one memory slot at a time, or "".
+        untrusted_name: the name of a sender that gets only short turns, and one memory slot at a time; or "".
         check: is called between the turns of an upload, and raises an error if its sender may not continue.
     """
 
@@ -196,9 +196,13 @@ class Sink:
         Within the block, `checkpoint` lets other requests run.
         """
         memory = Reservation(self._budget, producer.untrusted_name)
+
+        def needs_short_turns() -> bool:
+            return bool(producer.untrusted_name) or self._client.posts.has_single_posts()
+
         try:
             data = _read(body, memory, min(limit_bytes, body.limit_bytes), is_snappy=is_snappy)
-            with Turns(self._client.scheduler, self._client.posts.has_single_posts, producer.check):
+            with Turns(self._client.scheduler, needs_short_turns, producer.check):
                 yield data, memory
         finally:
             memory.release()

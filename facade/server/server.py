@@ -20,9 +20,11 @@ import structlog
 from common.security.tokens import Scope
 from common.settings import Limits
 from facade.api.route_types import Routes, unqueued_paths
+from facade.auth.cross_site_protection import sdk_project
 from facade.greenlet_scheduler import Event, Scheduler
 from facade.server.connection import Connection
 from facade.server.parser import BODY_SLOTS, DEFAULT, Rejection
+from facade.server.sdk_request_queue import SdkRequestQueue
 from facade.server.tls import HandshakeQueue, TlsConnection
 
 log = structlog.get_logger()
@@ -89,6 +91,7 @@ class HttpServer:
         self.handshakes = HandshakeQueue(scheduler.loop)
 
         self._on_lone_post = on_lone_post
+        self._sdk_requests = SdkRequestQueue(scheduler)
         self._listeners: dict[socket.socket, Callable[[], ssl.SSLContext] | None] = {}
         self._free_slots = requests  # how many more requests may run
         self._max_requests = requests
@@ -184,11 +187,20 @@ class HttpServer:
     # Requests
 
     def start(self, connection: Connection) -> None:
+        """Admit a connection's next request. That of a Sentry SDK first waits until the others have had their turn."""
+        if project := sdk_project(connection.requests[0].path):
+            self._sdk_requests.add(project, partial(self._admit, connection))
+        else:
+            self._admit(connection)
+
+    def _admit(self, connection: Connection) -> None:
         """Decide what happens to a connection's next request: run it now, queue it, or refuse it with 503.
 
         Errors, health and status are answered at once under any load, unless the client is not reading its responses,
         because a further one would only fill its buffer.
         """
+        if not connection.requests:  # The connection was closed while its request waited.
+            return
         request = connection.requests[0]
         # `unread` means that the client does not read its responses. A `spare` connection is over the limit on
         # connections.

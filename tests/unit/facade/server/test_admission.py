@@ -1,16 +1,21 @@
 """Tests of facade.server.server without clients: which request runs, waits or is refused."""
 
 import asyncio
+import contextlib
 import socket
 from collections import deque
+from functools import partial
 from unittest.mock import Mock
 
 import pytest
 
 from common.config import Limits
 from facade.feature_wiring import ROUTES
+from facade.greenlet_scheduler import Scheduler
+from facade.ingest.cooperative_yielding import Turns
 from facade.server import server as server_module
 from facade.server.parser import Parser
+from facade.server.sdk_request_queue import SdkRequestQueue
 from tests.support.waiting import ManualClock
 
 CONNECTIONS = 8
@@ -51,6 +56,52 @@ class Admission:
 @pytest.fixture
 def admission():
     return Admission()
+
+
+def test_a_flood_from_sdks_starts_one_request_at_a_time_and_delays_neither_posts_nor_other_projects(admission):
+    idle_callbacks = []
+    admission.scheduler.when_idle = lambda callback, *_limits, **_options: idle_callbacks.append(callback)
+    first, closed, last = (admission.start("POST /api/100001/envelope/") for _ in range(3))
+    of_other_project = admission.start("POST /api/100002/envelope/")
+    post = admission.start("POST /v1/messages")
+    closed.requests.clear()
+
+    def started():
+        return [connection for _serve, connection, _is_write in admission.running]
+
+    assert [post] == started()
+    idle_callbacks.pop()()
+    assert [post, first] == started()
+    while idle_callbacks:
+        idle_callbacks.pop()()
+    assert [post, first, of_other_project, last] == started()
+
+
+def test_the_next_request_of_an_sdk_does_not_start_while_the_previous_one_only_pauses(monkeypatch):
+    monkeypatch.setattr("facade.server.sdk_request_queue.LONGEST_GAP_S", 60)
+    scheduler = Scheduler()
+    queue = SdkRequestQueue(scheduler)
+    steps = []
+    is_done = scheduler.event()
+
+    def parse(name):
+        for _ in range(3):
+            steps.append(name)
+            Turns(scheduler, lambda: True).pause()
+        if name == "b":
+            is_done.set()
+
+    with contextlib.closing(scheduler):
+        for name in "ab":
+            queue.add("100001", partial(scheduler.spawn, parse, name))
+        assert is_done.wait(30)
+    assert "aaabbb" == "".join(steps)
+
+
+def test_only_a_limited_number_of_requests_from_sdks_wait_for_their_turn(admission, monkeypatch):
+    monkeypatch.setattr("facade.server.sdk_request_queue.MOST_WAITING", 2)
+    *_, surplus = (admission.start("POST /api/100001/envelope/") for _ in range(3))
+    assert [surplus] == [connection for _serve, connection, _is_write in admission.running]
 
 
 def test_queued_requests_start_in_their_order_and_further_ones_are_refused(admission):

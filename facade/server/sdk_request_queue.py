@@ -1,0 +1,50 @@
+"""Starts the requests of Sentry's SDKs one at a time, whenever the other requests have nothing to do.
+
+Anybody can send such requests, because the DSN of a web page is public. Even a refusal takes a moment of the facade's
+only thread. If they all started on arrival, each step of an ordinary request would wait for one request from every
+connection of a flood. Here it waits for about one. Projects take turns, so a flood does not delay other keys either.
+"""
+
+from collections import deque
+from collections.abc import Callable
+
+from facade.greenlet_scheduler import Scheduler
+
+LONGEST_GAP_S = 0.02  # On a facade that is never idle, the next request starts after about this much CPU time.
+# A request that pauses its parsing for the others resumes within fewer turns of the loop. So the next event starts only
+# when the previous one waits for the disk, and events do not pile up.
+IDLE_TURNS = 4
+MOST_WAITING = 256  # A further request starts at once, so that waiting ones cannot use up the connections.
+
+
+class SdkRequestQueue:
+    """The requests that wait for their turn. Each is a function that starts it."""
+
+    def __init__(self, scheduler: Scheduler) -> None:
+        self._scheduler = scheduler
+        self._by_project: dict[str, deque[Callable[[], None]]] = {}  # The first project has the next turn.
+        self._waiting = 0
+
+    def add(self, project: str, start: Callable[[], None]) -> None:
+        """Call `start` when it is this request's turn."""
+        if self._waiting == MOST_WAITING:
+            start()
+            return
+        self._by_project.setdefault(project, deque()).append(start)
+        self._waiting += 1
+        if self._waiting == 1:
+            self._schedule_next()
+
+    def _schedule_next(self) -> None:
+        self._scheduler.when_idle(self._start_next, LONGEST_GAP_S, turns=IDLE_TURNS, in_cpu_time=True)
+
+    def _start_next(self) -> None:
+        project = next(iter(self._by_project))
+        requests = self._by_project.pop(project)
+        start = requests.popleft()
+        if requests:
+            self._by_project[project] = requests  # It is now the last.
+        self._waiting -= 1
+        if self._waiting:
+            self._schedule_next()
+        start()
