@@ -160,7 +160,7 @@ class Parameters:
 def checked_label(name: str) -> str:
     """Raises RequestError unless `name` is the name of a label."""
     if not re.fullmatch(LABEL_NAME, name):
-        raise RequestError(f"a label name may have only letters, digits and _, as in job_id, not {name[:40]!r}")
+        raise RequestError(f"a label may have only letters, digits and _, as in service_name, not {name[:40]!r}")
     return name
 
 
