@@ -9,6 +9,7 @@ import json
 import os
 import subprocess
 import sys
+from collections import Counter
 from contextlib import closing
 from sqlite3 import connect
 from urllib.parse import urlsplit
@@ -41,6 +42,7 @@ from tests.support.versions import PREVIOUS, checkout_of
 pytestmark = pytest.mark.needs("git")
 
 PACKED_ERASURES = 10_100  # a journal packs its erasures from 10,000 on
+PREVIOUS_INDEX_VERSION = 3  # of the segments in which the previous release has stored the counts of kinds
 KEPT = 1_500  # messages of each release; they make a large segment, with a run for each host
 CONFIG = """
 [storage]
@@ -197,6 +199,46 @@ def test_a_single_host_rolls_back_with_all_that_this_release_has_stored(host, tm
         assert [] == host.notifications(f"{label}-muted") + host.notifications(f"{label}-muted-group")
         host.call("POST", f"/v1/alerts/{label}-muted/mute", {"for": "0s"})
         wait_until(lambda: host.reported(f"{label}-muted") == host.reported(f"{label}-any") >= matches)  # noqa: B023
+
+
+def test_the_marks_and_the_counts_of_kinds_of_the_previous_release_open_whole(host, tmp_path):
+    """Errors has the same rows before and after this release has indexed the kinds again, and after a rollback."""
+    lines = {"no mta": 300, "disk full": 200, "the card was declined": 100}
+
+    def errors():
+        """The number of lines of each kind, and the number of kinds that marks hide."""
+        every_kind = host.call("GET", "/v1/patterns", by="kind")["patterns"]
+        hidden = host.call("GET", "/v1/patterns", by="kind", marks="open")["hidden"]
+        return {row["pattern"]: row["messages"] for row in every_kind}, hidden
+
+    def index_versions():
+        with host.journal() as journal:
+            return {version for (version,) in journal.execute("SELECT has_index FROM segment_states")}
+
+    previous = checkout_of(PREVIOUS, tmp_path)
+    host.start(previous, "previous")
+    fields = {"service": "shop", "level": "error"}
+    host.call("POST", "/v1/messages", [{"msg": text, "fields": fields} for text in Counter(lines).elements()])
+    for kind, state in {"no mta": "ignored", "disk full": "resolved"}.items():
+        host.call("POST", "/v1/marks?topic=default", {"kind": kind, "service": "shop", "state": state})
+    marks = host.call("GET", "/v1/marks")["marks"]
+    host.run("cluster", "compact", "--data", host.data)
+    assert PREVIOUS_INDEX_VERSION in index_versions()
+    assert (lines, 2) == errors()
+
+    assert 0 == host.running.stop()
+    host.start(ROOT, "upgraded")
+    for earlier, upgraded in zip(marks, host.call("GET", "/v1/marks")["marks"], strict=True):
+        assert earlier.items() <= upgraded.items()
+    assert (lines, 2) == errors()
+    host.run("cluster", "compact", "--data", host.data)
+    assert {schema.INDEX_VERSION} == index_versions()
+    assert (lines, 2) == errors()
+
+    assert 0 == host.running.stop()
+    host.start(previous, "rolled-back")
+    assert marks == host.call("GET", "/v1/marks")["marks"]
+    assert (lines, 2) == errors()
 
 
 def test_the_ca_and_the_open_invitations_of_the_previous_release_stay_valid(host, tmp_path):
