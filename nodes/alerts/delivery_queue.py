@@ -282,7 +282,11 @@ class DeliveryQueue:
         return until_first_end(queued)
 
     async def _without_false_firings(self, due: Sequence[QueuedDelivery]) -> list[QueuedDelivery]:
-        """Hold back or drop the deliveries that only a network split has caused, and return the others."""
+        """Hold back or drop the deliveries that only a network split has caused, and return the others.
+
+        `due` are the deliveries whose turn has come. The review gives a verdict only for those that must not be sent
+        now.
+        """
         verdicts = await self._review.verdicts(due, self._queued)
         credible = []
         for waiting in due:

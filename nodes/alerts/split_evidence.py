@@ -113,6 +113,7 @@ class SplitEvidence:
                     return True
                 last_match_ms = row.last_ms
                 has_match = True
+        # The last gap runs to the end of the span. A span without any match refutes nothing, however short it is.
         return not has_match or end_ms - last_match_ms >= allowed_ms
 
     async def _counts_in(self, rule: Rule, span: Span) -> dict[Group, Row]:
@@ -155,6 +156,7 @@ class SplitEvidence:
         deliveries = [
             delivery for delivery in self._ledger.of_rule(rule.name) if delivery.notification.group == (host,)
         ]
+        # Only a firing that was delivered by a side without a majority counts (`arrived_in_split`).
         firings = [delivery for delivery in deliveries if delivery.is_firing and delivery.arrived_in_split]
         resolutions = [delivery for delivery in deliveries if not delivery.is_firing]
 

@@ -28,6 +28,8 @@ async def run_isolated(
     It is stopped while another cluster calls this node, and restarted once after a host has been removed.
     """
     removed = RemovedHosts(hosts, lambda: identity.foreign_nodes)
+    # The first function gives the reason to stop the work, if there is one. `changed` waits until that reason may have
+    # changed: by polling while a restart is awaited, and otherwise until the identity reports a change.
     await run_unless(
         lambda: identity.foreign_calls() or removed.why_restart(),
         work,

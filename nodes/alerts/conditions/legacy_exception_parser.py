@@ -151,11 +151,13 @@ def _features_of(text: str, fields: Mapping[str, FieldValue], *, per_frame: bool
         return ErrorFeatures(_signature(place, names), cause.line if cause else "")
 
     names = cause.names
+    # With `per_frame` and a known frame, the place and the names identify the error, and its text does not count.
     if per_frame and cause.frame:
         place = cause.kind.removesuffix(names)
         if cause.message.startswith(_MISSING_OBJECT):
             names = _doubtful(names)
         return ErrorFeatures(_signature(place, names), counts_text=False)
+    # Otherwise the type takes the role of the place.
     names = names or (cause.doubtful_key if cause.frame else _doubtful(cause.doubtful_key))
     return ErrorFeatures(_signature(cause.type, names), cause.line, counts_text=not per_frame)
 
@@ -311,7 +313,7 @@ def _exception_above_frames(lines: list[str]) -> Raised:
     It prefers the last line whose type ends in Error or Exception, then a last line with a dotted class name, then an
     exception that is mentioned within a line, and otherwise takes the last line.
     """
-    candidates = []
+    candidates = []  # The parsed lines in reverse order, so `candidates[0]` is the last line.
     for raised in map(_parse_exception_line, filter(None, reversed(lines))):
         if raised.type.endswith(("Error", "Exception")):
             return raised
@@ -447,6 +449,7 @@ def _parse_ruby(lines: list[str]) -> Raised:
             header_lines.append(line)
     frames = [frame for stack in reversed(stacks) for frame in stack]
     root = root or _exception_above_frames(header_lines)
+    # As a last resort, take the first line above the frames that mentions an exception class.
     if not root.type and (exception_match := next(filter(None, map(_RUBY_CLASS.search, header_lines)), None)):
         root = _raised(exception_match)
     return root._replace(frames=frames)

@@ -89,6 +89,7 @@ class KindMemory(KnownKinds):
             return False
         for kind in _earlier_kinds(example, rule):
             key = GroupForm.of((*group, kind))
+            # Both stores map a digest to the time of its last message. One from before an edit takes precedence.
             last_ms = self._inherited.pop(digest(key), None)
             for old_digest in self._digests_before_edit(key):
                 last_ms = self.before_edit_ms.pop(old_digest)

@@ -82,7 +82,8 @@ class Threshold(Windows):
         # Estimate an upper bound for each group: its last count, plus its matches since then. In a grouped rule, the
         # matches under () may belong to any group, so they are added to each.
         unassigned = self._added[()] if self.rule.by else 0
-        for group in [*self._added, *self._counts] if unassigned else self._added:
+        groups_that_may_have_grown = [*self._added, *self._counts] if unassigned else self._added
+        for group in groups_that_may_have_grown:
             count = self._counts.get(group, half)
             is_reported = count > self._above and group in self.groups
             if not is_reported and count + self._added[group] + unassigned > self._above:

@@ -175,7 +175,11 @@ class SuspectMessages:
         return list(zip(texts, rows, strict=True))
 
     def _keep_those_with_evidence(self) -> None:
-        """Drop the suspects whose text and fields all fail the stricter test for an error."""
+        """Drop the suspects whose text and fields all fail the stricter test for an error.
+
+        A *suspect* is a message with a cheap sign of an error, such as the word "exception". `kept` flags the suspects
+        for which evidence has been found so far, so the search ends once it has no false left.
+        """
         kept = _has_evidence(self.texts)
         for name, column in self.fields.items():
             if not kept.false_count:
@@ -190,6 +194,7 @@ class SuspectMessages:
 
     def _keep_only(self, kept: pa.Array) -> None:
         """Narrow every attribute to the suspects that a mask selects, and drop the fields that have no value left."""
+        # `kept` has an element for each suspect, and `self.mask` one for each message of the batch.
         self.mask = spread(kept, self.mask).fill_null(fill_value=False)
         self.texts = self.texts.filter(kept)
         self.text_codes = self.text_codes.filter(kept)
@@ -214,7 +219,11 @@ def _clues_in_fields(batch: Batch, mask: pa.Array) -> Iterator[tuple[str, pa.Arr
 
 
 def _error_fields(batch: Batch, mask: pa.Array, fields_with_clues: list[str]) -> dict[str, pa.Array]:
-    """Read the fields with clues and those that accompany them, unless no selected message has a value there."""
+    """Read the fields with clues and those that accompany them, unless no selected message has a value there.
+
+    A *clue* is a cheap sign of an error, such as the word "exception". The result maps each name to its column for the
+    messages that `mask` selects. Details of Sentry events that cannot change the error are left out.
+    """
     fields = {}
     for name in batch.names():
         if name in fields_with_clues or root_cause_exception.is_companion(name, fields_with_clues):

@@ -65,7 +65,10 @@ def _derived_column(batch: Batch, label: Label, subjects: list[Subject]) -> pa.A
 
 
 def _combination_numbers(columns: Iterable[pa.Array], length: int) -> pa.Array:
-    """Number the distinct combinations of values in some dictionary arrays from 0, and return each row's number."""
+    """Number the distinct combinations of values in some dictionary arrays from 0, and return each row's number.
+
+    `length` is the number of rows. The columns ["a", "a", "b", "a"] and ["x", "y", "x", "x"] give [0, 1, 2, 0].
+    """
     combinations = pa.repeat(pa.scalar(0, pa.int32()), length)
     for values in columns:
         null_code = len(values.dictionary)  # It follows the last real code.

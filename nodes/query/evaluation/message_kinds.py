@@ -155,6 +155,7 @@ def coalesced(columns: Sequence[pa.Array]) -> pa.Array | None:
     columns = list(filter(_has_values, columns))
     if len(columns) <= 1:
         return columns[0] if columns else None
+    # Give all arrays the same dictionary, so that their indices can be merged without decoding the values.
     unified = pa.chunked_array(columns).unify_dictionaries().chunks
     return pa.DictionaryArray.from_arrays(pc.coalesce(*(column.indices for column in unified)), unified[0].dictionary)
 
@@ -186,6 +187,7 @@ def _row_codes(columns: Sequence[pa.Array]) -> pa.Array:
     # Append each column as a digit in base `size`, whose last value means null.
     for column in others:
         size = len(column.dictionary) + bool(column.null_count)
+        # A column with a single value cannot tell rows apart.
         if size == 1:
             continue
         # Before the codes would overflow 64 bits, renumber them from 0.

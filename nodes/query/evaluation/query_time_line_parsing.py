@@ -329,6 +329,7 @@ class FormattedLines:
             texts = columns.only(texts, self._captured(self._format.time_name, self._is_usual).is_null())
 
         # Spell fractions as Python would. Those that a float may round are in doubt.
+        # The sample "0.5" shows whether a field of this name has its fractions converted to numbers.
         becomes_number = isinstance(typed(name, "0.5"), float)
         is_fraction = _matches(texts, _FRACTION) if becomes_number else all_false
         if is_fraction.true_count:
@@ -480,6 +481,7 @@ class FormattedLines:
 
     def _parse_lines_at(self, indices: Sequence[int]) -> list[_SingleLine]:
         """Parse the selected lines with these indices one by one in Python. The results are cached."""
+        # `_singles` is the cache, by index. Each entry has the text, the stored fields, and those that parsing gives.
         unread = sorted(set(indices) - self._singles.keys())
         for start in range(0, len(unread), ROWS_PER_STEP):
             chunk = unread[start : start + ROWS_PER_STEP]

@@ -196,6 +196,7 @@ def _totals_by_code(codes: pa.Array, states: Mapping[str, pa.Array], merges: Mer
     are_all_counts = all(state.type == pa.bool_() and merges[name] == "sum" for name, state in states.items())
     if are_all_counts:  # Then the codes need only be counted.
         distinct, sizes = codes.value_counts().flatten()
+        # Each state is a mask of the rows to count. If it selects all rows, its counts are the sizes of the groups.
         counts = [_counts(codes.filter(mask), distinct) if mask.false_count else sizes for mask in states.values()]
         return distinct, counts
 

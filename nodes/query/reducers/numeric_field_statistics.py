@@ -84,6 +84,7 @@ def add_cells(histogram: Histogram, column: pa.Array) -> None:
 def _cell_exponent(histogram: Histogram, numbers: pa.Array) -> int:
     """Choose the width of the cells in which to count some numbers for a histogram, as a power of ten."""
     lowest, highest = pc.min_max(numbers).as_py().values()
+    # The width is based on half a bin, or on more if the index of a cell would need over CELL_DIGITS digits.
     half_bin = (highest / 2 - lowest / 2) / histogram.bins  # Halving before subtracting avoids an overflow.
     width_for_short_indices = max(-lowest, highest) / 10**CELL_DIGITS
     width = max(half_bin, width_for_short_indices)
@@ -201,7 +202,7 @@ class NumberTable:
 
         for state in _merged_states(_with_rest(states, listed)).to_pylist():
             _add_state(summary.numbers[state["group"]], state)
-            _add_state(summary.numbers[""], state)
+            _add_state(summary.numbers[""], state)  # The name "" stands for all numbers.
         self._sketched |= sketched
         return points
 

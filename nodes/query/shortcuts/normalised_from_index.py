@@ -26,7 +26,11 @@ class _FormCache:
         self._size_bytes = 0
 
     def of_normalised(self, normalised: pa.Array) -> pa.Array:
-        """Return the form of each of some distinct normalised texts, and compute only those that are not cached."""
+        """Return the form of each of some distinct normalised texts, and compute only those that are not cached.
+
+        A normalised text is in lower case, with "0" for each number and id. Its *form* is the masked text by which
+        messages are grouped into patterns. The cache is emptied when it exceeds CACHE_BYTES.
+        """
         if self._size_bytes > CACHE_BYTES:
             self._forms, self._size_bytes = {}, 0
         known = self._forms  # Keep this dict, because another thread may replace it meanwhile.
@@ -63,7 +67,11 @@ def _forms(batch: Batch, mask: pa.Array | None) -> pa.Array:
 
 @shortcut_for(service_and_host.names_in_texts)
 def _names(batch: Batch, subject: Subject, wanted: pa.Array) -> pa.Array | None:
-    """Parse the service or host only from the texts whose normalised text shows that they may name one."""
+    """Parse the service or host only from the texts whose normalised text shows that they may name one.
+
+    A normalised text is the index's copy of a text, in lower case and with "0" for each number and id. `subject` says
+    whether the service or the host is wanted. Return None to decline if the batch has no index.
+    """
     if not (part := batch.index):
         return None
     if not service_and_host_fields.needs_texts(part, subject):

@@ -266,6 +266,7 @@ def _may_give(term: condition_tree.Term, source: ValueSource, part: PartIndex) -
     A source is a field from which a value such as `@record(status)` may be derived. With `is_piece`, the value is only
     a piece of the field's text, so an equality means only that the field contains it.
     """
+    # If the index lists all values of the field, test what each one gives. Those that give nothing are skipped.
     if is_cheap(term) and (values := derived_value_fields.listed_values(part, source)) is not None:
         return any(map(_test_of(term), filter(None, values)))
     if not source.is_piece:  # The value is that of the field, so whatever rules out the field's values applies.

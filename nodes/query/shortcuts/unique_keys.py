@@ -124,6 +124,7 @@ def _find_duplicates_once(hashes: pa.Array) -> Iterator[pa.Array]:
     # The table has at least 1.5 buckets for each hash. The top bits of a hash choose its bucket.
     bits = (3 * len(hashes) // 2).bit_length()
     buckets = pc.shift_right(hashes, pa.scalar(64 - bits, pa.uint64())).view(pa.int64())
+    # `inverse_permutation` writes the index of each hash into its bucket. Buffer 1 of the result has those values.
     written = pc.inverse_permutation(buckets, max_index=2**bits - 1, output_type=pa.int32()).buffers()[1]
     # Drop the validity bitmap, because nulls would slow down `take`. No empty bucket is ever read.
     owners_by_bucket = pa.Array.from_buffers(pa.int32(), 2**bits, [None, written])
@@ -141,4 +142,5 @@ def _find_duplicates_once(hashes: pa.Array) -> Iterator[pa.Array]:
         return equal, indices.filter(pc.invert(is_equal))
 
     decided = threads.each(decide, range(0, len(hashes), SLICE_ROWS)) if len(hashes) > SLICE_ROWS else [decide(0)]
+    # `decided` has a pair (repeated, undecided) for each slice. Join the pairs into two arrays.
     return map(pa.concat_arrays, zip(*decided, strict=True))

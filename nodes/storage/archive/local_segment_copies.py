@@ -148,6 +148,7 @@ def _survey(log: Log) -> tuple[list[Segment], Segment | None, Counter[str]]:
         objects = catalog.overlapping(log.sql, "", ABOVE_ALL, newest_first=True, tiers=[Tier.OBJECT])
         newest = next(objects, None)
 
+    # A topic uses the disk for its own segment files, and for the local copies of its objects in the bucket.
     used_bytes = Counter[str]()
     for topic, totals_by_tier in catalog.topic_totals(log.sql).items():
         if Tier.FILE in totals_by_tier:

@@ -277,7 +277,11 @@ class Uploader:
         return False
 
     async def _start_grace_periods(self) -> bool:
-        """Start the grace period of the objects in `_unlisted` that no manifest lists; False if there are none."""
+        """Start the grace period of the objects in `_unlisted` that no manifest lists; False if there are none.
+
+        Such an *orphan* is added to `_garbage`, and is deleted from the bucket when its grace period is over. If the
+        commit below fails, the names stay in `_unlisted` for the next call.
+        """
         names = set(self._unlisted)
         orphans = await self._engine.in_background(lambda log: manifest_state.unlisted(log.sql, names))
         orphans -= self._garbage.keys()

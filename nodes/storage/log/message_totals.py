@@ -273,6 +273,7 @@ def _sums_of_removed_rows(log: Log, segment: Segment) -> list[Sums]:
     reader = log.reader(segment)  # Unlike the stored mask, a reader also hides the rows whose removal is pending.
     if reader.segment.messages == segment.messages:
         return []
+    # Both have a flag for each row. They differ exactly at the rows whose removal is pending.
     flags = enumerate(zip(segment.visible(), reader.visible, strict=True))
     removed_rows = [row for row, (is_counted, is_readable) in flags if is_counted != is_readable]
     return reader.sums(removed_rows)

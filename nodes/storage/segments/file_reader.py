@@ -1046,6 +1046,7 @@ class FileReader(Reader):
 
         Raises StoreError instead if a fetch of this object has already failed, or if the bucket is unavailable.
         """
+        # A failed fetch has left its reason in `_fetched`, under the key DAMAGED or FAILED in place of a byte range.
         for key, error_type in ((DAMAGED, DamagedError), (FAILED, StoreError)):
             if (reason := self._fetched.get((self.segment.name, key))) is not None:
                 raise error_type(reason.decode())

@@ -256,6 +256,7 @@ def _store_traces_and_remove(
 ) -> None:
     """Remove the messages whose ids `trace_and_topic` has, and store the trace of each id that has none yet."""
     erased_ids = list(trace_and_topic)
+    # An id has a trace already if its tombstone has a key. `new` lists (id, trace, topic) for the others.
     traced_ids = {tombstone.id for tombstone in tombstones.find(log, erased_ids).values() if tombstone.key}
     new = [(erased_id, *trace_and_topic[erased_id]) for erased_id in erased_ids if erased_id not in traced_ids]
     insert_many(log.sql, "INSERT INTO erased_keys", [(erased_id, *trace) for erased_id, trace, _ in new])

@@ -92,6 +92,7 @@ def plan(log: Log, until: str, topic: str = "") -> list[Record]:
 
 def _end_of_first_batch(log: Log, until: str, topic: str) -> str:
     """Lower the id `until` so far that it covers only one batch of a topic's unsealed messages, and one of segments."""
+    # First limit it by the messages in SQLite, and then by the segments.
     oldest_ids, is_full_batch = _first_batch(messages_still_in_sqlite.oldest(log, until, topic))
     bound = oldest_ids[-1] if is_full_batch else min(until, last_id(HIGHEST_MS))
     # Ranges of ids are exclusive. An appended "~" gives a bound just above an id, and so includes it.

@@ -244,6 +244,7 @@ class PushedRecords:
 
     def _restore_lines(self, layout: LineLayout, rows: pa.Array | None) -> pa.Array:
         """Restore the lines of some rows that have the same layout, by joining its parts. None means all rows."""
+        # A part is either a literal text, which all rows share, or stands for a column with a value for each row.
         pieces: list[pa.Array | str] = []
         for part in layout.parts:
             if isinstance(part, str):
@@ -251,6 +252,8 @@ class PushedRecords:
                 continue
             values = self._written(part)
             pieces.append(columns.plain(values if rows is None else values.take(rows)).fill_null(""))
+        # A column of empty strings gives the result its length even if all pieces are literals. The last argument of
+        # the join is the separator.
         empty = pa.repeat("", len(self) if rows is None else len(rows))
         with self.budget:
             return pc.binary_join_element_wise(empty, *pieces, "")

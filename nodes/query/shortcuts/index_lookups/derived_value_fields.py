@@ -104,4 +104,6 @@ def axis(sources: Sequence[ValueSource], axes: Sequence[Subject], cube: Cube) ->
     by_row = derived(sources, columns, len(cube.counts))
     values = [value for value in dict.fromkeys(by_row) if value is not None]
     codes = {value: code for code, value in enumerate([*values, None])}
-    return (values, bytes(map(codes.__getitem__, by_row))) if len(values) <= MOST_VALUES else None
+    if len(values) > MOST_VALUES:
+        return None
+    return values, bytes(map(codes.__getitem__, by_row))

@@ -248,6 +248,7 @@ class CubeCounter:
                 # Move the messages that lie precisely on the start of this step to the step before.
                 earlier = list(map(cube.on_minute.get, range(start, edges[begin_ms]), itertools.repeat(0)))
                 yield self._step_at(begin_ms - 1)[0], slice(start, edges[begin_ms]), earlier
+                # Subtract them from the first rows of this step: the counts [5, 3, 4] less [1, 0] leave [4, 3, 4].
                 counts[: len(earlier)] = map(operator.sub, counts, earlier)
             yield begin_ms, slice(start, stop), counts
             start = stop

@@ -261,6 +261,7 @@ def _choose_large(
 
     # Try each full segment within the history as the start of a series.
     for start, first in enumerate(narrow):
+        # Here a segment counts as full if it is not small.
         if _is_small(first, limits) or not history.first <= first.first_id <= history.last:
             continue
         series = _longest_series(narrow[start : start + LONGEST_SERIES], limits)
@@ -277,11 +278,16 @@ def _choose_large(
 
 
 def _without_wide(ordered: Sequence[Segment], limits: SegmentLimits) -> list[Segment]:
-    """Leave out each segment whose range of ids contains that of the next full one, because it would widen a merge."""
+    """Leave out each segment whose range of ids contains that of the next full one, because it would widen a merge.
+
+    `ordered` is sorted by first id. So a segment starts no later than those after it, and only the ends need to be
+    compared. A segment is *full* if it is not small.
+    """
     narrow: list[Segment] = []
-    end_of_next_full = ""
+    end_of_next_full: str | None = None  # None until the walk from the end has met a full segment.
     for segment in reversed(ordered):
-        if end_of_next_full and segment.last_id >= end_of_next_full:
+        contains_next_full = end_of_next_full is not None and segment.last_id >= end_of_next_full
+        if contains_next_full:
             continue
         narrow.insert(0, segment)
         if not _is_small(segment, limits):
@@ -322,7 +328,10 @@ def _large_around(seed: Segment, ordered: Sequence[Segment], limits: SegmentLimi
 
 
 def _overlapping_chains(ordered: Sequence[Segment]) -> list[list[Segment]]:
-    """Group segments into chains, whose members overlap directly or through others."""
+    """Group segments into chains, whose members overlap directly or through others.
+
+    `ordered` is sorted by first id. The id ranges 1-3, 2-5, 4-6 and 8-9 give a chain of three and a chain of one.
+    """
     chains: list[list[Segment]] = []
     highest_id = ""
     for segment in ordered:

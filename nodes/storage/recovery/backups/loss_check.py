@@ -154,9 +154,11 @@ class _Comparison:
         old_sums = message_totals.stored_hours(self._old)
         new_sums = await self._new.in_background(message_totals.stored_hours)
         lost_sums = await self._new.in_background(lambda log: catalog.total_hours(log.sql, lost))
+        # Each sum is (hour, number of messages, checksum). An hour has changed if its old sum is not among the new.
         changed = {hour for hour, _, _ in set(old_sums) - set(new_sums)}
         changed.update(hour for hour, _, _ in lost_sums)
 
+        # `_missing` is a Counter, so these two calls add the old counts and subtract the new ones.
         self._missing.update({hour: messages for hour, messages, _ in old_sums})
         self._missing.subtract({hour: messages for hour, messages, _ in new_sums})
         return changed

@@ -223,6 +223,7 @@ class ArchiveRepair:
     def _replace_lost_manifests(self, rebuilt: ArchiveManifest) -> None:
         """Write one checkpoint in place of the lost manifests, and the first and the last one if they are lost."""
         kept = [self._unmasked(slot) for slot in rebuilt.slots if slot.number not in self.emptied]
+        # The checkpoint lists all objects except those that are lost permanently (`emptied`).
         whole = manifest_checkpoints.combined([replace(rebuilt, slots=kept)])
         self._overwrite(whole, CHECKPOINTS)
         if whole.head.number > 1 and self._is_lost(1):  # A new node reads it before it looks for a checkpoint.

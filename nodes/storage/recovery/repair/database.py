@@ -208,6 +208,7 @@ class DatabaseRebuild:
         """
         draft, remains = self._draft, self._remains
         added = await draft.absorb(remains.messages())
+        # Then take the unlisted files that are intact.
         intact_unlisted = sorted(set(self._intact).difference(listed))
         for entry, data in external_segment_files.intact_files(draft.original, intact_unlisted):
             added += await draft.absorb(read_without_catalog.messages_of(entry.segment, data))

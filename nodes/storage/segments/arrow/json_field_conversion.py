@@ -104,6 +104,7 @@ def _parse_members(members: pa.DictionaryArray, rows: pa.Array) -> FieldArrays:
     pairs = pc.split_pattern(members.dictionary, '":', max_splits=1)
     names = pc.list_element(pairs, 0)
     tokens = pc.list_element(pairs, 1)
+    # A token is a value as JSON text. A string loses its quotes and escapes, and any other value stays as it is.
     is_text = pc.starts_with(tokens, '"')
     unquoted = pc.utf8_slice_codeunits(pc.if_else(is_text, tokens, ""), 1, -1)
     values = pc.if_else(is_text, _unescape(unquoted), tokens)

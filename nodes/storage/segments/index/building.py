@@ -318,6 +318,7 @@ def _normalised_sections(words: Mapping[str, _Words]) -> dict[str, bytes]:
     sections = {}
     if (normalised_per_row := words[TEXT_COLUMN].normalised) is not None:
         sections[stored_format.NORMALISED_CODES] = normalised_per_row.indices.cast(pa.int16()).buffers()[1].to_pybytes()
+    # The second section maps the name of each column to its distinct normalised texts, joined into one value.
     known = {name: column.normalised for name, column in words.items() if column.normalised is not None}
     joined = {name: normalised_texts.joined(encoded.dictionary) for name, encoded in known.items()}
     return sections | {stored_format.NORMALISED_TEXTS: msgspec.msgpack.encode(joined)}
@@ -360,6 +361,8 @@ def _normalises_well(blanked: pa.Array) -> bool:
 
     `blanked` is the result of `normalised_texts.blanked` for those values.
     """
+    # A small sample gets the benefit of the doubt. Finishing the normalisation can only make more texts equal, so it is
+    # skipped if few are distinct already.
     most = DISTINCT_SHARE * len(blanked)
     if len(blanked) < JUDGED_VALUES or len(blanked.dictionary) <= most:
         return True
