@@ -143,6 +143,7 @@ class Directory:
     def _common_wire_version(self) -> int:
         """Return the highest protocol version that this registry and every process with a lease all speak."""
         now = self._clock()
+        # `wire` is the highest version that a process speaks. A logging node that states none has the oldest.
         nodes = [lease.renew.wire or OLDEST_WIRE for lease in self.replicas.leases.values() if lease.ends_s > now]
         others = [lease.wire for leases in self._leases.values() for lease in leases.values() if lease.ends_s > now]
         return min([WIRE, *nodes, *others])

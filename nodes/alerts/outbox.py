@@ -285,7 +285,9 @@ class Outbox:
         return self._queues[destination]
 
     def _enqueue(self, draft: StoredDelivery, notify: tuple[str, ...]) -> None:
-        draft.sequence, draft.routed = self._ledger.next_sequence(), notify
+        """Number a draft, note the destinations `notify` in it, and queue a copy of it for each of them."""
+        draft.sequence = self._ledger.next_sequence()
+        draft.routed = notify
         for destination in notify:
             self._queue(destination).add(draft.copy_for(destination))
 

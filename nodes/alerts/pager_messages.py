@@ -143,7 +143,10 @@ def _is_same_alert(first: StoredDelivery, other: StoredDelivery) -> bool:
 
 
 def _merged_firing(queued: Sequence[QueuedDelivery]) -> Notification:
-    """Return the last firing notification of these deliveries, merged with the earlier ones. Reminders add nothing."""
+    """Return the last firing notification of these deliveries, merged with the earlier ones. Reminders add nothing.
+
+    If there are only reminders, the result is the last of them.
+    """
     notifications = [waiting.delivery.notification for waiting in queued if waiting.delivery.is_firing]
     firings = [notification for notification in notifications if notification.occasion is Occasion.FIRING]
     return functools.reduce(merged, firings or notifications[-1:])

@@ -228,7 +228,11 @@ class AlertStore:
         ]
 
     def _unfinished_entries(self, last: RuleEntry) -> list[RuleEntry]:
-        """The entries of a name that its stored progress has not passed."""
+        """Return the versions (entries) of a rule whose evaluation is not finished, the oldest first.
+
+        They run from the version that the stored progress names, or else from the first, to the newest one, `last`. If
+        `last` has no rule, it is the only result.
+        """
         stored = self.progress(last)
         return self.entries_from(last, stored.entry if stored else "") if last.rule else [last]
 
@@ -269,7 +273,7 @@ class AlertStore:
 
     def _keep_progress(self, stored: Sequence[RuleProgress]) -> None:
         """Remember each progress, unless one with a higher rank is known for its rule."""
-        self.advance(stored)
+        self.advance(stored)  # Whatever is stored from now on must get a higher version than these.
         for progress in stored:
             key = progress.name, progress.origin
             if key not in self._progress or progress.rank >= self._progress[key].rank:

@@ -42,6 +42,7 @@ class _Work:
             timer.cancel()
 
     async def _run(self, start: Callable[[], Awaitable[Reply]]) -> Reply:
+        """Do the work that `start` begins, and wake those who wait for it as soon as it ends."""
         try:
             return await start()
         finally:

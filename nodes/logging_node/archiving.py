@@ -85,6 +85,7 @@ async def run_archiver(
     in_doubt: dict[Member, bool] = {}
 
     def is_uploader() -> bool:
+        """Check whether this node is in sync, and has the lowest address of the listed ones that are not in doubt."""
         listed = replicator.core.in_sync.listed
         first = min((member.address for member in listed if not in_doubt.get(member)), default="")
         return is_in_sync() and first == replicator.core.replica.own

@@ -369,11 +369,13 @@ class LoggingNode:
     def _why_not_writable(self, state: State) -> str:
         """Return why this node is not ready or cannot write, for the status, or "" if it is healthy or leaving."""
         core = self._replicator.core
-        if state is not State.LEAVING and (full := self._journal.health.why_full()):
+        if state is State.LEAVING:
+            return ""
+        if full := self._journal.health.why_full():
             return f"nothing can be written: {full}"[:REASON_CHARACTERS]
         if state is State.JOINING and not core.replica.read_only:
             return core.membership.why_joining()[:REASON_CHARACTERS]
-        return core.why_not_writable()[:REASON_CHARACTERS] if state is not State.LEAVING else ""
+        return core.why_not_writable()[:REASON_CHARACTERS]
 
 
 def _is_pending(reply: Reply) -> bool:

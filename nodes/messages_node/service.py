@@ -78,6 +78,7 @@ class MessagesNode:
                 return await self._answer_about_alerts(request)
 
     async def _answer_about_alerts(self, request: Request) -> Reply:
+        """Pass a request on to the alert service. Raises InvalidMessageError for any other, or without that service."""
         match request:
             case InspectAlerts(name=name) if self._alerts:
                 return self._alerts.report(name)

@@ -33,7 +33,8 @@ def describe_damage(journal: Journal) -> str:
     """Describe the damaged segments of a journal for operators; empty if there are none."""
     if not (damaged := sorted(journal.repairs.damaged)):
         return ""
-    subject = f"the segment {damaged[0]} " + (f"and {len(damaged) - 1} more are" if damaged[1:] else "is")
+    first, *others = damaged
+    subject = f"the segment {first} and {len(others)} more are" if others else f"the segment {first} is"
     return f"{subject} damaged or missing; {journal.repairs.advice}"
 
 

@@ -370,6 +370,7 @@ class Connection:
 
     def _refuse_if_no_server(self, failures: Sequence[UnavailableError]) -> None:
         """Fail at once if none of the URLs leads to Threefold, because they are then probably mistyped."""
+        # NoServerError means that something else has answered at a URL, such as a proxy with a 404.
         if sum(isinstance(failure, NoServerError) for failure in failures) == len(self._endpoints):
             refusal = RefusedError(HTTPStatus.NOT_FOUND, str(failures[-1]))
             refusal.may_be_stored = failures[-1].may_be_stored

@@ -270,6 +270,7 @@ def _frame_name(frame: Frame) -> str:
 
 def _parse_trace(text: str) -> Raised | None:
     """Try each language's parser on a text, and return the first result that has frames, or None."""
+    # The marker is a text that all traces of that language contain, such as ".go:".
     for marker, parse in _READERS:
         if marker in text:
             raised = parse([_shortened(line).rstrip() for line in text.split("\n")])
@@ -302,7 +303,7 @@ def _raised(match: re.Match[str]) -> Raised:
 
 def _parse_exception_line(line: str) -> Raised:
     """Split a line that is known to name an exception into its type and message, whatever the type is called."""
-    line = line.strip().removesuffix(" {")
+    line = line.strip().removesuffix(" {")  # A brace may open a list of the error's properties.
     match = _WHOLE_LINE.match(line)
     return Raised(match["type"], match["message"] or "", line) if match else Raised("", line, line)
 

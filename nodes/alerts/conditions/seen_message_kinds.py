@@ -134,7 +134,7 @@ class KindMemory(KnownKinds):
         for old_digest in self._digests_before_edit(row.key):
             if row.first_ms <= self.before_edit_ms[old_digest]:
                 del self.before_edit_ms[old_digest]
-        self.recognise(row.key)
+        self.recognise(row.key)  # This makes the form known if a digest of it remains.
 
         # If the previous evaluator has stored the digests of all its forms, those alone decide what is known.
         if self.has_all_digests:
@@ -142,13 +142,20 @@ class KindMemory(KnownKinds):
 
         # Add the form with the latest time that certainly belongs to the history.
         if not arrived or row.last_ms < arrived.from_ms:  # the whole row is history
-            if self.last_ms.get(row.key, 0) < row.last_ms:
-                # If an upgrade has changed this form, its old digest has the same time of the last message. Remove that
-                # digest, or `claim_earlier_form` could use it to excuse a really new error.
-                self._inherited.pop(self._digest_at.get(row.last_ms, ""), None)
+            self._forget_digest_of_earlier_form(row)
             self.add(row.key, row.last_ms)
         elif row.first_ms < arrived.from_ms or row.messages > arrived.messages:  # a part of the row is history
             self.add(row.key, row.first_ms)
+
+    def _forget_digest_of_earlier_form(self, row: FormRow) -> None:
+        """Remove the stored digest (hash) that a row's messages had before an upgrade changed their form.
+
+        Otherwise `claim_earlier_form` could use it to excuse a really new error. The old digest is recognised by the
+        time of the last message, which an upgrade does not change. `_digest_at` maps such times to the digests.
+        """
+        # If the present form is known up to that time already, nothing suggests that it has changed.
+        if self.last_ms.get(row.key, 0) < row.last_ms:
+            self._inherited.pop(self._digest_at.get(row.last_ms, ""), None)
 
     def expire(self, before_ms: int) -> None:
         """Forget the forms and the digests whose last message is older than `before_ms`."""
@@ -162,6 +169,7 @@ class KindMemory(KnownKinds):
         With `only_lost`, leave out the forms that the earlier rule has found in the log. If there are too many digests,
         the oldest are kept, as in `digests`.
         """
+        # `_inherited` has the stored digests whose forms have not been seen again. `digests` adds the others.
         digests = earlier.before_edit_ms | (earlier._inherited if only_lost else earlier.digests())
         self.before_edit_ms = dict(heapq.nsmallest(STORED_DIGESTS, digests.items(), key=itemgetter(1)))
 

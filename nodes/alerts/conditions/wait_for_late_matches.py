@@ -149,6 +149,7 @@ class Lateness:
         self._groups = {group: shippers for group, shippers in self._groups.items() if group in groups or not group}
 
     def _group(self, group: Group) -> GroupShippers:
+        """Return what is known about the shippers of a group, and create that entry if it is missing."""
         if group not in self._groups:
             self._groups[group] = GroupShippers()
         return self._groups[group]
@@ -158,6 +159,11 @@ class Lateness:
         return [self._groups[key] for key in {group, ()} if key in self._groups]
 
     def _slower_at(self, group: Group, end_ms: int) -> list[ShipperProgress]:
-        """Return the slower shippers of a group that have reached the last window of a burst."""
+        """Return the slower shippers of a group that have reached the last window of a burst.
+
+        The burst is a series of firing windows that ends at `end_ms`. A match lies in the windows that end up to
+        `_window_ms` after it, so a shipper has reached the burst if its newest match is that close to the end, or
+        later.
+        """
         slower = (shipper for shippers in self._applying_to(group) for shipper in shippers.slower.values())
         return [shipper for shipper in slower if end_ms <= shipper.newest_ms + self._window_ms]

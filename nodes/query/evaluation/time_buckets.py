@@ -67,7 +67,11 @@ class Steps:
 
 
 def _runs_by_search(times: pa.Array, first_ms: int, last_ms: int, length_ms: int) -> tuple[pa.Array, pa.Array]:
-    """Return the start time and the end row of each step that has times, by a binary search for each step."""
+    """Return the start time and the end row of each step that has times, by a binary search for each step.
+
+    `times` is ascending and ends with `last_ms`. The steps begin at `first_ms`, and each lasts `length_ms`. With steps
+    of 10 from 0, the times [1, 4, 25] give the starts [0, 20] and the exclusive end rows [2, 3].
+    """
     bounds = pa.arange(first_ms, last_ms + length_ms + 1, length_ms)
     rows = pc.search_sorted(times, bounds).cast(pa.int32())
     first_rows = rows[:-1]
@@ -77,7 +81,11 @@ def _runs_by_search(times: pa.Array, first_ms: int, last_ms: int, length_ms: int
 
 
 def _runs_by_division(times: pa.Array, first_ms: int, length_ms: int) -> tuple[pa.Array, pa.Array]:
-    """Return the start time and the end row of each step that has times, by computing the step of every time."""
+    """Return the start time and the end row of each step that has times, by computing the step of every time.
+
+    `times` is ascending. The steps begin at `first_ms`, and each lasts `length_ms`. With steps of 10 from 0, the times
+    [1, 4, 25] give the starts [0, 20] and the exclusive end rows [2, 3].
+    """
     first = pa.scalar(first_ms, pa.int64())
     length = pa.scalar(length_ms, pa.int64())
     step_numbers = pc.run_end_encode(pc.divide(pc.subtract(times, first), length))

@@ -190,6 +190,7 @@ class Scan:
         """
         unmatched: list[pa.Array] = []
         reducer = cast("ParallelReducer[Any, object]", self.reducer)
+        # `_after_stages` fills `unmatched` with the ids or times of the messages that did not fit a stage.
         return [ScannedBatch(reducer.prepare(self._after_stages(batch, limits, unmatched), limits), unmatched)]
 
     def _gains_by_division(self, snapshot: Snapshot) -> bool:

@@ -141,7 +141,10 @@ def _has_whole_part(scan: Scan, part: PartIndex) -> bool | None:
 
 @shortcut_for(Scan.is_quick)
 def _is_quick(scan: Scan, part: PartIndex) -> bool | None:
-    """Return False for a cached part, so that `kind_cells` does not evaluate its groups."""
+    """Return False for a cached part, so that `kind_cells` does not evaluate its groups.
+
+    This is a shortcut for `Scan.is_quick`. For any other part it returns None, which declines to answer.
+    """
     request = scan.reducer.request
     is_within_range = part.is_between(request.after, request.before or ABOVE_ALL)
     return False if is_within_range and _has_whole_part(scan, part) else None

@@ -379,6 +379,7 @@ class Membership:
     def _probe_idle_members(self) -> None:
         """Send a heartbeat to the idle members, to learn which are alive before a silent one is fenced."""
         for peer in self.replica.members:
+            # A member is idle if it owes no answer, and has not been heard for half of the shortest answer timeout.
             if not peer.unanswered and self.replica.now_s - peer.heard_s > self.replica.settings.confirm_s / 2:
                 self.replica.heartbeat(peer)
 
@@ -765,6 +766,7 @@ class Membership:
 
         They are running, and may be in sync with each other.
         """
+        # `other_version_s` is the time of a peer's last such refusal. It counts for five intervals between retries.
         recent_s = self.replica.now_s - 5 * self.replica.settings.retry_s
         return [peer.address for peer in self.replica.peers.values() if peer.other_version_s > recent_s]
 

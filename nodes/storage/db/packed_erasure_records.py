@@ -292,7 +292,8 @@ def _read(connection: sqlite3.Connection, number: int) -> tuple[bytes, _Details]
 
 def _index_of(raw_ids: bytes, message_id: str) -> int:
     """Return the index of an id among the concatenated binary ids of a page. Unaligned matches are skipped."""
-    start = raw_ids.index(raw := _id_to_bytes(message_id))
+    raw = _id_to_bytes(message_id)
+    start = raw_ids.index(raw)
     while start % ID_BYTES:
         start = raw_ids.index(raw, start + 1)
     return start // ID_BYTES

@@ -176,6 +176,7 @@ def _frames_of_size(database: Path, page_bytes: int) -> list[_LogFrame]:
 
 def _checksum_byte_order(header: bytes) -> str:
     """Return the byte order, "<" or ">", in which the checksum of a log's header is right; "" if it is damaged."""
+    # The 32-byte header of a write-ahead log ends with the checksum of its first 24 bytes, always big-endian.
     content, stored_checksum = header[:24], struct.unpack(">II", header[24:])
     for byte_order in "<>":
         if _checksum(content, (0, 0), byte_order) == stored_checksum:

@@ -599,6 +599,7 @@ def flag_urgent(connection: sqlite3.Connection, erased: Iterable[str]) -> None:
 
 def flag_stale(connection: sqlite3.Connection, cutoff: Cutoff) -> bool:
     """Count a new cut-off as not yet applied in each sealed segment that it may cover. Return whether there was any."""
+    # `stale` counts the cut-offs that wait to be applied. A `+` keeps SQLite from choosing an index for a column.
     update = f"""UPDATE segment_states SET stale = stale + 1 WHERE name IN (
         SELECT name FROM segments WHERE first_id <= :bound AND messages AND +{_in(SEALED)} AND topic = :topic
             AND EXISTS (SELECT 1 FROM spans WHERE segment = name AND +origin = :origin AND after < :upto))"""  # noqa: S608

@@ -58,7 +58,10 @@ def respelled(values: pa.Array, kind: str, budget: TimeBudget) -> pa.Array:
 
 
 def _split_by_notation(values: pa.Array, kind: str) -> tuple[pa.Array, pa.Array]:
-    """The usual values and the others, each with null in place of the rest."""
+    """Split a column into the values that Arrow can parse as this `kind`, and those that are left to Python.
+
+    Both results keep the length of the column. The numbers ["12", "1e3"] give ["12", null] and [null, "1e3"].
+    """
     texts = columns.plain(values)
     is_usual = pc.match_substring_regex(texts, _USUAL[kind]).fill_null(fill_value=False)
     return columns.only(texts, is_usual), columns.only(texts, pc.invert(is_usual))

@@ -149,6 +149,7 @@ def _forms_of(reducer: PatternReducer, parts: Sequence[PartCells]) -> BatchForms
 
     def used_values(lists: Iterable[Sequence[GroupValue]]) -> list[GroupValue]:
         """Given a list by group for each part, return the values of the groups that have a cell."""
+        # `numbers` identifies those groups by their positions in the concatenated lists of all parts.
         chained = list(itertools.chain.from_iterable(lists))
         return [chained[number] for number in numbers]
 

@@ -222,6 +222,7 @@ class GroupReader:
         if name not in self.groups.values and name in self._part.entry.fields:
             values = self._part.few_values(name, 1)
             if values and self._part.has_everywhere(name):
+                # `values` has exactly one element, which is repeated for each group.
                 return [*values] * self._size
         return self.values(name)
 

@@ -117,7 +117,7 @@ class FileBatch(Batch):
         return ids.time_ms(self.index.entry.first_id), ids.time_ms(self.index.entry.last_id)
 
     def normalised_texts(self) -> pa.Array | None:
-        """Return the normalised texts, from the index."""
+        """Return each message's text in lower case with "0" for numbers and ids, or None if the index lacks these."""
         if not self.index or (normalised := self.index.normalised_per_row()) is None:
             return None
         return self._visible(normalised, self.index.rows.start)

@@ -121,7 +121,8 @@ def of_blanked(texts: pa.Array) -> pa.Array:
 
 
 def joined(normalised: pa.Array) -> bytes:
-    """Serialise normalised texts for the index."""
+    """Serialise normalised texts for the index, by joining them with SEPARATOR into one byte string."""
+    # Arrow joins only the items of a list, so wrap all texts in a single list.
     one_list = pa.ListArray.from_arrays([0, len(normalised)], normalised.cast(pa.binary()))
     return bytes(pc.binary_join(one_list, SEPARATOR)[0].as_py())
 

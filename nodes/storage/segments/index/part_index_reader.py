@@ -490,6 +490,7 @@ class PartIndex:
     def _normalised_containing(self, word: bytes) -> pa.Array:
         """Return whether each normalised text in the dictionary of `normalised_per_row` contains a word."""
         distinct = self.distinct_normalised()
+        # One search in the joined bytes of all texts is enough if none of them has the word.
         if word not in self._normalised_by_column()[TEXT_COLUMN]:
             return constant(len(distinct), value=False)
         return self.derived(b"containing " + word, lambda: pc.match_substring(distinct, word))
