@@ -16,9 +16,10 @@ MAX_NAME_CHARACTERS = 64
 
 
 def add(connection: Connection, name: str, settings: Mapping[str, Any], public_url: str) -> dict[str, Any]:
-    """Make a key with these settings, and send its hash. Return the response, with the whole DSN as `dsn`.
+    """Create a random DSN key, and register its hash and `settings` at the server under `name`.
 
-    The DSN names `public_url`, or else the server that has answered. Raises ValueError for an invalid URL.
+    Returns the server's response, with the whole DSN added as `dsn`. The DSN names `public_url`, or else the server
+    that has answered. Raises ValueError for an invalid URL.
     """
     if public_url:  # Validate it first, because a key whose DSN cannot be built would be lost.
         public_url, _ = split_credentials(checked_url(public_url), "Authorization")

@@ -45,6 +45,7 @@ def get_build_hook() -> type:
         """Hatchling calls this before and after it builds a wheel or a source distribution."""
 
         def initialize(self, version: str, build_data: dict[str, Any]) -> None:  # noqa: ARG002
+            """Have the build include a temporary copy of the programs as the package `_programs`."""
             self._staging = tempfile.TemporaryDirectory()
             if not Path(self.root, "_programs").is_dir():  # A source distribution has the copies already.
                 copy_programs(Path(self.root).parent, Path(self._staging.name))

@@ -165,7 +165,11 @@ def _choose_fields(fields: dict[str, Any], matches: dict[str, list[list[int]]], 
 
 
 def _rank_fields(fields: dict[str, Any], matches: dict[str, list[list[int]]]) -> dict[str, FieldRank]:
-    """Rank each field, the lowest first: key fields, then those that match the search, and then all others."""
+    """Rank each field, the lowest first: key fields, then those that match the search, and then all others.
+
+    A key field, such as a path or a status, has a rank below MATCHED. `matches` is keyed by the names of the fields
+    that the search has matched.
+    """
     ranks: dict[str, FieldRank] = {}
     for name, value in fields.items():
         rank = rank_of(name, str(value))

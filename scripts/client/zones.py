@@ -96,6 +96,7 @@ def _equivalent_zone_names(content: bytes) -> list[str]:
     current_names = {"UTC", *_database_file("zone1970.tab").decode(errors="replace").split()}
 
     def rank(name: str) -> tuple[int, int]:
+        """Return a sort key in which 0 means preferred."""
         by_content = 0 if _database_file(name) == content else 1
         by_name = 0 if name in current_names else 1
         return by_content, by_name
@@ -111,6 +112,7 @@ def _load_zone(name: str) -> ZoneInfo | None:
         return None
     # In an image, /etc/localtime may be a link to the file of UTC. `docker run -v /etc/localtime:/etc/localtime`
     # follows that link, and so replaces the file of UTC with the host's zone.
+    # That shows as a non-zero UTC offset in recent weeks.
     if _UTC_NAME.fullmatch(name) and any(_recent_offsets(zone)):
         return None
     return zone

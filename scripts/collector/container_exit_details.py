@@ -70,6 +70,7 @@ class ContainerFacts:
 
     def added_to(self, entry: bytes) -> bytes:
         """Return a journal entry (JSON) with any `collector.container.*` fields that apply to it added."""
+        # Check the raw bytes for a program that reports on containers, so that other entries need no decoding.
         match = _PROGRAM.search(entry)
         if not match:
             return entry
@@ -164,8 +165,9 @@ class ContainerFacts:
         return facts | exit_facts
 
     def _settings(self, container_id: str, name: str = "config.v2.json") -> dict[str, Any]:
-        """What Docker has saved about a container. Raises OSError if it was removed."""
+        """Read the JSON file `name` that Docker keeps for a container. Raises OSError if the container was removed."""
         paths = [Path(folder, "containers", container_id, name) for folder in self._docker_folders]
+        # If no Docker folder has the file, take the first path, so that reading it raises the error.
         path = next((path for path in paths if os.path.isfile(path)), paths[0])
         settings: dict[str, Any] = json.loads(path.read_bytes())
         return settings
@@ -178,7 +180,7 @@ class ContainerFacts:
         if fields.get("PODMAN_EVENT") != "died" or fields.get("PODMAN_EXIT_CODE", "0") == "0":
             return {}
         container_id = fields["PODMAN_ID"]
-        if container_id in self._stopping:
+        if container_id in self._stopping:  # systemd has logged that it is stopping this container.
             return {"stopped": True}
 
         folder = self._podman_storage(user_id=int(fields["_UID"]))
@@ -208,6 +210,9 @@ def _docker_exit(settings: dict[str, Any], logged_s: float) -> Facts:
     """Return how a container exited, according to Docker's saved `settings`.
 
     Returns no facts if they describe a different exit than the one that was logged at `logged_s`.
+
+    The facts are "stopped" (on purpose), "restarted", "exit_status" and "oom_killed". Only the first two can be known
+    if the container is already running again.
     """
     state = settings["State"]
     if abs(logged_s - _epoch_seconds(state["FinishedAt"])) > LOGGED_WITHIN_S:

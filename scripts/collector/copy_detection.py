@@ -278,7 +278,8 @@ def _has_preserved_time(file: OpenFile, stream: Stream) -> bool:
 
 
 def _has_replaced_log(file: OpenFile, stream: Stream) -> bool:
-    """Check whether a file has the name of a stream's log, or the path at which the stream was last seen."""
+    """Check whether a file has taken a stream's place: it has the log's name, or the stream's last known path."""
+    # A live log matches a pattern and is not compressed. A label is the path of the log before any rotation.
     is_live = file.name.is_matched and not file.compression
     has_name_of_log = is_live and file.name.label == stream.label
     return has_name_of_log or file.name.path == stream.path

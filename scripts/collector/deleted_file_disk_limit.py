@@ -45,7 +45,11 @@ class DeletedFiles:
         return surplus
 
     def _surplus_among(self, files: list[OpenFile]) -> list[OpenFile]:
-        """Choose which of the deleted files of one file system to give up, so that the others fit its budget."""
+        """Choose which of the deleted files of one file system to give up, so that the others fit its budget.
+
+        Files that exceed the budget on their own go first, and then the oldest. A file is spared for now if its reading
+        has advanced within the last STALLED_S.
+        """
         budget = self._budget_of(files[0])
         sizes = {file: file.disk_bytes() for file in files}
         oldest_first = sorted(files, key=lambda file: file.mtime_ns)

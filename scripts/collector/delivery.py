@@ -140,6 +140,7 @@ class Delivery:
             raise UnavailableError("the response is not that of a Threefold server")
         self._sources[pending["source"]].acknowledge(_batch_of(pending), answer["chunks"])
         self._report_problems(pending, answer)
+        # The server accepts this query string, so forget any earlier refusal of it.
         self._refused_at.pop(pending["query"], None)
         self._clear_pending()
 

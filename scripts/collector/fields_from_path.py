@@ -59,7 +59,8 @@ def _guess_service(path: Path) -> str:
     stem = Path(unrotated(path.name)).stem
 
     # Try the file's name, and then its folders from the innermost outwards, without the root.
-    return next((name for name in (stem, *path.parent.parts[:0:-1]) if not _GENERIC.fullmatch(name)), stem)
+    candidates = (stem, *reversed(path.parent.parts[1:]))
+    return next((name for name in candidates if not _GENERIC.fullmatch(name)), stem)
 
 
 def _container_fields(folder: Path) -> dict[str, str]:

@@ -130,10 +130,14 @@ class Listing:
         return names
 
     def _files_of_pattern(self, pattern: str, scanned: dict[str, _Entries]) -> list[Name]:
-        """Return the files that match a pattern and their rotated copies, before any exclusions are applied."""
+        """Return the files that match a pattern and their rotated copies, before any exclusions are applied.
+
+        `scanned` caches the entries of each folder, and gains those of the folders that are listed here.
+        """
         # If several sources have the same pattern, REPEAT characters at its end tell them apart. They are not matched.
         glob_text = pattern.rstrip(REPEAT)
-        folder_pattern, name_pattern = os.path.split(f"{glob_text}/*" if glob_text.endswith("/**") else glob_text)
+        file_glob = f"{glob_text}/*" if glob_text.endswith("/**") else glob_text  # A final `**` means all files below.
+        folder_pattern, name_pattern = os.path.split(file_glob)
 
         # The last folder before any wildcard is scanned, too, so that `has_changed` notices new folders in it.
         before_wildcard = re.split(r"[*?[]", glob_text)[0]
@@ -280,7 +284,10 @@ class Listing:
     def _copies_in_old_folder(
         self, old_folder: str, logs: set[str], pattern: str, scanned: dict[str, _Entries]
     ) -> Iterator[Name]:
-        """Yield the files in a subfolder such as `old_folder` that are rotated copies of the files named `logs`."""
+        """Yield the rotated copies of `logs` that were moved into a subfolder, such as `old/app.log.1`.
+
+        `logs` are base names in the parent folder that match `pattern`. `scanned` caches the entries of each folder.
+        """
         # The records of `old/app.log.1` get the path (label) of `app.log` in the parent folder. Joining with "" adds a
         # final slash.
         real_folder = os.path.join(os.path.realpath(old_folder), "")
@@ -290,7 +297,11 @@ class Listing:
                 yield Name(real_folder + entry.name, label_folder + unrotated(entry.name), pattern)
 
     def _files_behind_link(self, link: str, pattern: str, scanned: dict[str, _Entries]) -> Iterator[Name]:
-        """Yield the target of a symbolic link, and the rotated copies beside that target, as in Kubernetes."""
+        """Yield the target of a symbolic link, and the rotated copies beside that target, as in Kubernetes.
+
+        All get the link's path as their label, which is the path that their records show. `pattern` is the one that
+        matched the link, and `scanned` caches the entries of each folder.
+        """
         target = os.path.realpath(link)
         yield Name(target, link, pattern, is_matched=True)
         folder, name = os.path.split(target)

@@ -185,8 +185,10 @@ class Files(Source):
         Returns (b"", {}) if the server would take none of them, or if the file was truncated meanwhile.
         """
         end = self._end_state(file, stream)
+        # `_offered` has the end offset and the end state of the last chunk. If both are unchanged, the unsent bytes are
+        # an incomplete entry that a server has already declined.
         if self._offered.get(stream) == [stream.length, end]:
-            return b"", {}  # a server has left this rest as an incomplete entry, and nothing has changed since
+            return b"", {}
 
         header = self._header_of(file, stream, most_bytes)
 

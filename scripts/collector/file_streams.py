@@ -255,6 +255,7 @@ def _new_sample_ends(old_length: int, new_length: int) -> list[int]:
     """
     if new_length <= old_length:
         return []
+    # `n.bit_length()` is the exponent of the first power of two above n. Powers up to SAMPLE_BYTES are skipped.
     exponents = range(max(old_length, SAMPLE_BYTES).bit_length(), new_length.bit_length())
     powers_of_two = {2**exponent for exponent in exponents}
     return sorted(powers_of_two | {new_length})

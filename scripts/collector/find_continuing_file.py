@@ -238,8 +238,10 @@ class MissingStreams:
             Otherwise return False, and add the file to `suspects` if it may be a rotated copy nevertheless.
             """
             path = file.name.path
+            # Skip a file that is empty, or was last written before the collector last saw these logs.
             if file.mtime_ns < after_ns or not file.first_sample().sample:
                 return False
+            # Accept app.old1 if the stream of app.log is now in app.old2: it has the stem, and only numbers differ.
             named_alike = [stream for stream in rotated if has_stem_of(path, stream.label)]
             for stream in named_alike:
                 if series_of(path, stream.label) == series_of(stream.path, stream.label):

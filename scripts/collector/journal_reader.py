@@ -154,6 +154,7 @@ class BootReader:
 
     def _has_unprinted_entries(self, header: Header) -> bool:
         """Check whether a journal file's header names a later entry than the last one that journalctl has printed."""
+        # journald numbers its entries. `_numbers` has the last number seen for each boot and sequence id.
         last_printed = self._numbers.get((header.last_boot, header.sequence), 0)
         return header.last_number > last_printed
 
@@ -290,8 +291,9 @@ class BootReader:
         """
         remaining = [first for first in first_entries.values() if first]
         for boot in self._positions.keys() - {survey.latest}:
-            is_empty = boot in first_entries and not first_entries[boot]
-            if boot not in survey.boots or is_empty:
+            has_vanished = boot not in survey.boots
+            has_no_entries_left = boot in first_entries and not first_entries[boot]
+            if has_vanished or has_no_entries_left:
                 self._report_gone(boot, remaining)
 
     @contextmanager
@@ -381,6 +383,7 @@ class BootReader:
         last = Cursor.parse(position.cursor)
         consumed = []
         for entry, cursor in entries:
+            # Note the last entry that journalctl has printed, for `_has_unprinted_entries`.
             self._numbers[position.boot, cursor.sequence] = cursor.number
             is_moved = cursor.sequence != last.sequence
             # Newer releases of journalctl seek by the wall clock too, and may then start before the position.

@@ -253,9 +253,14 @@ class Journal(QueuedSource[Position]):
         return super().read(most_bytes - leftover_bytes)
 
     def _leftover_batch(self, most_bytes: int) -> Batch:
-        """Build a batch of only the leftover entries. It takes nothing from the queue, and advances no position."""
+        """Build a batch of only the leftover entries. It takes nothing from the queue, and advances no position.
+
+        Leftover entries are those of an earlier batch that the server has not stored yet. The batch has as many as fit
+        into `most_bytes`, but at least one.
+        """
         # They may not all fit, because a response with status 413 may have lowered the limit.
-        running_bytes = accumulate(len(entry) * 3 // 4 for entry in self._leftover)  # they are in Base64
+        entry_sizes = (len(entry) * 3 // 4 for entry in self._leftover)  # 4 characters of Base64 encode 3 bytes.
+        running_bytes = accumulate(entry_sizes)
         fitting = len([size for size in running_bytes if size <= most_bytes])
         entries = self._leftover[: max(1, fitting)]
         self._sent = 0  # So the acknowledgement removes no entry from the queue.

@@ -78,7 +78,8 @@ class NewFiles:
         An old rotated file still gets a stream, which starts at its end. Its later archive is then not taken for a new
         log.
         """
-        # Of the unwanted files, only those that are too old have a pattern.
+        # Of the unwanted files, only those that are too old have a pattern. Such a file needs no stream of its own if
+        # it repeats one of the `similar` streams.
         is_old_plain_file = file.name.pattern and not file.compression
         if is_old_plain_file and not self._longest_repeated(file, similar):
             self._begin_stream(file, offset=file.length(), is_passed_over=True)

@@ -89,6 +89,7 @@ class Advice:
         self._problem_count += 1
         if self._problem_count <= MAX_NAMED:
             self._reports.say(f"note: {label}: {problem}")
+            # Save which logs were named, so that the next run knows them too.
             self._named = [*self._named, label][-MAX_REMEMBERED:]
             self._state.set("advised", self._named)
         elif self._problem_count == MAX_NAMED + 1:
@@ -101,19 +102,20 @@ def _describe_problem(sample: _Sample) -> str:
     Return "" if there is none.
     """
     of_all = f"of {sample.records} sampled records"
-    is_undated = 2 * sample.undated >= sample.records
+    half = sample.records / 2
+    is_mostly_undated = sample.undated >= half
     undated = f"{sample.undated} {of_all} have no readable time"
 
     # The best remedy is the built-in format that most records would fit.
     if sample.remedies:
         best_format, count = sample.remedies.most_common(1)[0]
         name, is_detectable = best_format
-        if 2 * count >= sample.records:
-            fit = f"{undated}, and {count}" if is_undated else f"{count} {of_all}"
+        if count >= half:
+            fit = f"{undated}, and {count}" if is_mostly_undated else f"{count} {of_all}"
             setting = ", or set detect_formats = true in the server's [storage]" if is_detectable else ""
             return f"{fit} would fit the built-in format {name}; collect it with --format {name}{setting}"
-    if is_undated:
+    if is_mostly_undated:
         return f"{undated}; if they show one, describe their format in the server's [formats]"
-    if 2 * sample.future >= sample.records:
+    if sample.future >= half:
         return f"{sample.future} {of_all} show a time in the future, which is not used; give their zone with --tz"
     return ""

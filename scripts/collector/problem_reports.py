@@ -90,6 +90,8 @@ class Reports(Source):
 
     def end_outage(self) -> None:
         """Say that records are stored again, if there was a warning about an outage."""
+        # `outage` warns under these two subjects. Forget both, so that the next outage is reported at once. `forget`
+        # returns whether there was such a warning.
         had_warned = [self._printed.forget(subject) for subject in ("delivery", "trust")]
         if any(had_warned):
             self.say(STORED_AGAIN)

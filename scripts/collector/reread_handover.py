@@ -86,7 +86,10 @@ class Handover:
             self._stored.clear()
 
     def _load_file(self, path: Path) -> None:
-        """Load the streams of a handover file. A damaged file is reported, and is not read again."""
+        """Load the streams of a handover file. A damaged file is reported, and is not read again.
+
+        A run with `--again` leaves such a file, with a (topic, stream) pair for each log that it has stored.
+        """
         self._received.add(path)
         try:
             for topic, saved in json.loads(path.read_bytes()):
@@ -113,7 +116,7 @@ class Handover:
 
 
 def _has_stored_lines(stored: Stream, stream: Stream, file: OpenFile) -> bool:
-    """Check whether `file` has the very lines that a second reading has stored.
+    """Check whether `file` has the very lines that a second reading (a run with `--again`) has stored.
 
     Equal content is not enough, because a later run of a job may have written the same text again. `stored` is the
     second reading's stream, and `stream` is the one that this collector reads from the file.

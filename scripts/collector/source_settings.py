@@ -177,6 +177,7 @@ def _make_paths_absolute(values: Values, folder: str) -> None:
     """Replace the relative paths and patterns among `values` by ones that start at `folder`."""
 
     def resolved(path: str, start: str) -> str:
+        """Expand `~`, and make a relative path begin at the folder `start`. An empty path stays empty."""
         return os.path.join(start, os.path.expanduser(path)) if path else path
 
     def resolved_pattern(pattern: str) -> str:

@@ -237,7 +237,7 @@ def _require_write_access(folder: Path) -> None:
     for file in folder.glob("state.sqlite*"):
         is_accessible = os.access(file, os.R_OK | os.W_OK, effective_ids=True)
         if not is_accessible and file.exists():
-            os.close(os.open(file, os.O_RDWR))
+            os.close(os.open(file, os.O_RDWR))  # The attempt raises the system's own error, which has the reason.
 
 
 def _create_folder(folder: Path, mode: int = 0o777) -> None:

@@ -62,6 +62,7 @@ class Framer:
 
     def _terminated_size(self) -> int:
         """Return the size of the first message including its terminator, or over MESSAGE_BYTES if it has none yet."""
+        # A message that starts with a priority, such as <13>, may span several lines. Any other ends with its line.
         terminator = _MESSAGE_END if _PRIORITY.match(self._buffer) else _LINE_END
         match = terminator.search(self._buffer, 0, MESSAGE_BYTES)
         return match.end() if match else MESSAGE_BYTES + 1

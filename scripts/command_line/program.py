@@ -93,6 +93,7 @@ def __getattr__(name: str) -> Any:
     if name == "CLIENT_COMMANDS":
         return tuple(map(lazy_command_table.load, lazy_command_table.CLIENT_COMMANDS))
     for command, entry in lazy_command_table.CLIENT_COMMANDS.items():
+        # A path has the form "module:function".
         if entry.path.endswith(f":{name}"):
             return lazy_command_table.load(command)
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
@@ -133,6 +134,7 @@ class LazyCommand(click.Command):
 
         # Find the data folder. For commands that look for a host, `--data` after the command's name wins.
         data = program_options.get("data")
+        # Those in FIND_HOST select the host themselves. For those in ON_SERVED_HOST, it is selected below.
         if self.name in (*FIND_HOST, *ON_SERVED_HOST):
             data_after_command, args = process_setup.take_option("--data", args)
             if data_after_command:

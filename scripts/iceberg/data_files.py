@@ -57,7 +57,12 @@ def name_of(path: str) -> str:
 
 
 def _table_tag(table: Table) -> str:
-    """The middle of a UUID of version 8, which is reserved for custom layouts. Other writers use version 4."""
+    """Return the text that marks a data file's name as written by an exporter for this table.
+
+    It forms the three middle groups of the UUID in a file's name, as in `-1a2b-83c4-8d5e-`, and holds the last ten hex
+    digits of the table's UUID. The two 8s are the version and the variant. Version 8 is reserved for custom layouts,
+    while other writers use version 4.
+    """
     digits = table.metadata.table_uuid.hex
     return f"-{digits[-10:-6]}-8{digits[-6:-3]}-8{digits[-3:]}-"
 

@@ -80,7 +80,8 @@ class Maintenance:
                 if time.monotonic() > give_up_s:
                     raise
             except FileNotFoundError:
-                if not has_changed(self._table):  # Otherwise, another expiry may have deleted the file.
+                # A missing file is an error, unless the table has changed: then another expiry may have deleted it.
+                if not has_changed(self._table):
                     raise
             if not self._has_time():
                 return False

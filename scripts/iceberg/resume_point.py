@@ -118,7 +118,11 @@ def find_start(feed: ClusterFeed, writer: TableWriter) -> Start:
 def _judge_checkpoint(
     feed: ClusterFeed, writer: TableWriter, checkpoints: Mapping[str, Checkpoint], key: str, *, is_of_other_log: bool
 ) -> tuple[str, list[str]]:
-    """Return the position up to which the table is believed complete, and why the checkpoint `key` is not trusted."""
+    """Return the position up to which the table is believed complete, and why the checkpoint `key` is not trusted.
+
+    The reasons are notices for the user. `is_of_other_log` says that the checkpoint has another cluster id, or is ahead
+    of this log. A checkpoint that is not proven means that the table may have been rolled back since.
+    """
     checkpoint = checkpoints[key]
     position = checkpoint.position
     notices = [LOG_WENT_BACK] if is_of_other_log else []

@@ -388,7 +388,8 @@ def _plan_environment(plan: SetupPlan, config: CollectorConfig, environment: str
     line = f"{_environment_line(str(environment))}\n"
 
     def prepend() -> None:
-        # At the end of the file, the key would belong to the last source.
+        # The key goes first, because at the end of the file it would belong to the last source. A byte order mark is
+        # removed, because it would end up in the middle of the text.
         plan.machine.rewrite(SOURCES, line + plan.machine.read(SOURCES).removeprefix("\N{BYTE ORDER MARK}"))
 
     plan.add(f"name the environment {environment} in {SOURCES}; stored lines stay without it", prepend, line)

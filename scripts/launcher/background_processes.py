@@ -102,9 +102,13 @@ def owner(address: str) -> str:
 
 
 def _describe_listener(process: psutil.Process) -> str:
-    """Name the cluster to which a listening process belongs, or else its program."""
+    """Name the cluster to which a listening process belongs, or else its program.
+
+    The text continues a sentence about an address, as in "is taken by nginx, process 812".
+    """
     for ancestor in (process, *process.parents()):  # a member of Hazelcast belongs to its node
         arguments = ancestor.cmdline()
+        # Our own processes run as `python -m MODULE --config FILE`.
         if "--config" in arguments and "-m" in arguments:
             config_file = Path(arguments[arguments.index("--config") + 1])
             return f"belongs to the cluster in {config_file.parent}, process {process.pid}"

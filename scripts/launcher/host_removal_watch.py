@@ -62,7 +62,10 @@ class RemovalWatch:
         return roster
 
     def _collect_answers(self) -> None:
-        """If the request in the background has finished, keep the entries that the hosts have answered."""
+        """If the background request to the other hosts has finished, save their roster entries in `_heard`.
+
+        `_asking` is the future of that request, or None if none is under way.
+        """
         if self._asking and self._asking.done():
             asked = self._asking
             self._asking = None  # This comes first, because `result` may raise.

@@ -476,6 +476,7 @@ class Cluster:
         advice = f"delete {self.folder / copy_detection.FILE}"
         copy_detection.check_and_record_home(self.folder.resolve(), self.settings, (), advice=advice)
         for spec in specs:
+            # `member` is the address of the process's Hazelcast member, if it has one.
             for address in filter(None, (spec.address, spec.member)):
                 reason = background_processes.why_taken(address)
                 if reason:

@@ -99,6 +99,7 @@ def _exit_without_command(arguments: list[str]) -> NoReturn:
 
 
 def _add_connection_options(parser: argparse.ArgumentParser) -> None:
+    """Add the options that say which server to connect to, and with which certificates and token."""
     add = parser.add_argument
     add("--url", action="append", default=[], help="URL of a server; the last one is tried first. Default: FACADE_URL.")
     add("--ca-file", metavar="PATH", help="Certificates (PEM) for https. Default: FACADE_CA_FILE, else the system's.")

@@ -189,6 +189,7 @@ def _is_full(folder: Path) -> bool:
 def _record_count(journal: Path) -> int:
     """How many records a journal has received; -1 if it cannot be read."""
     try:
+        # The version vector counts the records by their origin.
         return sum(recovery.manifest_of(journal).vector.values())
     except (StoreError, OSError, sqlite3.Error):
         return -1

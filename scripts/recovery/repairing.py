@@ -317,7 +317,10 @@ def _show_undamaged(journal: Path, omissions: Sequence[str]) -> None:
 
 
 def _print_plan(report: RepairReport, omissions: Sequence[str]) -> None:
-    """Print the plan of a repair: the damage, the remedies, the messages that would be lost, and any warnings."""
+    """Print the plan of a repair: the damage, the remedies, the messages that would be lost, and any warnings.
+
+    `omissions` are warnings about backups with records that the log will still lack after the repair.
+    """
     for label, lines in (("found", report.damage), ("plan", report.remedies)):
         for line in lines[:SHOWN_LINES]:
             click.echo(f"{label}: {line}")
@@ -337,7 +340,7 @@ def _print_plan(report: RepairReport, omissions: Sequence[str]) -> None:
             "note: the cluster's own records may be affected: after the start, check `threefold alerts list` and "
             "`threefold tokens list --cluster`"
         )
-    if not report.is_whole:
+    if not report.is_whole:  # The repair loses messages, or may do so.
         click.echo("note: if another backup may have more, add `--from BACKUP` before you agree")
     elif not (omissions or report.cautions):
         click.echo("no message is lost")

@@ -368,7 +368,11 @@ class RestoreCommand:
         return self._command("repair") if self._is_bucket else self._command("repair", "--from", self._source)
 
     def _no_bucket_advice(self) -> str:
-        """Return a sentence on how to restore without the bucket, or "" if it is needed or was not read."""
+        """Return advice on how to restore the backup without the archive's bucket.
+
+        It starts with ". ", so that it can be appended to an error message. It is "" if the restore cannot do without
+        the bucket, or uses none.
+        """
         if self._needs_bucket or not self._url:
             return ""
         return f". For the backup alone, run {self._retry('--replace', '--without-archive')}"

@@ -57,7 +57,8 @@ def check_reachable(this_host: str, peers: Sequence[str], folder: Path, *, moved
     # refuses that folder later, with better advice.
     if stored and stored.own in (this_host, moved_from):
         stored_peers = [host for host in stored.active if host != stored.own]
-    resolved_own, *resolved_peers = loopback_address_check.resolve([*dict.fromkeys([this_host, *peers, *stored_peers])])
+    distinct_hosts = list(dict.fromkeys([this_host, *peers, *stored_peers]))
+    resolved_own, *resolved_peers = loopback_address_check.resolve(distinct_hosts)
     if reason := loopback_address_check.why_unreachable(resolved_own, resolved_peers, stored_peers):
         raise click.UsageError(reason)
     loopback_address_check.warn_of_loopback_names(resolved_own, resolved_peers)

@@ -181,6 +181,7 @@ def _user_settings(options: ServeOptions) -> config.Config:
     settings = tls_settings.with_files(
         settings, path.parent, {"tls_cert": options.tls_cert, "tls_key": options.tls_key}
     )
+    # Only the configuration that `serve` generates for its processes sets this key.
     if settings.serve.host:
         raise FatalError(f"{path} was written by `threefold serve`: use --data {path.parent} instead of --config")
     return settings

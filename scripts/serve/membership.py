@@ -101,6 +101,7 @@ def enter_cluster(
         if settings.archive.url and roster.cluster_id != journal_id.text:
             # The journal may be a copy from a cluster that still runs. The two must not write to the same archive.
             check_own_archive(journal_id.text, shared_settings, client.profiles(journal_hosts - set(roster.active)))
+        # At the first start, tell the peers that this host has joined.
         if not stored and roster.has_joined:
             client.announce(roster, peers)
 

@@ -342,7 +342,10 @@ def _rebuild_settings(folder: Path, path: Path) -> None:
 
 
 def _nodes_named_by_journals(folder: Path) -> list[str]:
-    """Return a loopback address for each journal in a folder, with the port that is part of its files' names."""
+    """Return the addresses of the logging nodes whose journals are in a folder, judging by the files' names.
+
+    For example, `journal-5002.sqlite` gives 127.0.0.1:5002.
+    """
     ports = set()
     for name in os.listdir(folder):  # noqa: PTH208
         match = re.match(r"journal-(\d+)\.sqlite", name)
@@ -445,8 +448,10 @@ def _other_host_advice(hosts: list[Path], command: str, looked_at: Path) -> str:
     option = f"--data {shlex.quote(str(hosts[0]))}"
     text = f"nothing runs in {looked_at}, but `threefold serve` {'runs' if is_running else 'last ran'} in "
     text += f"{' and '.join(map(str, hosts))}: add `{option}` to this command"
+    # All but these commands need a running host.
     if not is_running and command not in ("backup", *CHANGES_FILES):
         text += f", after you have started the host with {_start_command(hosts[0])}"
+    # The folder has journals, so the user may have meant its stopped cluster after all.
     if command in USES_FILES and _journals(looked_at):
         text += f". For the cluster of `threefold cluster up`, add `--data {shlex.quote(str(looked_at))}`"
     return text

@@ -65,7 +65,9 @@ def _fields_stating_level(fields: dict[str, Any], level: str) -> set[str]:
     """Return the names of the fields that say nothing but this level, such as `severity=ERROR` for "error"."""
     if not level:
         return set()
-    return {name for name in level_fields(tuple(fields)) if level_of("", {name: fields[name]}) == level}
+    # Of the fields that can hold a level, keep each that gives this one by itself, in a message without text.
+    candidates = level_fields(tuple(fields))
+    return {name for name in candidates if level_of("", {name: fields[name]}) == level}
 
 
 def _readable_trace(text: str) -> str:

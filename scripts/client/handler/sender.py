@@ -300,7 +300,11 @@ class Sender:
         return 0
 
     def _loss_notices(self, lost: int) -> list[bytes]:
-        """Return one line that reports those of the `lost` records that the log does not mention yet, if any."""
+        """Return a list with one log line that reports newly lost records, or an empty list if there are none.
+
+        `lost` is the total of all records lost so far, and `_lost_in_log` is how many of them earlier notices have
+        covered.
+        """
         unreported = lost - self._lost_in_log
         if unreported <= 0:
             return []

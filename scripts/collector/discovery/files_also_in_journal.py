@@ -178,6 +178,7 @@ def _lines_since(start_s: float, lines: Sequence[str], modified_s: float) -> Seq
         written_s = _syslog_time_s(lines[index], year)
         if written_s is None:
             continue
+        # A line that seems over a day newer than the file was given the wrong year.
         is_from_last_year = written_s > modified_s + 86_400
         if written_s < start_s or is_from_last_year:
             return lines[index + 1 :]

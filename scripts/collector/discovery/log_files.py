@@ -143,7 +143,11 @@ def _undated(name: str) -> str:
 
 
 def _framework_places(machine: Machine) -> Iterator[str]:
-    """Yield glob patterns for the logs of each web framework whose folder exists in some site, such as `storage`."""
+    """Yield glob patterns for the logs of each web framework whose folder exists in some site, such as `storage`.
+
+    SITE_DEPTHS says where sites are looked for, and how many levels deep. FRAMEWORK_LOGS maps a framework's folder to
+    the patterns of the logs inside it.
+    """
     for top, depth in SITE_DEPTHS.items():
         for site in _folders_down_to(machine, top, depth):
             for folder, logs in FRAMEWORK_LOGS.items():

@@ -55,7 +55,9 @@ def _with_cluster(command: Callable[..., None]) -> Callable[..., None]:
     @_engine
     @wraps(command)
     def run(engine: str | None, server: str | None = None, **arguments: Any) -> None:
-        with contextlib.closing(click.get_current_context().obj(engine, server)) as cluster:
+        # `engine` and `server` are the subcommand's own options, which win over the group's.
+        open_cluster = click.get_current_context().obj
+        with contextlib.closing(open_cluster(engine, server)) as cluster:
             process_setup.write_as_owner_of(cluster.folder)
             command(cluster, **arguments)
 
@@ -230,7 +232,7 @@ def confirm_retention(cluster: Cluster, address: str, limits: tuple[str, ...]) -
     reports = cluster.confirm_limits(request)
 
     # A node whose release is too old for this request has None instead of a report.
-    stored = {address: report for address, report in reports.items() if report}
+    stored = {reporter: report for reporter, report in reports.items() if report}
     outdated = ", ".join(sorted(reports.keys() - stored.keys()))
     if not stored:
         raise FatalError(f"{outdated} cannot store a confirmation: upgrade a running host first")
@@ -247,6 +249,7 @@ def down(cluster: Cluster) -> None:
     """Stop all processes. Accepted requests are answered first."""
     _refuse_if_run_by_serve(cluster)
     cluster.down()
+    # The file DEMO marks the folder of a demo, which is deleted with its data.
     if (cluster.path.parent / DEMO).exists():
         shutil.rmtree(cluster.path.parent)
     click.echo("the cluster is down")

@@ -267,13 +267,14 @@ class _DamageTolerantReader:
         try:
             page = self._readers[0](after)
         except (ServiceError, RequestError) as error:
-            if len(self._readers) == 1:
+            if len(self._readers) == 1:  # A host without peers has no other way.
                 raise
             self._readers.reverse()
             try:
                 page = self._readers[0](after)
             except RequestError:
                 raise error from None
+        # The dict serves as an ordered set of what the pages have skipped.
         self.skipped |= dict.fromkeys(page.skipped)
         return page
 
@@ -334,6 +335,7 @@ def import_lines(
         FatalError: a line is invalid or has an undeclared topic, messages were rejected, or no node answered.
             Earlier messages may have been stored.
     """
+    # The default topic, whose stored name is "", always exists. Its lowest id is "" (no limit) unless declared.
     messages = _parse_messages(lines, topic, {"": "", **(declared or {})})
     if masked:
         messages = map(masked, messages)

@@ -86,9 +86,9 @@ def make(names: tuple[str, ...], replace: bool, path: Path) -> None:
         if host in hostport.EVERYWHERE and host != hostport.split(settings.facade.address)[0]:
             raise FatalError(f"{name} names no single process: use the address at which others reach it")
         made = write_pair(folder, name, replace=replace)
-        secret_note = (
-            SECRET if (folder / f"{name}{SECRET}").exists() else f"no {SECRET} (it belongs only on its own host)"
-        )
+        # PUBLIC and SECRET are the suffixes of the two files of a pair.
+        has_secret_key = (folder / f"{name}{SECRET}").exists()
+        secret_note = SECRET if has_secret_key else f"no {SECRET} (it belongs only on its own host)"
         click.echo(f"{'made' if made else 'kept'} {folder / name}{PUBLIC} and {secret_note}")
     if not settings.security.keys:
         click.echo(f'these keys are not used yet; to use them, add to {path}\n\n[security]\nkeys = "{FOLDER}"')
@@ -154,6 +154,7 @@ def all_names(settings: config.Config) -> Iterable[str]:
 
 
 def _validated_name(name: str) -> str:
+    """Return the name of a key pair unchanged. Raises FatalError unless it is host:port or the operator's name."""
     if name != OPERATOR and not hostport.ADDRESS.fullmatch(name):
         raise FatalError(f"{name[:80]} is not the name of a process: use host:port, or {OPERATOR}")
     return name

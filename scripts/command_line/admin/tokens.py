@@ -121,6 +121,7 @@ def list_tokens(folder: Path | None, path: Path, *, data: Path | None = None, cl
 
     # A token that was revoked with --cluster is still in this file, but no longer works.
     revoked = _revoked_hashes(data_folder_selection.data_folders(path, data))
+    # The column of topics is shown only if some token is limited to certain topics.
     any_limited = any(token.topics for token in known)
     table = Table("name", "scopes", *(["topics"] if any_limited else []))
     for token in known:

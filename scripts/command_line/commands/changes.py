@@ -104,6 +104,7 @@ def _print_changes(listed: Sequence[Change], *, with_queries: bool) -> None:
     else:
         rows = []
         for change in listed:
+            # A change gets one row, followed by one for each change that preceded it.
             rows += [[*_cells(line), _example(line), line.query] for line in (change, *change.preceded_by)]
         output.rows(COLUMNS, rows)
 
@@ -152,6 +153,7 @@ def _print_table(listed: Sequence[Change]) -> None:
 
 def _related_note(change: Change) -> str:
     """Summarise the related changes that are folded into a row, as in "+3 more, also in api, web"."""
+    # `also` lists related changes, and `more_also` counts those that the server has left out of that list.
     note = f"+{len(change.also) + change.more_also} more"
     other_services = {other.service or "-" for other in change.also if other.service != change.service}
     if other_services:

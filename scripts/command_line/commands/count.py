@@ -298,6 +298,7 @@ def _count_around(
     """
     length = parse_step(step)  # the server has accepted it
     begin_ms, end_ms = step_at(round(time.timestamp() * 1_000), length, zone)
+    # The previous step is the one that contains the millisecond before this one begins.
     previous_begin_ms, _ = step_at(max(begin_ms - 1, 0), length, zone)
     shorter_s = (end_ms - begin_ms) // SHORTER_STEPS // 1_000
     shorter_s = min(max(shorter_s, 1), DAY_S)  # from a second to a day

@@ -134,7 +134,11 @@ def _changes(points: Sequence[_Point]) -> Iterator[_LevelChange]:
 
 
 def _end_of_streak(points: Sequence[_Point], start: int, usual_value: float) -> int:
-    """Return the index after the points from `start` on that are all far above `usual_value`, or all far below it."""
+    """Return the index of the first point after the streak that begins at `start`, or len(points).
+
+    The streak consists of consecutive points that are all at least FACTOR times above `usual_value`, or all that far
+    below it. The first point decides the direction.
+    """
     is_rise = points[start].value > usual_value
     for index in range(start, len(points)):
         ratio = points[index].value / usual_value

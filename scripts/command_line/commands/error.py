@@ -124,6 +124,7 @@ def _only_kind(client: Client, query: str, further_terms: str) -> Json:
         search = {**parameters, "q": [condition, further_terms, query]}  # The server's hints are about the last query.
         return find_kinds(client, search, query)
 
+    # `find_errors` calls `find` with the condition for all errors. If none matches, search without a condition.
     document = find_errors(find)
     if not document["patterns"]:
         document = find("")
@@ -234,6 +235,7 @@ def _exception_lines(exceptions: Sequence[Json], *, has_frames: bool, is_full: b
             yield click.style(line, fg="red")
         yield from _frame_lines(exception["frames"], is_full=is_full)
 
+        # With neither frames nor a title, the original text is all that can be shown.
         was_parsed = has_frames or title
         if is_full or not was_parsed:
             for line in _indented(exception["text"], 2):

@@ -215,6 +215,7 @@ def _print_rows(listed: Sequence[Json], *, with_queries: bool) -> None:
         texts = [",".join(kind["services"]), kind["title"], _frame(kind)]
         if with_queries:
             texts.append(kind["query"])
+        # The second cell says whether the kind is new. It says "back" instead if a resolved kind has returned.
         novelty = "yes" if kind["new"] else "no"
         cells = [
             str(kind["messages"]),

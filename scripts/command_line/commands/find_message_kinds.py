@@ -23,6 +23,7 @@ def find_kinds(client: Client, search: Parameters, query: str = "") -> Json:
 
     # "hidden" counts the matching kinds that are ignored or resolved.
     has_open_match = bool(open_kinds["patterns"])
+    # The user may mean one of those if the query names a kind, or if no open kind matches.
     may_mean_hidden = open_kinds["hidden"] and (terms or not has_open_match)
     if not may_mean_hidden:
         return open_kinds

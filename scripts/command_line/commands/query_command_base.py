@@ -126,6 +126,7 @@ def _distinct_values(name: str, options: Sequence[Option]) -> list[str]:
     """Return the distinct values that were given for the option `name`, in the order of their last use."""
     values: list[str] = []
     for option in options:
+        # An option is a tuple such as ("-n", "5"), or ("-f",) for a flag.
         option_name, value = option[0], option[-1]
         if option_name != name:
             continue

@@ -161,6 +161,7 @@ class _Report:
             self._hides_ids = True
 
         def has_paused() -> bool:
+            """Wait up to PAUSE_S for more input, and return True if none has arrived."""
             readable, _, _ = select.select([file], [], [], PAUSE_S)
             return not readable
 
@@ -205,6 +206,7 @@ def _store_parsed(arguments: tuple[str, ...], store: Callable[..., Results], rep
         except OSError as error:
             if os.path.lexists(argument) or not re.search(r"[\s{]", argument):
                 raise ApiError(f"cannot read {argument}: {error.strerror}") from error
+            # `store` takes the chunks of an input, and a function that says whether it has paused. This one never does.
             yield from store([os.fsencode(argument)], lambda: False)
         else:
             path = "" if argument == "-" else str(Path(argument).absolute())

@@ -129,10 +129,17 @@ def plan_refill(plan: SetupPlan, host: LocalHost, backup_time: datetime | None) 
 
 
 def _list_saved_positions(machine: Machine, backup: str) -> list[SavedPositions]:
-    """Return the files with saved positions that belong to a backup folder, the oldest first."""
+    """Return the files with saved positions that belong to a backup folder, the oldest first.
+
+    They are in a folder beside the backup, and are named TIME_MS-HOSTNAME.json.
+    """
     folder = backup + POSITIONS_SUFFIX
-    names = (re.fullmatch(r"(\d+)-(.+)\.json", file.name) for file in machine.path(folder).glob("*"))
-    return sorted(SavedPositions(int(name[1]), name[2], f"{folder}/{name[0]}") for name in names if name)
+    saved = []
+    for file in machine.path(folder).glob("*"):
+        if match := re.fullmatch(r"(\d+)-(.+)\.json", file.name):
+            time_ms, hostname = match.groups()
+            saved.append(SavedPositions(int(time_ms), hostname, f"{folder}/{file.name}"))
+    return sorted(saved)
 
 
 def _choose_positions(machine: Machine, backups: list[str], until_ms: int, *, is_new_machine: bool) -> SavedPositions:
@@ -151,7 +158,7 @@ def _choose_positions(machine: Machine, backups: list[str], until_ms: int, *, is
             f"no backup has positions of {socket.gethostname()} from before {ids.text_of_ms(until_ms)}. "
             f"Start the host, and fill the gap by time, as in {MANUAL}"
         )
-    return max(usable)
+    return max(usable)  # They compare by their first field, the time.
 
 
 def _load(machine: Machine, saved: SavedPositions) -> dict[str, Any]:

@@ -294,6 +294,7 @@ class HostSetup:
         """Add the steps that start the host, the collector and the backup, and that add and test the alert rules."""
         plan = self._plan
         plan.add(f"start {UNIT}", self._start_host)
+        # This run makes a new admin token in the local token file, which the peers would not know.
         if not self._join and not self._has_admin_token and self._local.has_peers():
             plan.add("make the admin token valid at all hosts", self._share_admin_token)
         if self._join:
@@ -373,7 +374,8 @@ class HostSetup:
         text = config_text(days or 0, gigabytes or 0, is_new=not is_existing)
         limits = " or ".join(f"{limit} {unit}" for limit, unit in ((days, "days"), (gigabytes, "GB")) if limit)
         purpose = "detect formats" if is_existing else "detect formats, mask passwords and other secrets"
-        plan.add_file(CONFIG, text, f"{purpose}, and delete {f'messages beyond {limits}' if limits else 'nothing'}")
+        deleted = f"messages beyond {limits}" if limits else "nothing"
+        plan.add_file(CONFIG, text, f"{purpose}, and delete {deleted}")
         if self._has_unit:
             plan.add(f"restart {UNIT} if it runs", partial(self._machine.run, "systemctl", "try-restart", UNIT))
 
@@ -436,6 +438,7 @@ class HostSetup:
         name = new_admin_name()
         cluster_token = self._local.threefold("tokens", "add", name, "--scope", "admin", "--cluster")
         self._machine.write(ADMIN_TOKEN, f"{cluster_token}\n", 0o600)
+        # Remove the replaced token from this host's file.
         content = tokens.load(token_file)
         other_tokens = [token for token in content.token if token.sha256 != local_hash]
         tokens.write(token_file, other_tokens, content.position_key)
@@ -458,6 +461,7 @@ class HostSetup:
         """Start the host's service, and wait until it answers a request."""
 
         def is_ready() -> bool:
+            """Check whether the host has written its configuration, and answers a request."""
             if not self._machine.has(self._served):
                 return False
             with self._local.client() as client:

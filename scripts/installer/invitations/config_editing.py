@@ -56,7 +56,10 @@ def _with_line(text: str, heading: str, key: str, line: str) -> str:
 
 
 def _without_first_key(text: str) -> str:
-    """Remove the key at the start of a text, whose value may have several lines, as a list often does."""
+    """Remove the key at the start of a text, whose value may have several lines, as a list often does.
+
+    The value ends where the leading lines first parse as TOML. If they never do, the text is returned unchanged.
+    """
     lines = text.splitlines(keepends=True)
     for count in range(1, len(lines) + 1):
         with suppress(tomli.TOMLDecodeError):
@@ -66,6 +69,6 @@ def _without_first_key(text: str) -> str:
 
 
 def values_in(text: str) -> dict[tuple[str, str], Any]:
-    """The keys that the text of a config.toml sets, with their values, by heading and key."""
+    """Return the values that the text of a config.toml sets, as in {("storage", "retention_days"): 30}."""
     tables = config.by_heading(tomli.loads(text))
     return {(heading, key): value for heading, table in tables.items() for key, value in table.items()}

@@ -151,6 +151,7 @@ def config_text(machine: Machine) -> str:
 def service_variables(machine: Machine) -> dict[str, str]:
     """The variables in the host's unit and in VARIABLES. The values are quoted as that file needs them."""
     variables = {}
+    # With an empty text, `service_environ` returns only the unit's variables. The file's own then override them.
     for name, value in service_environ(machine, "").items():
         escaped = re.sub(r'["\\`$]', r"\\\g<0>", value)
         variables[name] = f'"{escaped}"'
@@ -204,6 +205,9 @@ def _shared_overrides(environ: Mapping[str, str]) -> set[str]:
 def _unquoted(value: str) -> str:
     """The value of a variable as systemd reads it from a file: `"a \\$b"` becomes `a $b`."""  # noqa: D301
     value = value.strip().replace("\\\n", "")
+
+    # Single quotes keep everything literal. In double quotes, a backslash escapes only four characters, and without
+    # quotes it escapes any.
     if value.startswith("'"):
         return value[1:-1]
     if value.startswith('"'):

@@ -21,7 +21,10 @@ def with_cluster_ca(trusted: str, ca_pem: str) -> str:
 
 
 def replace_cluster_ca(machine: Machine, host: LocalHost) -> None:
-    """Put this host's current CA in place of an earlier one, unless its collector sends to another cluster."""
+    """In the certificates that this machine's collector trusts, replace an earlier cluster CA with the current one.
+
+    Nothing changes if the collector trusts no CA that Threefold has made, or if it sends to another cluster.
+    """
     trusted = machine.read(collector_service.CERTIFICATES)
     trusts_cluster_ca = any(map(_is_cluster_ca, _PEM.findall(trusted)))
     if not trusts_cluster_ca or not _sends_to_own_cluster(machine, host):

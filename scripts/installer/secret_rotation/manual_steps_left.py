@@ -69,6 +69,7 @@ def after_equal_secrets(host: RotatingHost, source: str) -> str:
 def _client_tasks(host: RotatingHost, tokens: ListedTokens) -> Iterator[str]:
     """Yield the tasks that reconnect the clients which the rotation has locked out."""
     valid_names = {token["name"] for token in tokens if token["state"] != "revoked"}
+    # Find the collectors whose token the rotation (AUTHOR) has revoked, and who have no new one of that name.
     revoked_writers = {
         token["name"] for token in tokens if token["changed_by"] == AUTHOR and token["scopes"] == ["write"]
     }
@@ -114,12 +115,16 @@ def _service_tasks(host: RotatingHost) -> Iterator[str]:
 
 
 def _other_tokens(host: RotatingHost, tokens: ListedTokens) -> str:
-    """Return a line for each valid token, except this host's admin token and the renewed ones of collectors."""
+    """Return a line for each valid token, except this host's admin token and the renewed ones of collectors.
+
+    The lines form one text, in which each starts with a line break, so that it can be appended to a task.
+    """
     admin = host.tokens.find(host.local.token())
     revoked_by_rotation = {token["name"] for token in tokens if token["changed_by"] == AUTHOR}
     lines = ""
     for token in tokens:
         is_own_admin = admin is not None and token["name"] == admin.name and token["state"] == "file"
+        # A rotation revokes a collector's token, and adds a new one under the same name.
         is_renewed = token["name"] in revoked_by_rotation and _is_from_rotation(token, admin.name if admin else "")
         if token["state"] == "revoked" or is_own_admin or is_renewed:
             continue

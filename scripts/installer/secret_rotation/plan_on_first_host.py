@@ -81,7 +81,7 @@ def _replace_admin(host: RotatingHost) -> None:
     """Add an admin token to the running host, and revoke the earlier ones with it."""
     earlier = host.tokens.admin_tokens()
     secret = host.tokens.add_to_file(new_admin_name(), Scope.ADMIN)
-    host.machine.sleep(RELOAD_S)
+    host.machine.sleep(RELOAD_S)  # The running host must first reload the token file.
     with host.local.client(secret) as client:
         for name in _names(earlier):
             if warning := client.revoke_token(name).get("warning"):
@@ -92,6 +92,7 @@ def _replace_admin(host: RotatingHost) -> None:
 
 
 def _note_revocations(plan: SetupPlan, names: list[str]) -> None:
+    """Add notes to the plan about what stops working: the tokens with these names, and this host's earlier codes."""
     if names:
         plan.note(f"these tokens are revoked, so their clients lose their connection: {', '.join(names)}")
     plan.note("this host's earlier codes become invalid")

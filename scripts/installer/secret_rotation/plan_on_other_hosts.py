@@ -23,7 +23,7 @@ from scripts.shared.local_systemd_service import SECRETS, UNIT
 
 
 def plan_join(plan: SetupPlan, host: RotatingHost, code: InvitationCode) -> None:
-    """Add the steps that install the secrets of a code."""
+    """Add the steps that fetch another host's new secrets with its invitation `code`, and install them here."""
     machine = host.machine
     if code.address == https_address(host.roster.own):
         raise SetupError("this host created the code, and already has its secrets: use the code on another host")
@@ -65,6 +65,7 @@ def _install_all(host: RotatingHost, code: InvitationCode) -> None:
             write_private(folder / cluster_secret.FILE, f"{secrets.cluster_secret}\n")
             write_private(folder / certificate_authority.KEY, secrets.ca_key)
             flush_folder(folder)
+            # The certificate follows the flush, because `plan_join` takes it as proof that the above is installed.
             write_private(folder / certificate_authority.CERTIFICATE, secrets.ca_certificate)
         host.save_admin_token(secrets.admin_token)
 

@@ -75,7 +75,8 @@ def fetch(host: RotatingHost, code: InvitationCode) -> SecretsBundle:
 
     # A host has no cluster id until its first start is complete.
     cluster_ids = {bundle.cluster_id, host.roster.cluster_id} - {""}
-    if len(cluster_ids) > 1 or host.roster.own not in bundle.hosts:
+    have_different_ids = len(cluster_ids) > 1
+    if have_different_ids or host.roster.own not in bundle.hosts:
         raise SetupError(f"this host is not in the cluster of {code.address}, so its secrets were not installed")
     if host.tokens.is_revoked(bundle.admin_token):
         raise SetupError(

@@ -66,6 +66,7 @@ class RotatingHost:
         self.machine.delete(f"{self.local.data}/{join_codes.FOLDER}")
 
     def save_admin_token(self, secret: str) -> None:
+        """Write the new admin token to ADMIN_TOKEN durably. Its hash must already be in the token file."""
         flush_folder(self.machine.path(SECRETS))  # After a power failure, the token must not exist without its hash.
         self.machine.write(ADMIN_TOKEN, f"{secret}\n", 0o600)
         flush_folder(self.machine.path(SETTINGS))
@@ -77,7 +78,7 @@ class RotatingHost:
             with self.local.client() as client:
                 return bool(client.position())
 
-        self.machine.sleep(RELOAD_S)
+        self.machine.sleep(RELOAD_S)  # A running host must first reload the token file.
         self.local.wait(UNIT, is_serving, "the host does not answer")
 
     def update_collector(self) -> None:
@@ -125,6 +126,7 @@ class RotatingHost:
                 "the hosts pass the secrets on over HTTPS, which this one does not serve yet: first run "
                 "`sudo threefold invite host` on each, as in docs/reference/invitations.md"
             )
+        # The old admin token must not be supplied by a variable or by the configuration, because it gets revoked.
         variables = shared_settings.service_variables(self.machine)
         keys = ("admin_token", "admin_token_file")
         is_supplied = any(config.variable_of("security", key) in variables for key in keys)
