@@ -207,7 +207,7 @@ class OpenFile:
             count = PREFIX_BYTES if self.compression else max(0, min(PREFIX_BYTES, self.size - start))
             prefix = self.read(start, count).partition(HOLE)[0]
             self._first_sample = FirstSample(start, prefix[:SAMPLE_BYTES])
-            self._pieces = _checksums_of_pieces(prefix)  # The property `prefix` appends these to the sample.
+            self._pieces = _checksums_of_pieces(prefix)  # The method `prefix` appends these to the sample.
             self.free_decompressor()
         return self._first_sample
 

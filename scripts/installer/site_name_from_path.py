@@ -43,8 +43,7 @@ def site_of(path: str) -> Site | None:
         return None
     site = named.pop()
 
-    # A generic name such as `api` needs the folder above it: /srv/shop/api gives `shop-api`. The folders are joined
-    # with "/" until the end, because a folder's own name may contain a hyphen.
+    # A generic name such as `api` needs the folder above it: /srv/shop/api gives `shop-api`.
     while named and re.fullmatch(_PART_OF_SITE, site.name.partition("/")[0]):
         site = site._replace(name=f"{named.pop().name}/{site.name}")
     return site._replace(name=site.name.replace("/", "-"))

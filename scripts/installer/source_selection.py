@@ -159,8 +159,7 @@ def _file_sources(plan: SetupPlan, chosen: Collection[str], is_excluded: Callabl
     logs = [log for log in logs if not log.obstacle]
 
     # Leave out the copies of the journal. One that the user has chosen stays, with a note.
-    # `copies` maps a path to the evidence that its lines are in the journal. Only SYSLOG and VERBATIM mean a whole
-    # copy.
+    # `copies` maps a path to the way in which it repeats the journal. A PARTIAL copy is not left out as a duplicate.
     copies = find_copies(machine, logs)
     patterns = set()
     for log in logs:

@@ -483,7 +483,10 @@ def _absolute_time(argument: str, text: str) -> str:
 
 
 def _timeout_note(search: Search, limit: int) -> list[str]:
-    """Return a sentence for `left_out` if a search ran out of time before its limit and before the end of its range."""
+    """Tell the agent if a search ran out of time before it found `limit` messages or reached the end of its range.
+
+    The result is a list with that sentence, or else empty. A search that has not reached the end has a `cursor`.
+    """
     if search.cursor and search.count < limit:
         return [f"The search ran out of time at the messages of {ids.time_text(search.cursor)}."]
     return []
@@ -509,8 +512,8 @@ def _brief_change(row: Json) -> Json:
     """Condense a row of `GET /v1/changes` to its main properties, with one sentence for each related finding."""
     also = [f"{other['finding']} in {other['service']}: {other['title']}" for other in row["also"]]
     brief = _pick(row, "began", "finding", "service", "title", "summary", "query", "example")
-    rare_lines = [_pick(line, "began", "service", "title", "query") for line in row.get("preceded_by", ())]
-    return brief | _non_empty(preceded_by=rare_lines, also=also, more_also=row["more_also"])
+    preceding = [_pick(line, "began", "service", "title", "query") for line in row.get("preceded_by", ())]
+    return brief | _non_empty(preceded_by=preceding, also=also, more_also=row["more_also"])
 
 
 def _brief_pattern(pattern: Json) -> Json:

@@ -138,6 +138,7 @@ def _print_preview(alert: dict[str, Any], preview: dict[str, Any]) -> None:
     click.echo(_preview_text(preview))
     latest_firings = preview.get("firings", [])[-PREVIEW_LINES:]
     _print_firings(latest_firings, total=preview["notifications"])
+    # A rule with "new" fires only for kinds of messages that it has not seen before.
     if alert.get("new") and preview["notifications"]:
         click.echo("the rule learns these kinds from the log, and reports only further ones")
     if "senders" in preview:
@@ -337,7 +338,7 @@ def _add_stopped_group_warnings(client: Client, rules: list[dict[str, Any]]) -> 
     for alert in rules:
         if alert["kind"] != "absent":
             continue
-        details = None
+        details = None  # It stays None if the time is up, or the request fails.
         if time.monotonic() < deadline_s:
             with contextlib.suppress(Error):
                 details = client.alert(alert["name"])

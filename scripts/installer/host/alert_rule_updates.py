@@ -44,7 +44,7 @@ def settings_of(arguments: str, title: str) -> Settings:
         if member == "by":
             settings.setdefault("by", []).append(next(words))
         else:
-            settings[member] = True if member in _FLAGS else next(words)
+            settings[member] = True if member in _FLAGS else next(words)  # Any other option is followed by its value.
     return settings
 
 

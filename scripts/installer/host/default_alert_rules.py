@@ -208,6 +208,7 @@ class SetupRules:
         updates = []
         for alert in alerts:
             name = alert["name"]
+            # Collect this rule's defaults in earlier releases. Each entry is a pair of its arguments and its title.
             earlier = [settings_of(*rules[name]) for rules in (PREVIOUS_RULES, _OLDER_RULES) if name in rules]
             if update := update_of(alert, settings_of(RULES[name], TITLES[name]), earlier):
                 updates.append(update)

@@ -102,7 +102,10 @@ def main(
 
 
 def _check_usage(role: str, *, has_dead: bool, opens_host: bool, allows_loss: bool) -> None:
-    """Raise UsageError for an option that does not go with the role."""
+    """Raise UsageError for an option that does not go with the role.
+
+    `has_dead` stands for --replace, `opens_host` for --host or --open-map-port, and `allows_loss` for LOSS_FLAG.
+    """
     if has_dead and role != "host":
         raise click.UsageError("--replace needs a new host, as in: threefold invite host --replace 10.0.0.3")
     if allows_loss and role != "settings":
@@ -114,7 +117,10 @@ def _check_usage(role: str, *, has_dead: bool, opens_host: bool, allows_loss: bo
 def _print_settings_code(
     machine: Machine, expires: str, valid_s: float, *, allows_loss: bool, dry_run: bool, yes: bool
 ) -> None:
-    """Apply an edit of this host's settings, and print the code with which the other hosts get them."""
+    """Apply an edit of this host's settings, and print the code with which the other hosts get them.
+
+    `expires` is the code's lifetime as text, for the message, and `valid_s` is the same in seconds.
+    """
     try:
         with redirect_stdout(sys.stderr):  # A pipe gets only the code.
             plan = SetupPlan(machine, is_dry_run=dry_run)

@@ -119,7 +119,11 @@ class SettingsRestart:
     # What changes
 
     def _changes(self) -> list[str]:
-        """A line for each shared setting and each variable that changes."""
+        """Return a line for each shared setting and each variable that changes.
+
+        The old values are those of the running host. Secrets are compared by their content, so each side reads them
+        from its own files and variables.
+        """
         old = shared_values(self._running, _MachineSecrets(self._machine, self._pending, self._old_environ))
         new = shared_values(self._wanted, _MachineSecrets(self._machine, self._new_files, self._environ))
         variables = [f"the variable {name} changes" for name in self._changed_variables()]
@@ -141,6 +145,7 @@ class SettingsRestart:
         """Refuse a `min_in_sync` with which the host would start, but never accept a write."""
         roster = self._host.roster()
         copies = self._wanted.storage.min_in_sync
+        # A value that the host already runs with is not refused, even if there are fewer hosts.
         if roster and copies > max(len(roster.active), self._running.storage.min_in_sync):
             raise SetupError(f"[storage] min_in_sync is {copies}, but the cluster has {len(roster.active)} hosts")
 
@@ -151,6 +156,7 @@ class SettingsRestart:
     def _is_newer_than_start(self, name: str) -> bool:
         """Check whether the file `name` exists, and was written or moved after the host's last start."""
         machine = self._machine
+        # The host writes the file `served` when it starts. Unlike the mtime, the ctime also changes with a move.
         started_ns = machine.path(self._host.served).stat().st_mtime_ns
         return machine.has(name) and machine.path(name).stat().st_ctime_ns > started_ns
 
@@ -220,12 +226,16 @@ class SettingsRestart:
         self._machine.write(PENDING, json.dumps(self._pending), 0o600)
 
     def _write_new_files(self) -> None:
+        """Write the new files. If config.toml is among them, first keep a copy of the present one as REPLACED."""
         if CONFIG in self._new_files:
             self._copy_config(REPLACED)
         self._write(self._new_files)
 
     def _restart(self) -> None:
-        """Restart the host. If it does not get in sync, restart it with the earlier files, and raise SetupError."""
+        """Restart the host. If it does not get in sync, restart it with the earlier files, and raise SetupError.
+
+        `_pending` has the earlier files, which `_save_earlier_files` has also saved in the file PENDING.
+        """
         machine = self._machine
         try:
             self._restart_and_wait()
@@ -287,6 +297,7 @@ class _MachineSecrets(SecretSources):
         self._files = files
 
     def file(self, name: str) -> str:
+        """Return the text of a file that a setting names: from `_files` if it is there, and else from the disk."""
         path = shared_settings.path_of(name)
         if (text := self._files.get(path)) is not None:
             return text.strip()

@@ -51,9 +51,11 @@ def offer_settings(
         settings = host.load(CONFIG)
         files = shared_settings.settings_for_existing_hosts(machine)
         _check_named_files(machine, settings)
+        # A config.toml that a rollback has rebuilt starts with the text RESTORED.
         if machine.read(CONFIG).startswith(RESTORED):
             say(f"note: the edit in {REJECTED} is not part of these settings, because the host did not start with it")
 
+        # There are no new files, because the edit is already on disk. `plan_steps` returns whether a restart is needed.
         if SettingsRestart(plan, host, {}).plan_steps(allows_loss=allows_loss):
             plan.carry_out(is_confirmed=yes)
         else:
@@ -80,6 +82,7 @@ def take_settings(plan: SetupPlan, host: LocalHost, *, allows_loss: bool, dry_ru
 
     with one_change_at_a_time(machine):
         new_files = _adapted(machine, _fetch(machine, code))
+        # `plan_steps` returns whether a restart is needed.
         if SettingsRestart(plan, host, new_files).plan_steps(allows_loss=allows_loss):
             plan.add("show the warnings of the status", host.show_warnings)
             plan.add("check that the other hosts are in sync", host.check_peers)
@@ -107,6 +110,7 @@ def _ask_code() -> InvitationCode:
 
 def _fetch(machine: Machine, code: InvitationCode) -> dict[str, str]:
     """Return the files that a code stands for, verified by its digest."""
+    # The code alone is not enough: the secret that redeems it is derived with this cluster's secret.
     as_host = replace(code, secret=invitation_secret(machine, "settings", code.secret))
     files: dict[str, str] = Inviter(as_host, secrets.token_urlsafe()).redeem()["files"]
     if content_digest(None, files) != code.content_digest:

@@ -95,7 +95,7 @@ class HostTokens:
         return secret
 
     def _known(self) -> list[Token]:
-        """Return each token of the token file and of the server's copy of the cluster's tokens once, even if revoked."""
+        """Return each token once, even if revoked, from the token file and the server's copy of the cluster's list."""
         known = (*self.in_file(), *(entry.token for entry in self._entries().values()))
         return list({token.sha256: token for token in known}.values())
 
