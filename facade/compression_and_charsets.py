@@ -185,7 +185,8 @@ def _decompressed_brotli(body: bytes, limit_bytes: int) -> bytes:
     if body.startswith(_LARGE_WINDOW):
         raise RequestError(f"the body is not valid {BROTLI}: HTTP allows a window of at most 16 MiB")
 
-    # The decoder ignores whatever follows the end of the stream. If nothing does, it cannot do without the last byte.
+    # The decoder ignores bytes after the end of the stream, but we refuse them. To detect them, first decode without
+    # the last byte: that must fail for a correct body, and succeeds only if the stream ends earlier.
     try:
         cramjam.brotli.decompress(body[:-1], max_output_size=limit_bytes)
     except cramjam.DecompressionError:

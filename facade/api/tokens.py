@@ -134,7 +134,7 @@ def _new_token(services: Services, request: falcon.Request, name: str) -> Token:
 
 
 def _respond_when_effective(services: Services, cluster: ClusterTokens, response: falcon.Response, name: str) -> None:
-    """Wait until every facade must apply a token change, then respond with the tokens called `name`.
+    """Wait until a token change is in effect on every facade, then respond with the tokens called `name`.
 
     A facade whose copy of the tokens is MAX_AGE_S old refreshes it before it admits a request, so this waits as long.
     """

@@ -82,6 +82,8 @@ class KeyQuota:
             DataCategory.LOG: _Allowance(key.rate * LOGS_PER_EVENT, clock),
             DataCategory.CHECK_IN: _Allowance(key.rate, clock),
         }
+        # `key.rate` is per minute. The next two budgets count the requests that are still read once the errors are used
+        # up, and those that were refused for their size.
         self._requests_over_limit = _Allowance(key.rate, clock)
         self._oversized = _Allowance(OVERSIZED_PER_MINUTE, clock)
         self._cpu_limit_s = WEB_CPU_S if key.is_for_web else SERVER_CPU_S
@@ -94,6 +96,7 @@ class KeyQuota:
         what a request contains, so a limited number of requests is still read. A flood soon exceeds that number.
         """
         self.require_cpu()
+        # `wait_s()` is 0 while a budget has room. `take()` uses up one unit, and returns False if none is left.
         if wait_s := self._oversized.wait_s():
             reason = f"the DSN key {self._name} has sent too many requests that exceed the size limit"
             raise QuotaError(reason, math.ceil(wait_s), DataCategory.ERROR)

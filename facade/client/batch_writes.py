@@ -111,6 +111,7 @@ class Batches:
         # Two kinds of batch may be slow: one with idempotency keys, which a particular node must check, and one for a
         # topic that is written faster than retention frees space. They get queues of their own, to delay no others.
         queue_key = (batch.topic, bool(batch.keys)) if batch.keys or self.is_flooded(batch.topic) else None
+        # All other batches share the queue with the key None.
         if queue_key not in self._small_batches:
             limits = KEYED_BATCHES if batch.keys else SMALL_BATCHES
             self._small_batches[queue_key] = Batcher(self._scheduler, self._store_small_batches, limits, self._clock)
@@ -140,8 +141,9 @@ class Batches:
     def _send(self, request: Append, began_s: float, failures: list[PeerError], timing: Timing) -> Appended:
         """Send an append request to a node, and remember which topics the reply reports as flooded.
 
-        A large request (`is_batch`) first waits for its turn in a throttle, and gets a longer timeout. The arguments
-        are those of `Posts.send`.
+        A large request (`is_batch`) first waits for its turn in a throttle, and gets a longer timeout. A topic is
+        *flooded* if it is written faster than retention frees space; such writes have their own throttle. `began_s` is
+        when the write began, and failed attempts are added to `failures`.
         """
         if request.is_batch:
             throttle = self._flood_throttle if any(map(self.is_flooded, request.topics_written)) else self._throttle
@@ -175,8 +177,10 @@ def _concatenate(batches: Sequence[Packed]) -> Packed:
     Either no batch has idempotency keys, or all have keys and the same topic.
     """
     # Concatenate the batches column by column, with their keys as the last column.
-    columns = zip(*((*batch.columns, batch.keys) for batch in batches), strict=True)
-    joined = Packed.of(*(list(chain.from_iterable(column)) for column in columns))
+    columns_by_batch = ((*batch.columns, batch.keys) for batch in batches)
+    pieces_by_column = zip(*columns_by_batch, strict=True)
+    joined_columns = [list(chain.from_iterable(pieces)) for pieces in pieces_by_column]
+    joined = Packed.of(*joined_columns)
 
     topic_counts: Counter[str] = Counter()  # the number of consecutive messages in each topic
     for batch in batches:
@@ -195,7 +199,7 @@ def _relative_size(request: Append) -> float:
     """
     if request.packed:
         return max(len(request.packed) / PAGE_MESSAGES, request.packed.content_bytes / LIST_BYTES)
-    if len(request.entries) == PAGE_MESSAGES:
+    if len(request.entries) == PAGE_MESSAGES:  # It is full, so its text need not be measured.
         return 1.0
     characters = sum(len(entry.msg) + len(entry.fields) for entry in request.entries)
     return max(len(request.entries) / PAGE_MESSAGES, characters / LIST_BYTES)

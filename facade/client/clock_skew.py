@@ -101,6 +101,7 @@ class ClockSkew:
         nodes = ", ".join(error.nodes)
         reason = f"the time of the message, {time}, is over {AHEAD_S} s ahead of the clocks of {nodes}"
         ahead_ms = ids.time_ms(entry.id) - self._now_ms()
+        # CLOCKS_MS is the margin for normal differences between clocks.
         if ahead_ms < CLOCKS_MS:  # By this facade's clock the message is not ahead, so the clocks disagree.
             self._refusal = reason
             self._refusal_ends_s = self._clock() + REFUSAL_S

@@ -75,6 +75,7 @@ class _DailyTotals:
 
     def add(self, key: ItemKey, count: int, now_ms: int) -> None:
         """Add `count` items to the row of `key`, or to the row OTHERS if there is no room for a new row."""
+        # The encoded size of all rows, which `_bytes` tracks, is limited to ROWS_BYTES.
         if key not in self._rows:
             row_bytes = len(msgspec.json.encode(key)) + ROW_OVERHEAD_BYTES
             if self._bytes + row_bytes <= ROWS_BYTES:

@@ -161,6 +161,7 @@ class Batcher(Generic[Item, Result]):
             try:
                 return self._scheduler.wait(batch.results, remaining_s)
             except TimeoutError:
+                # Keep waiting if any batch has made progress. If this batch is done, it has raised the error itself.
                 remaining_s = (timeout_s or 0.0) - self._progress.stalled_s(began_s)
                 if remaining_s <= 0 or batch.results.done():
                     raise

@@ -84,6 +84,7 @@ class Posts:
                 log.info("stored", node=outcome.node, ids=[outcome.id])
             return outcome
         try:
+            # Wait until the message is stored in one request with those of concurrent posts. It counts as 1 message.
             return self._batcher.submit(entry, 1, content_bytes(entry), timing, self._policy.deadline_s)
         except TimeoutError as error:
             raise OutcomeUnknownError(entry.id, "its batch was not confirmed before its deadline") from error

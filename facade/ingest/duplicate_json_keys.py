@@ -37,7 +37,10 @@ def object_of(pairs: Sequence[tuple[str, Any]]) -> dict[str, Any]:
 
 
 def _owners_of_names(pairs: Sequence[tuple[str, Any]]) -> dict[str, int]:
-    """Return for each name the index of the pair that keeps it: the one of the highest rank, among equals the last."""
+    """Decide which of an object's (name, value) pairs keeps each name. Return that pair's index by name.
+
+    If a name is repeated, the value with the highest `_rank` keeps it. Of equal ranks, the last one does.
+    """
     owners: dict[str, int] = {}
     owner_ranks: dict[str, int] = {}  # computed only for repeated names
     for index, (name, value) in enumerate(pairs):

@@ -183,7 +183,8 @@ class JsonDialect:
         try:
             text = self._as_text(_check_value_count(data))
             end = 0
-            while (start := _VISIBLE_TEXT.search(text, end)) or not end:  # a blank text is decoded for its error
+            # Decode each value that follows `end`. The loop runs at least once, so that a blank text gives an error.
+            while (start := _VISIBLE_TEXT.search(text, end)) or not end:
                 value, end = self._decoder.raw_decode(text, start.start() if start else 0)
                 yield value
         except TooLargeError as error:
@@ -526,7 +527,7 @@ def _next_nested_token(raw: Raw, position: int) -> re.Match[bytes] | None:
 
 def _check_value_count(data: bytes) -> bytes:
     """Return the JSON unchanged, after checking that it has at most VALUES values. Raises TooLargeError."""
-    if len(data) >= SAFE_BYTES:
+    if len(data) >= SAFE_BYTES:  # Shorter JSON cannot have too many values.
         count = 0
         for token in _TOKEN.finditer(data):
             if token.lastgroup in ("open", "comma"):  # a value follows each of these

@@ -124,7 +124,7 @@ class Sink:
             record = native.parse_legacy(content_type, data, limits)
             record.key = native.key_of(key, record.key, limits)
 
-            # The argument is an Elasticsearch index, which this route does not have.
+            # `topic_of` takes the name of an Elasticsearch index, which this route does not have.
             topic = producer.topic_of("")
             offload = partial(offloaded, self._client.scheduler)
             pipeline = IngestPipeline(
@@ -198,6 +198,7 @@ class Sink:
         memory = Reservation(self._budget, producer.untrusted_name)
 
         def needs_short_turns() -> bool:
+            """Yield to other requests more often if the sender is untrusted, or if single messages are being posted."""
             return bool(producer.untrusted_name) or self._client.posts.has_single_posts()
 
         try:

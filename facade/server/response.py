@@ -150,6 +150,7 @@ class ResponseTask:
         """
         sent_bytes = 0
         try:
+            # A body that is a single chunk has a known length, even if the application has not declared it.
             if self._length is None and type(chunks) is list and len(chunks) == 1:
                 self._length = len(chunks[0])
             for chunk in filter(None, chunks):
@@ -172,7 +173,7 @@ class ResponseTask:
         # WSGI does not let the application set these headers.
         self._headers += [("Upgrade", "websocket"), ("Connection", "Upgrade")]
         with contextlib.closing(messages):
-            self._write(b"")
+            self._write(b"")  # This sends the status line and the headers.
             self.close_on_finish = True
             websocket = WebSocket(self._channel)
             self._channel.upgraded = websocket.received

@@ -26,24 +26,25 @@ class SdkRequestQueue:
         self._waiting = 0
 
     def add(self, project: str, start: Callable[[], None]) -> None:
-        """Call `start` when it is this request's turn."""
+        """Queue a request of a Sentry project, and call `start` at its turn. If the queue is full, call it now."""
         if self._waiting == MOST_WAITING:
             start()
             return
         self._by_project.setdefault(project, deque()).append(start)
         self._waiting += 1
-        if self._waiting == 1:
+        if self._waiting == 1:  # Otherwise the next turn is scheduled already.
             self._schedule_next()
 
     def _schedule_next(self) -> None:
         self._scheduler.when_idle(self._start_next, LONGEST_GAP_S, turns=IDLE_TURNS, in_cpu_time=True)
 
     def _start_next(self) -> None:
+        """Start the oldest request of the first project. Projects take turns in the order of `_by_project`."""
         project = next(iter(self._by_project))
         requests = self._by_project.pop(project)
         start = requests.popleft()
         if requests:
-            self._by_project[project] = requests  # It is now the last.
+            self._by_project[project] = requests  # Inserting the project again moves it to the end.
         self._waiting -= 1
         if self._waiting:
             self._schedule_next()

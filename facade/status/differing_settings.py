@@ -32,17 +32,22 @@ OTHER_DESTINATION = "the host that evaluates the rules uses its own, so this can
 
 
 def setting_warnings(profiles: Mapping[str, Profile]) -> Iterator[str]:
-    """Yield a warning for each setting that differs between the logging nodes, whose `profiles` are by address."""
+    """Yield a warning for each setting that differs between the logging nodes, whose `profiles` are by address.
+
+    A profile has the settings twice: `settings` is a summary, in which one digest may cover many keys, and `values` has
+    each key by itself, but is empty in older releases. Each warning is a Concern: a string with a subject and a remedy.
+    """
     values = {address: profile.values for address, profile in profiles.items() if profile.values}
 
     # First compare the summaries, which every release reports. Name the keys behind a digest where they are known.
     reported = set()
     for difference in differences({address: profile.settings for address, profile in profiles.items()}):
         reported.add(difference.key)
-        warning = describe_difference(difference, PROMISED | FILTERED)
+        consequences = PROMISED | FILTERED  # by key, what it means for users that this setting differs
+        warning = describe_difference(difference, consequences)
         if keys := _keys_behind(difference.key, values):
             warning += f"; compare {some_names('key', keys)}"
-        yield Concern(warning, difference.key, SAME_SETTING)
+        yield Concern(warning, subject=difference.key, remedy=SAME_SETTING)
 
     # Then compare the single keys that no warning has covered yet.
     further = [
@@ -90,5 +95,6 @@ def _describe(difference: Difference) -> str:
             hidden_value = "another"
         else:
             phrases.append(f"{value} at {words(addresses)}")
+    # If a destination of notifications differs, the warning also explains the consequence.
     effect = f": {OTHER_DESTINATION}" if difference.key.startswith("[notify.") else ""
     return Concern(f"{difference.key} is {', but '.join(phrases)}{effect}", difference.key, SAME_SETTING)

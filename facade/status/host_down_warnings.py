@@ -35,7 +35,11 @@ class PeerWatch:
         self._has_logged_side = False  # since hosts began to be down
 
     def check(self, roster: Roster, silent: Collection[str]) -> None:
-        """Log the lines that are due. `silent` has the hosts that are down in the status. Call this regularly."""
+        """Log a warning for each other host that has been down for DOWN_S, and repeat it every REPEAT_S.
+
+        `silent` has the hosts that are down in the status. This also logs, now and then, this host's own address and
+        the hosts that it reaches. Call it regularly.
+        """
         now_s = self._clock()
         if len(roster.entries) > 1 and now_s >= self._own_address_due_s:
             self._own_address_due_s = now_s + OWN_ADDRESS_EVERY_S

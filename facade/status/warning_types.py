@@ -33,6 +33,7 @@ class Concern(str):
     def __new__(
         cls, text: str, subject: str = "", remedy: str = SEE_THE_MANUAL, origin: ConcernOrigin = ConcernOrigin.OWN
     ) -> Self:
+        """Create the string `text` with its attributes. The default subject is the text before the first ": "."""
         concern = super().__new__(cls, text)
         concern.subject = subject or text.partition(": ")[0]
         concern.remedy = remedy

@@ -27,12 +27,14 @@ def diagnose(
     `sentences` are all its reasons why the cluster is not safe, and its warnings. `reports` has the recent reports
     of the `nodes`, including those that came too late for the status.
     """
+    # A *late* node is down according to the status, but has a report after all.
     has_late_node = any(node.state == DOWN and node.address in reports for node in nodes)
     nodes = [_with_late_report(node, reports.get(node.address)) for node in nodes]
     faults = list(node_faults(nodes))
     down = [node.address for node in nodes if node.state == DOWN]
 
-    # Decide which kinds of concerns are only side effects now.
+    # A *side effect* is a concern that another problem explains, so it starts no alert of its own. Decide which origins
+    # of concerns count as that now.
     side_effect_origins = {ConcernOrigin.REPEAT}
     if faults or has_late_node:
         side_effect_origins.add(ConcernOrigin.OUTAGE)
@@ -41,7 +43,7 @@ def diagnose(
         side_effect_origins.add(ConcernOrigin.CUT_OFF)
     problems = [_problem(concern, side_effect_origins) for concern in (*faults, *map(as_concern, sentences))]
 
-    # Of the problems with one subject, the first that is no side effect stands for all.
+    # Keep one problem for each subject. Side effects sort last, so one is kept only if its subject has nothing else.
     by_subject: dict[str, StatusProblem] = {}
     for problem in sorted(problems, key=lambda problem: problem.is_side_effect):
         by_subject.setdefault(problem.subject, problem)
@@ -50,6 +52,7 @@ def diagnose(
     return Diagnosis(
         server=server,
         problems=tuple(by_subject.values())[:MOST_PROBLEMS],
+        # With a roster, a node that is down is listed under the address of its host too.
         silent=(*down, *map(host_of_node, down)) if roster else tuple(down),
         uptime_s=min(uptimes_s, default=0),
         hosts=tuple(entry for entry in roster.entries if not entry.removed) if roster else (),

@@ -205,7 +205,10 @@ def _store_one(
 
 
 def _encode_items(results: Iterable[tuple[str, dict[str, Any]]]) -> tuple[bool, msgspec.Raw]:
-    """Return whether any result is an error, and the results as a JSON array, which is smaller than the objects."""
+    """Encode (action name, result) pairs as the JSON array `items` of a bulk response. Return (has errors, array).
+
+    Each result is encoded immediately, because its JSON takes less memory than its objects.
+    """
     items = io.BytesIO()
     has_errors = False
     for name, result in results:

@@ -54,6 +54,7 @@ def _decline(
 ) -> None:
     """Count the items of a request, and answer that all are rejected. `count_name` names their number in JSON."""
     topic = topic_of_write(services, request)
+    # Read the body like any upload, but with a parser that only counts the items of each service.
     body_format = body_formats.Format(
         lambda body, options, _limits: otlp_span_and_metric_counts.count_by_service(signal, options.content_type, body)
     )

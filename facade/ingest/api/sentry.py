@@ -66,6 +66,7 @@ def _receive(
     producer = _producer(sender, request)
 
     with CpuMeter(sender.quota.charge_cpu), services.sink.open(_BYTES, body, producer, _OPTIONS) as (upload, data):
+        # The sink gives the decompressed body, unparsed. Parsing a large one needs a further reservation of memory.
         if len(data) > COSTLY_BYTES:
             upload.reserve(SMALL_BYTES)
         envelope = parse(data)
@@ -95,7 +96,7 @@ def _producer(sender: EventSender, request: falcon.Request) -> Producer:
     scope = "sentry-web" if sender.is_for_web else "sentry"
     return Producer(
         f"{scope}/{sender.service}",
-        lambda _index: sender.topic,
+        lambda _index: sender.topic,  # All records go to the key's topic.
         request.context.timing,
         untrusted_name=sender.name,
         check=sender.quota.require_cpu,
@@ -105,6 +106,7 @@ def _producer(sender: EventSender, request: falcon.Request) -> Producer:
 def _record_maker(
     services: IngestServices, sender: EventSender, upload: Upload, received_ns: int, sent_ns: int
 ) -> RecordMaker:
+    """Set up the maker of one request's records. `sent_ns` is when the SDK has sent it, by the SDK's own clock."""
     return RecordMaker(
         service=sender.service,
         trusts_host=not sender.is_for_web,

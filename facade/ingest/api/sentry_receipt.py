@@ -129,6 +129,7 @@ class EnvelopeReceipt:
         if item.type in _UNCOUNTED_TYPES:
             return
         if item.type in _CATEGORY_OF_TYPE:
-            self.declined[_KIND_OF_TYPE.get(item.type, item.type.replace("_", " "))] += item.entries
+            kind = _KIND_OF_TYPE.get(item.type, item.type.replace("_", " "))  # the name that users see
+            self.declined[kind] += item.entries
         else:
             self.declined[UNKNOWN_KIND] += item.entries

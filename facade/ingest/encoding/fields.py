@@ -326,7 +326,9 @@ def _json_with_numeral_markers(fields: Mapping[str, object]) -> str:
 
     # Otherwise build the object from its names and values, each encoded by itself.
     tokens = (f"{MARK}{value.text}{MARK}" if type(value) is Numeral else canonical(value) for value in fields.values())
-    return "{" + ",".join(map("{}:{}".format, map(canonical, fields), tokens)) + "}"
+    quoted_names = map(canonical, fields)
+    members = map("{}:{}".format, quoted_names, tokens)  # such as `"price":5`
+    return "{" + ",".join(members) + "}"
 
 
 def exceeds(texts: list[str], most_bytes: int) -> bool:
@@ -419,9 +421,10 @@ def _within_room(all_fields: Flat, room_fields: int, room_bytes: int) -> tuple[F
         return fields, []
 
     # Then their size is: by truncating values, and if that is not enough, by dropping more fields.
-    shortened_names = _shorten(fields, room_bytes)
+    shortened_names = _shorten(fields, room_bytes)  # This changes `fields` in place.
     while fields and _json_bytes(fields) > room_bytes:
-        del fields[by_priority.pop()]
+        least_important = by_priority.pop()
+        del fields[least_important]
     return fields, shortened_names
 
 

@@ -302,6 +302,7 @@ class MessageMaker:
         times_ns = records.ns()
         storable_ns = self._storable_ns(now_ms, topic)
         earliest_ns = min(times_ns)
+        # `storable_ns` is the range of times that can be stored, and its `days` is the retention, if there is one.
         may_be_too_old = storable_ns.days and earliest_ns < storable_ns.start
         if may_be_too_old and any(0 < time_ns < storable_ns.start for time_ns in times_ns):
             storable_ns.verify()  # the cluster may keep messages for longer than this server's configuration says

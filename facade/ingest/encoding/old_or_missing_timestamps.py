@@ -100,8 +100,8 @@ class ChunkDater:
         The *backlog* is the first `backlog` records, which the file already contained when the collector opened it. A
         record without a time of its own is kept or left out together with the next record that has one.
         """
-        undated: list[LogRecord] = []
-        for batch in batches:
+        undated: list[LogRecord] = []  # These wait for the next record with a time.
+        for batch in batches:  # `backlog` counts down, and is negative for the records after the backlog.
             count = len(batch.texts)
 
             # Pass a large batch on whole if all its times are recent enough, and it does not end with an undated
@@ -198,7 +198,8 @@ def _with_arrival_time(record: LogRecord) -> LogRecord:
     """Clear a record's time, so that it gets the time of its arrival. Its own timestamp is kept as a field."""
     if _has_own_time(record):
         written = record.time
-        if type(written) is int and written >= EARLIEST_NS:  # a parser has converted it
+        # A parser may have converted the timestamp to nanoseconds. Spell that as RFC 3339, without trailing zeros.
+        if type(written) is int and written >= EARLIEST_NS:
             seconds, nanoseconds = divmod(written, 10**9)
             fraction = f".{nanoseconds:09}".rstrip("0").rstrip(".")
             written = f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%dT%H:%M:%S}{fraction}Z"

@@ -162,7 +162,7 @@ class Dropper:
         message = DecodedMessage(text, fields, self._topic)
         if not self._satisfies(message):
             return False
-        if not self._tests_level:
+        if not self._tests_level:  # No query looks at the level.
             return True
         level = level_of(text, message.fields, uses_minimum=False)
         if level == message.level:

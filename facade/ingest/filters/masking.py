@@ -190,6 +190,7 @@ class Masker:
         known_secrets = self._copies_of_defaults
         if key_lines := [line for text in _paced(texts) for line in self._known_secrets(text)]:
             known_secrets = Copies([*known_secrets.values, *key_lines])
+        # One search covers all groups, so that a secret from one group is also masked where another repeats it.
         search = _RecordSecrets(self._masks, groups, [], known_secrets)
         return [search.masked_leaves(group.items()) for group in _paced(groups)]
 

@@ -37,7 +37,7 @@ def _groups(value: Any, path: str) -> Iterator[Group]:
     """
     checkpoint()
     path = path[-_PATH_CHARACTERS:]
-    if isinstance(value, Mapping):
+    if isinstance(value, Mapping):  # Its scalar members form one group, and the nested ones follow.
         prefix = f"{path}." if path else ""
         yield {prefix + name: unquoted(member) for name, member in value.items() if _is_scalar(member)}
         for name, member in value.items():
@@ -45,7 +45,7 @@ def _groups(value: Any, path: str) -> Iterator[Group]:
                 yield {"": name}
             if not _is_scalar(member):
                 yield from _groups(member, prefix + name)
-    elif _is_named_pair(value):
+    elif _is_named_pair(value):  # In ["password", "x"], the first item is the name of the second.
         yield {path: value[0]}
         yield {f"{path}.{unquoted(value[0])}": unquoted(value[1])}
     elif isinstance(value, list):
@@ -62,6 +62,7 @@ def _rebuilt(value: Any, masked_values: Iterator[Any], *, is_top: bool = True) -
     """
     checkpoint()
     if isinstance(value, Mapping):
+        # Take the values in the order of `_groups`: first all scalar members, then each name and nested member.
         scalars = {name: requoted(member, next(masked_values)) for name, member in value.items() if _is_scalar(member)}
         pairs = []
         for name, member in value.items():

@@ -63,6 +63,7 @@ def _masked_in_text(text: str, is_exempt: Callable[[str], bool]) -> str:
         return text
 
     def masked(pair: re.Match[str]) -> str:
+        """Return the matched text with its value masked, unless that is harmless or the user has exempted its name."""
         checkpoint()
         if _HARMLESS.fullmatch(pair["value"]) or is_exempt(name_before(text, pair.start("value"))):
             return pair[0]

@@ -150,6 +150,7 @@ class PushShortcut(PushReader):
         for row, record in enumerate(batch.records()):
             if not row % STEP_LINES:
                 checkpoint()
+            # A simple record is encoded and buffered. `_flush_then` yields that buffer first, to keep the order.
             if self._add_simple(record, stream):
                 continue
             general_lines += 1
@@ -169,6 +170,8 @@ class PushShortcut(PushReader):
         if time_ns in self._storable_ns:
             text, fields = stream.encoder.encode_one(record.text, record.fields)
             if not self._may_have_secret(record, text, fields):
+                # `noted` adds the hidden fields that restore the pushed line. The message waits in a buffer, which
+                # `_flush_then` yields before any later item.
                 self._finished.add(time_ns, *stream.labels.noted(record.push, text, fields, time_ns))
                 return
         yield from self._flush_then(record)
@@ -337,7 +340,7 @@ class PushShortcut(PushReader):
         if match := _IN_MILLISECONDS.fullmatch(written):
             minute, seconds, milliseconds, zone = match.groups()
             minute_ns, clock = _minute(minute, zone)
-            if not minute_ns:
+            if not minute_ns:  # The minute could not be converted.
                 return 0, clock
             within_minute_ms = int(seconds + milliseconds)  # the digits are joined, as in "07" + "250"
             return minute_ns + within_minute_ms * NS_PER_MS, clock

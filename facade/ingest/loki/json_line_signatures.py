@@ -63,5 +63,6 @@ def _rows_without_signature(
     # A stored text may have lost its final line break. `lines_of` returns the same list if no text has one.
     present_texts = list(filter(None, inner_texts))
     if lines_of(present_texts) is not present_texts:
-        rows += (row for row in compress(range(len(batch.pushes)), inner_texts) if inner_texts[row] != batch.texts[row])
+        rows_with_text = compress(range(len(batch.pushes)), inner_texts)
+        rows += (row for row in rows_with_text if inner_texts[row] != batch.texts[row])
     return rows

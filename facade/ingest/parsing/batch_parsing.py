@@ -618,6 +618,7 @@ def _complete_serilog_rows(
 ) -> set[int]:
     """Give level=info to Serilog's lines without a level. Return `unfinished` plus those that need a closer look.
 
+    `unfinished` has the indexes of the rows that must still be parsed one by one. `batch.fields` is changed in place.
     Serilog's lines have their time in `@t`, and their level in `@l` unless it is Information. `texts` are the
     innermost texts, and `names` are the field names of all records.
     """

@@ -127,7 +127,8 @@ class LineSlicer:
     def _make_plan(self, line: str, normalised: bytes, key: Hashable) -> LinePlan | None:
         """Parse a line in full, and cache the *plan* by which the fields of similar lines are cut out.
 
-        Return it, or None.
+        Return the plan, or None if the line cannot have one. `normalised` is the line with digits and ids made
+        uniform, and `key` is what similar lines have in common.
 
         There are two caches. The first maps `key` to the plan's *pins*: the ranges in which another line must have
         exactly this line's text. The second maps `key` plus that text to the plan, or to False if such lines cannot

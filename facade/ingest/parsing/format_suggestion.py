@@ -87,7 +87,7 @@ def _count_improved(
     line_format: CompiledFormat, unread: Sequence[tuple[str, LogRecord]], timestamps: Timestamps, to_beat: int
 ) -> int:
     """Count the records that a format would read better. Return 0 as soon as the count cannot exceed `to_beat`."""
-    count = len(unread)
+    count = len(unread)  # Assume that all improve, and subtract each record that does not.
     for line, record in unread:
         checkpoint()
         fit = line_format.fit(line, timestamps)

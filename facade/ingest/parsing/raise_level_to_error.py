@@ -27,6 +27,7 @@ def error_level(known: Mapping[str, Any]) -> dict[str, Any]:
     """
     if is_error(known):
         return {}
+    # Existing fields are never overwritten, so find an unused name for the level that outranks them.
     for name in _LEVEL_NAMES:
         if name not in known and is_error({**known, name: log_levels.ERROR}):
             return {name: log_levels.ERROR}

@@ -401,7 +401,7 @@ class LineReader:
         self._add(record, {FORMAT_FIELD: record.fields.get(FORMAT_FIELD, chosen.name)})
         self._add(record, add_extracted_fields.typed_fields(chosen.extras_in(without_colours(text))))
         add_extracted_fields.correct_level(record, chosen)
-        if chosen.description.time and not record.time:
+        if chosen.description.time and not record.time:  # The format does not fit, so remove its name again.
             record.fields = {name: value for name, value in record.fields.items() if name != FORMAT_FIELD}
             return False
         return True
@@ -785,14 +785,18 @@ def _without_format_prefix(text: str, fit: LineFit) -> str:
 def _merged_without_collisions(
     outer: Mapping[str, Any], flat_labels: dict[str, Any], members: dict[str, Any]
 ) -> dict[str, Any]:
-    """Flatten a record's fields, and add a line's members. One that contradicts a field or a label is renamed."""
+    """Return a record's fields (`outer`) together with the `members` that were parsed from its line, all flattened.
+
+    A member that contradicts a field or one of the `flat_labels` is renamed. The labels are not part of the result.
+    """
     fields = dict(leaves_of(outer))
     known = flat_labels | fields
     for name, value in leaves_of(members):
         stored_name = name_beside(known, name, value)
         # A name that is already known is returned only if it has this same value, which need not be stored twice.
         if stored_name not in known:
-            fields[stored_name] = known[stored_name] = value
+            fields[stored_name] = value
+            known[stored_name] = value
     return fields
 
 

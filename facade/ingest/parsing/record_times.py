@@ -109,7 +109,8 @@ def _with_nanosecond_digits(times_ns: list[int], timestamps: list[str]) -> list[
     if max(map(len, timestamps)) <= len("2026-11-24T08:00:00.123456Z"):
         return times_ns
     if all(map(_IN_UTC.fullmatch, samples_of(timestamps))):  # the digits then have a fixed place
-        dropped_ns = map(_nanoseconds().__getitem__, map(_after_microseconds, timestamps))
+        last_digits = map(_after_microseconds, timestamps)
+        dropped_ns = map(_nanoseconds().__getitem__, last_digits)  # A table is faster than `int`.
         return list(map(add, times_ns, dropped_ns))
 
     # Otherwise search each timestamp for those digits. `_nanoseconds()` maps them to their value.

@@ -524,6 +524,7 @@ class _GrowingFile:
         last_lines = offsets[-3:]  # the unfinished one, and the two before it
         if any(data[offset : offset + 1] in (b" ", b"\t") for offset in last_lines):
             # This looks like a stack trace. It goes on in the next chunk, unless the unfinished line starts an entry.
+            # Parsed with that line, the open entry has an offset above 0 only if a new entry has begun.
             starts_entry = offsets[-1] < len(data) and self._unfinished_entry_offset([*offsets, len(data)], 0)
             self._is_cut = not starts_entry
         return offsets[-1]
@@ -722,7 +723,10 @@ class _GrowingFile:
         return earlier if may_be_continued(text_above) else start
 
     def _late_entry_start(self, offsets: list[int]) -> int:
-        """Return the index of a line near the end that begins an entry according to the file's format, or 0."""
+        """Return the index of a line near the end that begins an entry according to the file's format, or 0.
+
+        `offsets` are the starts of the lines in the chunk.
+        """
         formats = self._inference.formats
         data = self._chunk.data
 
@@ -820,6 +824,7 @@ def _record_keys(request_key: str) -> Iterator[str]:
     # The number has 8 hexadecimal digits: 00000000, 00000001 and so on. The first six are formatted once for 256 keys,
     # and the last two come from a table, which is faster.
     prefixes = (f"{series}{number:06x}" for number in itertools.count())
+    # Append "00", "01", ... "ff" to each prefix.
     return chain.from_iterable(map(prefix.__add__, _LAST_DIGITS) for prefix in prefixes)
 
 

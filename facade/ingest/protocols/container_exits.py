@@ -72,7 +72,7 @@ def _episodes(indexes: list[int], entries: Sequence[Entry], time_ns: Callable[[A
         if episode:
             previous = entries[episode[-1]]
             follows_pause = time_ns(entries[index]) - time_ns(previous) > PAUSE_NS
-            is_full = len(episode) >= 2 * len(_EVENTS_OF_EXIT)
+            is_full = len(episode) >= 2 * len(_EVENTS_OF_EXIT)  # There is room for each kind of event twice.
             if follows_pause or previous["PODMAN_EVENT"] == "start" or is_full:
                 yield episode
                 episode = []
@@ -103,14 +103,14 @@ def _label_podman_exit(events: list[Entry]) -> None:
     is_restarted = "restart" in names[position:]  # by its policy; `podman restart` logs that before the exit
 
     is_stopped = died.get(_IS_STOPPED)  # what the collector has looked up in Podman's state
-    if is_stopped is None:
+    if is_stopped is None:  # The collector does not know, so infer it from the other events.
         is_stopped = not is_restarted and _shows_stop(events, position)
     if is_stopped:
         died[STOP_REQUESTED] = True
         return
 
     status = container_failures.status_in(died.get("PODMAN_EXIT_CODE"))  # Older versions leave out 0.
-    if not status:
+    if not status:  # An exit code of 0 is not a failure.
         return
     # A removed container leaves no sign of a stop, and systemd itself reports the failure of one that it runs.
     if not is_restarted and ("remove" in names or _belongs_to_service(died)):

@@ -276,7 +276,10 @@ class Table:
         yield members
 
     def _add_cells(self, members: dict[str, object], values: dict[int, str]) -> None:
-        """Add a member for each of the `values`, which are a row's remaining cells by column."""
+        """Add a row's remaining cells to its record's `members`, in place, under the names of their columns.
+
+        `values` has those cells by column index. `self._level` is the index of the log level's column, if any.
+        """
         # The level's column may have an unusual name, so a valid level is repeated as `level`.
         level = "" if self._level is None else values.get(self._level, "")
         if len(level) > 1 and level.lower() in NAMES:

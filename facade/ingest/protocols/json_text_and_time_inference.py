@@ -426,6 +426,7 @@ class Inference:
             if chosen.description.time_field:
                 names = (chosen.description.time_field, *names)
         if self.time_field:
+            # Pop from a copy, to leave `members` unchanged. A value that cannot be parsed is returned as it is.
             given = pop_member(members.copy(), self.time_field)
             return (self.time_field,), as_time(given, timestamps) or given, given
         return time_in(members, timestamps, names)

@@ -167,6 +167,8 @@ class LogFile:
 
     def _read_by_syntax(self, lines: list[str]) -> Iterator[Item]:
         """Yield the records for some lines, sending long runs of JSON or container lines to their fast paths."""
+        # Each line gets its syntax, or None if it is plain. The fast paths are only for a caller that accepts batches
+        # (`_gathers`).
         syntaxes = self._classify(lines) if self._gathers else []
 
         # Walk through the runs of lines with one syntax. Short runs and plain lines are left for the general path,
@@ -229,10 +231,12 @@ class LogFile:
 
     def _read_container_run(self, lines: list[str]) -> Iterator[Item]:
         """Yield the records for a run of container lines. If any fails to parse, all take the general path."""
+        # A run is either all JSON or all in the CRI format. Both are parsed to one object for each line.
         values = DecodedLines(lines).objects if lines[0].startswith("{") else cri_lines(lines)
         if not all(values):
             yield from self._read_one_by_one(lines)
             return
+        # End the open plain entry first, to keep the order of the file.
         yield from self._inference.of_entries(self._joiner.flush())
         self._is_in_container = True
         yield from self._inference.of_values(self._containers.add_all(values))
@@ -246,7 +250,8 @@ class LogFile:
 
         # Each part is either a list of lines, or a batch that is already parsed. A batch is discarded if a guessed
         # format or a crash report may be among its lines. Otherwise the open entry above it ends first.
-        for part in self._reader.in_batches(lines) if lines else ():
+        parts = self._reader.in_batches(lines) if lines else ()
+        for part in parts:
             if not isinstance(part, DecodedBatch):
                 yield from self._read_one_by_one(part)
             elif self._inference.formats.detects and self._must_be_read_singly(part.texts):
@@ -300,8 +305,8 @@ class LogFile:
                     texts,
                     fields,
                     times=times_ns,
-                    time_fields=["time"] * count,
-                    keys=[""] * count,
+                    time_fields=["time"] * count,  # the name of the field that each time came from
+                    keys=[""] * count,  # no idempotency keys
                     dated=[Dated.GUESSED] * count,
                 )
             else:

@@ -164,10 +164,12 @@ def _decode_entries(entries: json_decoding.Raw, labels: Labels) -> Iterator[Item
     if len(pairs) >= SHORTEST_BATCH:
         for group in _slices(pairs, entries):
             times, lines = map(list, zip(*group, strict=True))
-            yield _batch(times, lines, [{}] * len(lines), labels)
+            no_metadata: list[Any] = [{}] * len(lines)
+            yield _batch(times, lines, no_metadata, labels)
     elif pairs:
         for time, line in pairs:
             yield _record(time, line, {}, labels)
+    # `kind` returns the first character of the JSON value.
     elif json_decoding.kind(entries) == b"[":
         yield from _decode_any_entries(entries, labels)
     elif json_decoding.kind(entries) != b"n":  # Go writes null for an empty list
@@ -181,7 +183,8 @@ def _decode_any_entries(entries: json_decoding.Raw, labels: Labels) -> Iterator[
             if is_error:
                 yield from same
             else:
-                times, lines, metadata = map(list, zip(*map(_parts_of_entry, same), strict=True))
+                rows = map(_parts_of_entry, same)  # (time, line, metadata) for each entry
+                times, lines, metadata = map(list, zip(*rows, strict=True))
                 yield from _items(times, lines, metadata, labels)
 
 

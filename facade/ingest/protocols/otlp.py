@@ -151,10 +151,10 @@ def protobuf_resource_fields(item: Raw) -> dict[str, Any]:
 
 
 def _convert_log_records(records: list[Any], scope: str, resource: dict[str, Any]) -> Iterator[Item]:
-    """The records for some decoded protobuf messages of one scope, as `_record` makes them.
+    """Convert decoded protobuf log records of one scope to our records. All share the fields in `resource`.
 
-    If they are many, all have a text, and no attribute needs a prefix, they are yielded as one DecodedBatch. That holds
-    them as a list for each attribute, and takes no call for each record.
+    They are yielded as one DecodedBatch, which is faster, if they are many, all have a text, and no attribute has the
+    name of a built-in or shared field. Otherwise they are yielded one by one.
     """
     built_in_rows = [  # in the order of _BUILT_IN; None is not stored
         (
@@ -182,11 +182,14 @@ def _convert_log_records(records: list[Any], scope: str, resource: dict[str, Any
         if attribute_names.isdisjoint([*used, *resource]):
             fields = all_attributes
             if used:
-                # For each record, this is `dict(zip(names, values)) | attributes`, without a loop in Python.
-                used_rows = zip(*used.values(), strict=True)
-                built_in_dicts = map(dict, map(zip, repeat(used), used_rows))
-                fields = list(map(ior, built_in_dicts, all_attributes))
-            yield DecodedBatch(lines_of(texts), fields, times, ["time"] * count, keys=[""] * count, shared=resource)
+                # Put the built-in fields before each record's attributes. `map` avoids a slow loop in Python.
+                used_rows = zip(*used.values(), strict=True)  # for each record: (value, ...)
+                named_rows = map(zip, repeat(used), used_rows)  # for each record: (name, value), ...
+                built_in_dicts = map(dict, named_rows)  # for each record: {name: value, ...}
+                fields = list(map(ior, built_in_dicts, all_attributes))  # `ior(a, b)` is `a |= b`.
+            time_fields = ["time"] * count  # the name of the field that each record's time came from
+            no_keys = [""] * count  # The records have no idempotency keys.
+            yield DecodedBatch(lines_of(texts), fields, times, time_fields, keys=no_keys, shared=resource)
             return
 
     # Otherwise convert the records one by one.
@@ -300,7 +303,7 @@ def json_resources(body: bytes, name: str) -> Iterator[Raw]:
     request = json_decoding.as_utf8(body, "")
     if json_decoding.kind(request) != b"{":
         raise RequestError(f"it must be a JSON object, not {json_type(LENIENT.decode(request))}")
-    _, resources = _json_level(request, "", name)
+    _, resources = _json_level(request, "", name)  # A request has no description of its own, only the list.
     if json_decoding.kind(resources) != b"[":
         value = LENIENT.decode(resources)
         if value not in (None, {}):  # for an empty list, Go writes null and Lua {}

@@ -74,7 +74,10 @@ class _ItemCounter:
         self._visited = 0
 
     def count(self, message: Raw, levels: tuple[Level, ...]) -> int:
-        """Count the messages at the end of the path `levels`. Raises RequestError."""
+        """Count the messages that are nested in `message` along the path `levels`. Raises RequestError.
+
+        Each level maps the JSON names of the members to descend into to their protobuf field numbers.
+        """
         self._visited += 1
         if self._visited > MAX_NESTED:
             raise TooLargeError(f"the body is over the limit of {MAX_NESTED} items; send smaller batches")

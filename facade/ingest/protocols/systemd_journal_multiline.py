@@ -37,13 +37,16 @@ def join_entries(
     The journal stores each line that a service prints as an entry of its own. If the input `is_open`, more entries may
     follow. The recent ones that those might continue are then held back: the result lists only their indexes, so that
     the collector can send them again.
+
+    The dicts in `values` are changed in place: the first line of a message receives the joined text, and entries about
+    a crash receive labels.
     """
     joiner = StreamJoiner[int](
         lambda index: _time_ns(values[index]), entry_bytes, formats_of=lambda index: formats.within(values[index])
     )
     _add_to_streams(joiner, values, detects=formats.catalog.detects)
 
-    # `undecided` are groups of entries about a failure that a later entry may still explain.
+    # Label crashes and stops. This returns the groups of entries whose labels a later entry may still change.
     undecided = _label_failures(values) if formats.catalog.detects else []
 
     # Hold back each unfinished group whose last line is recent.
@@ -57,13 +60,14 @@ def join_entries(
         first, *later = joined.sources
         if first not in held_back:
             # The first line's value gets the joined text, and any member that only a later line has.
-            entry = complete[first] = values[first]
+            entry = values[first]
+            complete[first] = entry
             for index in later:
-                # Of equal names, the first line's value wins.
-                entry |= values[index] | entry
+                all_members = values[index] | entry  # Of equal names, the first line's value wins.
+                entry |= all_members
             if joined.text is not None:
                 entry["MESSAGE"] = joined.text
-    return JoinedEntries(complete, sorted(held_back))
+    return JoinedEntries(values=complete, left=sorted(held_back))
 
 
 def _in_recent_groups(values: Sequence[Any], groups: Sequence[Sequence[int]]) -> set[int]:
@@ -91,7 +95,8 @@ def _add_to_streams(joiner: StreamJoiner[int], values: Sequence[Any], *, detects
             # journald and Docker split a long line into pieces, and flag all but the last. A *stream* is the output of
             # one process with one priority, and only its lines are joined.
             is_piece = value.get("_LINE_BREAK") == "line-max" or value.get("CONTAINER_PARTIAL_MESSAGE") == "true"
-            joiner.add(index, repr([*map(value.get, _STREAM)]), text, is_piece=is_piece)
+            stream_name = repr([*map(value.get, _STREAM)])
+            joiner.add(index, stream_name, text, is_piece=is_piece)
         elif detects and (stream := errors.stream_of(index, value)):
             # An entry from syslog is usually whole, but PHP sends each line of an error separately.
             joiner.add(index, stream, value["MESSAGE"], is_piece=False)
@@ -119,7 +124,8 @@ class _SyslogErrors:
         if not isinstance(text, str) or not text.strip() or "\n" in text:
             return ""
 
-        # A line matters only if it can begin an error, or if some error is open.
+        # A line matters only if it can begin an error, or if some error is open. `_latest` has the open errors
+        # by process, each as its stream name and its lines so far.
         may_begin = may_be_continued(text)
         if not (may_begin or self._latest) or not _time_ns(value):
             return ""
@@ -148,8 +154,10 @@ def _label_failures(values: Sequence[Any]) -> list[list[int]]:
 
 def _printed_line(value: Any) -> str:
     """Return the text of a journal entry that is a single line of a service's output, and otherwise ""."""
+    if not _time_ns(value):  # It is not a journal entry.
+        return ""
     # Printed output has `_STREAM_ID`, or `CONTAINER_ID_FULL` if it comes from Docker.
-    if not _time_ns(value) or value.keys().isdisjoint(_STREAM[:2]):
+    if value.keys().isdisjoint(("_STREAM_ID", "CONTAINER_ID_FULL")):
         return ""
     if isinstance(text := value.get("MESSAGE"), list):  # bytes, as in a line with colours
         with suppress(TypeError, ValueError):

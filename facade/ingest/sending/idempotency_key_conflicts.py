@@ -180,7 +180,9 @@ def _spell_numbers_differently(*messages: Message) -> bool:
     """
     notes = (json.loads(message.fields or "{}").get(SPELLINGS, "") for message in messages)
     first, second = ({*str(note).split(",")} - {""} for note in notes)
-    return bool(first - second and second - first)
+    only_in_first = first - second
+    only_in_second = second - first
+    return bool(only_in_first and only_in_second)
 
 
 def _typed(fields: dict[str, object]) -> dict[str, tuple[type, object]]:

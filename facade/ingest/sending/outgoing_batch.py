@@ -174,7 +174,8 @@ class PreparedBatch:
             return stop
 
         # Otherwise add up the messages' sizes, and count how many fit. The first is always taken.
-        sizes = map(text_bytes, map(add, self.columns.texts[start:stop], self.columns.fields[start:stop]))
+        contents = map(add, self.columns.texts[start:stop], self.columns.fields[start:stop])  # text + encoded fields
+        sizes = map(text_bytes, contents)
         totals_that_fit = itertools.takewhile(most_bytes.__ge__, itertools.accumulate(sizes))
         return start + max(1, sum(1 for _ in totals_that_fit))
 
@@ -224,6 +225,7 @@ class BatchOutcome:
 
     def _collect_failures(self, message_ids: list[str]) -> None:
         """Add the messages that the nodes have refused to `refused`, and those without an answer to `unconfirmed`."""
+        # `message_ids` has no item for a skipped record, whereas `outcomes` has one for every record.
         indexes_of_messages = (index for index in range(self.count) if index not in self._skipped)
         for index, message_id in zip(indexes_of_messages, message_ids, strict=True):
             outcome = self.outcomes[index]

@@ -169,6 +169,9 @@ class Repeats:
         It must have the same source and body. Also, at most one client may get a confirmation: either the delivery's
         clients have all left without one, or this attempt's own client has left. This method must not wait, so that no
         other request can take the same delivery.
+
+        A *delivery* is the storing of one body, and each *attempt* is an HTTP request that has sent it. `sample` is the
+        key under which the deliveries of this body are indexed.
         """
         for delivery in self._running.get(sample, ()):
             first = delivery.attempts[0]
@@ -251,6 +254,7 @@ def _send_under_earlier_ids(
     """Send a batch under the ids of an earlier attempt, if there was one, so that the nodes recognise its messages."""
     has_same_ids = False
     if delivery.item_ids:
+        # This gives the batch the earlier ids in place, and returns whether that was possible.
         has_same_ids = batch.reuse_ids(delivery.item_ids)
     if has_same_ids and delivery.node:  # an earlier attempt has stored all of it, so nothing is sent
         stored = [Acknowledgement(message_id, delivery.node) for message_id in batch.columns.ids]

@@ -34,6 +34,6 @@ def check_in_draft(payload: Payload) -> RecordDraft:
             names.ENVIRONMENT: as_text(check_in.get("environment")),
             names.TRACE_ID: as_text(trace.get("trace_id")),
         },
-        # The start and the end of one run have the same id.
+        # The idempotency key includes the status, because the start and the end of one run have the same id.
         key=check_in_id and f"sentry-check-in-{check_in_id}-{status}",
     )

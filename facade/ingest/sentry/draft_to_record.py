@@ -77,6 +77,7 @@ class RecordMaker:
 
         `stacktrace` lets a log carry the trace of a related event, and is already masked. An event gets its own trace.
         """
+        # The text is masked as one more field, and then taken out again.
         masked = self.mask(without_empty({_TEXT: draft.text, **draft.fields}))
         self._mask_sensitive_names(masked)
         whole_text = masked.pop(_TEXT)
@@ -90,7 +91,7 @@ class RecordMaker:
         # A mask may have replaced a number with a string, so the types are checked again.
         exceptions = valid_exceptions(as_list(masked.pop(names.EXCEPTION, None)))
         breadcrumbs = valid_breadcrumbs(as_list(masked.pop(names.BREADCRUMBS, None)))
-        if draft.event_id:
+        if draft.event_id:  # Only events have an id, and only they are grouped into kinds of errors.
             fingerprint = masked.pop(GIVEN_FINGERPRINT, [])
             grouping = grouping_of(text, draft.level, masked, exceptions, fingerprint)
             trusted |= grouping.fields
@@ -124,6 +125,8 @@ class RecordMaker:
         time_ns = ns_of(timestamp)
         if time_ns <= 0:
             return self.received_ns
+        # `sent_ns` is when the request was sent by the sender's clock, if known. A large difference from the arrival
+        # means that this clock is wrong, so the time is shifted by as much.
         drift_ns = self.received_ns - self.sent_ns
         if self.sent_ns > 0 and abs(drift_ns) > TOLERATED_DRIFT_NS:
             time_ns += drift_ns

@@ -36,7 +36,7 @@ def event_draft(payload: Payload, envelope_id: str = "") -> RecordDraft:
     event = payload.members
     event_id = envelope_id or as_uuid(event.get("event_id")) or uuid.uuid4().hex
     exceptions = exceptions_of(event)
-    raised = exceptions[-1] if exceptions else {}
+    raised = exceptions[-1] if exceptions else {}  # The earlier ones are its causes.
     trace = as_object(as_object(event.get("contexts")).get("trace"))
 
     # If there are too many fields, the last ones are dropped.
@@ -89,6 +89,8 @@ def _message_of(event: Json) -> str:
 def _interpolated(template: str, parameters: object) -> str:
     """Replace the placeholders of a template with its parameters, which are a list or an object.
 
+    For example, "user %s" with ["ann"] gives "user ann", and so does "user %(name)s" with {"name": "ann"}.
+
     Each parameter is used at most once, so that a small event cannot make a huge text. For the same reason this avoids
     Python's own formatting, in which `%999999999s` takes a gigabyte.
     """
@@ -96,8 +98,10 @@ def _interpolated(template: str, parameters: object) -> str:
     named = dict(as_object(parameters))
 
     def replacement(placeholder: re.Match[str]) -> str:
+        """Use up the parameter for a placeholder. If none is left, the placeholder stays as it is."""
         name = placeholder["name"]
-        value = named.pop(name, placeholder[0]) if name else next(positional, placeholder[0])
+        unchanged = placeholder[0]
+        value = named.pop(name, unchanged) if name else next(positional, unchanged)
         return value if isinstance(value, str) else json_of(value)
 
     return _PLACEHOLDER.sub(replacement, template)

@@ -66,6 +66,7 @@ def _separate_stacktrace(event: Json) -> object:
 
 
 def _valid_exception(exception: Json) -> Json:
+    """Copy an SDK's exception, keeping only the known members that are not empty, with their expected types."""
     checkpoint()
     frames = [valid for frame in frames_of(exception) if (valid := _valid_frame(frame))]
     return without_empty(
@@ -78,6 +79,7 @@ def _valid_exception(exception: Json) -> Json:
 
 
 def _valid_frame(frame: Json) -> Json:
+    """Copy a stack frame, keeping only the known members that are not empty, with their expected types."""
     checkpoint()
     return without_empty(
         {
@@ -90,6 +92,7 @@ def _valid_frame(frame: Json) -> Json:
 
 
 def _valid_breadcrumb(breadcrumb: Json) -> Json:
+    """Copy a breadcrumb (something that happened before the event), keeping only known members that are not empty."""
     checkpoint()
     timestamp = breadcrumb.get("timestamp")  # either seconds since 1970, or RFC 3339
     return without_empty(

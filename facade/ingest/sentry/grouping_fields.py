@@ -51,13 +51,14 @@ def grouping_of(
     platform = str(fields.get(names.PLATFORM, ""))
     language = LANGUAGE_OF_PLATFORM.get(platform, "")
     chain = chain_of(exceptions, language)
-    if language == "go" and level == FATAL and chain:
+    if language == "go" and level == FATAL and chain:  # Go's SDK reports a recovered panic as a fatal event.
         chain = [as_panic(chain[-1], text)]
 
     has_raised = any("type" in exception for exception in chain)  # A message may have only a stack trace.
     frame = _frame_of(chain, platform) if has_raised else ""
     variables = _variables_of(text, level, fields, chain, language)
-    # Nodes know the default kind of an exception. That of a message is its text without the values.
+    # `{{ default }}` in a fingerprint means the usual grouping. For an exception it stays a placeholder, because nodes
+    # work that out. For a plain message it is the text with its variable parts masked.
     variables["default"] = DEFAULT if has_raised else masking_for_patterns.spelled(masking_for_patterns.form_of(text))
     derived = {names.FINGERPRINT: _fingerprint_of(fingerprint, variables), names.FRAME: frame}
     stacktrace = printed(language, chain) if has_raised else ""
@@ -79,6 +80,7 @@ def chain_of(exceptions: list[Json], language: str) -> list[Json]:
 
     # Walk from the exception that was raised last down to its root cause. `pop` keeps a cycle of ids from looping.
     chain = exceptions[-1:]
+    # The cause of an exception is the one whose `parent_id` is its `exception_id`.
     while cause := causes_by_parent.pop(chain[-1].get("mechanism", {}).get("exception_id", 0), None):
         chain.append(cause)
     return chain[::-1]
@@ -121,7 +123,8 @@ def _has_recovered(frame: Json, callers: list[Json]) -> bool:
     # A deferred closure seems to be called by the function that has panicked, and not by the one that has defined it.
     definer = _GO_CLOSURE.sub("", function)
     *outer_functions, direct_caller = (caller.get("function") for caller in callers)
-    return definer != function and definer in outer_functions and definer != direct_caller
+    is_closure = definer != function  # `definer` is the name without the suffix of a closure, such as `.func1`.
+    return is_closure and definer in outer_functions and definer != direct_caller
 
 
 def _frame_of(chain: list[Json], platform: str) -> str:
@@ -189,7 +192,7 @@ def _fingerprint_of(given: Sequence[str], variables: Mapping[str, str]) -> str:
 
     An unknown variable stays as it is. So does a repeated one, because its value may be long.
     """
-    unused = dict(variables)
+    unused = dict(variables)  # Each variable but `default` is removed from here when it is used.
     parts = []
     has_custom_part = False
     for part in given[:FINGERPRINT_PARTS]:

@@ -34,6 +34,7 @@ def as_mapping(value: object) -> dict[str, Any]:
 
 
 def is_named_pair(value: object) -> bool:
+    """Check whether a value is a list of a name and a value, such as `["Accept", "text/html"]`."""
     match value:
         case [str(), _]:
             return True

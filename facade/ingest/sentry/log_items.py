@@ -41,9 +41,10 @@ def split_logs(payload: Raw) -> list[Raw]:
 
 
 def log_draft(payload: Payload) -> RecordDraft:
-    """Make the draft of one log."""
+    """Make the draft of a record from one entry of a Sentry `log` item."""
     log = payload.members
     attributes = {name: _value_of(attribute) for name, attribute in as_object(log.get("attributes")).items()}
+    # Well-known attributes move into fields of their own. The rest stay in `attributes`.
     fields = {field: as_text(attributes.pop(name)) for name, field in _FIELD_OF_ATTRIBUTE.items() if name in attributes}
     sdk_name = as_text(attributes.pop("sentry.sdk.name", None))
     sdk_version = as_text(attributes.pop("sentry.sdk.version", None))
@@ -58,6 +59,7 @@ def log_draft(payload: Payload) -> RecordDraft:
             names.SDK: f"{sdk_name} {sdk_version}".strip(),
             names.ATTRIBUTES: attributes,
         },
+        # `pruned` names the members that lost something during decoding.
         shortened=frozenset(payload.pruned & {"body", "attributes"}),
     )
 

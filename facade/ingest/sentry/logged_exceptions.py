@@ -41,6 +41,8 @@ class LoggedExceptions:
         if not trace_id or draft.level not in (ERROR, FATAL):
             return maker.record(draft)
 
+        # An SDK may report one error twice: as an event with a stack trace, and as a log without one. The two have the
+        # same key, trace id and text.
         identity = hash((key_name, trace_id, _logged_text(draft)))
         time_ns = ns_of(draft.timestamp)
         if not draft.event_id:  # It is a log, so look for its event.
@@ -65,8 +67,10 @@ def _logged_text(draft: RecordDraft) -> str:
     """Return the text of a draft. For the crash of a view, return the line that its framework logs about it."""
     exceptions = draft.fields.get(names.EXCEPTION)
     mechanism = exceptions[-1].get("mechanism", {}).get("type") if exceptions else None
+    # The mechanism names the integration that caught the exception. `_CRASH_LINES` has a template by framework.
     if mechanism not in _CRASH_LINES:
         return draft.text
     request = draft.fields[names.REQUEST]
+    # "https://shop.example/cart/7" gives "cart/7".
     path = as_text(request.get("url")).partition("://")[2].partition("/")[2]
     return _CRASH_LINES[mechanism].format(path=path, method=as_text(request.get("method")))

@@ -46,6 +46,7 @@ def decode_payload(raw: Raw, what: str) -> Payload:
     try:
         members = decoder.decode(raw, PAYLOAD_BYTES, ())
     except RequestError as error:
+        # The decoder's errors speak of "the body", and end with advice for other APIs after a semicolon. Remove both.
         reason = str(error).removeprefix("the body is ").partition(";")[0]
         raise type(error)(f"{what} cannot be read: {reason}") from error
     return Payload(members, decoder.pruned)
@@ -72,7 +73,11 @@ class _PruningDecoder:
         self.pruned: set[str] = set()
 
     def decode(self, raw: Raw, budget_bytes: int, path: tuple[str, ...]) -> Any:
-        """Decode a value, keeping about `budget_bytes` of its JSON."""
+        """Decode a value, keeping about `budget_bytes` of its JSON. GAP marks where a value was cut or left out.
+
+        `path` has the names of the members that lead to the value. If anything is lost, the first of those names is
+        added to `self.pruned`.
+        """
         if len(raw) <= max(budget_bytes, SMALLEST_SHARE_BYTES):
             return self._normalised(LENIENT.decode(raw), path)
 
@@ -85,6 +90,7 @@ class _PruningDecoder:
                 members = dict(islice(json_decoding.each_member(raw), most_values))
                 return self._decode_each(members, budget_bytes, path)
             case b"[":
+                # An item takes at least 2 bytes with its comma. The indexes serve as names for `_decode_each`.
                 kept = _items_at_both_ends(raw, most_values, scanned=budget_bytes // 2)
                 items = {str(index): item for index, item in enumerate(kept)}
                 return list(self._decode_each(items, budget_bytes, path).values())
@@ -103,7 +109,8 @@ class _PruningDecoder:
         if isinstance(value, str):
             return as_unicode(value)
         if isinstance(value, float):  # It may be a Numeral, which remembers its spelling.
-            return float(value) if abs(value) < float("inf") else str(float(value))
+            is_finite = abs(value) < float("inf")
+            return float(value) if is_finite else str(float(value))
         if not isinstance(value, dict | list):
             return value
         if len(path) >= MAX_DEPTH:
@@ -131,9 +138,11 @@ def _start_of_string(raw: Raw, most_bytes: int) -> str:
 
     The last word is left out, because it may be the first half of a secret, which the masks would not recognise.
     """
+    # Do not cut within an escape sequence. The closing quote is added back before decoding.
     start = _WHOLE_ESCAPES.match(bytes(raw[:most_bytes]).lstrip())
     if not start:
         return ""
     text = as_unicode(json.loads(start[0].decode(errors="ignore") + '"', strict=False))
     last_space = max(text.rfind(" "), text.rfind("\n"))
+    # Cut after the last space, but remove no more characters than a secret can have.
     return text[: max(last_space + 1, len(text) - _LONGEST_SECRET)]

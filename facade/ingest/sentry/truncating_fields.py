@@ -79,6 +79,7 @@ def fitted_fields(trusted: Mapping[str, str], content: EventContent, shortened: 
     }
     shares = fair_shares(sizes, max(limits.fields_bytes - _size(fields) - RESERVED_BYTES, 0))
 
+    # The plain fields are limited in number too. The share of the stack trace is at least the size of an empty one.
     most_plain = max(limits.fields - len(fields) - RESERVED_FIELDS, 0)
     kept_plain = _fitted_plain(plain, most_plain, shares["plain"])
     kept = EventContent(
@@ -135,6 +136,7 @@ def _fitted_plain(fields: Json, most_fields: int, most_bytes: int) -> Json:
     if _size(kept) <= most_bytes:
         return kept
 
+    # Only strings can be truncated. They share the bytes that the names and the other values leave.
     texts = {name: value for name, value in kept.items() if isinstance(value, str)}
     sizes = {name: _size(text) for name, text in texts.items()}
     room_for_texts = most_bytes - (_size(kept) - sum(sizes.values()))
@@ -166,6 +168,7 @@ def _fitted_exceptions(exceptions: list[Json], most_bytes: int) -> list[Json]:
     """Return the exceptions in as much detail as fits."""
     if _size_as_string(exceptions) <= most_bytes:
         return exceptions
+    # Try ever lower levels of detail. `detail.exceptions` is how many exceptions a level keeps.
     for detail in _DETAILS:
         checkpoint()
         # Keep both ends of the chain: the root cause is the first, and the exception that the program saw is the last.
@@ -180,7 +183,11 @@ def _fitted_exceptions(exceptions: list[Json], most_bytes: int) -> list[Json]:
 
 
 def _reduced_exception(exception: Json, detail: _Detail) -> Json:
-    """Keep the most useful frames: those of the application before those of libraries, and inner before outer ones."""
+    """Keep the most useful frames: those of the application before those of libraries, and inner before outer ones.
+
+    Up to `detail.frames` are kept, in their original order. Of these, the `detail.detailed_frames` most useful also
+    keep their variables and surrounding source lines.
+    """
     frames = frames_of(exception)
     innermost_first = range(len(frames))[::-1]
     of_application = [index for index in innermost_first if frames[index].get("in_app")]
@@ -203,6 +210,7 @@ def _reduced_frame(frame: Json, detail: _Detail, *, is_detailed: bool) -> Json:
         {name: frame[name] for name in frame if name not in _FRAME_DETAILS}, detail.text_bytes
     )
     if is_detailed:
+        # `detail.values` is how many variables or source lines are kept in each of these members.
         for name in filter(frame.__contains__, _FRAME_DETAILS):
             # The lines before the failing one are numbered backwards from it, so their end must be kept.
             value = frame[name][-detail.values :] if name == "pre_context" else frame[name]

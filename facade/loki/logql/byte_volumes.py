@@ -98,6 +98,7 @@ def _largest_of_each_period(
     """Keep the `limit` largest series of each period, and order them by their first size, then by their labels."""
     points = defaultdict[Labels, list[tuple[int, float]]](list)
     for time_ms, sizes in source.paced(sorted(sizes_by_time.items())):
+        # The largest come first, and their labels break a tie.
         ranked = sorted((-size, sorted(labels), labels) for labels, size in source.paced(sizes.items()))
         for _, _, labels in ranked[:limit]:
             points[labels].append((time_ms, sizes[labels]))

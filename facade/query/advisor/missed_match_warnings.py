@@ -105,6 +105,9 @@ def _find_example(
 ) -> Findings:
     """Find the newest message that matches the condition `omitted`, and report which omissions it demonstrates.
 
+    An *omission* is a kind of message that the query excludes, although its author probably wants it. `must_end` tells
+    whether to stop early.
+
     The search covers the time range of `query`. It makes at least one request, and gives up without findings after
     `limit_s`, or if no node answers.
     """

@@ -236,7 +236,10 @@ def _find_omissions(
 ) -> Findings:
     """Report messages that the query excludes but its author probably wants, unless that can be ruled out."""
     is_ruled_out = outcome.omits_nothing and "after" not in query.given  # A cursor hides a part of the range.
-    if is_ruled_out or _is_middle_page(query.given, outcome) or not any(query_string.as_list(query.given.get("q", []))):
+    if is_ruled_out or _is_middle_page(query.given, outcome):
+        return []
+    has_query_text = any(query_string.as_list(query.given.get("q", [])))
+    if not has_query_text:
         return []
     return missed_match_warnings.for_search(
         services.client, query, must_end, has_matches=outcome.has_matches, end=outcome.end

@@ -295,12 +295,12 @@ class DividedScan(Generic[ReplyT]):
         may_divide = self._runs_ahead and len(self._splits) < MOST_SPLITS
         scanners = 0
         if may_divide and (may_be_long or unstarted <= FEW_SPLITS):
-            # They are of use if another node is idle, or already works ahead for this scan.
+            # Cuts are useful only if another node is idle, or already works ahead for this scan.
             nodes = self._client.listed_nodes()
             if self._ahead or any(other != node and not self._scan_load.running[other] for other in nodes):
                 scanners = min(len(nodes), SCANNERS)
 
-        # An early deadline serves only to get cuts soon.
+        # A probe serves only to get cuts soon, so it stays one only if cuts are requested.
         request = replace(split.request, scanners=scanners, brief=split.request.brief and scanners > 0)
         if isinstance(request, Read):
             still_wanted = self._wanted - self._returned

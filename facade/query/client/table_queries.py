@@ -58,7 +58,10 @@ def _fetch_pages(
     *,
     reserve: Callable[[int], None],
 ) -> Answer:
-    """Request the table's pages one after another, starting at `node`, until the table is complete."""
+    """Request the table's pages one after another, starting at `node`, until the table is complete.
+
+    `reserve` is called at most once, with the estimated size of a table of several pages, to reserve memory for it.
+    """
     table = TablePages(request)
     has_memory = False
     while True:

@@ -522,7 +522,7 @@ def _pages_with_retries(client: Client, query: search_params.Query) -> Generator
         try:
             with DividedScan(client, replace(query.request(), after=after), Page) as pages:
                 for page in pages:
-                    after = page.next
+                    after = page.next  # None after the last page
                     failures = 0
                     yield page
         except UnavailableError:

@@ -301,8 +301,9 @@ class Absence(Condition):
         waits in `_unconfirmed`, so that its next matches can be compared with these.
         """
         group = self.groups.get(values) or self._unconfirmed.pop(values, None) or GroupState(values)
+        # A *streak* is a series of matches without a long gap. Keep only those that show a live sender.
         streaks = live_streaks(group, arrivals.streaks, arrival_span)
-        if values not in self.groups:
+        if values not in self.groups:  # The group is not watched yet.
             if not streaks:
                 self._remember_unconfirmed(group)
                 return

@@ -51,7 +51,8 @@ class LastingProblems(Condition):
 
         `reports_down_hosts` is False if another rule reports the hosts that are down, so that this one leaves them out.
         """
-        # A time without diagnoses shows neither that a problem has lasted, nor that it is gone.
+        # A _Streak is the first and the last time that something was seen. Restart all streaks after a gap in the
+        # diagnoses, because such a gap shows neither that a problem has lasted, nor that it is gone.
         if not self._diagnoses or now_ms - self._diagnoses.last_ms > GAP_MS:
             self._diagnoses = _Streak(now_ms, now_ms)
             self._problems = {key: _Streak(now_ms, now_ms) for key, group in self.groups.items() if group.is_firing}
@@ -104,7 +105,10 @@ class LastingProblems(Condition):
         return key in self.groups and self.groups[key].is_firing
 
     def _note_problem(self, problem: StatusProblem, diagnosis: Diagnosis, now_ms: int) -> None:
-        """Extend the streak of a problem. If it has lasted, let its group fire with the latest wording."""
+        """Record that a problem is still present, and fire an alert for it once it has lasted long enough.
+
+        Its *streak* is the first and the last time that it was seen. Its *group* is the state of its alert.
+        """
         key = (problem.subject,)
         streak = self._problems.setdefault(key, _Streak(now_ms, now_ms))
         streak.last_ms = now_ms
@@ -114,6 +118,7 @@ class LastingProblems(Condition):
             event_id = digest(streak.first_ms)
             self.groups[key] = GroupState(key, is_firing=True, since_ms=streak.first_ms, event_id=event_id)
             self.must_store = True
+        # Update what notifications say: the latest wording, and the time range. A problem has no matching messages.
         group = self.groups[key]
         group.values = (PROBLEM, problem.text), (REMEDY, problem.remedy), (SEEN_BY, diagnosis.server)
         group.latest = MatchRange(0, (), min(group.since_ms, now_ms), now_ms + 1)
@@ -155,6 +160,7 @@ class LastingProblems(Condition):
         self.must_store = True
 
     def _join_notification(self, host: HostEntry, now_ms: int) -> Notification:
+        """Build the notification that a host has joined the cluster."""
         return Notification(
             id=digest(self.state.condition, host, characters=ID_CHARACTERS),
             rule=self.rule.name,

@@ -164,6 +164,7 @@ def _whole_name(match: re.Match[str]) -> str:
     before = match.string[max(match.start() - NAME_CHARACTERS, 0) : match.start()]
     if not name:
         return ""
+    # `key` alone says little, so the word before it is included even across a space.
     if name[0].lower() == "key" and (word := _WORD_BEFORE_KEY.search(before)):
         return word[0] + name[0]
     return _trailing_dotted_name(before) + name[0]

@@ -118,7 +118,7 @@ def _option(programs: str, option: str) -> SecretPattern:
     # Other arguments may precede the option, but not the start of the next command.
     other_arguments = rf"""(?:(?!;[ ]|[ ](?:&&|\||(?:{programs})[ ]))[^\n]){{0,400}}?"""
     return _pattern(
-        rf"(?:{programs})[ \"'\\+%].*-",
+        rf"(?:{programs})[ \"'\\+%].*-",  # a cheap first test: the program's name, and later a dash
         rf"""["']?(?<![\w.-])(?:{programs})(?=[ "']){other_arguments}[ "']{option}{_ARGUMENT}""",
     )
 

@@ -56,7 +56,7 @@ def cards_in(text: str, path: str) -> Iterator[Edit]:
         # If the number begins a field's value, the field's name serves as the text before it.
         before = text[max(start - CONTEXT_CHARACTERS, 0) : start] if start else f"{path[-CONTEXT_CHARACTERS:]} "
         if _is_card(before, text[end : end + CONTEXT_CHARACTERS], is_grouped=bool(number["gap"])):
-            yield Edit(start, end, start)
+            yield Edit(start, end, origin=start)
 
 
 def _is_card(before: str, after: str, *, is_grouped: bool) -> bool:

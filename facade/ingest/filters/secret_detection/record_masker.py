@@ -73,7 +73,8 @@ class BuiltInMasker(Masker):
 
         This tracks whether a key is open: from its BEGIN line until its END line, or until KEY_GAP unrelated records.
         """
-        # A BEGIN line opens a key, and an END line closes it. -1 means that no line of this key has been seen yet.
+        # A BEGIN line opens a key, and an END line closes it. `_key_lines_left` counts down the records until the key
+        # is given up. `_key_column` is where its lines begin within their texts, or -1 before the first one.
         is_open = "-----BEGIN " in text and bool(_OPEN_KEY.search(text))
         if is_open or _KEY_END in text:
             self._key_lines_left = KEY_GAP if is_open else 0
@@ -100,14 +101,14 @@ class BuiltInMasker(Masker):
 def _columns(batch: DecodedBatch, *, has_random_keys: bool) -> Iterator[Sequence[str]]:
     """Yield each part of the records that may hold a secret, such as their texts, with one string per record."""
     yield batch.texts
-    if isinstance(batch, ParsedBatch) and batch.encoded:
+    if isinstance(batch, ParsedBatch) and batch.encoded:  # The fields are JSON already.
         yield batch.encoded
     elif any(batch.fields):
         yield _as_json(batch.fields)
     if not has_random_keys:
         yield batch.keys
     yield [time if isinstance(time, str) else "" for time in batch.times]
-    yield from pushed_columns(batch)
+    yield from pushed_columns(batch)  # the originals of records that came through Loki's API
 
 
 def _as_json(objects: list[Mapping[str, Any]]) -> list[str]:
@@ -135,6 +136,6 @@ def _rows_with_clue(texts: Sequence[str]) -> Iterator[int]:
         row += encoded.count(b"\n", position, end - 1)
         yield row
         position = encoded.find(b"\n", end - 1) + 1
-        if not position:
+        if not position:  # `find` gave -1, so this was the last line.
             return
         row += 1

@@ -75,7 +75,7 @@ class BuiltInMasks(Masks):
         if kind and not text.startswith(('["', '{"', "[{", "[]", "{}")):
             spans = list(secret_spans(kind, text))
             found += (text[start:end] for start, end in spans)
-            edits += (Edit(start, end, 0) for start, end in spans)
+            edits += (Edit(start, end, origin=0) for start, end in spans)
         return edits
 
     def applied(self, text: str, edits: Sequence[Edit]) -> str:

@@ -111,6 +111,7 @@ def _kind_of(name: str) -> SecretKind | None:
         # An ordinary word in a cookie is a setting, unless the cookie's own name says that it is a password.
         is_password = _kind_of(name.rpartition(".")[2]) is SecretKind.PASSWORD
         return SecretKind.PASSWORD if is_password else SecretKind.COOKIE
+    # Normalise the name: `apiKey` and `API-KEY` both become `api_key`.
     words = _BETWEEN_WORDS.sub("_", name).lower().strip("_")
     if _HARMLESS.search(words) or name.endswith(".pw"):  # The latter is a domain.
         return None

@@ -229,13 +229,14 @@ def _label_matcher(name: str, operator: str, value: str, draft: Draft) -> str:
     negation = "!" if operator[0] == "!" else ""
     if not text:
         return f"{name}=*" if negation else f"-{name}=*"
-    if re.fullmatch(r"[\w/-]+", text):
+    if re.fullmatch(r"[\w/-]+", text):  # A plain word means the same as a pattern, and needs no quotes.
         return f"{name}{negation}={text}"
     if "~" not in operator:
         return name + operator + value
     if re.fullmatch(r"[\w-]+(?:\|[\w-]+)+", text):
         return f"{name}{negation}=({text.replace('|', ', ')})"
     if _matches_empty(text):  # Then Loki also matches a line without the label.
+        # Our term does not, so flag the translation if the log has such a line.
         draft.flag_if_found(f"-{draft.field_for(name)}=*")
     return f"{name}{negation}~{_regex(f'^({text})$')}"
 

@@ -185,11 +185,13 @@ def _value_group(name: str, text: str, draft: Draft) -> str:
 
     # Otherwise keep the operators, and put the field's name before each value.
     tests = []
-    for prefix, word in re.findall(r"([-+!]?)(\S+)", re.sub(r"([<>]=?) ", r"\1", text)):
+    compact_text = re.sub(r"([<>]=?) ", r"\1", text)  # `>= 5` becomes the single word `>=5`.
+    for prefix, word in re.findall(r"([-+!]?)(\S+)", compact_text):
         if word.upper() in ("AND", "OR", "NOT", "&&", "||"):
             tests.append(word)
         else:
-            tests.append(f"{prefix}{name}{'' if word[0] in '<>' else '='}{word}")
+            equals_sign = "" if word[0] in "<>" else "="  # A comparison has its own operator.
+            tests.append(f"{prefix}{name}{equals_sign}{word}")
     return f"({' '.join(tests)})"
 
 
@@ -202,7 +204,9 @@ def _range_comparisons(name: str, text: str) -> str | None:
     if not match:
         return None
     opening, low, high, closing = match.groups()
-    bounds = ((">=" if opening == "[" else ">", low), ("<=" if closing == "]" else "<", high))
+    low_operator = ">=" if opening == "[" else ">"
+    high_operator = "<=" if closing == "]" else "<"
+    bounds = ((low_operator, low), (high_operator, high))
     tests = [name + operator + bound for operator, bound in bounds if bound != "*"]
     if not tests:
         return f"{name}=*"
