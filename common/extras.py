@@ -71,6 +71,7 @@ def _was_made_by_uv(folder: Path) -> bool:
 
 
 def _running_environment() -> PythonEnvironment:
+    """Describe the Python environment of this process, as far as it matters for installing a package into it."""
     folder = Path(sys.prefix)
     belongs_to_root = folder.stat().st_uid == 0
     in_roots_home = folder.is_relative_to("/root")  # Only root itself works there.

@@ -790,6 +790,7 @@ class MovedModuleImporter:
     """A finder and loader for Python's import system that answers an earlier name with the present module."""
 
     def find_spec(self, name: str, *_: object) -> ModuleSpec | None:
+        """Claim the import of a module under its old name, with this object as the loader. Return None for others."""
         if present_name(name) == name:
             return None
         return ModuleSpec(name, self)  # type: ignore[arg-type]  # importlib.abc.Loader is slow to import

@@ -113,8 +113,9 @@ class Match(GroupingRequest, WireRequest, frozen=True, kw_only=True):
         names one in its search, as those of stored rules do, that node refuses just them, and can still answer the
         others.
         """
-        grouped = (watch for watch in self.watches if any(name in RECORD_VALUES for name in watch.by))
-        return not all(uses_record_values(watch.search) for watch in grouped)
+        grouped_by_value = (watch for watch in self.watches if any(name in RECORD_VALUES for name in watch.by))
+        is_each_refused_anyway = all(uses_record_values(watch.search) for watch in grouped_by_value)
+        return not is_each_refused_anyway
 
 
 class Matched(WireReply, frozen=True, kw_only=True):

@@ -99,7 +99,11 @@ def built_in_names(rule: Rule) -> list[str]:
 
 
 def names_from_lines(rule: Rule) -> list[str]:
-    """The placeholders such as `{@record(release)}` that `by` lacks, and that the example lines fill."""
+    """Return the placeholders, such as `{@record(release)}`, that a rule's title can fill from its example lines.
+
+    A value by which the rule groups (`by`) is left out, because the group supplies it. Only some kinds of rules have
+    such lines.
+    """
     has_lines = rule.kind in (RuleKind.ANY, RuleKind.NEW, RuleKind.ABOVE)
     return [name for name in RECORD_VALUES if name not in rule.by] if has_lines else []
 

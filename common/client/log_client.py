@@ -183,6 +183,8 @@ class LogClient:
         before it.
         """
         order = self.shuffled(addresses)
+        # Each sort is stable and has a boolean key, so it only moves the addresses for which that is True to the end.
+        # `_refused_ends_s` has the time until which each node counts as having refused.
         if self._refused_ends_s and isinstance(exchange.request, Append):
             now_s = self._clock()
             order = sorted(order, key=lambda address: self._refused_ends_s.get(address, 0.0) > now_s)
@@ -233,6 +235,7 @@ class LogClient:
         """Remember and log a failed attempt, before the next node is tried."""
         service = exchange.service
         exchange.failures.append(error)
+        # Forget which node answered last, and when the service's nodes were looked up.
         self._last_nodes.pop(service, None)
         self._looked_up_s.pop(service, None)  # the node may no longer be listed
         if isinstance(error, RefusedError) and error.code == Code.AHEAD:

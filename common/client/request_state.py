@@ -64,7 +64,7 @@ class RequestExchange(Struct, Generic[ReplyType]):
 
     def is_unwanted(self) -> bool:
         """True for a read whose result nobody waits for any more. A node cancels it once it is no longer resent."""
-        is_read = hasattr(self.request, "search")
+        is_read = hasattr(self.request, "search")  # The requests that read messages are those with a search.
         return is_read and self.is_abandoned()
 
     def renew_deadline(self) -> None:
@@ -94,6 +94,8 @@ class RequestExchange(Struct, Generic[ReplyType]):
 
         The deadline may cut the last attempt short, so a node's own explanation is preferred to a timeout.
         """
+        # The types go from the most informative to PeerError, which covers all. Of one type, the latest failure is
+        # used.
         for error_type in (FailedError, RefusedError, PeerError):
             if causes := [error for error in self.failures if isinstance(error, error_type)]:
                 return UnavailableError(self.service, str(causes[-1]))

@@ -198,12 +198,17 @@ def overrides(environ: Mapping[str, str]) -> tuple[Override, ...]:
 
 
 def with_override(environ: Mapping[str, str], table: str, key: str, value: object) -> Mapping[str, str]:
-    """Return an environment in which a command line option overrides a key. None means that it was not given."""
+    """Return the environment with the variable that sets `key` in `[table]` to the value of a command line option.
+
+    If `value` is None, the option was not given, and the environment is returned unchanged.
+    """
     if value is None:
         return environ
     variable = variable_of(table, key)
     text = str(value).lower() if isinstance(value, bool) else str(value)
-    return {name: other for name, other in environ.items() if name.upper() != variable} | {variable: text}
+    # Remove the variable in any mix of upper and lower case, so that no other spelling competes with the new value.
+    other_variables = {name: other for name, other in environ.items() if name.upper() != variable}
+    return other_variables | {variable: text}
 
 
 def with_server(environ: Mapping[str, str], server: str | None) -> Mapping[str, str]:

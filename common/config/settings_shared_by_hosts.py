@@ -59,6 +59,7 @@ def shared_values(settings: Config, sources: "SecretSources") -> dict[SettingKey
                 values.setdefault(key, "")  # An unused NAME_file or NAME_env must not erase a secret given otherwise.
                 if value:
                     values[key] = sources.file(value) if suffix == "file" else sources.variable(value)
+            # Skip the settings that each host has for itself, and those that have no effect.
             elif not is_own(heading, name) and name not in WITHOUT_EFFECT:
                 values[key] = value
     # A trailing slash makes no difference, so hosts must not seem to disagree about it.
@@ -86,6 +87,7 @@ def compared_values(settings: Config, sources: "SecretSources") -> dict[str, str
         elif value == UNREADABLE:
             compared[str(key)] = UNREADABLE
         else:
+            # The order of a list makes no difference, except in the description of a line format.
             is_unordered = isinstance(value, tuple | list) and not key.heading.startswith("formats.")
             compared[str(key)] = digest_of({str(key): sorted(value) if is_unordered else value})
     return compared

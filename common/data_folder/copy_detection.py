@@ -293,8 +293,11 @@ def _was_moved_from_home(folder: Path, home: Home) -> bool:
     path = Path(home.path)
     # A move keeps the original home.json. So does a snapshot of a file system, so the old path is checked too.
     if _has_original_home_file(folder, home):
-        return not os.access(path, os.R_OK, effective_ids=True) or _is_source_of(folder, home, path)
-    # If the old path cannot be inspected, being in doubt protects the archive, but would not protect any peers.
+        is_old_path_readable = os.access(path, os.R_OK, effective_ids=True)
+        # If something is still there, this folder was moved only if what lies there is a copy of it.
+        return not is_old_path_readable or _is_source_of(folder, home, path)
+    # This home.json is a copy. If the old path cannot be inspected, assume a move only if the folder has no peers,
+    # because being in doubt protects the archive, but would not protect them. None stands for an unreadable roster.
     return _is_inaccessible(path) and not _shares_peers(_roster(folder), None)
 
 

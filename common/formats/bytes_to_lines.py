@@ -123,6 +123,7 @@ def _decode_special_line(line: bytes) -> str:
 def _decode_utf_16_line(line: bytes) -> str:
     """Decode a line of UTF-16 whose leading NULs have been stripped, guessing its byte order."""
     units = line.removeprefix(codecs.BOM_UTF16_LE).removeprefix(codecs.BOM_UTF16_BE + b"\0")
+    # The line was split at single bytes, so it may lack the NUL that completes its last character.
     if len(units) % 2:
         units += b"\0"
     little_endian = units.decode("utf-16-le", "replace")

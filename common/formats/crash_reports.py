@@ -54,7 +54,7 @@ _REPORT = lazy_regex(rf"(?:{_HEADER})??(?:{'|'.join(_REPORTS.values())})", re.AS
 
 
 def has_marker(text: str) -> bool:
-    """A quick test that is true for every report, even before it has been extracted from its line."""
+    """Check quickly whether a text may contain a crash report. It is never False for one, even inside a longer line."""
     for marker in MARKERS:  # noqa: SIM110 (a generator takes twice as long)
         if marker in text:
             return True

@@ -87,7 +87,10 @@ def template_expression(
 
 
 def _value_and_end(following: str, blank: str, *, is_last: bool) -> tuple[str, str]:
-    """Return the expressions for a placeholder's value, and for the literal text `following` it in the template."""
+    """Return the expressions for a placeholder's value, and for the literal text `following` it in the template.
+
+    `blank` is the expression that stands for a space in that text. `is_last` says that no further placeholder follows.
+    """
     if is_last and not following:  # the rest of the line
         return r"[^\r\n]*", ""
     if is_last and following == " ":  # a word, which may also end the line

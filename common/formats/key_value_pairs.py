@@ -180,7 +180,11 @@ def _opening_bracket(line: str, start_of_pairs: int) -> int | None:
 
 
 def _matching_bracket(line: str) -> int | None:
-    """Return the index of the bracket that the last character of a line closes, or None if it closes none."""
+    """Return the index of the bracket that the last character of a line closes, or None if it closes none.
+
+    For `done (took f(x))`, it is the `(` before "took". If the brackets do not balance within INNER_BRACKETS steps to
+    the left, the leftmost one that was reached is returned.
+    """
     closing = line[-1:]
     opening = _OPENING.get(closing)
     if not opening or opening not in line:

@@ -377,6 +377,7 @@ class EntryJoiner:
             # If the user's format has a `start` pattern, that alone decides where entries begin.
             has_start_pattern = configured and configured.start
             return not has_start_pattern
+        # A block is a run of lines that were printed together. Test the first line of the last one as an error's start.
         if len(self._blocks) > 1:
             return multiline_errors.continues([self._lines[self._blocks[-1].start]], line, _is_dated_or_record)
         return False
@@ -462,6 +463,7 @@ class EntryJoiner:
             if fit and (fit.time_ns or not (self._may_be_in_trace(matchable) or _is_request_notice(matchable))):
                 return self._add_header(line, size, _FirstLine.DATED if shows_time(line) else _FirstLine.LEVELLED, fit)
         if started_by and started_by.continues_record(line) and _sender(line) == _sender(self._lines[0]):
+            # Extend the last block to this line's index, unless undecided lines lie in between.
             self._last_block().keep(len(self._lines))
             self._append(line, size)
             return []

@@ -76,6 +76,7 @@ def continues(entry: Sequence[str], line: str, is_header: IsHeader) -> bool:
     own.
     """
     first_line = entry[0][:EXAMINED_CHARACTERS]
+    # This marker has no rule of its own. It only allows the test for a split syslog message at the end.
     has_marker = _UNCAUGHT_MARKER in first_line
     for marker, rule in _RULES:
         if marker in first_line:

@@ -174,7 +174,9 @@ def _cause_of_event(text: str, fields: Mapping[str, object]) -> RootCause | None
     application_frame = str(fields.get(sentry_fields.FRAME, ""))  # It is missing if no frame is the application's.
     parts = root.type, root.message, root.line or root.type, application_frame or innermost_among([root])
     name, message, line, frame = (as_unicode(part.strip()[:CAUSE_CHARACTERS]) for part in parts)
-    cause = RootCause(name, message, line, frame, line, trace, language=root.language, is_minified=root.is_minified)
+    cause = RootCause(
+        name, message, line, frame, printed=line, trace=trace, language=root.language, is_minified=root.is_minified
+    )
     return cause._replace(in_library=bool(frame) and not application_frame, fingerprint=fingerprint)
 
 

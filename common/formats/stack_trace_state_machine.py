@@ -265,7 +265,10 @@ class Block:
             self.stop = index + 1
 
     def take(self, index: int) -> None:
-        """Take a line that certainly belongs to the block, and with it the held ones."""
+        """Extend the block through the line at `index`, which certainly belongs to it.
+
+        The undecided (*held*) lines above that line thereby become part of the block too.
+        """
         self.stop = index + 1
         self.held = 0
 

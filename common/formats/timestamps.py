@@ -241,11 +241,12 @@ def says_more(value: object) -> bool:
 
 
 def _match_timestamp(line: str) -> re.Match[str] | None:
-    """Match _LEADING against the start of a line, after removing colours and leading whitespace."""
+    """Match a timestamp at the start of a line (_LEADING), after removing colours and leading whitespace."""
     if ESCAPE in line or not line.isascii():
         start = _with_plain_signs(without_colours(line)[: times.LONGEST].lstrip())
     else:
         start = line[: times.LONGEST].lstrip()
+    # Two cheap tests spare most lines without a time the full expression.
     return _LEADING.match(start) if start[:1].isdigit() or _HAS_TIME.search(start) else None
 
 
@@ -404,6 +405,7 @@ def _time_in_object(value: Mapping[str, Any]) -> object:
         seconds = value.get(seconds_name)
         nanoseconds = value.get(nanoseconds_name, 0)
         if type(seconds) is int and type(nanoseconds) is int:
+            # Fewer seconds than SINCE_S are too early for a date, and are probably a duration.
             return seconds * 10**9 + nanoseconds if seconds >= times.SINCE_S else None
     return None
 

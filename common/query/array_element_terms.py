@@ -34,6 +34,7 @@ def from_regexes(condition: Condition) -> Condition:
 
 
 def _is_regex_for(term: Condition, member: Member) -> bool:
+    """Check whether `term` is a Regex with the same subject and expression as an array or network term."""
     match term:
         case Regex(member.subject, member.expression):
             return True
@@ -41,7 +42,11 @@ def _is_regex_for(term: Condition, member: Member) -> bool:
 
 
 def _membership_terms(term: Condition) -> list[Member]:
-    """Return the terms that extend an equality or a wildcard: one for arrays, and one if it names an IP network."""
+    """Return the further terms by which an equality or a wildcard can match.
+
+    `tags=red` also matches if `tags` is an array with that element. `ip=10.0.0.0/8` also matches any address in that
+    network.
+    """
     members: list[Member] = []
     match term:
         case Equals(str(name), text):

@@ -47,9 +47,10 @@ class ValueSource(NamedTuple):
     unless: "tuple[ValueSource, ...]" = ()
 
     def read(self, stored: str) -> str | None:
-        """Test a stored value of this field, and return the derived value, or None if the test rejects it.
+        """Return the derived value that a stored value of this field gives, or None if it is unusable.
 
-        Unlike `value_in`, this does not look at the record's other fields.
+        The value must not match the expression `rejects`, and must match `accepts` if there is one. With `is_piece`,
+        the result is only the group that `accepts` captures. Unlike `value_in`, this does not look at other fields.
         """
         value = without_colours(stored)
         if compiled(f"(?i){self.rejects}").search(value):
@@ -62,7 +63,11 @@ class ValueSource(NamedTuple):
         return str(match[1]) if self.is_piece else value
 
     def value_in(self, fields: Mapping[str, FieldValue]) -> str | None:
-        """Return the value that this field gives in a record, or None if it is absent, unusable or overruled."""
+        """Return the value that this field gives in a record, or None if it is absent, unusable or overruled.
+
+        The field counts only if one of the sources in `needs` has a value, provided that there are any. It is overruled
+        if one of the sources in `unless` has a value.
+        """
         if self.field not in fields:
             return None
         if self.needs and not any(other.value_in(fields) for other in self.needs):

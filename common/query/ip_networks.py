@@ -49,6 +49,8 @@ def _ipv4_addresses(network: Network) -> str:
     dotted = r"\.".join(map(_octet, first, last))
     high_group = _group(first[:2].hex(), last[:2].hex())
     low_group = _group(first[2:].hex(), last[2:].hex())
+    # The alternatives are the dotted form, perhaps mapped to IPv6; the mapped form in brackets, either of them with any
+    # port; and the mapped form in hexadecimal.
     return rf"(?:(?:{_MAPPED})?{dotted}|\[{_MAPPED}{dotted}\]){_PORT}|{_MAPPED}{high_group}:{low_group}"
 
 
@@ -65,6 +67,7 @@ def _ipv6_addresses(network: Network) -> str:
             before = ":".join(groups[:gap])
             after = _groups_after_gap(groups[gap + 1 :], can_be_zero[gap + 1 :])
             spellings.append(f"{before}::{after}")
+    # The address may stand in brackets, have a zone such as `%eth0`, and have a port after the closing bracket.
     return rf"\[?(?:{'|'.join(spellings)})(?:%[\w.-]+)?(?:\]{_PORT})?"
 
 

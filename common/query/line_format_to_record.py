@@ -100,14 +100,18 @@ def pairs_beside(text: str, known: dict[str, Any], pairs: dict[str, Any], room: 
 
 
 def _pairs_with_free_names(known: dict[str, Any], pairs: dict[str, Any], room: int, spell: Spell) -> dict[str, Any]:
-    """Return at most `room` of the pairs, under names that are neither reserved nor those of `known` fields."""
+    """Return at most `room` of the pairs, under names that are neither reserved nor those of `known` fields.
+
+    A pair whose name is taken by a different value is renamed, as in `status_extracted`. One that only repeats a field
+    is left out. `spell` converts a value to text for that comparison.
+    """
     added: dict[str, Any] = {}
     taken = dict(known)
     for name, value in pairs.items():
         if len(added) >= room or name.startswith(OWN_PREFIX):
             continue
         new_name = free_name(taken, name, value, spell)
-        if new_name not in taken:  # Otherwise the pair repeats a field.
+        if new_name not in taken:  # `free_name` returns a taken name only if that already has this value.
             added[new_name] = value
             taken[new_name] = value
     return added

@@ -233,11 +233,13 @@ class DecodedMessage:
         if subject not in self._locators:
             self._locators[subject] = ansi_colours.locator(self._texts[subject])
         locate = self._locators[subject]
+        # `end` is exclusive, so locate the last character instead. A colour code after it then stays outside the span.
         return [(locate(start), locate(end - 1) + 1) for start, end in spans if start < end]
 
     def _fields_with_number(self, term: IsNumber) -> list[str]:
         """Return the names of the fields that hold a number which `term` accepts, among the fields that it tests."""
         names = [name for name, value in self.fields.items() if not isinstance(value, str) and term.accepts(str(value))]
+        # A term tests either all fields (ANY_TEXT), or the one that it names. `composed` normalises Unicode.
         return [name for name in names if term.subject in (Builtin.ANY_TEXT, composed(name))]
 
     def _whole_fields(self, names: Iterable[Subject]) -> dict[Subject, list[Span]]:

@@ -90,6 +90,8 @@ def _new_fields(known: Mapping[str, Any], fields: Mapping[str, Any]) -> dict[str
 
     A field that contradicts a known one is renamed, as in `status_extracted`. One that only repeats it is left out.
     """
+    # `free_name` appends `_extracted` while the name is taken by a different value. So it returns a known name only for
+    # a field that repeats the known value, and the last line drops exactly those.
     renamed = {
         line_format_to_record.free_name(known, name, value, _as_json_text): value for name, value in fields.items()
     }
@@ -123,7 +125,8 @@ def _guessed_fields(names: Sequence[str], line: str, innermost: Layer, stored: M
 
 def _fields_of_ingestion_format(line: str, stored: Mapping[str, FieldValue]) -> list[str]:
     """Return the names of the stored fields that a line format made at ingestion, if one was applied."""
-    # They are stored between FORMAT_FIELD and GUESS_END.
+    # Fields keep their order. Ingestion stores those of a format from FORMAT_FIELD on, and may end them with the marker
+    # field GUESS_END. `following` is empty if no format was applied.
     following = list(itertools.dropwhile(lambda name: name != FORMAT_FIELD, stored))
     if GUESS_END in following:
         return following[: following.index(GUESS_END)]
@@ -132,7 +135,10 @@ def _fields_of_ingestion_format(line: str, stored: Mapping[str, FieldValue]) -> 
 
 
 def _as_stored(fields: Mapping[str, Any]) -> Fields:
-    """A message has no lists, and no halves of surrogate pairs, which JSON may escape."""
+    """Convert parsed fields to values that a message can have: numbers stay, and everything else becomes text.
+
+    A list, for example, becomes its JSON. Halves of surrogate pairs, which JSON may escape, are replaced.
+    """
     return {
         composed(as_unicode(name)): value if isinstance(value, int | float) else as_unicode(_as_json_text(value))
         for name, value in fields.items()
@@ -144,6 +150,7 @@ def _as_json_text(value: object) -> str:
 
 
 def _json_in(text: str) -> object:
+    """Decode a text that is a JSON object. Return None for any other text."""
     if (text := text.strip()).startswith("{"):
         with suppress(ValueError, RecursionError):
             return _decode(text)

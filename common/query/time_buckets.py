@@ -73,7 +73,8 @@ def step_at(time_ms: int, step_ms: StepLength, zone: tzinfo | None = None) -> tu
 def _even_step_at(time_ms: int, step_ms: int, zone: tzinfo | None) -> tuple[int, int]:
     """Return the start and the end of the step that contains a time, if all steps are equally long.
 
-    Steps of up to an hour are shifted by the zone's offset on one fixed date.
+    Steps of up to an hour are aligned with the zone's clock, which matters for an offset such as +05:30. The offset is
+    that of one fixed date, so that daylight saving time does not change the length of any step.
     """
     offset_ms = 0
     if zone and step_ms <= HOUR_MS:

@@ -50,6 +50,9 @@ def _cgroup_folders(controller: str, groups: Path, mount: Path) -> Iterator[Path
     """Yield the cgroup folders of this process and of its ancestor groups, for a controller such as "memory".
 
     Some may not exist, because a container can have its own group mounted as the root.
+
+    `groups` is the file that lists the groups of this process, normally /proc/self/cgroup. `mount` is the folder at
+    which the hierarchy is mounted.
     """
     for line in _read_or_empty(groups).splitlines():
         # A line is "4:cpu,cpuacct:/docker/abc" in cgroup v1, or "0::/docker/abc" in v2.

@@ -84,7 +84,9 @@ def should_log_failure(*failure_type: object, clock: Callable[[], float] = time.
     """
     if _shows_writes:
         return True
-    if (now_s := clock()) < _failures_due_s.get(failure_type, now_s):
+    now_s = clock()
+    next_log_s = _failures_due_s.get(failure_type, now_s)  # A type that has never been logged is due at once.
+    if now_s < next_log_s:
         return False
     _failures_due_s[failure_type] = now_s + FAILURE_INTERVAL_S
     return True

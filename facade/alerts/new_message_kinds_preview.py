@@ -75,9 +75,10 @@ def replay(tables: BoundedTables, rule: Rule, from_ms: int, to_ms: int) -> NewKi
 def _read_forms(
     tables: BoundedTables, rule: Rule, *, past_ms: int, from_ms: int, to_ms: int
 ) -> tuple[list[FormRow], int]:
-    """Read the forms of the range and then those of its history since `past_ms`, until the budget is used up.
+    """Read the forms (masked message texts) between `from_ms` and `to_ms`, and then their history back to `past_ms`.
 
-    It reads the newest part first, and returns the rows together with the time back to which they are complete.
+    It reads the newest part first, and stops when `tables` has used up its budget and raises ExhaustedError. Return the
+    rows, and the time back to which they are complete.
     """
     # The range is read in steps, because a row has only the first and the last time of a form. A kind that stays away
     # for `new_ms` and returns can therefore be noticed only between two steps.

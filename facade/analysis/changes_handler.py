@@ -101,7 +101,7 @@ def list_changes(services: QueryServices, request: falcon.Request, response: fal
 
 
 def range_of(options: Mapping[str, str], now_ns: int, default_ms: int) -> tuple[int, int]:
-    """Return `from` and `to` in milliseconds. By default, the range has this length, and ends now."""
+    """Return the options `from` and `to` in milliseconds. By default, the range lasts `default_ms`, and ends now."""
     until_ms = query_string.ms_of(options["to"], "to", now_ns) if "to" in options else now_ns // 1_000_000
     since_ms = max(1, until_ms - default_ms)
     if "from" in options:

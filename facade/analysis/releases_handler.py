@@ -49,8 +49,9 @@ def list_releases(services: QueryServices, request: falcon.Request, response: fa
     now_ns = time.time_ns()
     since_ms, until_ms = range_of(search_params.options(request.params), now_ns, DAY_MS)
     query = search_params.parse(request.params, now_ns, has_topics=services.has_topics, formats=services.formats)
-    reader = LogReader(query.search, services.client.scheduler.paced, lambda: False)
+    reader = LogReader(query.search, services.client.scheduler.paced, is_late=lambda: False)
     requests = find_releases(reader, since_ms, until_ms)
+    # `others` counts the new releases that are not listed because their services have no match of the search.
     releases, notes, others = run_requests(services.client, requests, request.context.timing, request.context.must_end)
     listed = [
         ListedRelease(

@@ -300,6 +300,8 @@ def _built_in_title_values(content: NotificationContent) -> dict[str, title_temp
     rule = content.rule
     is_firing = notification.occasion.is_firing
 
+    # {duration} is the rule's window. Without one, it is the silence that the rule waits for, or how long the alert has
+    # lasted if that is longer.
     duration_ms = rule.window_ms or max(rule.absent_ms, notification.lasted_ms)
     if is_firing and rule.kind is not RuleKind.COMPUTED:
         duration_ms = max(duration_ms, notification.to_ms - notification.from_ms)  # a longer silence, or more windows
@@ -390,6 +392,7 @@ def _unit_error(unit: str, content: NotificationContent) -> str:
 def _new_request_kind(content: NotificationContent) -> str:
     """Return the failing HTTP request that a notification reports as new, such as `GET /cart 500`, or else ""."""
     kind = new_message_kinds_text.text_of(content.notification, RECORD_KIND)
+    # `exact` converts the text of a kind to its key, which `request_of` parses if it is that of a request.
     request = classify_record.request_of(classify_record.exact(kind))
     return request.kind if request else ""
 
@@ -563,8 +566,9 @@ def _deployment_beyond_group(content: NotificationContent) -> str:
 
     Either is left out if the alert is grouped by it, because the group's values are shown anyway.
     """
+    # _DEPLOYMENT has the names of these two dimensions, in this order.
     environment, release = ("" if name in content.group else _values_in_examples(content, name) for name in _DEPLOYMENT)
-    parts = [plain(environment, NAME_BYTES), release and f"release {plain(release, NAME_BYTES)}"]
+    parts = [plain(environment, NAME_BYTES), f"release {plain(release, NAME_BYTES)}" if release else ""]
     return ", ".join(filter(None, parts))
 
 

@@ -25,7 +25,7 @@ class DestinationAccess(NamedTuple):
 
     @property
     def address(self) -> tuple[str, int]:
-        """The host and the port of its URL."""
+        """Return the host and the port of the URL. The default port depends on the scheme, and for SMTP on STARTTLS."""
         parts = urlsplit(self.url)
         is_starttls = parts.scheme == "smtp" and self.tls is not None
         default_port = STARTTLS_PORT if is_starttls else DEFAULT_PORTS[parts.scheme]

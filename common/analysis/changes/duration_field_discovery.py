@@ -119,6 +119,7 @@ def find_duration_sources(
 def _first_lines(reader: LogReader, series: LineSeries, period: SteppedPeriod) -> RequestGenerator[Sequence[Message]]:
     """Read the first SAMPLE_LINES lines that a series has in a period."""
     # Keep the read short, by ending it with the step (time bucket) in which the running total reaches SAMPLE_LINES.
+    # `active` has the steps with lines. The last one is not summed, so it is chosen if no earlier one is enough.
     active = series.within(period)
     running_totals = list(itertools.accumulate(active.lines[:-1]))
     last_step = bisect.bisect_left(running_totals, SAMPLE_LINES)
@@ -128,7 +129,11 @@ def _first_lines(reader: LogReader, series: LineSeries, period: SteppedPeriod) -
 
 
 def _within_query_limits(services: dict[DurationSource, list[LineSeries]]) -> dict[DurationSource, list[LineSeries]]:
-    """Keep the first sources, as many as one query can name. Their number and the length of their names are limited."""
+    """Keep the first sources of durations, as many as one query can name.
+
+    `services` maps each source to the services that log it, each given as the series of all its lines. A query is
+    limited in the number of sources, and in the total length of their field names.
+    """
     kept = {}
     name_characters = 0
     for source, totals in itertools.islice(services.items(), MAX_SOURCES):

@@ -41,7 +41,7 @@ class IgnoredKinds:
         by = f"@topic, @service, {ENVIRONMENT}" if self._marks.reads_record_values else "@topic, @service"
         for period in (timeline.range, *timeline.history):
             rows = yield from reader.rows(replace(period, step_ms=0), "", f"| stats count() by {by}")
-            for topic, service, *optional_environment, _count in rows:
+            for topic, service, *optional_environment, _count in rows:  # The environment is there only if `by` has it.
                 scope, environment = _place_of(topic, service, *optional_environment)
                 if scope.service in self._services:
                     self._places_by_service[service].add((scope, environment))
@@ -54,7 +54,8 @@ class IgnoredKinds:
         """Remember in which places each kind occurs in the report's range. `by` lists the columns of a place."""
         table = f"| stats count() by {by}, {RECORD_KIND} | limit {MAX_GROUPS}"
         rows = list((yield from reader.rows(replace(timeline.range, step_ms=0), "", table)))
-        if len(rows) >= MAX_GROUPS:  # A truncated table may lack a place.
+        # A truncated table may lack a place. Remember nothing then, so that `marks_of` assumes all of the service's.
+        if len(rows) >= MAX_GROUPS:
             return
         for topic, service, *optional_environment, key, _count in reader.paced(rows):
             place = _place_of(topic, service, *optional_environment)
@@ -69,6 +70,7 @@ class IgnoredKinds:
         # If the kind's own places (topics and environments) are unknown, assume all places of its service.
         places = self._places_by_kind.get((service, key)) or self._places_by_service.get(service, set())
         kind = classify_record.spelled(key)
+        # Each place contributes at most one mark, so equal numbers mean that every place has one.
         marks = [mark for scope, environment in places if (mark := self._marks.find(scope, kind, environment))]
         is_ignored_everywhere = len(marks) == len(places)
         return marks if is_ignored_everywhere else []

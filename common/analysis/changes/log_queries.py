@@ -110,7 +110,10 @@ class LogReader:
         return messages[0] if messages else None
 
     def totals(self, start_ms: int, end_ms: int, query: str, table: str) -> RequestGenerator[list[list[Any]]]:
-        """Like `rows`, for a small table without steps of time."""
+        """Run the pipeline `table`, which begins with `stats`, on the matches of `query` between two times.
+
+        Unlike `rows`, this does not divide the time into steps, and it returns a list, so the table should be small.
+        """
         after, before = _id_bounds(start_ms, end_ms)
         plan = _plan_of(table, step_ms=0)
         answer: Answer = yield Tabulate(after=after, before=before, search=self._narrowed(query), plan=plan)

@@ -102,6 +102,7 @@ def _matching_runs(runs: dict[int, list[int]], time_ms: int, tolerance_ms: int, 
     for days_ago, starts_ms in runs.items():
         is_similar_day = abs(len(starts_ms) - runs_per_day) <= len(starts_ms) // 4
         if is_similar_day:
+            # If several runs of that day are close enough, the last one is kept.
             for start_ms in _within(starts_ms, time_ms, tolerance_ms):
                 matching[days_ago] = start_ms
     return matching

@@ -66,7 +66,8 @@ def rare_lines(kinds: Iterable[LineSeries], findings: Sequence[Deviation], timel
 def _strength(series: LineSeries, finding: Deviation, *, lead_ms: int, closeness: float, earlier: float) -> float:
     """Score how likely a rare line is to have triggered the finding that began `lead_ms` after it.
 
-    Rarer lines (fewer `earlier` occurrences) and closer ones (a smaller `closeness`) score higher.
+    `earlier` is how often such a line has occurred before. `closeness` is the lead as a share of the whole history. The
+    smaller either is, the higher the score. UNSEEN_STEPS keeps the score finite for a line that was never seen.
     """
     strength = -math.log(earlier + UNSEEN_STEPS) - CLOSENESS_WEIGHT * math.log(closeness)
     came_after_finding = lead_ms < -SKEW_MS
@@ -78,7 +79,12 @@ def _strength(series: LineSeries, finding: Deviation, *, lead_ms: int, closeness
 
 
 def _strongest_lines(candidates_per_finding: Iterable[Sequence[Deviation]]) -> list[Deviation]:
-    """Keep each finding's rare lines that are close to its strongest one. A series keeps only its best entry."""
+    """Select the best rare lines, given the candidates that precede each finding.
+
+    A candidate is dropped if its `strength` is more than MAX_STRENGTH_GAP below the highest for the same finding. A
+    series that precedes several findings is returned once, with its highest strength. The strength of each finding's
+    best candidate is raised in place.
+    """
     best: dict[LineSeries, Deviation] = {}
     for candidates in candidates_per_finding:
         strongest = max(candidates, key=lambda rare: rare.strength)

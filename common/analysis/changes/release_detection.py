@@ -143,7 +143,8 @@ def _new_releases(reader: LogReader, since_ms: int, until_ms: int) -> RequestGen
         if not first_lines or ids.time_ms(first_lines[0].id) < first_ms:
             continue
         previous: str | None = predecessor
-        if len(sightings[deployment]) != 2 or not previous:  # noqa: PLR2004 (only the old and the new release)
+        has_only_old_and_new = len(sightings[deployment]) == 2  # noqa: PLR2004
+        if not (has_only_old_and_new and previous):
             # The table does not show which release ran last: the service was silent, or it may have been rolled back.
             # So read the preceding line.
             earlier = yield from reader.message_before(first_lines[0].id, f"{deployment.query} {RELEASE} = *")
@@ -162,6 +163,7 @@ def _candidates(sightings: dict[Deployment, list[_Sighting]], since_ms: int) -> 
         chronological = sorted(unordered)
         if _is_flood(chronological):  # A field with very many values does not really hold releases.
             continue
+        # The predecessor is the release that was sighted just before. The first one has none.
         predecessor = ""
         for sighting in chronological:
             names = (deployment.service, deployment.environment, sighting.name)

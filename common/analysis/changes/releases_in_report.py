@@ -70,6 +70,7 @@ def _release_to_blame(
     `name` and `environment` are the release and the environment in the error's example line, or None if it has none.
     """
     uncertainty_ms = period.step_ms if finding.type == "rose" else 0  # The start of a rise is only an estimate.
+    # `releases` is in chronological order, so this tries the latest first.
     for release in reversed(releases):
         if release.deployment.service != finding.series.service:
             continue

@@ -152,7 +152,11 @@ def _title(finding: Deviation, example: Message | None, *, is_ranked: bool) -> s
 
 
 def _text_title(finding: Deviation, key: str, example: Message, *, is_ranked: bool) -> str:
-    """Return the title of a finding about ordinary text lines, from their kind's `key` and an example line."""
+    """Return the title of a finding about ordinary text lines, from their kind's `key` and an example line.
+
+    The key is the text that all lines of the kind share, with the variable parts masked. `is_ranked` says that the
+    title is for a ranked report, which reduces it to a headline.
+    """
     text, _wrapper_fields = unwrapped(example.msg)
 
     # A ranked title omits PostgreSQL's DETAIL and STATEMENT, so its key must too.
@@ -166,6 +170,7 @@ def _text_title(finding: Deviation, key: str, example: Message, *, is_ranked: bo
 
     text = without_colours(text[:EXAMPLE_CHARACTERS])
     error_field = masking_for_patterns.error_of(fields_of(example.fields))[:TITLE_CHARACTERS]
+    # Append the error that a structured logger has put into a field. Without one, this is "", which any text contains.
     if error_field not in text:
         text += f": {error_field}"
 
@@ -205,7 +210,10 @@ def _summary(finding: Deviation) -> str:
 
 
 def _rate_unit(lines: float, length_ms: int) -> str:
-    """Return the first unit of time, such as "a minute", in which `lines` per `length_ms` is about 1 or more."""
+    """Return the first unit of time, such as "a minute", in which `lines` per `length_ms` is about 1 or more.
+
+    "About" means at least 0.95, which is rounded to 1. If the lines are too rare for every unit, it is "a day".
+    """
     for name, unit_ms in _RATE_UNITS.items():
         if lines * unit_ms >= 0.95 * length_ms:
             return name

@@ -83,7 +83,11 @@ def by_service(counts: CountsByGroup, period: SteppedPeriod, paced: Paced) -> It
 def _failure_totals(
     service: str | None, by_key: Mapping[str, _ByLevel], requests: Mapping[Request, LineSeries]
 ) -> list[LineSeries]:
-    """Return a series that counts all errors of a service, followed by one for each of its 5xx statuses."""
+    """Return a series that counts all errors of a service, followed by one for each of its 5xx statuses.
+
+    `by_key` has the counts of each kind of message, as pairs of a severity and its counts per step (time bucket).
+    `requests` has the series of each kind of HTTP request.
+    """
     error_steps = [steps for by_level in by_key.values() for level, steps in by_level if level is Severity.ERROR]
     all_errors = LineSeries(
         service, sum_steps(error_steps), None, Severity.ERROR, condition=_LEVEL_TERMS[Severity.ERROR]

@@ -233,7 +233,8 @@ def _stats_of_all_sources(
 
 def _stats_of_steps(steps: list[_StepDurations]) -> _DurationStats:
     """Combine the durations of several steps (time buckets) into their median, slowest mean and longest duration."""
-    # A step's mean is taken without its longest duration, because one outlier does not make a slow step.
+    # A step has its number of lines, and their mean and longest (`worst`) duration. For the slowest mean, the longest
+    # duration is taken out of each step, because one outlier does not make a slow step.
     trimmed_means = [(mean * lines - worst) / (lines - 1) for lines, _, mean, worst in steps if lines >= MIN_LINES]
     _, _, means, worsts = zip(*steps, strict=True)
     return _DurationStats(median=median_low(means), high=max(trimmed_means, default=None), worst=max(worsts))

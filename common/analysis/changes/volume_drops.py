@@ -222,7 +222,10 @@ def _refine_bounds(fall: Deviation, period: SteppedPeriod, counts: Sequence[int]
 
 
 def _narrow_to_silence(fall: Deviation, period: SteppedPeriod, *, silent_ms: int) -> None:
-    """Turn a fall into a `stopped` finding that lies between the last line before `silent_ms` and the next line."""
+    """Turn a fall into a `stopped` finding that lies between the last line before `silent_ms` and the next line.
+
+    The fall is changed in place. `silent_ms` is any time within the silence.
+    """
     usual_rate = fall.usual / (fall.end_ms - fall.start_ms)  # lines per millisecond
     last_line_ms = fall.series.last_ms_before(silent_ms)
     later_lines_ms = (first_ms for first_ms in fall.series.within(period).firsts_ms if first_ms > silent_ms)
@@ -249,6 +252,7 @@ def _interpolate_start(fall: Deviation, period: SteppedPeriod, counts: Sequence[
     from_ms = period.edges_ms[first_step - 1]
     to_ms = period.edges_ms[first_step + 1]
     surplus_lines = counts[first_step - 1] + counts[first_step] - low_rate * (to_ms - from_ms)
+    # Each millisecond at the usual rate has added `usual_rate - low_rate` lines to that surplus.
     usual_lasted_ms = max(0, int(surplus_lines / (usual_rate - low_rate)))
     fall.began_ms = min(from_ms + usual_lasted_ms, to_ms)
     fall.uncertainty_ms = to_ms - fall.began_ms

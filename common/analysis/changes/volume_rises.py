@@ -83,6 +83,7 @@ def _unexplained_failure_totals(
             continue
         parts = [rise for rise in rises if rise.overlaps(total_rise) and is_part(rise.series, series)]
         is_explained = 2 * sum(part.lines for part in parts) >= total_rise.lines
+        # The total of a status has a key, and the total of all errors has none.
         is_status_with_many_paths = bool(series.key) and len(parts) > FEW_PATHS
         if not is_explained or is_status_with_many_paths:
             yield total_rise
@@ -151,7 +152,10 @@ def _most_significant_peak(
     most_lines = max(counts)
 
     best = (0.0, 0.0)
-    widths = {min(2**power, len(counts)) for power in range(len(counts).bit_length() + 1)}
+
+    # The widths double until one covers the whole range. For 12 steps, they are 1, 2, 4, 8 and 12.
+    last_power = len(counts).bit_length()  # 2**last_power is the first power of two above the number of steps.
+    widths = {min(2**power, len(counts)) for power in range(last_power + 1)}
     for width in widths:
         usual = max(MIN_PEAK, width * scattered_lines / earlier_steps)
         highest_possible_peak = min(all_lines, width * most_lines)
@@ -159,12 +163,16 @@ def _most_significant_peak(
             continue  # This saves computing the sliding sums.
 
         peak = int(max(window_sums(counts, width)))
+        # Each source of history, such as the earlier days, gives a usual peak. `usual` is the highest so far. A higher
+        # one can only make the test fail, so the first failure spares computing the others.
         for usual_peak in _usual_peaks(series, timeline, earlier_parts, width):
             usual = max(usual, usual_peak)
             if not _stands_out(peak, usual, series.severity):
                 break
-        else:  # It stands out against every baseline.
-            best = max(best, (log_likelihood_ratio(peak, 2 * usual), peak / width))
+        else:  # The peak stands out against all of them.
+            # Measure it as `_stands_out` does, against twice the usual peak, as a safety margin.
+            log_ratio = log_likelihood_ratio(peak, 2 * usual)
+            best = max(best, (log_ratio, peak / width))
     return best
 
 
@@ -263,8 +271,13 @@ def _count_rare_events(service: ServiceSeries, timeline: Timeline) -> dict[Sever
 
 
 def _seconds_with_infrequent_kinds(service: ServiceSeries, timeline: Timeline) -> dict[Severity, set[int]]:
-    """Return, for each severity, the seconds of the history in which the service logged an infrequent kind."""
+    """Return, for each severity, the seconds of the history in which the service logged an infrequent kind.
+
+    A kind is infrequent if it has lines in at most INFREQUENT_STEPS steps (time buckets) of the history. Only the first
+    line of each step counts, and its time is given in seconds since 1970.
+    """
     seconds = {severity: set[int]() for severity in Severity}
+    # A series may merge several kinds, its `variants`. Those that are errors also count by themselves.
     error_variants = [kind for series in service.kinds for kind in series.variants if kind.severity is Severity.ERROR]
     for series in (*service.kinds, *error_variants):
         active_steps = sum(len(series.within(period).lines) for period in timeline.history)

@@ -96,7 +96,7 @@ class MarkVerdicts:
         self._ended = set[StoredMark]()
 
     def observe(self, occurrences: Iterable[Occurrences]) -> None:
-        """Note which resolved kinds these lines bring back."""
+        """Remember the "resolved" marks whose error has occurred again in these lines. `state_of` then says "back"."""
         for lines in occurrences:
             mark = self.mark_of(lines)
             if mark and mark.is_ended_by(lines.last_ms, lines.release):

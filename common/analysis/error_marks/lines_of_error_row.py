@@ -28,6 +28,7 @@ def markable_rows(
         uncovered = {
             key for key in paced(members) if wildcards and masked_kind(classify_record.spelled(key), wildcards) != kind
         }
+        # The template keeps its row only if it still covers a key.
         if len(uncovered) < len(members):
             yield template, [key for key in members if key not in uncovered]
         yield from ((key, [key]) for key in sorted(uncovered))

@@ -75,7 +75,10 @@ class StoredMark(Struct, frozen=True, kw_only=True, omit_defaults=True, cache_ha
 
     @property
     def id(self) -> str:
-        """The same for all decisions about a kind in a scope and environment, so that a later one replaces the last."""
+        """Identify the mark by a hash of its scope (topic and service), its kind and its environment, if it has one.
+
+        The state and the time are not included, so a later decision about the same error replaces the earlier one.
+        """
         identity: tuple[object, ...] = self.scope, self.kind_hash
         if self.environment is not None:
             identity += (environment_key(self.environment),)
@@ -136,7 +139,8 @@ def marks_in_force(entries: Iterable[MarkEntry], topics: Topics, now_ms: int) ->
 
     Only the marks in `topics` are returned. None stands for all topics.
     """
-    # A mark may be in force in both stores. Its later version then overwrites the earlier one here.
+    # An entry has no mark if that was removed. If both stores have a mark of the same name, sorting by version lets the
+    # later one overwrite the earlier one in the dictionary.
     oldest_first = sorted(entries, key=lambda entry: entry.version)
     marks = {entry.name: entry.mark for entry in oldest_first if entry.mark and not entry.mark.has_expired(now_ms)}
     return [mark for mark in marks.values() if topics is None or stored_name(mark.scope.topic) in topics]

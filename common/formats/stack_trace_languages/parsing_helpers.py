@@ -98,7 +98,11 @@ def with_causes_below(lines: list[str], frame_in: Callable[[str], Frame | None],
 
 
 def _last_real_cause(outermost: Raised, causes: list[Raised], stacks_of_causes: list[list[Frame]]) -> Raised:
-    """Follow the causes of an exception to the last one that is a real exception, which may be `outermost` itself."""
+    """Follow the causes of an exception to the last one that is a real exception, which may be `outermost` itself.
+
+    `causes` goes from the outside inwards, and `stacks_of_causes` has the frames of each. A cause is real if it has a
+    type, and either has frames or is named like an exception.
+    """
     root = outermost
     for cause, stack in zip(causes, stacks_of_causes, strict=True):
         # Runtimes print the cancelled work as the cause of a timeout, but the timeout is the real error.

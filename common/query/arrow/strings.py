@@ -49,10 +49,11 @@ def without_colours(values: pa.Array) -> pa.Array:
 
 
 def shapes(values: pa.Array) -> pa.Array:
-    """Vectorised `shape_of`."""
+    """Return the shape of each value, as `shape_of` does for a single one: `/orders/17` becomes `/orders/*`."""
     values = pc.utf8_slice_codeunits(values, 0, SHAPE_CHARACTERS)
     for expression, replacement in RULES:
-        distinct = values.dictionary_encode()  # each rule makes more of them equal
+        # Apply the rule only once to each distinct value. Each rule makes more values equal, so encode them anew.
+        distinct = values.dictionary_encode()
         values = pc.replace_substring_regex(distinct.dictionary, expression, replacement).take(distinct.indices)
     return values
 

@@ -52,7 +52,8 @@ def _by_column(lines: pa.Array) -> pa.Array:
 
 
 def _unwrap_by_regex(wrapper: PlainWrapper, lines: pa.Array) -> pa.Array:
-    """The message inside each line; null if it has no such wrapper."""
+    """Extract the message from each line that has this wrapper, such as plain JSON. The other lines give null."""
+    # Keep the lines that match `wrapper.line` but not `wrapper.unless`. Then `wrapper.text` captures their message.
     plain = pc.if_else(pc.match_substring_regex(lines, wrapper.line), lines, None)
     plain = pc.if_else(pc.match_substring_regex(plain, wrapper.unless), None, plain)
     return pc.struct_field(pc.extract_regex(plain, wrapper.text), 0)

@@ -27,7 +27,11 @@ class Spread(Accumulator):
             self._merge_state(other.count, other.origin, other.mean, other.squares)
 
     def _merge_state(self, count: int, origin: float, mean: float, squares: float) -> None:
-        """Merge the state of `count` further numbers into this one, by the formula of Chan, Golub and LeVeque."""
+        """Merge the state of `count` further numbers into this one, by the formula of Chan, Golub and LeVeque.
+
+        `origin` is one of those numbers, and `mean` is their mean relative to it, which avoids rounding a large mean.
+        `squares` is the sum of their squared distances from the mean.
+        """
         if not self.count:
             self.count, self.origin, self.mean, self.squares = count, origin, mean, squares
             return

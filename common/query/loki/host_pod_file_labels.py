@@ -84,7 +84,11 @@ def value(name: str, origin: Origin, own: str, values: Mapping[Subject, str]) ->
 
 
 def _collector_label_value(name: str, origin: Origin, own: str, values: Mapping[Subject, str]) -> str:
-    """Choose between a record's `own` field and the collector's value, for a label that the collector can supply."""
+    """Choose between a record's `own` field and the collector's value, for a label that the collector can supply.
+
+    `origin` says how the label ranks the two. `values` has the record's stored fields and built-in values. The result
+    is "" if the label is absent.
+    """
     if origin is Origin.HIDING:  # The own field is hidden wherever the collector has a value.
         return "" if _collected(name, values) else own
 

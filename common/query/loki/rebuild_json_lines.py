@@ -210,7 +210,7 @@ def _object_template(members: Sequence[tuple[list[str], ValuePlaceholder]]) -> I
 
     The paths ["a", "x"], ["a", "y"] and ["b"] give the pieces of `{"a":{"x":_,"y":_},"b":_}`.
     """
-    separator = "{"
+    separator = "{"  # It precedes the next key: the opening brace at first, and then a comma.
 
     # Adjacent paths with the same first key form one nested object.
     for (key, is_nested), group in itertools.groupby(members, lambda member: (member[0][0], len(member[0]) > 1)):

@@ -156,6 +156,8 @@ def _style_and_zone(value: str) -> tuple[str, str]:
 def _format_time(style: str, zone: str, time_ns: int) -> str:
     """Format a time as a record's id preserves it, in a style and a zone, with six decimals and no zone suffix."""
     seconds, ns = divmod(time_ns, 1_000_000_000)
+    # An id keeps a time only in ticks of 1/TICKS of a millisecond. These two tables have the first three decimals for
+    # each millisecond, and the next three for each tick.
     ms_digits, us_digits = _fractions()
     tick = ns % 1_000_000 * TICKS // 1_000_000
     return f"{_whole_seconds(style, zone, seconds)}{ms_digits[ns // 1_000_000]}{us_digits[tick]}"

@@ -317,7 +317,9 @@ def _sources_of_holes(
 ) -> tuple[list[HoleSource], int]:
     """Return where the value for each hole of a line is stored, and how many of the values are in the remainder.
 
-    `members` has the JSON member whose value each hole is, or None if the line is not JSON.
+    A *hole* is a place in the line's layout that each record fills with its own value. The *remainder* stores, in
+    order, the values that neither a field nor the text has. A Clock is a hole for the record's time, and may keep its
+    last digits there. `members` has the JSON member whose value each hole is, or None if the line is not JSON.
     """
     sources = []
     remainders = 0

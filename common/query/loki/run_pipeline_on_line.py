@@ -102,6 +102,7 @@ class LabelledLine:
     # Filters
 
     def _passes_line_filter(self, line_filter: LineFilter) -> bool:
+        """Check whether the line contains one of the filter's texts or expressions, or none if it is negated."""
         is_found = any(
             compiled(expression).search(self.text) for expression in filters_to_conditions.line_expressions(line_filter)
         )
@@ -258,7 +259,10 @@ class LabelledLine:
         return self.text if placeholder.label is None else self.value(placeholder.label)
 
     def _selected_labels(self, choices: tuple[str | LabelMatcher, ...]) -> set[str]:
-        """The labels that `drop` or `keep` names, by themselves or with a value that they have."""
+        """Return the labels of this line that the arguments of a `drop` or `keep` stage select.
+
+        In `| drop host, level="debug"`, `host` is always selected, and `level` only if it has that value.
+        """
         chosen = set()
         for choice, label in zip(choices, names_in(choices), strict=True):
             self.check_time()

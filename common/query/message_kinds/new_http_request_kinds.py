@@ -116,7 +116,12 @@ class NewRequests:
                 yield stand_in, MessageKind(classify_record.exact(_shown_request(template, unseen).kind), forms)
 
     def _judge_flood(self, stand_in: GroupForm, unseen: list[GroupForm], status: str, began_ms: int) -> bool:
-        """Record `stand_in` as the key to remember for the `unseen` requests of a flood. Return whether it is new."""
+        """Return whether a *flood*, the many paths that a scanner requests with one status, is new.
+
+        `unseen` has the keys of its unknown requests. They would fill the rule's memory, so this notes in `_stand_ins`
+        that the single key `stand_in` is to be remembered in their place. The flood is new unless that key was already
+        known at `began_ms`.
+        """
         self._stand_ins |= {key: [stand_in] for key in unseen}
         self._known.recognise(stand_in)
         if self._known.has(stand_in, began_ms):
@@ -128,9 +133,10 @@ class NewRequests:
         return True
 
     def _judge_template(self, members: list[GroupForm], unseen: list[GroupForm], began_ms: int) -> bool:
-        """Return whether a template is new, which it is if none of its `members` is known.
+        """Return whether a template of paths is new, which it is if none of its `members` was known at `began_ms`.
 
-        If enough are known to recognise further paths, they are recorded as the keys to remember for the `unseen` ones.
+        TEMPLATE_FORMS known members are enough to recognise further paths. If there are that many, this notes in
+        `_stand_ins` that they are to be remembered in place of the `unseen` members, which saves memory.
         """
         known = [key for key in members if self._known.has(key, began_ms)]
         if len(known) >= TEMPLATE_FORMS:

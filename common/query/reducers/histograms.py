@@ -53,8 +53,8 @@ class Histogram:
 
     def _cells_per_bin(self) -> int:
         """Return the first width among 1, 2, 5, 10, 20 and so on, in cells, that needs at most `bins` bins."""
-        # Bins need not be narrower than the last decimal that the numbers use. So skip the widths below that decimal,
-        # or below 1 if all numbers are whole.
+        # Bins need not be narrower than the last decimal that the numbers use. A cell is 10**exponent wide, so this
+        # power of ten is the number of cells in a width of 1. Reduce it until it divides the index of every cell.
         power = max(0, -self.exponent)
         while any(cell % 10**power for cell in self.cells):
             power -= 1

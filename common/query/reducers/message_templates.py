@@ -102,7 +102,11 @@ def merged(
 
 
 def _varying_places(words_of_forms: list[list[str]], places: Iterable[int], fewest: int) -> dict[int, _Variation]:
-    """Return those of `places` (indexes of words) at which some forms differ, and how much each of them varies."""
+    """Return those of `places` (indexes of words) at which some forms differ, and how much each of them varies.
+
+    `words_of_forms` has the words of each form. A place counts as variable data, such as a name, only if at least
+    `fewest` different words occur there.
+    """
     varying = {}
     for place in places:
         different_words = {words[place] for words in words_of_forms}

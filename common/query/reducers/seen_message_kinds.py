@@ -169,6 +169,7 @@ class KnownKinds:
         """Drop the least recently seen forms until only KEPT_SHARE of the memory is used."""
         excess = len(self.last_ms) - int(KEPT_SHARE * MOST_FORMS)
         oldest = heapq.nsmallest(excess, self.last_ms, key=self.last_ms.__getitem__)
+        # `lost_ms` is the time up to which forms may have been forgotten.
         newest_dropped_ms = self.last_ms[oldest[-1]]
         self.lost_ms = max(self.lost_ms, newest_dropped_ms)
         self._drop(oldest)

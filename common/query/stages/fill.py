@@ -66,7 +66,10 @@ class Fill(TableStage, frozen=True):
 def _missing_pairs(
     group_of_row: Column, start_of_row: Column, group_count: int, starts: Column
 ) -> tuple[Column, Column]:
-    """Find the pairs of a group and a time step that no row has. Return their group numbers and step starts."""
+    """Find the pairs of a group and a time step that no row has. Return their group numbers and step starts.
+
+    The first two columns have each row's group number and the start of its step. `starts` has the starts of all steps.
+    """
     # Number each pair as group * number of steps + step. Integer division and its remainder reverse that.
     step_count = len(starts)
     step_of_row = pc.index_in(start_of_row.combine_chunks(), starts)
@@ -103,6 +106,7 @@ def _times_to_cover(present: Column, timeframe: Timeframe) -> list[int]:
     """Return the times that the steps must include: the first and last of the rows, and the bounds of the query."""
     extremes = pc.min_max(present).as_py()
     times_ms = [int(time_ms) for time_ms in extremes.values() if time_ms is not None]
+    # `to_ms` is exclusive, hence the `- 1`. A query without a start is filled up to its end only if it has rows.
     if timeframe.from_ms is not None:
         until_ms = timeframe.now_ms if timeframe.to_ms is None else timeframe.to_ms - 1
         if timeframe.from_ms <= until_ms:

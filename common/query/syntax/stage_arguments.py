@@ -567,7 +567,7 @@ def _comparison(column: str, relation: Any, number: str) -> Condition:
 
 
 def _with_subject(column: str, condition: Condition) -> Condition:
-    """The same condition with a column as the subject of its terms."""
+    """Return a copy of a condition in which every term tests `column`, instead of what it tested before."""
     match condition:
         case And(operands) | Or(operands):
             return type(condition)(tuple(_with_subject(column, operand) for operand in operands))

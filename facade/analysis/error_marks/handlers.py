@@ -110,7 +110,7 @@ class _MarkEntries:
 
     def in_force(self, topics: Topics) -> dict[str, StoredMark]:
         """Return the marks that are in force in some topics, by id."""
-        entries = (entry for of_store in self._entries.values() for entry in of_store.values())
+        entries = (entry for store_entries in self._entries.values() for entry in store_entries.values())
         return {mark.id: mark for mark in marks_in_force(entries, topics, ids.now_ms())}
 
     def replace(self, mark_id: str, mark: StoredMark | None) -> None:

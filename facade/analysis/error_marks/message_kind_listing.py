@@ -57,6 +57,7 @@ class MarkedSearch(PatternSearch):
     def answer(self, question: PatternQuestion) -> PatternList:
         """List the kinds as usual, and add the number of rows that marks hide."""
         listing = super().answer(question)
+        # `_listed` has the lines of this list, and `_left_out` the rest. Which of them are hidden depends on the list.
         hidden_rows = self._rows_of(self._listed if self._lists_hidden else self._left_out)
         return replace(listing, hidden=len(dict(hidden_rows)))
 
@@ -222,6 +223,7 @@ class MarkedSearch(PatternSearch):
             marks = map(self._verdicts.mark_of, self._left_out.get(key, ()))
             return key not in self._listed and any(mark and mark.kind_hash == kind_hash for mark in marks)
 
+        # In the list of hidden errors, all other kinds are excepted. The rule above concerns only the open list.
         others = (
             key for key in self._other_keys(template, keys) if self._lists_hidden or not is_hidden_by_same_template(key)
         )
@@ -269,7 +271,7 @@ def _tally_of(occurrences: Iterable[Occurrences]) -> PatternTally:
     """
     tally = PatternTally()
     for lines in occurrences:
-        level = LEVELS.index(lines.level) if lines.level in LEVELS else -1
+        level = LEVELS.index(lines.level) if lines.level in LEVELS else -1  # -1, for no level, ranks lowest.
         tally.add(PatternTally(lines.messages, level, lines.first_ms, lines.last_id))
         tally.trend[lines.first_ms] += lines.messages
     return tally

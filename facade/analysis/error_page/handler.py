@@ -134,6 +134,7 @@ def _read_lines(
     """
     errors_query = selection.query(only_errors=True)
     all_levels_query = selection.query(only_errors=False)
+    # The opened message is of this kind, but below the level of an error.
     is_lower_level = (
         chosen is not None and not reader.matches(errors_query, chosen) and reader.matches(all_levels_query, chosen)
     )

@@ -85,7 +85,8 @@ def _occurrence(occurrence: Occurrence) -> Iterator[str]:
     # The fields may be held as raw JSON bytes. Encoding and decoding them gives a plain dictionary.
     fields = json.decode(json.encode(message.fields or {}))
 
-    # Leave out Threefold's internal fields (HIDDEN and NOTES), and the fields whose content is already shown.
+    # Leave out Threefold's internal fields (HIDDEN and NOTES), and those whose content is already shown: the stack
+    # trace, and the exceptions and breadcrumbs of a Sentry event, which is recognised by its fingerprint.
     shown = (sentry_fields.EXCEPTION, sentry_fields.BREADCRUMBS) if sentry_fields.FINGERPRINT in fields else ()
     lines = [
         f"{_one_line(name)} = {_one_line(value if isinstance(value, str) else json.encode(value).decode())}"
@@ -179,6 +180,7 @@ def _bullets(items: Iterable[str]) -> str:
 def _code(text: str) -> str:
     """Put a text into a code span. It stays on one line, because a blank line or a heading would end the span."""
     text = _visible(text).replace("\n", "\\n") or " "
+    # In Markdown, the delimiter must be longer than any run of backticks inside, and must not touch a backtick.
     delimiter = "`" * (_longest_backticks(text) + 1)
     padding = " " if "`" in text else ""
     return f"{delimiter}{padding}{text}{padding}{delimiter}"

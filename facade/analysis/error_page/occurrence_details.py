@@ -44,18 +44,21 @@ def read_occurrence(
 
     Returns None if the matches were removed after they had been counted.
     """
+    # Find the message and its neighbours. Both `older` and `newer` begin with the nearest one.
     if chosen:
         message = chosen
         older = reader.messages(query, span._replace(before=message.id), 1, newest_first=True)
         newer = reader.messages(query, span._replace(after=message.id), RECORDS_PER_OCCURRENCE)
     elif newest := reader.messages(query, span, RECORDS_PER_OCCURRENCE + 1, newest_first=True):
+        # One failure may leave several records: a Sentry event, and then log lines. Prefer the event.
         index = _index_of_event(newest[:RECORDS_PER_OCCURRENCE])
         message, *older = newest[index:]
         newer = newest[:index][::-1]
     else:
         return None
     fields = fields_of(message.fields)
-    # The newest occurrence may be an event that is followed by the lines that have logged it.
+    # The message is the newest occurrence if the rule above would choose it too. In a list with the newest first, its
+    # own index is `len(newer)`. If `newer` is full, further records may follow, so it is not the newest.
     is_newest = len(newer) < RECORDS_PER_OCCURRENCE and _index_of_event([*reversed(newer), message]) == len(newer)
     return message, Occurrence(
         message=reader.bodies([message])[0],
@@ -76,7 +79,7 @@ def read_related(reader: PageReader, message: Message, values: RecordValues, *, 
         reader = reader.in_all_topics()  # The other services of a request may log to other topics than the error's.
         query = value_term(TRACE, values.trace)
         window = IdBounds.of_times(time_ms - TRACE_MS, time_ms + TRACE_MS)
-        limit = TRACE_LINES
+        limit = TRACE_LINES  # Each read asks for one line more, to learn whether there are more.
         later = reader.messages(query, window._replace(after=message.id), limit + 1)
     else:
         query = _source_query(message, values, has_topics=has_topics)
@@ -121,7 +124,8 @@ def title_of(message: Message, kind: str) -> str:
 def _index_of_event(newest: list[Message]) -> int:
     """Return the index of the Sentry event that has just preceded the newest message, or else 0.
 
-    A program that sends an exception often logs it a moment later. Only the event has its variables and breadcrumbs.
+    `newest` has the latest messages, the newest first, so 0 selects that one. A program that sends an exception often
+    logs it a moment later. Only the event has its variables and breadcrumbs.
     """
     earliest_ms = ids.time_ms(newest[0].id) - SAME_OCCURRENCE_MS
     for index, message in enumerate(newest):
@@ -144,6 +148,7 @@ def _stack_in(text: str, fields: Mapping[str, FieldValue]) -> StackTraceBody | N
 
 def _values_of(text: str, fields: Mapping[str, FieldValue]) -> RecordValues:
     """Find a message's service, host, environment and so on, whichever fields hold them. A missing one is None."""
+    # `source_of` returns {field: value} for the one field that gives the value, or {} if none does.
     return RecordValues(
         service=next(iter(source_of(Builtin.SERVICE, text, fields).values()), None),
         host=next(iter(source_of(Builtin.HOST, text, fields).values()), None),

@@ -40,6 +40,7 @@ def event_stack_of(fields: Mapping[str, object]) -> StackTraceBody | None:
     language = LANGUAGE_OF_PLATFORM.get(str(fields.get(names.PLATFORM)), "")
     trace = str(fields.get(names.STACKTRACE, ""))
     chain = chain_of(exceptions, language)
+    # Compare by identity, because two exceptions may have equal contents.
     in_chain = set(map(id, chain))
     others = [exception for exception in exceptions if id(exception) not in in_chain]
     # A Go panic is shown as one exception, with the message from the first line of the printed trace.

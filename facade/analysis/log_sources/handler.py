@@ -323,11 +323,16 @@ class SourceSurvey:
         return service_remedy(source, {other.service for other in siblings}) or self._site_remedy(key, source)
 
     def _site_remedy(self, key: _SourceKey, source: SourceSample) -> Remedy | None:
-        """The remedy for a website's log. Of daily files, only the newest gets it, because its pattern covers all."""
+        """Return the advice to name a website's log after its site, or None if it does not apply.
+
+        `key.value` is the path of the log. If the site writes one file a day, only the newest file gets the advice,
+        because its pattern covers them all.
+        """
         if not site_of(key.value):
             return None
         files = [other for other in self._counts if daily_pattern(other.value) == daily_pattern(key.value)]
-        if key != max(files, key=lambda other: (self._counts[other].newest_ms, other)):
+        newest_file = max(files, key=lambda other: (self._counts[other].newest_ms, other))
+        if key != newest_file:
             return None
         return site_remedy(source, [other.value for other in self._counts if other.service == key.service])
 

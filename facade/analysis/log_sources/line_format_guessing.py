@@ -95,6 +95,7 @@ def time_near_start(text: str) -> re.Match[str] | None:
     """Find a date and time among the first words of a record. The match's positions refer to `first_line_of(text)`."""
     line = first_line_of(text)[:PREFIX_CHARACTERS]
     words = islice(_WORD.finditer(line), WORDS_BEFORE_TIME + 1)
+    # Try each word as the start of a time, and return the first match.
     return next(filter(None, (_TIME.match(line, word.start()) for word in words)), None)
 
 

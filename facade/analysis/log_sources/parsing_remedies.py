@@ -233,6 +233,7 @@ class RemedyFinder:
         # If `start` matched no line in another of the service's files, all its lines would become one record.
         candidate = CompiledFormat(name, description)
         if all(starts_all(candidate, first_lines(sample) or sample) for sample in record_starts.siblings):
+            # This records the table, and returns a further sentence of advice, or "".
             advice += self._propose(record_starts, name, description)
         else:
             self._tables[name] = description
@@ -266,6 +267,7 @@ class RemedyFinder:
         if description.time:
             advice += " Check the order of day, month and year in `time`."
         name = self._name_for(source.service, description)
+        # This records the table, and returns a further sentence of advice, or "".
         advice += self._propose(source, name, description)
         return _problem_remedy("time", advice, example, name), name
 

@@ -95,6 +95,7 @@ def are_joined_by(formats: FormatChoice, lines: Sequence[SampledLine], fragment_
             checkpoint()
             entry_count += len(joiner.add(text))
     entry_count += len(joiner.flush())
+    # Each sampled record that was joined to the one above it leaves one entry fewer.
     joined_count = len(lines) - entry_count
     return joined_count >= MAJORITY * fragment_count
 

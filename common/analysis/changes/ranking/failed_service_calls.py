@@ -72,7 +72,11 @@ def failed_calls(findings: Sequence[Deviation], texts: Mapping[Deviation, str]) 
 
 
 def _services_quoted_in(text: str, lines: Mapping[Deviation, str]) -> set[str]:
-    """Return the services with a line that is part of `text`, which has therefore passed on their error."""
+    """Return the services whose error is quoted in `text`, which suggests that its writer has only passed it on.
+
+    `lines` has an example line of each finding. A line counts as quoted if it is a proper part of `text`, and has at
+    least QUOTED_CHARACTERS characters, because a shorter one may be there by chance.
+    """
     services = set()
     for finding, line in lines.items():
         is_quoted = QUOTED_CHARACTERS <= len(line) < len(text) and line in text
@@ -88,17 +92,17 @@ def _services_named_in(text: str, writer: str, services: set[str]) -> set[str]:
     `shop-stock-1`. A data store may also be named by one of its _ALIASES.
     """
     words = _words(text)
-    shared = _words(writer)
+    writer_words = _words(writer)
 
     # Treat an alias as the store's name: "5432" or "database" also means "postgres".
-    is_writer_a_store = not shared.isdisjoint(_ALIASES)
+    is_writer_a_store = not writer_words.isdisjoint(_ALIASES)
     if not is_writer_a_store:
         words |= {store for store, aliases in _ALIASES.items() if aliases & words}
 
     named = set()
     for service in services:
         # All distinctive words of the name must occur. Generic ones, such as "api", count only if it has no others.
-        name_words = {word for word in _words(service) - shared if word.isalpha()}
+        name_words = {word for word in _words(service) - writer_words if word.isalpha()}
         required_words = (name_words - _GENERIC_WORDS) or name_words
         if required_words and required_words.issubset(words):
             named.add(service)

@@ -158,8 +158,7 @@ def _accompanies_notice(finding: Deviation, service: ServiceSeries, timeline: Ti
         if kind is finding.series or other.lines != steps.lines:
             continue
         pairs = zip(steps.firsts_ms, other.firsts_ms, strict=True)
-        if all(0 <= line_ms - notice_ms <= SECOND_MS for line_ms, notice_ms in pairs) and _is_notice_or_deprecation(
-            kind
-        ):
+        always_follows = all(0 <= line_ms - notice_ms <= SECOND_MS for line_ms, notice_ms in pairs)
+        if always_follows and _is_notice_or_deprecation(kind):
             return True
     return False

@@ -38,6 +38,7 @@ def attach_rare_lines(rows: Sequence[Deviation], kinds: Sequence[LineSeries], ti
         # deployment, is compared only with other actions, and not with every seldom visited page.
         rivals = actions if rare_lines.is_action(line.series) else kinds
 
+        # A rival is similarly rare if it has lines in at most twice as many steps, or is rare by any standard.
         most_steps = max(2 * step_counts[line.series], rare_lines.MAX_RARE_STEPS)
         similarly_rare = (kind for kind in paced(rivals) if step_counts[kind] <= most_steps)
         moments = _other_moments(similarly_rare, line.began_ms)
@@ -63,7 +64,11 @@ def _other_moments(kinds: Iterable[LineSeries], excluded_ms: int) -> int:
 
 
 def _attach_to_first_close_row(line: Deviation, rows: Sequence[Deviation], *, rate_per_ms: float) -> None:
-    """Add a rare line to the first row that follows it too closely for chance, given the rate of such lines."""
+    """Append a rare line to `preceded_by` of the first row that follows it too closely for chance.
+
+    `rate_per_ms` is how often similarly rare lines occur. If that row already has MAX_PER_ROW lines, the line is
+    dropped, and is not offered to later rows.
+    """
     for row in rows:
         distance_ms = max(abs(row.began_ms - line.began_ms), rare_lines.MIN_LEAD_MS)
         chance = rate_per_ms * distance_ms  # that some such line lies this close to the row by accident

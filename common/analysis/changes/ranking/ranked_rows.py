@@ -142,6 +142,7 @@ def _demote_noise(
         else:
             is_usual = internet_noise.is_refusal(finding.series)
 
+        # A PostgreSQL error may be spread over many statements, so judge a copy that has the lines of them all.
         judged = finding
         if finding in postgresql_lines:
             is_usual = is_usual or postgresql_lines[finding] == 0
@@ -243,6 +244,7 @@ def _group_into_rows(findings: Sequence[Deviation], step_ms: int, paced: Paced) 
     grouped = rows.group_in_order(findings, step_ms, paced)
     falls = [row for row in grouped if row.is_fall and not row.is_missed_run]
     absorbed = set[Deviation]()
+    # Counting from 1 makes `next_index` the index of the fall after `row`.
     for next_index, row in enumerate(paced(falls[: rows.COMPARED_ROWS]), 1):
         if row in absorbed:
             continue
@@ -254,6 +256,7 @@ def _group_into_rows(findings: Sequence[Deviation], step_ms: int, paced: Paced) 
             for fall in overlapping
             if abs(fall.began_ms - row.began_ms) <= 2 * step_ms + fall.uncertainty_ms + row.uncertainty_ms
         }
+        # Too few services fell together for a general drop, so merge only the falls of this row's service.
         if len(services) < LULL_SERVICES:
             services = {row.series.service}
         merged_falls = [fall for fall in overlapping if fall.series.service in services]

@@ -40,7 +40,10 @@ class TraceSection:
         (self.tail if self.frames else self.head).append(line)
 
     def add_frame(self, frame: StackFrame) -> None:
-        """Append a frame. Any lines between it and the previous frame keep their place, as a frame with only a text."""
+        """Append a frame, after any lines that have been read since the previous frame.
+
+        Those lines wait in `tail`. They keep their place as a *remark*, which is a frame that has only a text.
+        """
         if any(map(str.strip, self.tail)):
             self.frames.append(remark("\n".join(self.tail)))
         self.tail = []

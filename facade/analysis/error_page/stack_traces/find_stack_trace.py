@@ -52,7 +52,8 @@ def stack_of(text: str, fields: Mapping[str, object]) -> StackTraceBody | None:
     sections: list[TraceSection] = []
     for trace in reversed(traces):
         printed = {(section.type, section.message) for section in sections[:1]}
-        sections[:0] = [section for section in trace.sections if (section.type, section.message) not in printed]
+        causes = [section for section in trace.sections if (section.type, section.message) not in printed]
+        sections = causes + sections
 
     # The root cause by which the message was classified may be known even without a trace, from a line such as
     # `KeyError: 7`.
@@ -86,6 +87,7 @@ def _trace_among(values: dict[str, str]) -> _Trace | None:
     has no type, the exception that separate fields such as `err.type` and `err.message` *declare* fills the gap.
     """
     trace = _printed_trace(values)
+    # The sections begin with the root cause, so the last one is the outermost exception.
     if trace and trace.sections[-1].type:
         return trace
     declared = from_fields.declared_in(values)

@@ -164,6 +164,8 @@ def _name_causes(sections: list[TraceSection], language: str, before_cause: re.P
 
     `before_cause` matches that prefix. A section's `head` is its lines above the frames. The first section is parsed by
     the rules of `language`, because a logger's own text may precede its exception.
+
+    If the text begins with a cause, the first section is empty, and is removed from `sections`.
     """
     first, *causes = sections
     if first.frames:
@@ -297,7 +299,8 @@ def _go(lines: list[str]) -> list[TraceSection]:
         root.message = "\n".join(root.head).strip()
     # The frames above the call of `panic` have only recovered from it. They would hide the place that has failed.
     panics = [index for index, frame in enumerate(root.frames) if frame.function in ("panic", "runtime.gopanic")]
-    for index in range(panics[-1] + 1 if panics else 0):
+    frames_up_to_panic = panics[-1] + 1 if panics else 0
+    for index in range(frames_up_to_panic):
         root.frames[index] = replace(root.frames[index], in_app=False)
 
     # Each further panic is printed as an indented "panic: " line below the first one, without frames of its own.
@@ -340,6 +343,7 @@ def _ruby(lines: list[str]) -> list[TraceSection]:
         else:
             section.add_line(line)
     for section in sections:
+        # The message ends at a blank line, or at one that has only a tag in brackets.
         section.name(section.read_as("ruby"), until=r"^\s*$|^\[[^\]]*\]\s*$")
         # A built-in method has no source, so it is printed with the place of its caller, and is not the application's
         # code. A `block in pay` may share its caller's place too, but is the application's.
@@ -393,6 +397,7 @@ def _php(lines: list[str]) -> list[TraceSection]:
         else:
             section.add_frame(remark(line))
     for section in sections:
+        # An empty `until` matches every line, so the message is only its first line.
         section.name(section.read_as("php"), until="")
         if not section.frames:
             _start_php_frames(section)
@@ -454,7 +459,8 @@ def _rust(lines: list[str]) -> list[TraceSection]:
     caused_by_index = section.head.index("Caused by:")
     outermost = LANGUAGES["rust"].read([line[:LINE_CHARACTERS] for line in section.head[:caused_by_index]]).message
     causes = [line[cause.end() :] for line in section.head[caused_by_index:] if (cause := _RUST_CAUSE.match(line))]
-    return [section, *(TraceSection(section.type, message) for message in reversed([outermost, *causes][:-1]))]
+    messages_without_root = [outermost, *causes][:-1]
+    return [section, *(TraceSection(section.type, message) for message in reversed(messages_without_root))]
 
 
 _ELIXIR_FRAME = lazy_regex(
