@@ -347,6 +347,7 @@ class Scheduler:
         due_s = clock() + at_most_s
 
         def check_if_idle(switches_a_turn_ago: int | None, idle_turns: int) -> None:
+            """Count the loop's consecutive turns without a greenlet switch. After enough, or when due, call back."""
             idle_turns = idle_turns + 1 if switches_a_turn_ago == self._switches else 0
             if idle_turns == turns or clock() >= due_s:
                 callback()

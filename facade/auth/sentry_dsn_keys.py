@@ -78,13 +78,14 @@ class DsnKeys:
         return any(key.allows_origin(origin) for key in self._by_project.get(project, ()))
 
     def quota(self, key: DsnKey) -> KeyQuota:
-        """Return the state of a key's rate limit at this facade."""
+        """Return the budgets that limit a key's rate at this facade. They are created when the key is first used."""
         if key.sha256 not in self._quotas:
             self._quotas[key.sha256] = KeyQuota(key, self._clock)
         return self._quotas[key.sha256]
 
     def _index(self, entries: Collection[DsnKeyEntry]) -> None:
         """Rebuild the lookup tables after the entries have changed."""
+        # A key may have both an addition and a revocation. The later item wins in the dict, so the key is revoked.
         revocations_last = sorted(entries, key=lambda entry: entry.is_revoked)
         self._latest = {entry.key.sha256: entry for entry in revocations_last}
         self._by_project = defaultdict(list)

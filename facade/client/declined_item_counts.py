@@ -68,7 +68,7 @@ class _DailyTotals:
         self.day = day
         self.is_saved = False
         self._topic = topic
-        self._name = secrets.token_hex(8)
+        self._name = secrets.token_hex(8)  # It is random, so that each process stores its totals separately.
         self._rows: dict[ItemKey, DeclinedRow] = {}
         self._bytes = 0
         self._last_entry: DeclinedEntry | None = None

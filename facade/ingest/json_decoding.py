@@ -56,6 +56,7 @@ _SKIPPED_DEPTH = 8
 def _balanced(depth: int) -> bytes:
     """Build an expression for a run of JSON in which all strings and brackets are closed, and nest `depth` deep."""
     container = rb"|[\[{]%b[\]}]" % _balanced(depth - 1) if depth else b""
+    # Repeat any of: characters other than quotes and brackets, a whole string, or a whole container.
     return rb'(?>(?:[^"\[\]{}]++|"(?>[^"\\]*(?:\\.[^"\\]*)*)"%b)*)' % container
 
 
@@ -520,7 +521,10 @@ def _split(raw: Raw, brackets: bytes) -> Iterator[tuple[int, int]]:
 
 
 def _next_nested_token(raw: Raw, position: int) -> re.Match[bytes] | None:
-    """Skip whole small values first, because a step for each bracket would take seconds for a million of them."""
+    """Find the next token from `position` on inside a nested value, or return None.
+
+    Whole small values are skipped first, because a step for each bracket would take seconds for a million of them.
+    """
     skipped = _BALANCED.match(raw, position, position + _SKIPPED_BYTES)
     return _NESTED_TOKEN.search(raw, skipped.end() if skipped else position)
 

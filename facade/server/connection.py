@@ -152,7 +152,7 @@ class Connection(asyncio.BufferedProtocol):
             self._send(b"HTTP/1.1 100 Continue\r\n\r\n")
 
     def _update_reading(self) -> None:
-        """Pause reading while more than AHEAD requests are queued, and resume it otherwise."""
+        """Pause reading while more than MAX_PIPELINED requests are queued, and resume it otherwise."""
         if self._transport.is_closing():
             return
         if len(self.requests) <= MAX_PIPELINED:

@@ -76,6 +76,7 @@ def _keys_behind(summary: str, values: Mapping[str, Mapping[str, str]]) -> list[
 
 def _has_another_warning(key: str) -> bool:
     """True if the summary covers this key, or `facade.status.topics` does."""
+    # A key is a heading and a name, such as "[notify.ops] url". The fields of UNDECLARED are a topic's settings.
     _heading, _, name = key.partition(" ")
     if name == "kind" or name in UNDECLARED.__struct_fields__:
         return True

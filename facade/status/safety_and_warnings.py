@@ -474,6 +474,6 @@ def _visible_members(view: ClusterStatus) -> Mapping[str, MemberStatus]:
 
 
 def _safety_changes(before: ClusterStatus, after: ClusterStatus) -> Iterator[Change]:
-    """A change of the cluster's safety, or of the reason for it."""
+    """Yield (kind, subject, text) if the cluster's safety has changed, or the reason for it. The subject is empty."""
     if (before.safe, before.reason) != (after.safe, after.reason):
         yield "safe" if after.safe else "not-safe", "", after.reason

@@ -78,6 +78,7 @@ class EnvelopeReceipt:
             else:
                 self._decline(item)
 
+        # If the rate limits have left nothing to store, refuse the whole request with the first of their errors.
         stores_something = self.event or self._logs or self._check_ins
         if self._refusals and not stores_something:
             raise next(iter(self._refusals.values()))
@@ -100,6 +101,7 @@ class EnvelopeReceipt:
         return ",".join(limits)
 
     def _add_event(self, item: EnvelopeItem, envelope_id: str) -> None:
+        """Charge the event to the sender's rate limit, and decode it. `envelope_id` is its id in the headers, or ""."""
         if self.event:
             raise RequestError("an envelope may have only one event; send each event in an envelope of its own")
         if not self._sender.take(1):
@@ -107,6 +109,7 @@ class EnvelopeReceipt:
         self.event = event_draft(decode_payload(item.payload, "the event"), envelope_id)
 
     def _add_logs(self, item: EnvelopeItem) -> None:
+        """Keep the logs of an item, still undecoded, if the sender's rate limit allows all of them."""
         logs = split_logs(item.payload)
         if logs and self._take(len(logs), DataCategory.LOG):
             self._logs += logs

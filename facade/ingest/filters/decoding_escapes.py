@@ -46,6 +46,7 @@ def _decode_hex(digits: str) -> str:
 
 
 def _decode_backslash(escape: Match[str]) -> str:
+    r"""Return the text that a matched escape stands for, such as `\u00e9`, `\x41` or `\n`."""
     letter = escape[0][1]
     if letter == "u":
         return str(json.loads(f'"{escape[0]}"'))

@@ -152,7 +152,10 @@ def _normalise(line: str) -> bytes:
 
 
 def _normalise_id(match: re.Match[bytes]) -> bytes:
-    """An id keeps its hyphens, and the class of its first character, which decides whether it may be a name."""
+    """Replace the characters of a matched hexadecimal id with ID_FILLER, so that lines with other ids look alike.
+
+    The id keeps its hyphens, and the class of its first character, which decides whether it may be a name.
+    """
     text = match[0]  # with the separator before it
     return text[:2].translate(_HEX_CASES) + text[2:].translate(_HEX_ZEROS).replace(b"0", ID_FILLER)
 

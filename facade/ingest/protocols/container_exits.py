@@ -123,7 +123,7 @@ def _shows_stop(events: list[Entry], died_position: int) -> bool:
     """Check whether the Podman events around a `died` show that the container was told to stop."""
     names = [event["PODMAN_EVENT"] for event in events]
     is_logged_by_command = "restart" in names[:died_position] or any(name in _STOPS for name in names)
-    # After a crash, only one process cleans up.
+    # After a crash, only one process cleans up. So later events from several processes show a stop.
     later_processes = {str(event.get("_PID")) for event in events[died_position + 1 :]}
     return is_logged_by_command or len(later_processes) > 1
 

@@ -288,6 +288,7 @@ def is_json_line(text: str) -> bool:
 
 
 def _absorb(first: _QueuedLine[T], later: _QueuedLine[T]) -> None:
+    """Merge a later line into the entry that begins with `first`. The later line is left empty, and marked complete."""
     first.sources += later.sources
     first.last_number = later.last_number
     later.sources = []

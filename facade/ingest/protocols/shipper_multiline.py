@@ -88,6 +88,7 @@ def _records_with_lines(item: Item, is_line: IsLine) -> list[LogRecord]:
 
 
 def _take_complete(joiner: StreamJoiner[Any]) -> Iterator[Item]:
+    """Yield each finished entry as the record of its first line, which gets the joined text if there are more lines."""
     for entry in joiner.take():
         first = entry.sources[0]
         if entry.text is not None:

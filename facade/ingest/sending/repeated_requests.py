@@ -116,7 +116,7 @@ class Repeats:
     def _start_attempt(self, attempt: Attempt, delivery: _Delivery, sample: int) -> None:
         """Add an attempt to a delivery. The delivery then counts as running, and no longer as remembered."""
         self.preparing.discard(attempt.peer)
-        if delivery in self._by_age:
+        if delivery in self._by_age:  # It is among the remembered ones.
             self._forget(delivery)
         if not delivery.attempts:
             self._running.setdefault(sample, []).append(delivery)

@@ -102,7 +102,10 @@ class RecordMaker:
         return LogRecord(text, fields, self._time_ns(draft.timestamp), key=draft.key, reading=Reading.VERBATIM)
 
     def _mask_sensitive_names(self, fields: Json) -> None:
-        """Mask the sender's data in place by its names. Messages and source lines stay, because they decide a kind."""
+        """Mask, in place, the values with sensitive names in the sender's data and in the variables of stack frames.
+
+        Messages and source lines stay, because errors are grouped by them.
+        """
         for part in fields.keys() & _DATA_PARTS:
             fields[part] = masked_by_name(fields[part], "", self.is_exempt)
         for exception in as_list(fields.get(names.EXCEPTION)):

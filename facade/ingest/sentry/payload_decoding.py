@@ -53,7 +53,10 @@ def decode_payload(raw: Raw, what: str) -> Payload:
 
 
 def refuse_unmatched_brackets(raw: Raw, what: str) -> None:
-    """Raise RequestError at once for a mass of brackets that is not valid JSON. Less is decoded leniently."""
+    """Raise RequestError if `raw` has over MANY_CONTAINERS opening brackets, and is not valid JSON.
+
+    Input with fewer brackets is left to the lenient decoder. `what` names the input in the error message.
+    """
     if len(raw) <= MANY_CONTAINERS:
         return
     data = bytes(raw)

@@ -150,7 +150,7 @@ class Translation:
         first, *later = (And(tuple(conditions)) for conditions in self._conditions)
         stages: list[RowStage] = []
         for extraction, condition in zip(self._stages, later, strict=True):
-            stages += extraction, Where(condition)
+            stages += [extraction, Where(condition)]
         return StagedQuery(first, tuple(stages))
 
     @property

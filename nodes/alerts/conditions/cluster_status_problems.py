@@ -140,6 +140,7 @@ class LastingProblems(Condition):
         """Resolve a firing group whose problem has been gone for the rule's duration."""
         if now_ms - streak.last_ms >= self.rule.status_ms:
             group.is_firing = False
+            # The notification shows from when to when the problem was seen. It has no matching messages.
             group.ending = MatchRange(0, (), min(group.since_ms, streak.last_ms), streak.last_ms + 1)
             del self._problems[group.group]
             self.must_store = True

@@ -136,7 +136,7 @@ def _any_clue() -> Any:
 
 @cache
 def _clue_set() -> Any:
-    """Tells in one pass which of the clues a text matches."""
+    """Compile an RE2 set that tells in one pass which *clues* a text matches: cheap patterns that hint at a secret."""
     clues = re2.Set.SearchSet(_options())
     for clue in _CLUES:
         clues.Add(f"(?m){clue}".encode())
@@ -145,6 +145,7 @@ def _clue_set() -> Any:
 
 
 def _options() -> Any:
+    """Return the RE2 options with which the clues are compiled."""
     options = re2.Options()
     options.encoding = re2.Options.Encoding.LATIN1  # The clues are ASCII, and this makes the automaton smaller.
     options.never_capture = True

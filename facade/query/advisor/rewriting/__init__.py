@@ -329,6 +329,7 @@ def _apply_rules(text: str, rules: Sequence[Rewrite], draft: Draft) -> str:
     for rule in rules:
         result = _compiled(rule.pattern).sub(functools.partial(_replacement, rule, draft), text)
         if result != text:
+            # Hide any quoted text that the rule has added from the later rules, and collapse repeated spaces.
             text = re.sub(" +", " ", quote_masking.hidden(result)).strip()
     return text
 
