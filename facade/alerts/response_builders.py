@@ -106,6 +106,7 @@ def alert(
         per_kind=rule.per_kind,
         regressions=rule.regressions,
         skip_ignored=rule.skip_ignored or UNSET,
+        skip_down_hosts=rule.skip_down_hosts or UNSET,
         changes=rule.changes_at or UNSET,
         tz=rule.tz or UNSET,
         ranked=rule.ranked or UNSET,

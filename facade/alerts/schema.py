@@ -61,6 +61,7 @@ class AlertRequest(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     tz: Annotated[str | None, Meta(description="With `changes`: the zone of that time; by default UTC")] = None
     ranked: Annotated[bool | None, Meta(description="With `changes`: as `ranked` of `GET /v1/changes`")] = None
     status: Annotated[Duration | None, Meta(description="Fire for each problem of the status lasting so long")] = None
+    skip_down_hosts: Annotated[bool | None, Meta(description="With `absent`: skip hosts reported as down")] = None
 
 
 class MuteRequest(Struct, frozen=True, forbid_unknown_fields=True, rename={"duration": "for"}):
@@ -183,6 +184,7 @@ class Alert(Struct, frozen=True, kw_only=True, rename={"lasting": "for"}):
     per_kind: Annotated[bool, Meta(description="With `new`: the kinds are those of `@record(kind)`")]
     regressions: Annotated[bool, Meta(description="It also reports resolved kinds that are back")]
     skip_ignored: Annotated[bool, Meta(description="Present if it does not report ignored kinds")] | UnsetType = UNSET
+    skip_down_hosts: Annotated[bool, Meta(description="Present if it skips hosts that are down")] | UnsetType = UNSET
     changes: Annotated[str, Meta(description="For a digest: the time of day at which it is due")] | UnsetType = UNSET
     tz: Annotated[str, Meta(description="For a digest: the zone of that time")] | UnsetType = UNSET
     ranked: Annotated[bool, Meta(description="Present for a digest of the ranked changes")] | UnsetType = UNSET

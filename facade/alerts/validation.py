@@ -131,7 +131,10 @@ def _message_rule(
         changes_at="" if body.changes is None else _time_of_day(body.changes),
         tz="" if body.changes is None else query_string.time_zone({"tz": body.tz or "UTC"}),
         ranked=bool(body.ranked),
+        skip_down_hosts=bool(body.skip_down_hosts),
     )
+    if built.skip_down_hosts and not (built.absent_ms and by == ("@host",)):
+        raise RequestError("skip_down_hosts needs absent, and only @host in by, such as absent 3m and by @host")
     title_templates.check(built)
     return built
 

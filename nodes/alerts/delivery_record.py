@@ -68,7 +68,7 @@ class StoredDelivery(Struct, kw_only=True, omit_defaults=True):
         may_lack_matches: it reports an absence, and was made while a host was missing; see `split_review.py`.
         may_have_arrived: a split may have caused it, and an attempt to send it has begun.
         arrived_in_split: a split may have caused it, and a side without a majority has delivered it.
-        is_refuted: it was dropped, because the log shows that only a split has caused it.
+        is_refuted: it was dropped, because the log shows that only a split, or a host that is down, has caused it.
     """
 
     notification: Notification

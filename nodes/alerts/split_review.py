@@ -2,7 +2,8 @@
 
 A firing is a *suspect* if it says that a host is down, or reports an absence while a host is missing. Before an
 attempt, `split_evidence.py` searches the log. A refuted firing stays queued while its group fires, because the fault
-may yet become real. Then it is dropped together with its end.
+may yet become real. Then it is dropped together with its end. The same happens to an absence that only repeats that a
+host is down; see `down_host_silences.py`.
 
 When a cut ends, the destination can be reached some seconds before the logs have merged. So a side without a majority
 first only tries to connect. If that has failed and then succeeds, its suspects wait for MERGE_S.
@@ -24,6 +25,7 @@ from nodes.alerts.delivery_backlog import QueuedDelivery
 from nodes.alerts.delivery_ledger import Ledger
 from nodes.alerts.delivery_record import StoredDelivery, Subject
 from nodes.alerts.delivery_sender import DeliverySender
+from nodes.alerts.down_host_silences import DownHostSilences
 from nodes.alerts.network_side import AFTERMATH_S, NetworkSide
 from nodes.alerts.split_evidence import SplitEvidence, blames_a_host
 
@@ -75,6 +77,7 @@ class SplitReview:
         self._ledger = ledger
         self._sender = sender
         self._now_ms = now_ms
+        self._down_hosts = DownHostSilences(destination, client, ledger, sender)
         self._hold_until_s = -math.inf  # until when suspects wait for the logs to merge
         self._refuted: dict[Subject, _Refuted] = {}
 
@@ -154,7 +157,8 @@ class SplitReview:
                 for waiting in suspects:
                     firing = waiting.delivery
                     until_ms = self._fired_until_ms(firing, queue_of(firing.subject))
-                    if await evidence.refutes(firing, self._sender.rule(firing), until_ms):
+                    is_repeat = await self._down_hosts.explains(firing)
+                    if is_repeat or await evidence.refutes(firing, self._sender.rule(firing), until_ms):
                         refuted.append(waiting)
 
         verdicts = {waiting: self._dispose_of(waiting, queue_of(waiting.delivery.subject)) for waiting in refuted}
@@ -194,5 +198,5 @@ class SplitReview:
             return Verdict.HOLD
         firing.is_refuted = True
         self.note_refuted(firing)
-        log.info("a firing is withheld, because only a network split caused it", rule=firing.notification.rule)
+        log.info("a firing is withheld, because only a split or a host that is down caused it", rule=firing.notification.rule)
         return Verdict.DROP

@@ -792,6 +792,7 @@ class Client:
         above: int | None = None,
         window: Duration | None = None,
         absent: Duration | None = None,
+        skip_down_hosts: bool | None = None,
         new: Duration | None = None,
         per_kind: bool | None = None,
         regressions: bool | None = None,
@@ -824,6 +825,7 @@ class Client:
             window: the length of these windows.
             absent: fire when nothing has matched for this time.
             new: fire once for each kind of message that has not occurred for this time.
+            skip_down_hosts: with `absent` by `@host`, do not report a host of the cluster while it is reported as down.
             per_kind: with `new`, a message is known by its `@record(kind)`, as in the list of errors.
             regressions: with `per_kind`, also report a resolved kind once when it is back.
             skip_ignored: with `per_kind`, do not report the kinds that are marked as ignored.
@@ -855,6 +857,7 @@ class Client:
         condition["ranked"] = ranked or None
         condition["regressions"] = regressions or None
         condition["skip_ignored"] = skip_ignored or None
+        condition["skip_down_hosts"] = skip_down_hosts or None
         condition["status"] = status
         timing = {"every": every, "for": for_, "delay": delay}
         on_call = {"remind": remind, "severity": severity, "labels": labels, "runbook": runbook, "title": title}

@@ -54,7 +54,7 @@ _RULE_PROPERTIES = (
     *("name", "state", "firing", "last_fired", "last_matched", "muted_until", "muted_groups"),
     *("error", "warning", "suggestion"),
     *("query", "topic", "above", "window", "absent", "new", "per_kind", "per_frame", "changes", "tz", "for", "delay"),
-    *("ranked", "regressions", "skip_ignored", "status", "severity", "labels", "runbook", "title"),
+    *("ranked", "regressions", "skip_ignored", "skip_down_hosts", "status", "severity", "labels", "runbook", "title"),
 )
 
 

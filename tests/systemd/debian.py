@@ -76,18 +76,18 @@ class Debian:
         wait_for(self.init, f"systemd; see {self.folder}/console", 60)
         wait_for(lambda: self.run("systemctl is-system-running", code=None) in ("running", "degraded"), "the boot")
 
-    def install(self, *, is_light=False):
-        """Copy the code of this checkout to /opt/threefold, and link its dependencies. That is much faster than pip."""
+    def install(self, *, is_light=False, checkout=ROOT):
+        """Copy the code of a checkout to /opt/threefold, and link its dependencies. That is much faster than pip."""
         self.run(f"python3 -m venv --clear --without-pip {service_installation.FOLDER}")
         [packages] = self.root.glob("opt/threefold/lib/*/site-packages")
-        install_client(packages, is_light=is_light)
+        install_client(packages, is_light=is_light, checkout=checkout)
         if is_light:
             (packages / "urllib3").symlink_to("/dependencies/urllib3")
         else:
             (packages / "dependencies.pth").write_text("/dependencies\n")
             for name in SERVER_PACKAGES:
-                compileall.compile_dir(ROOT / name, quiet=1)  # The services may not write bytecode.
-                shutil.copytree(ROOT / name, packages / name)
+                compileall.compile_dir(checkout / name, quiet=1)  # The services may not write bytecode.
+                shutil.copytree(checkout / name, packages / name)
         compileall.compile_dir(packages / "threefold", quiet=1)
         (self.root / service_installation.PROGRAM.lstrip("/")).write_text(service_installation.LAUNCHER)
         self.run(

@@ -83,7 +83,7 @@ def assert_stored_once(host, last):
 
 
 def assert_retired(host, name):
-    for rule in ("collectors", "host-backups"):
+    for rule in ("collectors", "log-backup"):
         retirements = json.loads(threefold(host, f"alerts show {rule} -o json"))["retired_groups"]
         assert {"@host": name} in [retirement["group"] for retirement in retirements]
 

@@ -58,6 +58,7 @@ function conditionOf(rule) {
     rule.per_kind && "per kind",
     rule.regressions && "with regressions",
     rule.skip_ignored && "without ignored kinds",
+    rule.skip_down_hosts && "without hosts that are down",
     rule.per_frame && "per frame",
     every && `every ${every}`,
     rule.for && `lasting ${rule.for}`,

@@ -161,6 +161,7 @@ function valuesOf(rule) {
     ranked: isRanked(rule) ? "true" : "",
     regressions: !rule.name || rule.regressions ? "report" : "",
     skip_ignored: !rule.name || rule.skip_ignored ? "skip" : "",
+    skip_down_hosts: rule.skip_down_hosts,
     labels: labels.join("\n"),
   };
 }
@@ -178,6 +179,7 @@ function ruleOf(values, kind, query) {
     ...(kind === "changes" && values.ranked && { ranked: true }),
     ...(kind === "new" && values.grouping === "per_kind" && values.regressions && { regressions: true }),
     ...(kind === "new" && values.grouping === "per_kind" && values.skip_ignored && { skip_ignored: true }),
+    ...(kind === "absent" && values.by.trim() === "@host" && values.skip_down_hosts && { skip_down_hosts: true }),
     labels: Object.fromEntries(labels),
   };
 }

@@ -31,7 +31,7 @@ from scripts.shared.legacy_client import ApiError
 MEMBERS = [  # The keys that a rule may have in a TOML file.
     *("query", "notify", "by", "cooldown", "above", "window", "absent", "topic"),
     *("every", "remind", "severity", "labels", "runbook", "delay", "for", "new", "per_kind", "per_frame"),
-    *("changes", "tz", "ranked", "regressions", "skip_ignored", "title", "status"),
+    *("changes", "tz", "ranked", "regressions", "skip_ignored", "title", "status", "skip_down_hosts"),
 ]
 PREVIEW_LINES = 10
 CHECK_S = 3.0  # after this time, `list` checks no further rule for stopped groups
@@ -80,6 +80,7 @@ def alerts() -> None:
 @click.option("--window", metavar="DURATION", help="The period over which --above or stats counts, such as 5m.")
 @click.option("--every", metavar="DURATION", help="Slide the --window by this much, such as 1m.")
 @click.option("--absent", metavar="DURATION", help="Fire when nothing has matched for this long, such as 26h.")
+@click.option("--skip-down-hosts", is_flag=True, default=None, help="With --absent: skip hosts reported as down.")
 @click.option("--new", metavar="DURATION", help="Fire once for each kind of message unseen for this long, such as 30d.")
 @click.option("--per-kind", is_flag=True, default=None, help="With --new: use the kinds that `threefold errors` lists.")
 @click.option("--regressions", is_flag=True, default=None, help="With --per-kind: report resolved kinds that are back.")
@@ -432,6 +433,8 @@ def _describe_condition(alert: dict[str, Any]) -> str:
         condition += ", with regressions"
     if alert.get("skip_ignored"):
         condition += ", without ignored kinds"
+    if alert.get("skip_down_hosts"):
+        condition += ", without hosts that are down"
     return ", ".join([condition, *_option_texts(alert)])
 
 

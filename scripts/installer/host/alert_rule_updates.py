@@ -15,7 +15,7 @@ from common.query.group_by_dimensions import DIMENSIONS
 
 Settings = dict[str, Any]
 
-_FLAGS = ("per_kind", "per_frame", "regressions", "skip_ignored")
+_FLAGS = ("per_kind", "per_frame", "regressions", "skip_ignored", "skip_down_hosts")
 _MEMBERS = (
     *("query", "new", "above", "window", "every", "absent", "for", "delay", "cooldown", "remind"),
     *(*_FLAGS, "by", "topic", "severity", "labels", "runbook", "title"),
@@ -60,9 +60,7 @@ def update_of(alert: Mapping[str, Any], current: Settings, earlier: Sequence[Set
         # For a query with `stats`, the server derives `by` from the query, so it is not a setting.
         stored.pop("by", None)
 
-    # A default rule either fires per kind of error, or is `computed`, which means that its query has stats.
-    is_same_type = stored.get("per_kind") if "per_kind" in current else alert.get("computed")
-    if not is_same_type:
+    if not _is_same_type(alert, current):
         return None
 
     # Find the members that the user has changed: they have neither today's default nor the earlier one. It is not known
@@ -95,10 +93,22 @@ def update_of(alert: Mapping[str, Any], current: Settings, earlier: Sequence[Set
             updated |= {"query": current["query"], "title": current["title"]}
             remark = "You have changed its query. The command replaces the query and the title, so repeat your changes."
 
+    if not updated["by"]:  # This option needs a group for each machine.
+        updated["skip_down_hosts"] = None
+
     updated = {member: value for member, value in updated.items() if value}
     if updated == stored:
         return None
     return RuleUpdate([alert["name"], *_arguments(updated | {"notify": alert["notify"]})], remark)
+
+
+def _is_same_type(alert: Mapping[str, Any], current: Settings) -> bool:
+    """A default rule fires per kind of error, or for an absence, or is `computed`: its query has stats."""
+    if "per_kind" in current:
+        return bool(alert.get("per_kind"))
+    if "absent" in current:  # Today's forms of these rules fit no other grouping.
+        return bool(alert.get("absent")) and (alert.get("by") or []) in ([], current["by"])
+    return bool(alert.get("computed"))
 
 
 def _arguments(settings: Settings) -> list[str]:

@@ -11,12 +11,15 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 
 from common.alerts.destinations import catalog
+from common.alerts.host_machine_lookup import machine_query
 from common.alerts.title_templates import SETUP_TITLES, STATUS_TITLE
 from common.protocol.status_diagnosis import HOST_DOWN
 from common.query.group_by_dimensions import ENVIRONMENT, STATUS
+from common.query.service_and_host import COLLECTOR_HOST
 from common.query.text_normalisation import FAILED_UNIT
 from scripts.client.errors import HintWarning, RefusedError
 from scripts.installer.host.alert_rule_updates import settings_of, update_of
+from scripts.installer.host.daily_backup_timer import BACKUP_CRON_JOB
 from scripts.machine.files_programs_systemd import SETTINGS, SetupError
 from scripts.machine.setup_plan import SetupPlan, say
 from scripts.shared.local_systemd_service import CONFIG, NOTIFY_URL, LocalHost
@@ -34,16 +37,15 @@ RULES = {  # the arguments of `threefold alerts add`
         f" last({STATUS}) if ({STATUS} >= 500) as threefold.example by @service, {ENVIRONMENT}"
         " | math failed / requests as rate | where rate>0.05 failed>=5' --window 5m --every 1m"
     ),
-    "collectors": "'@service=threefold-heartbeat behind_s<300' --absent 3m --by @host",
-    "log-backup": "@service=threefold-backup --absent 26h",
+    "collectors": "'@service=threefold-heartbeat behind_s<300' --absent 3m --by @host --skip-down-hosts",
+    # The quotes mean exactly this field. Without them, the status would advise @host, which journal entries have too.
+    "log-backup": "'@service=threefold-backup \"host\"=*' --absent 26h --by @host",
     "digest": "--changes 08:00 --ranked",
 }
 CLUSTER_RULES = {  # These watch Threefold's own hosts. A single host gets only the first.
     "health": "--status 2m",
     # The other hosts log this every 30 s, and stop when the host is back or removed. See `host_down_warnings`.
     "hosts": f"'\"{HOST_DOWN}\" cluster_host=* level>=warn' --above 0 --window 2m --every 1m --by cluster_host",
-    # The quotes mean exactly this field. Without them, the status would advise @host, which journal entries have too.
-    "host-backups": "'@service=threefold-backup \"host\"=*' --absent 26h --by @host",
 }
 TITLES = {name: known.title for name, known in SETUP_TITLES.items()} | {
     "new-errors": "{@service}{in_environment}: {error}",
@@ -51,7 +53,7 @@ TITLES = {name: known.title for name, known in SETUP_TITLES.items()} | {
     "failed-requests": "{@service}{in_environment}: {rate:%} of requests fail ({failed} of {requests})",
     "health": STATUS_TITLE,
     "hosts": "Threefold: the host {cluster_host} is down, or cut off from the cluster",
-    "host-backups": "{@host}: no backup of Threefold's log for {duration}",
+    "log-backup": "{@host}: no backup of Threefold's log for {duration}",
 }
 # The arguments and the title that release 0.8.0 gave those rules that have changed since. Its hosts can evaluate these.
 PREVIOUS_RULES = {
@@ -61,19 +63,24 @@ PREVIOUS_RULES = {
         f"'{SETUP_TITLES['failed-requests'].query} | where rate>0.05 failed>=5' --window 5m --every 1m",
         SETUP_TITLES["failed-requests"].title,
     ),
+    "collectors": ("'@service=threefold-heartbeat behind_s<300' --absent 3m --by @host", TITLES["collectors"]),
+    "log-backup": ("@service=threefold-backup --absent 26h", SETUP_TITLES["log-backup"].title),
 }
 _OLDER_RULES = {  # The same for release 0.7.0, which had no titles.
     "new-errors": ("level>=error --new 30d --per-kind --by @service", ""),
     "failed-requests": (PREVIOUS_RULES["failed-requests"][0], ""),
+    "collectors": (PREVIOUS_RULES["collectors"][0], ""),
+    "log-backup": (PREVIOUS_RULES["log-backup"][0], ""),
 }
-RULES_BY_MACHINE = ("collectors", "host-backups")  # They watch each machine until it is retired.
+RULES_BY_MACHINE = ("collectors", "log-backup")  # They watch each machine until it is retired.
+OLD_BACKUP_RULE = "host-backups"  # In a cluster, release 0.8.0 added today's `log-backup` under this name.
 
 
 def retire_machine(host: LocalHost, name: str) -> None:
     """Stop watching the collector and the backups of a machine, until it sends again."""
     with host.client() as client:
         for rule in client.alerts():
-            if rule["name"] in RULES_BY_MACHINE and rule.get("by") == ["@host"]:
+            if rule["name"] in (*RULES_BY_MACHINE, OLD_BACKUP_RULE) and rule.get("by") == ["@host"]:
                 client.retire_alert(rule["name"], {"@host": name})
 
 
@@ -82,12 +89,10 @@ def retire_dead_host(host: LocalHost, address: str) -> None:
 
     The machine's name is looked up in the log. If it is not there, this prints the commands to run by hand.
     """
-    # Each host regularly logs its own address as `cluster_host`, and the collector adds the machine's name.
-    query = f'cluster_host="{address}" level=info collector.host=*'
     with host.client() as client, warnings.catch_warnings(action="ignore", category=HintWarning):
-        lines = list(client.read(query, newest_first=True, limit=1))
+        lines = list(client.read(machine_query(address), newest_first=True, limit=1))
     if lines:
-        retire_machine(host, str(lines[0].fields["collector.host"]))
+        retire_machine(host, str(lines[0].fields[COLLECTOR_HOST]))
     else:
         for rule in RULES_BY_MACHINE:
             say(f"  the log lacks its name; run `sudo threefold alerts retire {rule} --group @host=NAME`")
@@ -111,8 +116,8 @@ class SetupRules:
     def plan_additions(self, *, has_backup: bool, is_joining: bool = False, added: Sequence[str] = ()) -> None:
         """Add a step for each default rule that applies to this host and that setup has not added before.
 
-        `added` names the rules that another host has added. The rules on backups apply only with `has_backup`, and
-        those on a cluster only to a host that has or joins one.
+        `added` names the rules that another host has added. The rule on backups applies only with `has_backup`, and
+        that on hosts only to a host that has or joins one.
         """
         if not self._destinations:
             self._plan.note("there are no alerts; to add them, run setup with --notify KIND")
@@ -124,9 +129,9 @@ class SetupRules:
             skipped.append("health")
             self._plan.add("check whether a rule reports the problems of the status", self._offer_health)
         if not has_backup:
-            skipped += ["log-backup", "host-backups"]
+            skipped.append("log-backup")
         if not (is_joining or self._host.has_peers()):
-            skipped += ["hosts", "host-backups"]
+            skipped.append("hosts")
 
         # An earlier setup's new-errors rule may report failed units already, so that rule is only offered.
         if "new-errors" in skipped and "failed-units" not in skipped:
@@ -140,7 +145,8 @@ class SetupRules:
             if rule == "digest":
                 names = [name for name in names if not catalog.services()[self._destinations[name]].limits.is_pager]
             if names and rule not in skipped:
-                command = _add_command(rule, arguments, TITLES[rule], names)
+                form = PREVIOUS_RULES[rule] if self._needs_previous_form(rule) else (arguments, TITLES[rule])
+                command = _add_command(rule, *form, names)
                 description = f"add the rule {rule}, unless it exists: it notifies {', '.join(names)}"
                 self._plan.add(
                     description,
@@ -189,6 +195,10 @@ class SetupRules:
                 say(f"  the rule {name} is added in its earlier form, because not all hosts are upgraded")
         self._machine.append(ADDED_RULES, f"{name}\n")
 
+    def _needs_previous_form(self, rule: str) -> bool:
+        """A cron job for backups does not name its host in the log, so today's `log-backup` would not see it."""
+        return rule == "log-backup" and self._machine.has(BACKUP_CRON_JOB)
+
     def _are_all_hosts_upgraded(self) -> bool:
         """Check whether all hosts are newer than release 0.8.0.
 
@@ -204,23 +214,26 @@ class SetupRules:
     def _offer_updates(self) -> None:
         """Print the commands that would bring the default rules of an earlier setup up to date. No rule is changed."""
         with self._host.client() as client:
-            alerts = [alert for alert in client.alerts() if alert["name"] in PREVIOUS_RULES]
-        updates = []
-        for alert in alerts:
-            name = alert["name"]
+            alerts = {alert["name"]: alert for alert in client.alerts()}
+        updates = {}
+        for name, alert in alerts.items():
+            if name not in PREVIOUS_RULES or self._needs_previous_form(name):
+                continue
             # Collect this rule's defaults in earlier releases. Each entry is a pair of its arguments and its title.
             earlier = [settings_of(*rules[name]) for rules in (PREVIOUS_RULES, _OLDER_RULES) if name in rules]
             if update := update_of(alert, settings_of(RULES[name], TITLES[name]), earlier):
-                updates.append(update)
+                updates[name] = update
         if not updates:
             return
         when = "" if self._are_all_hosts_upgraded() else " when all hosts are upgraded"
-        say("  Your rules are kept. Newer ones tell environments apart, find more 5xx, and skip ignored errors.")
+        say("  Your rules are kept. Newer ones tell environments apart, find more 5xx, and send fewer notifications.")
         say(f"  To update yours, run the following{when}. Known errors stay known, and mutes stay in force.")
-        for arguments, remark in updates:
+        for arguments, remark in updates.values():
             if remark:
                 say(f"    # {arguments[0]}: {remark}")
             say(f"    sudo threefold alerts add {shlex.join(arguments)}")
+        if "log-backup" in updates and OLD_BACKUP_RULE in alerts:
+            say(f"    sudo threefold alerts remove {OLD_BACKUP_RULE}")
 
     def _offer_failed_units(self) -> None:
         """Print the commands that add the rule `failed-units` to an older setup, unless it exists.

@@ -51,7 +51,7 @@ class CutTrial:
             groups = found[receiver] = defaultdict(list)
             for alert in pager.alerts:
                 if alert.rule != "errors":
-                    group = alert.labels.get("cluster_host") or alert.labels["host"]
+                    group = next(value for name, value in alert.labels.items() if name.endswith("host"))
                     groups[alert.rule, group.partition(":")[0]].append(alert.is_open(now_ms()))
         return found
 
@@ -70,13 +70,14 @@ class CutTrial:
         addresses = {other: f"{other}:5000" for other in self.world.hosts}
         roster = Roster(addresses[host]).merged(map(HostEntry, addresses.values()))
         watch = host_down_warnings.PeerWatch(asyncio.get_running_loop().time)
+        machine = {"collector.host": host}
         await asyncio.sleep(self._chance.uniform(0, HEARTBEAT_S))
         for elapsed_s in itertools.count(step=STEP_S):
             if host in self.world.services:
                 logger.calls.clear()
                 watch.check(roster, [addresses[other] for other in addresses if not self.world.reaches(host, other)])
                 for line in logger.calls:
-                    self.world.post(*line.args, host, level=line.method_name, **line.kwargs)
+                    self.world.post(*line.args, host, level=line.method_name, **line.kwargs, **machine)
                 if elapsed_s % HEARTBEAT_S == 0 and host not in self.stopped:
                     self._beat(host, via=host)
             await asyncio.sleep(STEP_S)
@@ -92,8 +93,8 @@ class CutTrial:
 
 
 @asynccontextmanager
-async def cut_trial(seed, hosts="abc"):
-    """Start the hosts, and wait until the rules watch every machine."""
+async def cut_trial(seed, hosts="abc", *, skip_down_hosts=False):
+    """Start the hosts, and wait until the rules watch every machine. `skip_down_hosts` is for `collectors`."""
     random.seed(seed)  # for ids, and for the choice of nodes
     world = AlertWorld(tuple(hosts))
     world.receivers = PagerReceivers()
@@ -102,7 +103,7 @@ async def cut_trial(seed, hosts="abc"):
         async with world:
             query = f'"{HOST_DOWN}" cluster_host=* level>=warn'
             world.define("hosts", query, notify=KINDS, above=0, window="2m", every="1m", by="cluster_host")
-            world.define("collectors", "heartbeat", notify=KINDS, absent="3m", by="host")
+            world.define("collectors", "heartbeat", notify=KINDS, absent="3m", by="@host", skip_down_hosts=skip_down_hosts)
             world.define("errors", "boom", notify="webhook")
             writers = [trial.run_sender(), *(trial.run_host(host, logger) for host in hosts)]
             tasks = [*map(asyncio.create_task, writers)]

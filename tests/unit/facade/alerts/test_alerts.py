@@ -516,6 +516,14 @@ def test_the_mute_of_a_group_outlasts_a_further_dimension_and_is_ended_by_its_ea
     assert [] == api("POST", "/a/mute", {"for": 0, "group": {"host": "a"}}).json["muted_groups"]
 
 
+def test_only_an_absence_by_host_can_skip_hosts_that_are_down(api):
+    rule = RULE | {"absent": "3m", "by": ["@host"], "skip_down_hosts": True}
+
+    assert api("PUT", "/a", rule).json["skip_down_hosts"]
+    for mistake in ({"absent": None}, {"by": ["@host", "job"]}, {"by": []}):
+        assert "skip_down_hosts needs absent" in api("PUT", "/b", rule | mistake).json["detail"]
+
+
 def test_a_rule_that_skips_ignored_kinds_needs_every_host_to_be_upgraded(api, monkeypatch):
     rule = RULE | {"new": "1h", "per_kind": True, "skip_ignored": True}
     assert api("PUT", "/a", rule).json["skip_ignored"]

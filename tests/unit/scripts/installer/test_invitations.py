@@ -252,7 +252,7 @@ def assert_has_joined(site):
         assert 0o600 == site.new.path(name).stat().st_mode & 0o777
     assert f"--host {SECOND} --port {PORT} --peers {ADDRESS} " in site.new.command_of(UNIT)
     assert (Scope.WRITE,) == site.tokens.find(collector_service.read_variables(site.new)["FACADE_TOKEN"]).scopes
-    assert ["hosts", "host-backups"] == site.new.rules
+    assert ["hosts"] == site.new.rules
     assert f"systemctl start {BACKUP_UNIT}" in site.new.commands
 
 

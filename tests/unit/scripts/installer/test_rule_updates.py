@@ -57,3 +57,5 @@ def test_a_threshold_is_kept_but_another_table_is_replaced_with_a_warning():
 
 def test_a_rule_of_another_type_under_the_same_name_is_left_alone():
     assert update("new-errors", new=None, per_kind=False, regressions=False) is None
+    assert update("collectors", by=["site"]) is None
+    assert update("collectors", by=[]) is None

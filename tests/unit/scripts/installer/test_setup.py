@@ -268,6 +268,17 @@ def test_an_existing_set_up_is_shown_the_update_of_a_rule_which_yes_does_not_run
     assert not any("alerts add" in command for command in machine.commands)
 
 
+def test_a_cluster_with_two_rules_on_backups_is_shown_how_to_keep_one(machine):
+    run(EVERYTHING)
+    stored = {"name": "log-backup", "notify": ["ops"], **settings_of(*default_alert_rules.PREVIOUS_RULES["log-backup"])}
+    machine.client.alerts = lambda: [stored, {"name": "host-backups", "notify": ["ops"]}]
+
+    output = run("--yes")
+
+    assert "--absent 26h --by @host" in output
+    assert "alerts remove host-backups" in output
+
+
 def test_while_other_hosts_run_the_previous_release_the_rules_are_added_in_its_form(machine):
     accept = machine.run
 
@@ -293,6 +304,7 @@ def test_a_host_that_was_set_up_by_hand_gets_only_the_missing_rules_that_apply(m
     run("--yes --backup /backups")
 
     assert ["collectors", "health", "failed-units", "new-errors", "log-backup"] == machine.rules
+    assert any("log-backup @service=threefold-backup --absent 26h --title" in command for command in machine.commands)
     assert files.items() <= machine.files().items()
     assert not machine.has(collector_service.SOURCES)
     assert not machine.has(f"{UNITS}/{daily_backup_timer.BACKUP_TIMER}")

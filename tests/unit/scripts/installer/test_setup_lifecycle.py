@@ -313,7 +313,7 @@ def test_a_cluster_gets_the_rules_about_its_hosts(installed):
 
     run("--yes")
 
-    assert ["health", *default_alert_rules.RULES, "hosts", "host-backups"] == installed.rules
+    assert ["health", *default_alert_rules.RULES, "hosts"] == installed.rules
 
 
 @pytest.mark.parametrize("is_own", [True, False])
