@@ -133,8 +133,7 @@ def _message_rule(
         ranked=bool(body.ranked),
         skip_down_hosts=bool(body.skip_down_hosts),
     )
-    if built.skip_down_hosts and not (built.absent_ms and by == ("@host",)):
-        raise RequestError("skip_down_hosts needs absent, and only @host in by, such as absent 3m and by @host")
+    _check_skip_down_hosts(built)
     title_templates.check(built)
     return built
 
@@ -282,6 +281,11 @@ def _check_condition(body: AlertRequest, *, is_computed: bool) -> None:
         )
     if not 0 <= (body.above or 0) <= HIGHEST_THRESHOLD:
         raise RequestError(f"above must be a number from 0 to {HIGHEST_THRESHOLD:,}, such as 100")
+
+
+def _check_skip_down_hosts(rule: Rule) -> None:
+    if rule.skip_down_hosts and not (rule.absent_ms and rule.by == ("@host",)):
+        raise RequestError("skip_down_hosts needs absent, and only @host in by, such as absent 3m and by @host")
 
 
 def _check_options(body: AlertRequest) -> None:

@@ -5,7 +5,7 @@ all masks, for example. `Profile.values` has each key by itself. No warning show
 stand for a secret.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from fnmatch import fnmatchcase
 
 from common.cluster.settings_comparison import (
@@ -43,11 +43,11 @@ def setting_warnings(profiles: Mapping[str, Profile]) -> Iterator[str]:
     reported = set()
     for difference in differences({address: profile.settings for address, profile in profiles.items()}):
         reported.add(difference.key)
-        consequences = PROMISED | FILTERED  # by key, what it means for users that this setting differs
-        warning = describe_difference(difference, consequences)
         if keys := _keys_behind(difference.key, values):
-            warning += f"; compare {some_names('key', keys)}"
-        yield Concern(warning, subject=difference.key, remedy=SAME_SETTING)
+            yield _describe_summary(difference, keys)
+        else:
+            consequences = PROMISED | FILTERED  # by key, what it means for users that this setting differs
+            yield describe_difference(difference, consequences)
 
     # Then compare the single keys that no warning has covered yet.
     further = [
@@ -72,6 +72,19 @@ def _keys_behind(summary: str, values: Mapping[str, Mapping[str, str]]) -> list[
         for key in keys
         if len({of_node.get(key, NOT_SET).replace("false", NOT_SET) for of_node in values.values()}) > 1
     ]
+
+
+def _describe_summary(difference: Difference, keys: Sequence[str]) -> str:
+    """Such as "c differs in the key [storage] mask_keys from a and b: some hosts store values that others mask".
+
+    The host that stands out and the keys come first, because the title of a notification has only the start.
+    """
+    *unusual, usual = sorted(difference.addresses.values(), key=len)
+    outliers = [address for addresses in unusual for address in addresses]
+    verb = "differs" if len(outliers) == 1 else "differ"
+    effect = f": {FILTERED[difference.key]}" if difference.key in FILTERED else ""
+    text = f"{words(outliers)} {verb} in {some_names('key', keys)} from {words(usual)}{effect}"
+    return Concern(text, subject=difference.key, remedy=SAME_SETTING)
 
 
 def _has_another_warning(key: str) -> bool:

@@ -198,5 +198,7 @@ class SplitReview:
             return Verdict.HOLD
         firing.is_refuted = True
         self.note_refuted(firing)
-        log.info("a firing is withheld, because only a split or a host that is down caused it", rule=firing.notification.rule)
+        log.info(
+            "a firing is withheld, because only a split or a host that is down caused it", rule=firing.notification.rule
+        )
         return Verdict.DROP

@@ -1,10 +1,12 @@
 """Defines `SetupPlan`: the steps of `threefold setup`, which are shown, confirmed, and then run in order."""
 
+import fcntl
 import getpass
 import os
 import shutil
 import sys
 import textwrap
+import weakref
 from collections.abc import Callable
 from typing import NamedTuple
 
@@ -14,6 +16,7 @@ from .files_programs_systemd import UNITS, Machine, SetupError
 
 HIDDEN = "(secret)"  # stands for a secret in a dry run
 ERASE_LINE = "\r\x1b[K"
+LOCK = "/run/threefold-setup.lock"
 
 
 class Step(NamedTuple):
@@ -30,9 +33,13 @@ class Step(NamedTuple):
 
 
 class SetupPlan:
-    """Collects steps and notes. The constructor raises SetupError without systemd or root, except in a dry run."""
+    """Collects steps and notes. The constructor raises SetupError without systemd or root, except in a dry run.
 
-    def __init__(self, machine: Machine, *, is_dry_run: bool) -> None:
+    While a plan exists, no other command can make one on this machine. With `locks_late`, that begins only in
+    `carry_out`, which suits a command that usually changes nothing, and may run several times at once.
+    """
+
+    def __init__(self, machine: Machine, *, is_dry_run: bool, locks_late: bool = False) -> None:
         self.machine = machine
         self._is_dry_run = is_dry_run
         self._steps: list[Step] = []
@@ -47,6 +54,8 @@ class SetupPlan:
                 f"setup needs root: run `sudo {sys.argv[0]} setup` with the same options. "
                 "Without root, run `threefold serve` and `threefold collect` yourself"
             )
+        if not locks_late:
+            self._lock()
 
     def add(
         self, description: str, action: Callable[[], object], details: str = "", *, group: str = "", item: str = ""
@@ -73,6 +82,7 @@ class SetupPlan:
 
     def carry_out(self, *, is_confirmed: bool, summary: str = "") -> None:
         """Show the plan, ask, run it, and say the summary. Raises SetupError if the answer is no, or a step fails."""
+        self._lock()
         say("The plan:")
         if sys.stdout.isatty() and not self._is_dry_run:
             self._show_grouped_steps()
@@ -104,6 +114,20 @@ class SetupPlan:
             _erase_progress()
         if summary:
             say(f"\n{summary}")
+
+    def _lock(self) -> None:
+        """Raise SetupError if another command has the lock. A process can take it again, and a kill releases it."""
+        if self._is_dry_run:
+            return
+        descriptor = os.open(self.machine.path(LOCK), os.O_WRONLY | os.O_CREAT, 0o600)
+        weakref.finalize(self, os.close, descriptor)
+        try:
+            fcntl.lockf(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            raise SetupError(
+                "another `threefold setup`, `invite` or `rotate` is running on this machine, so nothing was changed. "
+                "Wait until it ends, and run this command again"
+            ) from None
 
     def _show_all_steps(self) -> None:
         for number, step in enumerate(self._steps, 1):

@@ -35,6 +35,11 @@ MEMBERS = [  # The keys that a rule may have in a TOML file.
 ]
 PREVIEW_LINES = 10
 CHECK_S = 3.0  # after this time, `list` checks no further rule for stopped groups
+_FLAG_TEXTS = {
+    "regressions": "with regressions",
+    "skip_ignored": "without ignored kinds",
+    "skip_down_hosts": "without hosts that are down",
+}
 _CONDITIONS = {
     "any": "on any match",
     "above": "above {above:,} in {window}",
@@ -429,13 +434,8 @@ def _describe_condition(alert: dict[str, Any]) -> str:
         condition += ", per frame"
     elif alert.get("ranked"):
         condition += ", ranked"
-    if alert.get("regressions"):
-        condition += ", with regressions"
-    if alert.get("skip_ignored"):
-        condition += ", without ignored kinds"
-    if alert.get("skip_down_hosts"):
-        condition += ", without hosts that are down"
-    return ", ".join([condition, *_option_texts(alert)])
+    flags = [text for member, text in _FLAG_TEXTS.items() if alert.get(member)]
+    return ", ".join([condition, *flags, *_option_texts(alert)])
 
 
 def _option_texts(alert: dict[str, Any]) -> list[str]:

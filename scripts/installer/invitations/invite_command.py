@@ -72,7 +72,7 @@ def main(
 
     try:
         with redirect_stdout(sys.stderr):  # A pipe gets only the code.
-            plan = SetupPlan(machine, is_dry_run=dry_run)
+            plan = SetupPlan(machine, is_dry_run=dry_run, locks_late=True)
             host = LocalHost(machine, running_installation().program)
             if role == "cancel":
                 _cancel(machine, host, dry_run=dry_run)

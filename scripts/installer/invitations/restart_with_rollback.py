@@ -4,11 +4,10 @@ Both `threefold invite settings` and `threefold setup --settings` use this. The 
 before anything changes, so that a rerun after a kill can still go back to them.
 """
 
-import fcntl
 import json
 import os
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager, suppress
+from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import PurePath
 
 import msgspec
@@ -37,23 +36,6 @@ DERIVED_TABLES = ("serve", "service_ips", "registry", "security")
 DERIVED_KEYS = (("metrics", "logging-service"), ("hazelcast", "hazelcast-clients"), ("storage", "directory"))
 
 Files = Mapping[str, str | None]  # texts by their paths; None: the file does not exist
-
-
-@contextmanager
-def one_change_at_a_time(machine: Machine) -> Iterator[None]:
-    """Lock the settings folder during the block. Raises SetupError if another command holds the lock.
-
-    The lock ends with the process, so a command that is killed does not leave it behind.
-    """
-    folder = os.open(machine.path(SETTINGS), os.O_RDONLY)
-    try:
-        try:
-            fcntl.flock(folder, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            raise SetupError("another command is changing the settings of this host: wait for it to finish") from None
-        yield
-    finally:
-        os.close(folder)
 
 
 def check_host(machine: Machine, host: LocalHost) -> None:

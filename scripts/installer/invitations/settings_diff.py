@@ -3,7 +3,10 @@
 from collections.abc import Iterator, Mapping
 from typing import Any
 
+import msgspec
+
 from common import config
+from common.alerts.destinations import catalog
 from common.cluster.settings_comparison import LIMIT_KEYS, UNDECLARED, as_written
 from common.config.settings_shared_by_hosts import SECRETS, SettingKey
 from common.topics import FilterSettings, shown_name
@@ -21,7 +24,8 @@ def changed_values(old: Values, new: Values) -> Iterator[str]:
     for heading in sorted(old_tables - new_tables):
         yield f"[{heading}] is removed"
     for heading in sorted(new_tables - old_tables):
-        keys = [f"{key.name} = {_shown(key, value)}" for key, value in new.items() if key.heading == heading and value]
+        chosen = {key: value for key, value in new.items() if key.heading == heading and _is_chosen(key, value)}
+        keys = [f"{key.name} = {_shown(key, value)}" for key, value in chosen.items()]
         yield f"[{heading}] is new: {', '.join(keys)}"
     for key, value in new.items():
         if key in old and old[key] != value:
@@ -52,6 +56,14 @@ def losses(old: config.Config, new: config.Config) -> Iterator[str]:
 
     if new.archive.url.rstrip("/") != old.archive.url.rstrip("/"):
         yield f"another archive: {new.archive.url or 'none'}"
+
+
+def _is_chosen(key: SettingKey, value: object) -> bool:
+    """False for a value that a new table need not show. A destination has the keys of all kinds, with defaults."""
+    if key.heading.startswith("notify."):
+        defaults = {field.encode_name: field.default for field in msgspec.structs.fields(catalog.settings_type())}
+        return bool(value != defaults.get(key.name, ""))
+    return bool(value)
 
 
 def _shown(key: SettingKey, value: object) -> str:

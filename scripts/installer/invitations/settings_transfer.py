@@ -26,7 +26,6 @@ from scripts.installer.invitations.restart_with_rollback import (
     RESTORED,
     SettingsRestart,
     check_host,
-    one_change_at_a_time,
 )
 from scripts.installer.invitations.shared_settings import VARIABLES
 from scripts.installer.join_requests import Inviter
@@ -47,22 +46,21 @@ def offer_settings(
     """
     machine = plan.machine
     check_host(machine, host)
-    with one_change_at_a_time(machine):
-        settings = host.load(CONFIG)
-        files = shared_settings.settings_for_existing_hosts(machine)
-        _check_named_files(machine, settings)
-        # A config.toml that a rollback has rebuilt starts with the text RESTORED.
-        if machine.read(CONFIG).startswith(RESTORED):
-            say(f"note: the edit in {REJECTED} is not part of these settings, because the host did not start with it")
+    settings = host.load(CONFIG)
+    files = shared_settings.settings_for_existing_hosts(machine)
+    _check_named_files(machine, settings)
+    # A config.toml that a rollback has rebuilt starts with the text RESTORED.
+    if machine.read(CONFIG).startswith(RESTORED):
+        say(f"note: the edit in {REJECTED} is not part of these settings, because the host did not start with it")
 
-        # There are no new files, because the edit is already on disk. `plan_steps` returns whether a restart is needed.
-        if SettingsRestart(plan, host, {}).plan_steps(allows_loss=allows_loss):
-            plan.carry_out(is_confirmed=yes)
-        else:
-            say("This host is already running with these settings, so it needs no restart.")
-        if dry_run:
-            say("A real run would print a code.")
-            return None
+    # There are no new files, because the edit is already on disk. `plan_steps` returns whether a restart is needed.
+    if SettingsRestart(plan, host, {}).plan_steps(allows_loss=allows_loss):
+        plan.carry_out(is_confirmed=yes)
+    else:
+        say("This host is already running with these settings, so it needs no restart.")
+    if dry_run:
+        say("A real run would print a code.")
+        return None
 
     return issue_code(machine, host, "settings", valid_s, files)
 
@@ -80,19 +78,18 @@ def take_settings(plan: SetupPlan, host: LocalHost, *, allows_loss: bool, dry_ru
         say("This host created the code, so there is nothing to change.")
         return
 
-    with one_change_at_a_time(machine):
-        new_files = _adapted(machine, _fetch(machine, code))
-        # `plan_steps` returns whether a restart is needed.
-        if SettingsRestart(plan, host, new_files).plan_steps(allows_loss=allows_loss):
-            plan.add("show the warnings of the status", host.show_warnings)
-            plan.add("check that the other hosts are in sync", host.check_peers)
-            plan.carry_out(is_confirmed=yes, summary=f"This host has the settings of {code.address}, and is in sync.")
-            return
-        say(f"This host already has the settings of {code.address}.")
-        if not dry_run:  # A script must not go on to the next host sooner than after a change.
-            host.wait_until_in_sync()
-            host.show_warnings()
-            host.check_peers()
+    new_files = _adapted(machine, _fetch(machine, code))
+    # `plan_steps` returns whether a restart is needed.
+    if SettingsRestart(plan, host, new_files).plan_steps(allows_loss=allows_loss):
+        plan.add("show the warnings of the status", host.show_warnings)
+        plan.add("check that the other hosts are in sync", host.check_peers)
+        plan.carry_out(is_confirmed=yes, summary=f"This host has the settings of {code.address}, and is in sync.")
+        return
+    say(f"This host already has the settings of {code.address}.")
+    if not dry_run:  # A script must not go on to the next host sooner than after a change.
+        host.wait_until_in_sync()
+        host.show_warnings()
+        host.check_peers()
 
 
 def _ask_code() -> InvitationCode:

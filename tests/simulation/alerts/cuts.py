@@ -103,7 +103,9 @@ async def cut_trial(seed, hosts="abc", *, skip_down_hosts=False):
         async with world:
             query = f'"{HOST_DOWN}" cluster_host=* level>=warn'
             world.define("hosts", query, notify=KINDS, above=0, window="2m", every="1m", by="cluster_host")
-            world.define("collectors", "heartbeat", notify=KINDS, absent="3m", by="@host", skip_down_hosts=skip_down_hosts)
+            world.define(
+                "collectors", "heartbeat", notify=KINDS, absent="3m", by="@host", skip_down_hosts=skip_down_hosts
+            )
             world.define("errors", "boom", notify="webhook")
             writers = [trial.run_sender(), *(trial.run_host(host, logger) for host in hosts)]
             tasks = [*map(asyncio.create_task, writers)]

@@ -20,7 +20,6 @@ from scripts.installer.invitations.restart_with_rollback import (
     PENDING,
     REJECTED,
     REPLACED,
-    one_change_at_a_time,
 )
 from scripts.installer.invitations.shared_settings import IDENTITY_FILES, VARIABLES
 from scripts.installer.join_requests import Inviter
@@ -396,14 +395,6 @@ def test_other_codes_and_altered_settings_are_refused(hosts, monkeypatch):
     assert "has expired" in hosts.refusal(hosts.invite("--expires 1ms"))
     monkeypatch.setattr(routes, "JoinGrant", lambda **fields: fields | {"files": {CONFIG: MASK}})
     assert "do not match the code" in hosts.refusal(hosts.invite())
-
-
-@pytest.mark.slow
-def test_two_changes_do_not_run_at_once(hosts):
-    code = hosts.edit(MASK)
-
-    with one_change_at_a_time(hosts.second):
-        assert "another command" in hosts.refusal(code)
 
 
 def test_a_list_of_several_lines_can_be_replaced():
