@@ -39,7 +39,7 @@ def profile(tmp_path):
         (ops('url_env = "NEW", token_file = "new"'), ops('url_env = "NEW", token_file = "old"'), "[notify.ops] token"),
         (ops('url_env = "NEW"'), "", "[notify]"),
         (f'alerts.heartbeat_url = "{NEW}"', "", "[alerts] heartbeat_url"),
-        ('storage.mask_keys = ["pin"]', "", "the key [storage] mask_keys"),
+        ('storage.mask_keys = ["pin"]', "", "c differs in the key [storage] mask_keys from a and b: some hosts store"),
         ("storage.mask_secrets = true", "", "the key [storage] mask_secrets"),
         ('topics.web.drop = ["healthz"]', "", "the key [topics.web] drop"),
         ("limits.queued = 10", "", "[limits] queued is 10 at a and b, but 256 at c"),
@@ -51,7 +51,7 @@ def test_a_difference_is_one_warning_with_its_key_and_hosts(profile, usual, othe
     (warning,) = setting_warnings({"a": profile(usual), "b": profile(usual), "c": profile(other)})
 
     assert key in warning
-    assert re.search("at a and b, but .* at c", warning)
+    assert re.search("at a and b, but .* at c|^c differs in .* from a and b", warning)
     assert "SECRET" not in warning
 
 

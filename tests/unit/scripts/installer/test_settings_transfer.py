@@ -123,6 +123,8 @@ def test_a_mask_and_a_destination_reach_the_other_host_and_no_secret_is_shown(ho
     assert '[storage] mask_keys: [] -> ["pin"]' in output
     assert "[notify.ops] url: (hidden) -> (hidden)" in output
     assert "[notify.pager] is new" in output
+    assert "starttls" not in output
+    assert "timeout_s" not in output
     assert "warning: a third host differs" in output
     assert "SECRET" not in output
 

@@ -22,6 +22,7 @@ from scripts.light_cli.program import main as light_main
 from scripts.machine import service_installation
 from scripts.machine.files_programs_systemd import UNITS, Machine, SetupError
 from scripts.machine.service_installation import PROGRAM, Installation
+from scripts.machine.setup_plan import LOCK
 from scripts.shared import local_systemd_service
 
 HOOK = "https://chat.example/SECRET-hook"
@@ -61,7 +62,7 @@ class FakeMachine(Machine):
             self.path(name).chmod(0o755)
 
     def files(self):
-        return {name: self.read(name) for name in self.glob("/**/*")}
+        return {name: self.read(name) for name in self.glob("/**/*") if name != LOCK}
 
     def is_root(self):
         return True
