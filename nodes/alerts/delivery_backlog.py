@@ -44,6 +44,7 @@ class QueuedDelivery(Struct, eq=False):
         failed_s: when its last attempt failed; None if the time since then does not count as tried.
         max_batch: the largest summary in which it may be sent.
         is_reviewed: the log has not refuted it, and no request has failed since; see `split_review.py`.
+        failed_reviews: how many of its reviews in a row have had no answer from the log.
         erased_group: the values that its delivery has lost, if the destination needs them to end the alert.
     """
 
@@ -58,6 +59,7 @@ class QueuedDelivery(Struct, eq=False):
     failed_s: float | None = None
     max_batch: int = sys.maxsize
     is_reviewed: bool = False
+    failed_reviews: int = 0
     erased_group: Group = ()
 
     @property

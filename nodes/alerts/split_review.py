@@ -10,7 +10,6 @@ first only tries to connect. If that has failed and then succeeds, its suspects 
 """
 
 import asyncio
-import contextlib
 import enum
 import math
 from collections.abc import Callable, Sequence
@@ -33,7 +32,9 @@ log = structlog.get_logger()
 
 MERGE_S = 45.0  # enough for the hosts to connect again, and to exchange their latest records
 RECHECK_S = 10.0  # the pause of a suspect that is held back
-EVIDENCE_S = 10.0  # After this time, the suspects that are not refuted yet are sent.
+EVIDENCE_S = 10.0  # limit on one review, during which the destination gets nothing else
+# The log is busiest just after a merge, so a suspect is sent only if this many reviews in a row get no answer.
+REVIEW_TRIES = 4
 
 QueueOf = Callable[[Subject], Sequence[QueuedDelivery]]
 
@@ -149,22 +150,32 @@ class SplitReview:
         if loop_time() < self._hold_until_s:
             return dict.fromkeys(suspects, Verdict.HOLD)
 
-        # If the log cannot tell in time, the remaining suspects are in doubt, and so are sent.
-        refuted = []
+        is_false = await self._review(suspects, queue_of)
+        verdicts = {}
+        for waiting in suspects:
+            waiting.failed_reviews = 0 if waiting in is_false else waiting.failed_reviews + 1
+            if is_false.get(waiting):
+                verdicts[waiting] = self._dispose_of(waiting, queue_of(waiting.delivery.subject))
+            elif 0 < waiting.failed_reviews < REVIEW_TRIES:
+                verdicts[waiting] = Verdict.HOLD
+            waiting.is_reviewed = waiting not in verdicts
+        return verdicts
+
+    async def _review(self, suspects: Sequence[QueuedDelivery], queue_of: QueueOf) -> dict[QueuedDelivery, bool]:
+        """Return whether each suspect is false or needless. Those for which the log gives no answer are left out."""
+        is_false = {}
         evidence = SplitEvidence(self._client, self._ledger)
-        with contextlib.suppress(TimeoutError, UnavailableError, CostlyQueryError, TableLimitError, DeliveryError):
+        try:
             async with asyncio.timeout(EVIDENCE_S):
                 for waiting in suspects:
                     firing = waiting.delivery
+                    rule = self._sender.rule(firing)
                     until_ms = self._fired_until_ms(firing, queue_of(firing.subject))
                     is_repeat = await self._down_hosts.explains(firing)
-                    if is_repeat or await evidence.refutes(firing, self._sender.rule(firing), until_ms):
-                        refuted.append(waiting)
-
-        verdicts = {waiting: self._dispose_of(waiting, queue_of(waiting.delivery.subject)) for waiting in refuted}
-        for waiting in suspects:
-            waiting.is_reviewed = waiting not in verdicts
-        return verdicts
+                    is_false[waiting] = is_repeat or await evidence.refutes(firing, rule, until_ms)
+        except (TimeoutError, UnavailableError, CostlyQueryError, TableLimitError, DeliveryError) as error:
+            log.info("the log cannot tell now whether a firing is false", reason=str(error) or "it is too slow")
+        return is_false
 
     async def _try_connecting(self) -> None:
         """Update `connection_error`, and begin the wait for the merge if the destination has just become reachable."""

@@ -4,6 +4,8 @@ from asyncio import create_task, sleep
 
 import pytest
 
+from nodes.alerts.split_evidence import SplitEvidence
+from nodes.alerts.split_review import EVIDENCE_S
 from tests.simulation.alerts.cuts import CALM_S, SENDER, cut_trial
 from tests.simulation.alerts.receivers import KINDS
 from tests.support.virtual_time import in_virtual_time
@@ -41,6 +43,23 @@ async def test_only_the_host_that_was_cut_off_is_reported_and_so_are_its_errors(
         assert_alerts(trial, {(rule, victim): ENDED for rule in rules})
         assert {("errors", ""), *((rule, victim) for rule in rules)} == trial.webhook_groups()
         assert ["firing", "resolved"] == trial.webhook_occasions("hosts")
+
+
+@SLOW
+@pytest.mark.parametrize(("slow_s", "blamed"), [(60, "a"), (CALM_S, "abc")])
+@in_virtual_time
+async def test_a_log_that_is_slow_after_the_merge_is_asked_again_but_not_for_ever(monkeypatch, slow_s, blamed):
+    async def never_answer(*_arguments):
+        await sleep(2 * EVIDENCE_S)
+
+    async with cut_trial(3) as trial:
+        await trial.cut("a", 95)
+        with monkeypatch.context() as patches:
+            patches.setattr(SplitEvidence, "refutes", never_answer)
+            await sleep(slow_s)
+        await sleep(CALM_S - slow_s)
+
+        assert {("hosts", host) for host in blamed} == trial.webhook_groups()
 
 
 @SLOW
