@@ -93,7 +93,8 @@ def test_the_rules_of_setup_say_what_broke_where_and_how_badly(title):
     assert "apache2: 5.3% of requests fail (29 of 549)" == heading([failed_requests(title=title)])
     assert heading([silence]).startswith("db-1: no current logs for 1 h, so its errors raise no alerts")
     assert "Silent: since " in NoticeLayout().body([silence])
-    assert "no backup of the log for 26 h" in heading([of_setup("log-backup", title=title)])
+    assert "no backup of the log for 26 h" in heading([of_setup("log-backup", title=title, is_previous=True)])
+    assert heading([of_setup("log-backup", "db-1")]).startswith("db-1: no backup of Threefold")
     assert "shop: KeyError: 'price'" == heading([error]) == heading([error._replace(lines=[])])
     assert NoticeLayout().body([error]).startswith("Service: shop\nHost: web-1\nFrame: cart.py:total\nSeen: once")
 
