@@ -519,6 +519,20 @@ def test_a_status_rule_outlives_a_rollback_and_stops_no_other_rule(host, tmp_pat
     assert "10s" == host.call("GET", "/v1/alerts/health")["status"]
 
 
+def test_a_rule_that_skips_down_hosts_still_reports_an_absence_after_a_rollback(host, tmp_path):
+    rule = {"query": "heartbeat", "absent": "8s", "by": ["@host"], "notify": "ops"}
+    host.start(ROOT, "new")
+    host.call("PUT", "/v1/alerts/collectors", rule | {"skip_down_hosts": True})
+    assert 0 == host.running.stop()
+
+    def reported():
+        return [notification["group"] for notification in host.notifications("collectors")]
+
+    host.start(checkout_of(PREVIOUS, tmp_path), "rolled-back")
+    host.call("POST", "/v1/messages", {"msg": "heartbeat", "fields": {"host": "web-1"}})
+    wait_until(lambda: {"@host": "web-1"} in reported())
+
+
 def test_a_firing_that_a_split_has_caused_stays_withheld_after_a_rollback(host, tmp_path):
     """The stored deliveries have fields such as `is_refuted`. The previous release sends those that still wait."""
 
