@@ -270,19 +270,21 @@ def merged(old: Notification, new: Notification) -> Notification:
 
 
 def _redundant_deliveries(last: QueuedDelivery, new: StoredDelivery, *, is_muted: bool) -> list[StoredDelivery]:
-    """Return those of two deliveries that need not be sent: `last`, the last queued one of a group, and `new`.
+    """Return which of a group's `last` queued delivery and its `new` one need not be sent: none, one or both.
 
-    A reminder is redundant while a notification that the group fires is still queued. During a mute, the end of an
-    alert also cancels a queued reminder, or an absence that was never announced.
+    A new reminder is redundant while `last` says that the group fires, unless the destination has refused `last`.
+    During a mute, a new end of the alert cancels a queued reminder. If the alert is an absence whose announcement was
+    never sent, both the announcement and the end are dropped.
     """
     last_occasion = last.delivery.notification.occasion
     if new.notification.occasion is Occasion.REMINDER and last_occasion.is_firing and not last.is_refused:
         return [new]
     if is_muted and not new.is_firing:
         if last_occasion is Occasion.REMINDER:
-            return [last.delivery]  # it would hold up the end, which is not muted
+            # The muted reminder would hold up the end, which is sent even during a mute.
+            return [last.delivery]
         if last_occasion is Occasion.FIRING and last.is_unsent and new.notification.kind is RuleKind.ABSENT:
-            return [last.delivery, new]  # an absence that begins and ends within a mute is not reported
+            return [last.delivery, new]
     return []
 
 

@@ -240,15 +240,21 @@ class Ledger:
         self.changed = {key: delivery for key, delivery in self.changed.items() if key in kept}
 
     def _shown_in_reports(self, removed: Container[str], now_ms: int) -> Iterator[StoredDelivery]:
-        """Yield the deliveries that reports show: pending ones, recent failures, and each rule's last notifications."""
+        """Yield the deliveries that reports show: pending ones, recent failures, and each rule's last notifications.
+
+        `removed` has the ids (`origin`) of the rules that no longer exist. Their last notifications are not shown.
+        """
         for deliveries in map(self.of_rule, self._by_rule):
-            # `recent` has the ids of the rule's last HISTORY finished notifications. The dict keeps them distinct and
-            # in order.
-            shown = (delivery for delivery in deliveries if delivery.state != "pending" and not delivery.is_sign_off)
-            finished = dict.fromkeys(delivery.notification.id for delivery in shown)
-            recent = set(list(finished)[-HISTORY:])
+            # Find the ids of the rule's last HISTORY finished notifications. A notification has one delivery for each
+            # destination, so the dict removes repeated ids. Sign-offs, which only close an alert at a single
+            # destination, do not count.
+            finished_deliveries = (
+                delivery for delivery in deliveries if delivery.state != "pending" and not delivery.is_sign_off
+            )
+            finished_ids = dict.fromkeys(delivery.notification.id for delivery in finished_deliveries)
+            recent_ids = set(list(finished_ids)[-HISTORY:])
             for delivery in deliveries:
-                is_history = delivery.notification.id in recent and delivery.origin not in removed
+                is_history = delivery.notification.id in recent_ids and delivery.origin not in removed
                 if delivery.state == "pending" or delivery.has_failed_lately(now_ms) or is_history:
                     yield delivery
 

@@ -270,15 +270,17 @@ class DeliveryQueue:
         return self._sender.is_muted(delivery) and waiting not in self._sent_despite_mute(delivery.subject)
 
     def _sent_despite_mute(self, subject: Subject) -> Sequence[QueuedDelivery]:
-        """Return the queued deliveries of a subject that are sent even during a mute.
+        """Return the queued deliveries of a subject (one group of one rule) that are sent even during a mute.
 
-        If the destination believes that the group fires, these are its end and the deliveries before that end.
+        A mute must not leave an alert open forever. So if the destination believes that the group fires, it still gets
+        the queue up to the first delivery that ends the alert: of [reminder, resolved, firing], the first two.
         """
         queued = self._queued(subject)
         if not self._ledger.is_open(self._destination, subject):
             return ()
         if self._limits.is_pager and fires_again(queued):
-            return ()  # the end is no longer true, so the alert stays open
+            # A pager gets only the present state. The group fires again, so its alert stays open.
+            return ()
         return until_first_end(queued)
 
     async def _without_false_firings(self, due: Sequence[QueuedDelivery]) -> list[QueuedDelivery]:
@@ -346,7 +348,11 @@ class DeliveryQueue:
         return self._ledger.announcement(delivery) if is_window and self._limits.is_for_people else None
 
     def _next_messages(self, due: Sequence[QueuedDelivery]) -> list[Dispatch]:
-        """Choose the messages of the next request: the first due delivery, and in a flood the similar ones too."""
+        """Choose the messages of the next request from the `due` deliveries, which are in the order of sending.
+
+        Normally that is only the first one. If many are due, those that can share a summary with it (`summary_key`) go
+        into the same request.
+        """
         if not due:
             return []
         first = due[0]
@@ -357,7 +363,8 @@ class DeliveryQueue:
             self._give_up(first.delivery)
             return []
 
-        # If more are due than the flood threshold, send the similar ones together. New kinds have their own threshold.
+        # Reports of new kinds of messages have their own threshold for a summary, and are not limited by the
+        # destination's batch size.
         batch = [first]
         flood_threshold = self._limits.flood
         max_messages = self._limits.batch
@@ -368,7 +375,8 @@ class DeliveryQueue:
             similar = [waiting for waiting in due if waiting.summary_key == first.summary_key]
             batch = similar[: min(first.max_batch, max_messages)]
 
-        # A pager gets the present state of each group, instead of the deliveries as they are.
+        # A pager gets the present state of each group, instead of the deliveries as they are. `reopened` has the keys
+        # of alerts that fire again after their group was erased, and that the old group's end must not close.
         if not self._limits.is_pager:
             return [*map(Dispatch.of, batch)]
         reopened = self._ledger.reopened(self._destination, [waiting.delivery for waiting in batch])

@@ -32,7 +32,10 @@ class DownHostSilences:
         self._sender = sender
 
     async def explains(self, firing: StoredDelivery) -> bool:
-        """True if a firing reports the silence of such a host's machine, and its rule asks to skip that.
+        """Check whether an alert about a silent machine only repeats what the destination knows: that a host is down.
+
+        For example, `firing` says that the machine "web2" has stopped logging, and an open alert says that the
+        cluster's host on "web2" is down. This is always False unless the rule has `skip_down_hosts`.
 
         Raises UnavailableError if the log cannot be read.
         """
@@ -40,6 +43,7 @@ class DownHostSilences:
             return False
         since_ms = max(firing.notification.from_ms - LOOK_BACK_MS, 0)
         for alert in self._open_host_alerts():
+            # An alert about a host is grouped by its address, but the silence by the name of its machine.
             address = str(alert.notification.group[0])
             machine = await self._machine_of(address, since_ms, self._sender.rule(alert).topics)
             if machine and firing.notification.group == (machine,):
@@ -47,8 +51,9 @@ class DownHostSilences:
         return False
 
     def _open_host_alerts(self) -> list[StoredDelivery]:
-        """The deliveries that have told the destination that a host is down, and have not been followed by an end."""
+        """Return the alerts about hosts being down that are still open at this destination, and routed to it."""
         alerts = []
+        # `told` is the last delivery about one group that the destination has accepted.
         for told in self._ledger.told[self._destination].values():
             rule = self._sender.find_rule(told)
             if told.is_firing and rule and blames_a_host(told, rule) and self._sender.is_routed(told):
@@ -56,7 +61,11 @@ class DownHostSilences:
         return alerts
 
     async def _machine_of(self, address: str, since_ms: int, topics: Topics) -> str:
-        """Return the latest name of the machine of the host at `address`, or "" if the log has none."""
+        """Look up the name of the machine on which the cluster's host at `address` runs, or return "" if unknown.
+
+        Each host regularly logs its address, and that line's COLLECTOR_HOST field names the machine. This searches
+        `topics` backwards for the newest such line since `since_ms`.
+        """
         search = encoded_search(parse(machine_query(address)))
         after = ids.first_id(since_ms)
         before = ""

@@ -167,7 +167,10 @@ class RuleEvaluator:
         return any(active.rule.status_ms for active in self._rules.values())
 
     def observe_diagnosis(self, diagnosis: Diagnosis) -> None:
-        """Show a facade's diagnosis to the status rules. The next round makes their notifications."""
+        """Pass the problems that a facade has found in the cluster to the rules that alert on the cluster's status.
+
+        The next round of evaluation makes their notifications.
+        """
         self._follow_clock()
 
         # A dead host must cause only one notification. So if a rule searches the log for the warning that a host is
@@ -528,10 +531,10 @@ class RuleEvaluator:
                 active.last_fired_ms = now_ms
 
     def _move_to_next_entry(self, active: ActiveRule) -> None:
-        """Switch an edited rule to its next version, once the old one has finished or has failed too often.
+        """If a rule was edited, switch to its next version once the old one has finished or has failed too often.
 
-        The versions that wait are in `later`. The old one has finished when it has read the log up to the edit
-        (`has_ended`), and has no queries left to run.
+        `active.later` has the newer versions, and is empty without an edit. The old version has finished when it has
+        read the log up to the edit (`has_ended`), has evaluated all of that (`is_settled`), and needs no further query.
         """
         if not active.later:
             return
@@ -576,7 +579,10 @@ class RuleEvaluator:
 
 
 def _caveats_for_report(caveats: Caveats) -> RuleCaveats | None:
-    """Convert a query's caveats for a rule's report. They quote no value, because an erasure could not remove it."""
+    """Convert the warnings of a rule's query, such as "values were skipped", into the form for its status report.
+
+    Return None if there are none. The text quotes no value from a message, because an erasure could not remove it.
+    """
     if not caveats:
         return None
     return RuleCaveats(

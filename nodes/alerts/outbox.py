@@ -285,7 +285,11 @@ class Outbox:
         return self._queues[destination]
 
     def _enqueue(self, draft: StoredDelivery, notify: tuple[str, ...]) -> None:
-        """Number a draft, note the destinations `notify` in it, and queue a copy of it for each of them."""
+        """Queue a copy of `draft`, a delivery that serves as a template, for each destination named in `notify`.
+
+        The copies share the next number in the order of notifications. They also remember all these destinations in
+        `routed`, which later shows whether an edit of the rule has added one.
+        """
         draft.sequence = self._ledger.next_sequence()
         draft.routed = notify
         for destination in notify:

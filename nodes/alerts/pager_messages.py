@@ -143,10 +143,11 @@ def _is_same_alert(first: StoredDelivery, other: StoredDelivery) -> bool:
 
 
 def _merged_firing(queued: Sequence[QueuedDelivery]) -> Notification:
-    """Return the last firing notification of these deliveries, merged with the earlier ones. Reminders add nothing.
+    """Combine the queued notifications which say that a group fires into one, with their total count.
 
-    If there are only reminders, the result is the last of them.
+    For example, "fires with 3 matches", "resolved" and "fires with 2 matches" give "fires with 5 matches". Reminders
+    are not counted. If there are only reminders, the result is the last of them.
     """
-    notifications = [waiting.delivery.notification for waiting in queued if waiting.delivery.is_firing]
-    firings = [notification for notification in notifications if notification.occasion is Occasion.FIRING]
-    return functools.reduce(merged, firings or notifications[-1:])
+    firings_and_reminders = [waiting.delivery.notification for waiting in queued if waiting.delivery.is_firing]
+    firings = [notification for notification in firings_and_reminders if notification.occasion is Occasion.FIRING]
+    return functools.reduce(merged, firings or firings_and_reminders[-1:])

@@ -115,7 +115,10 @@ class AlertService:
         )
 
     def observe_diagnosis(self, diagnosis: Diagnosis) -> DiagnosisShared:
-        """Pass a facade's diagnosis on to the status rules, unless another node has taken them over meanwhile."""
+        """Pass the problems that a facade has found in the cluster to the evaluator, and acknowledge them.
+
+        They are ignored if another node has become the evaluator meanwhile.
+        """
         if self._evaluator:
             self._evaluator.observe_diagnosis(diagnosis)
         return DiagnosisShared()
@@ -223,7 +226,10 @@ class AlertService:
             self._was_served = True
 
     async def _send_heartbeats(self) -> None:
-        """Request the heartbeat URL at its interval, but each time only after a new round has succeeded."""
+        """Request the heartbeat URL regularly, so that an outside monitor notices when alerts stop working.
+
+        Each request first waits for a new round of evaluation to succeed. Without a heartbeat, this returns at once.
+        """
         while self._heartbeat_s:
             self._round_succeeded.clear()
             await self._round_succeeded.wait()

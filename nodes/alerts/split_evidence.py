@@ -70,22 +70,23 @@ class SplitEvidence:
         self._steps: dict[tuple[str, Span], dict[Group, Row]] = {}  # by the name of the rule
 
     async def refutes(self, firing: StoredDelivery, rule: Rule, until_ms: int) -> bool:
-        """Check whether the log proves that a firing, about a host that is down or about an absence, is false.
+        """Check whether the log proves that an alert was false, and only caused by a network split.
 
-        It must be false both for the time that it reports and at `until_ms`, up to which its group has fired.
+        `firing` says either that a host is down, or that a group has been silent for too long (an *absence*). Its group
+        went on firing until `until_ms`, so the alert must be false both for the time that it reports and at that time.
         """
         notification = firing.notification
         until_ms = max(until_ms, notification.to_ms)
         if blames_a_host(firing, rule):
             return await self._was_serving(rule, str(notification.group[0]), (notification.from_ms, until_ms))
 
-        # It reports an absence, which is a gap between matches. The gap begins at the last match, which is dated before
-        # `from_ms` if its sender's clock is behind.
+        # Otherwise it reports an absence. The silence began at the group's last match, which is among the message ids
+        # in `sources`. That match is dated before `from_ms` if its sender's clock is behind.
         last_match_ms = max(map(ids.time_ms, notification.sources), default=notification.from_ms)
         reported_span = min(last_match_ms, notification.from_ms), notification.to_ms
 
-        # Check the time just before `until_ms` too. The time between the two spans needs no check, because the side
-        # that has the matches reports a real silence there.
+        # Also check the time just before `until_ms`. A real silence between these two spans needs no check here,
+        # because the side of the split that received the group's messages reports it.
         latest_span = max(until_ms - 2 * _allowed_ms(rule), reported_span[0]), until_ms
         for span in (reported_span, latest_span):
             if await self._may_have_gap(rule, notification.group, span):
@@ -93,10 +94,11 @@ class SplitEvidence:
         return True
 
     async def _may_have_gap(self, rule: Rule, group: Group, span: Span) -> bool:
-        """Return False if the log shows that a group was never silent for longer than its rule allows in `span`.
+        """Check whether a group may have been silent for too long in `span`. False means that the log rules that out.
 
-        The span is queried in steps that are shorter than the allowed silence. A query tells only the time of the
-        group's last match in its step, so the gaps are measured between those times, and may be overestimated.
+        The span is queried in steps that are shorter than the silence which the rule allows. A query tells only the
+        time of the group's last match in its step. The gaps are measured between those times, and so may be
+        overestimated.
         """
         allowed_ms = _allowed_ms(rule)
         step_ms = max(allowed_ms // STEPS, 1)
@@ -152,7 +154,7 @@ class SplitEvidence:
         return largest_other_side > len(accusation.side)
 
     def _was_reported_down(self, rule: Rule, host: str, time_ms: int) -> bool:
-        """True if a destination was told that the host is down during the split that includes `time_ms`."""
+        """Check whether an alert that `host` is down reached a destination during the network split at `time_ms`."""
         deliveries = [
             delivery for delivery in self._ledger.of_rule(rule.name) if delivery.notification.group == (host,)
         ]
@@ -169,7 +171,10 @@ class SplitEvidence:
         return False
 
     async def _sightings(self, rule: Rule, span: Span) -> list[HostSighting]:
-        """Return all sightings in `span`, the oldest first, or [] if there are too many."""
+        """Read the lines in which hosts logged during `span` that they could not reach others, the oldest first.
+
+        Return [] if there are about MOST_SIGHTINGS or more, because a part of them could give the wrong verdict.
+        """
         search = encoded_search(parse(_SIGHTINGS_QUERY))
         after, before = ids.first_id(max(span[0], 0)), ids.first_id(span[1])
         sightings: list[HostSighting] = []
@@ -184,7 +189,11 @@ class SplitEvidence:
 
 
 def _sighting_of(message: Message) -> HostSighting:
-    """Parse a host's logged line about the hosts that it misses. Its side is a comma-separated list of hosts."""
+    """Parse a line in which a host logged that it cannot reach others.
+
+    SIDE_FIELD lists the hosts that it does reach, separated by commas. DOWN_HOST_FIELD names one that it takes for
+    dead. Either may be missing.
+    """
     fields = json.loads(message.fields or "{}")
     side = frozenset(str(fields.get(SIDE_FIELD, "")).split(",")) - {""}
     return HostSighting(ids.time_ms(message.id), side, str(fields.get(DOWN_HOST_FIELD, "")))

@@ -83,16 +83,18 @@ class SplitReview:
         self._refuted: dict[Subject, _Refuted] = {}
 
     async def verdicts(self, due: Sequence[QueuedDelivery], queue_of: QueueOf) -> dict[QueuedDelivery, Verdict]:
-        """Return a verdict for each of the due deliveries that must not be sent now.
+        """Decide which due deliveries must be held back or dropped, because a network split may have caused them.
 
-        `queue_of` returns all queued deliveries of a subject, which is one group of one rule.
+        A delivery that is missing from the result may be sent now. `queue_of` returns all queued deliveries of a
+        subject, which is one group of one rule.
         """
         suspects = [waiting for waiting in due if not waiting.is_reviewed and self._is_suspect(waiting.delivery)]
         verdicts = await self._judge(suspects, queue_of) if suspects else {}
         if not self._refuted:
             return verdicts
 
-        # The end of a dropped firing is dropped too. But once a true firing goes out, the next end belongs to that.
+        # `_refuted` has the groups whose firing was dropped as false within the last AFTERMATH_S. Their "resolved" is
+        # dropped too. But once a true firing of the group goes out, the next "resolved" belongs to that, and is sent.
         oldest_s = loop_time() - AFTERMATH_S
         self._refuted = {subject: last for subject, last in self._refuted.items() if last.dropped_s > oldest_s}
         for waiting in due:
@@ -104,7 +106,11 @@ class SplitReview:
         return verdicts
 
     def note_attempt(self, waiting: QueuedDelivery) -> None:
-        """Record that a request with this delivery begins. Even one that fails may arrive, and then needs its end."""
+        """Record, just before a request, that a firing which may turn out to be false might reach the destination.
+
+        Even a request that fails may have arrived. So if the firing is dropped later, its "resolved" must still be
+        sent.
+        """
         if self._is_suspect(waiting.delivery) and not waiting.delivery.may_have_arrived:
             waiting.delivery.may_have_arrived = True
             self._ledger.record(waiting.delivery)
@@ -123,11 +129,11 @@ class SplitReview:
         self._refuted[firing.subject] = _Refuted(loop_time(), may_have_arrived)
 
     def _is_suspect(self, delivery: StoredDelivery) -> bool:
-        """Check whether a delivery is a firing that a split may have caused.
+        """Check whether a delivery is a firing that a network split may have caused, and that the log could disprove.
 
-        It is if it says that a host is down, or reports an absence and was made while a host was missing. It can be
-        checked only while its rule exists with the same grouping, and its group's values have not been erased
-        (`had_values`).
+        There are two such firings: "this host is down", and "this group is silent" if a host was unreachable when it
+        was made (`may_lack_matches`). Neither can be checked if its rule was removed or is now grouped differently, or
+        if its group's values were erased (`had_values`).
         """
         rule = self._sender.find_rule(delivery)
         if not (rule and delivery.is_firing) or delivery.had_values:
@@ -143,7 +149,13 @@ class SplitReview:
         return not self._ledger.is_open(self._destination, end.subject)
 
     async def _judge(self, suspects: Sequence[QueuedDelivery], queue_of: QueueOf) -> dict[QueuedDelivery, Verdict]:
-        """Return the verdicts on those suspects that must not be sent now, and mark the others as reviewed."""
+        """Decide what to do with firings that a network split may have caused (`suspects`).
+
+        All of them wait while the destination is unreachable, and for MERGE_S after that, so that the logs of both
+        sides can merge. Then each is checked against the log. A false one is held or dropped. One for which the log
+        gives no answer is held, until that has happened REVIEW_TRIES times in a row. The others get no verdict, and are
+        marked as reviewed, so they are sent.
+        """
         await self._try_connecting()
         if self.connection_error:
             return dict.fromkeys(suspects, Verdict.UNREACHABLE)
@@ -153,6 +165,7 @@ class SplitReview:
         is_false = await self._review(suspects, queue_of)
         verdicts = {}
         for waiting in suspects:
+            # `is_false` lacks the suspects for which the log has given no answer.
             waiting.failed_reviews = 0 if waiting in is_false else waiting.failed_reviews + 1
             if is_false.get(waiting):
                 verdicts[waiting] = self._dispose_of(waiting, queue_of(waiting.delivery.subject))
@@ -162,7 +175,11 @@ class SplitReview:
         return verdicts
 
     async def _review(self, suspects: Sequence[QueuedDelivery], queue_of: QueueOf) -> dict[QueuedDelivery, bool]:
-        """Return whether each suspect is false or needless. Those for which the log gives no answer are left out."""
+        """Check each suspect firing against the log, and map it to True if it should not be sent.
+
+        That is so if the log disproves it, or if it only repeats an open alert that a host is down. After a timeout or
+        an error, the suspects that were not checked yet are missing from the result.
+        """
         is_false = {}
         evidence = SplitEvidence(self._client, self._ledger)
         try:
@@ -178,7 +195,11 @@ class SplitReview:
         return is_false
 
     async def _try_connecting(self) -> None:
-        """Update `connection_error`, and begin the wait for the merge if the destination has just become reachable."""
+        """If this node is cut off from the majority, test whether it can reach the destination, and note any error.
+
+        When the destination becomes reachable again, the network split has probably just ended. Suspect firings then
+        wait for MERGE_S, so that the other side's records can arrive and disprove them.
+        """
         was_unreachable = bool(self.connection_error)
         self.connection_error = ""
         if self._side.lacks_majority:
@@ -187,7 +208,11 @@ class SplitReview:
             self._hold_until_s = loop_time() + MERGE_S
 
     def _fired_until_ms(self, firing: StoredDelivery, queued: Sequence[QueuedDelivery]) -> int:
-        """Return the time up to which a firing stands for its group: until the next delivery, or else until now."""
+        """Return until when the group went on firing after `firing`. `queued` has its deliveries, the oldest first.
+
+        That is when its next queued delivery was made. Without one, it is now if the group still fires, and otherwise
+        the end of the time that `firing` itself reports.
+        """
         for waiting in queued:
             if waiting.delivery.sequence > firing.sequence:
                 return waiting.delivery.notification.made_ms

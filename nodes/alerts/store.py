@@ -228,10 +228,10 @@ class AlertStore:
         ]
 
     def _unfinished_entries(self, last: RuleEntry) -> list[RuleEntry]:
-        """Return the versions (entries) of a rule whose evaluation is not finished, the oldest first.
+        """Return the versions of a rule that the evaluator still has to work through, the oldest first.
 
-        They run from the version that the stored progress names, or else from the first, to the newest one, `last`. If
-        `last` has no rule, it is the only result.
+        If a rule has the versions 1 to 4 (`last`), and its stored progress is at version 3, these are 3 and 4. Without
+        stored progress, they are all four. If `last` records the rule's removal, it is the only result.
         """
         stored = self.progress(last)
         return self.entries_from(last, stored.entry if stored else "") if last.rule else [last]
@@ -272,7 +272,7 @@ class AlertStore:
                 self._foreign[key] = sorted([*self._foreign.get(key, ()), progress], key=attrgetter("rank"))[-JOINED:]
 
     def _keep_progress(self, stored: Sequence[RuleProgress]) -> None:
-        """Remember each progress, unless one with a higher rank is known for its rule."""
+        """Remember how far the evaluation of each rule has got, unless newer progress (a higher `rank`) is known."""
         self.advance(stored)  # Whatever is stored from now on must get a higher version than these.
         for progress in stored:
             key = progress.name, progress.origin

@@ -33,13 +33,15 @@ async def _seconds_until_full(
     from_hour = (now_ms - DAY_MS) // HOUR_MS
     hours = await journal.hours(from_hour, ids.last_id((now_ms // HOUR_MS + 1) * HOUR_MS - 1))
     recent_messages = sum(hour.messages for hour in hours.values())
-    if recent_messages >= size.messages:  # the log is younger than a day
+    # If the log is younger than a day, measure its rate from its first hour.
+    if recent_messages >= size.messages:
         from_hour = min(hours)
     if size.archived_messages and journal.maintenance.local_bytes - size.bytes <= size.free_bytes:
         return -1  # with an archive, the journal grows only to `local_bytes`, and the disk has room for that
 
-    # Map each topic to (recent messages, bytes on disk). The topic `default`, whose key is "", is not measured: it gets
-    # what remains of the totals after the other topics, the erasures and the idempotency keys.
+    # Map each topic to (recent messages, bytes on disk). The topic `default`, whose name is "" here, is not measured:
+    # it gets what remains of the totals after the other topics, the erasures and the idempotency keys. So nothing is
+    # measured unless a named topic exists (`any(topics)`).
     by_topic = await journal.topic_growth(from_hour) if any(topics) else {}
     other_messages = sum(count for count, _bytes in by_topic.values())
     other_bytes = sum(stored_bytes for _count, stored_bytes in by_topic.values())

@@ -141,7 +141,10 @@ async def room_refusal(journal: Journal) -> Failure | None:
 
 
 async def _append_in_batches(erasures: Sequence[Record], replicator: Replicator) -> list[FinishAppend]:
-    """Append erasures in short commits, until one of them fails."""
+    """Replicate erasure records in small batches, so that posts do not wait long behind one large commit.
+
+    Return the outcome of each batch. The first batch that is not stored is the last one tried.
+    """
 
     def cost(erasure: Record) -> int:
         return PLAIN_AT_ONCE // KEYED_AT_ONCE if erasure.key else 1

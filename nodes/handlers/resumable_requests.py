@@ -32,7 +32,10 @@ class _Work:
         self.expiry: asyncio.TimerHandle | None = None
 
     async def wait(self) -> None:
-        """Return when the task has ended, or after PENDING_S. Concurrent attempts all wake at the first timeout."""
+        """Wait until the task has ended, but for at most PENDING_S.
+
+        If several retries of the request are waiting at once, the timeout of the first one wakes them all.
+        """
         if self.task.done():
             return
         timer = self._loop.call_later(PENDING_S, self._wakeups.notify)

@@ -46,7 +46,10 @@ class OpenRequests:
 
 
 def quiet_abandoned_calls(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-    """Exception handler of an event loop: logs an abandoned Hazelcast call that fails later at level debug only."""
+    """Handle an event loop's uncaught exceptions: log those of Hazelcast at debug level, and all others as usual.
+
+    A Hazelcast call may fail after its caller has stopped waiting for it. That is harmless, and needs no traceback.
+    """
     error = context.get("exception")
     if isinstance(error, HazelcastError):
         log.debug("an abandoned Hazelcast call failed", reason=first_line(error))

@@ -23,13 +23,14 @@ STAGGER_S = 20.0  # The time between the restarts of two members, in which the f
 async def run_isolated(
     hosts: RosterFile | None, identity: NodeIdentity, work: Callable[[], Awaitable[object]]
 ) -> Never:
-    """Run `work`, a Hazelcast member or client, until cancelled.
+    """Run `work`, a Hazelcast member or client, until cancelled, but keep its map from merging with another cluster's.
 
-    It is stopped while another cluster calls this node, and restarted once after a host has been removed.
+    The work is stopped for as long as nodes of another cluster call this node. It is also restarted once after a host
+    has been removed, so that it forgets that address, which another cluster may get.
     """
     removed = RemovedHosts(hosts, lambda: identity.foreign_nodes)
-    # The first function gives the reason to stop the work, if there is one. `changed` waits until that reason may have
-    # changed: by polling while a restart is awaited, and otherwise until the identity reports a change.
+    # The first argument returns the reason to stop the work, or "". `changed` waits until it is worth asking again: for
+    # WATCH_S while a restart waits for its turn, and otherwise until `identity` reports a change.
     await run_unless(
         lambda: identity.foreign_calls() or removed.why_restart(),
         work,

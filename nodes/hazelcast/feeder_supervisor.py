@@ -109,7 +109,8 @@ class FeederSupervisor:
                 if previous:
                     self._complete_s = max(self._complete_s, previous.complete_s)
                     self._feeder.removed(previous.pending_erasures())
-                del previous  # Free its hot set, which is large.
+                # Free the old feeder's large index of the messages in the map.
+                del previous
                 await self._feeder.run()
             # Restart even after a bug, because no other node takes over while this one is elected.
             except Exception as error:
@@ -139,14 +140,15 @@ class FeederSupervisor:
         self._size = await self._client.size()
 
     def report(self) -> MapReport | None:
-        """Return the estimated entries of each member, and the seconds since the map was last seen to be complete.
+        """Return the map's status: the estimated entries of each member, and the seconds since it was last complete.
 
-        Return None if this node is not the feeder.
+        Return None if this node is not the feeder, which copies the journal into the map.
         """
         if not (feeder := self._feeder):
             return None
 
-        # Add up the messages that belong in each member's partitions.
+        # The hot set is the messages that belong in the map. Both lists have one item for each partition: its owner,
+        # and its number of such messages.
         messages_by_member = Counter[str]()
         for owner, count in zip(self._client.owners(), feeder.hot_set.counts(), strict=False):
             messages_by_member[owner] += count
@@ -161,9 +163,11 @@ class FeederSupervisor:
 
 
 def feeder_of(cluster: HazelcastCluster, listed: Sequence[str], visible: Collection[str]) -> str | None:
-    """Choose the node that feeds the map: the first of the `listed` nodes whose own member is `visible`.
+    """Choose which of the `listed` logging nodes copies the journal into the Hazelcast map; None if there are none.
 
-    So each side of a split map has a feeder. If no node's member is known to be visible, it is the first listed node.
+    `visible` has the addresses of the Hazelcast members that the caller can reach. The first node whose own member is
+    among them is chosen, so that each side of a network split feeds its own map. If there is no such node, the first
+    listed one is chosen.
     """
     for node in listed:
         if cluster.member_of.get(node) in visible:

@@ -250,10 +250,13 @@ class Feeder:
     # From the journal to the map
 
     async def _put_new_arrivals(self) -> int:
-        """Put the next page of new arrivals; return their number."""
-        if self._cursor == (last := self._journal.last_arrival()):
+        """Copy the next page of newly stored messages from the journal into the map, and return their number.
+
+        The journal numbers its messages as they arrive, and `_cursor` is the last number that was handled.
+        """
+        if self._cursor == (last_arrival := self._journal.last_arrival()):
             return 0
-        messages, self._cursor = await self._journal.arrivals(self._cursor, last, MAPPED)
+        messages, self._cursor = await self._journal.arrivals(self._cursor, last_arrival, MAPPED)
         await self._add(messages)
         return len(messages)
 

@@ -85,13 +85,19 @@ async def run_archiver(
     in_doubt: dict[Member, bool] = {}
 
     def is_uploader() -> bool:
-        """Check whether this node is in sync, and has the lowest address of the listed ones that are not in doubt."""
+        """Check whether this node is the one that uploads: the in-sync node with the lowest address.
+
+        Nodes whose data folder may be a copy of another one (`in_doubt`) are passed over.
+        """
         listed = replicator.core.in_sync.listed
-        first = min((member.address for member in listed if not in_doubt.get(member)), default="")
-        return is_in_sync() and first == replicator.core.replica.own
+        lowest_address = min((member.address for member in listed if not in_doubt.get(member)), default="")
+        return is_in_sync() and lowest_address == replicator.core.replica.own
 
     async def may_upload(vector: Mapping[int, int]) -> bool:
-        """Check whether this node is the uploader, and all replicas confirm the records up to `vector` in time."""
+        """Check whether this node is the uploader, and all replicas confirm the records to upload within CONFIRM_S.
+
+        `vector` names those records, by the last sequence number from each origin.
+        """
         if network:
             await _update_doubts(in_doubt, replicator, network)
         if is_uploader():

@@ -133,10 +133,11 @@ def text_of(position: Position, gaps: Sequence[tuple[int, int, str]], seen: Mapp
 def _search_records(
     snapshot: Snapshot, records: Iterator[ArrivedRecord], search: Search, limits: ScanLimits
 ) -> tuple[Iterator[tuple[ArrivedRecord, bool, bool]], int, int]:
-    """Apply a search to some records lazily, a batch at a time.
+    """Test the live feed's next records against a search, lazily and a batch at a time.
 
-    Returns: an iterator of (record, it matches, it did not fit a stage); the number of records that one page may test;
-        and the number of their bytes. Both limits shrink with the cost of the search.
+    Return three things. The first is an iterator of (record, is_match, is_unmatched), where the last flag says that the
+    record did not fit a stage such as `extract`. The others are the most records, and the most bytes, that one page may
+    test. Both limits shrink with the cost of the search. Without a search, every record matches.
     """
     if not search:
         return ((record, True, False) for record in records), SCANNED, PAGE_BYTES

@@ -118,16 +118,18 @@ def _fixed_share(form: str) -> float:
 
 
 def _fingerprints(key: GroupForm) -> set[int]:
-    """Return fingerprints of a form, such that two forms which differ in one harmless word share one.
+    """Return hashes of a masked message text, so that nearly equal texts can be found by a hash that they share.
 
-    Each is a hash of the form's scope and its set of words: once with all words, and once without each word that does
-    not indicate a problem.
+    One hash covers all its words, and each further one leaves out a word. So "removing user ftp" and "removing user
+    ssh" share the hash of {"removing", "user"}. A word that indicates a problem, such as "failed", is never left out,
+    and at least STEM_WORDS words must remain. Each hash includes `key.scope`, the group and the exception's signature,
+    so only texts that agree in those can share one.
     """
     words = set(_words(key.form))
-    whole = hash(key.scope) + sum(map(hash, words))  # a sum, so that leaving out a word is one step
-    fingerprints = {whole} if len(words) >= STEM_WORDS else set()
+    hash_of_all = hash(key.scope) + sum(map(hash, words))  # a sum, so that leaving out a word is one step
+    fingerprints = {hash_of_all} if len(words) >= STEM_WORDS else set()
     if len(words) > STEM_WORDS:
-        fingerprints.update(whole - hash(word) for word in words if not message_templates.names_trouble(word))
+        fingerprints.update(hash_of_all - hash(word) for word in words if not message_templates.names_trouble(word))
     return fingerprints
 
 

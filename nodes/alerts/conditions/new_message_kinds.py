@@ -111,18 +111,19 @@ class NewKinds(Condition):
         self.amend(entry, rule)
 
     def inherit(self, earlier: Condition) -> None:
-        """Keep the kinds that the rule knew before an edit, if the edit has only narrowed or subdivided it.
+        """Take over the message kinds that `earlier`, this rule's condition before an edit, has already seen.
 
-        That is so if terms were appended to its query, as from `level=error` to `level=error service=cart`, or fields
-        to its `by`. Otherwise the known kinds whose messages retention has removed would be reported as new.
+        Otherwise a known kind whose messages retention has removed would be reported as new. The kinds are kept only if
+        the edit has done no more to the rule's matches and groups than append terms to the query (`level=error` to
+        `level=error service=cart`), or append fields to `by`.
         """
         old, new = earlier.rule, self.rule
         has_same_kinds = (old.topics, old.per_kind, old.per_frame) == (new.topics, new.per_kind, new.per_frame)
         is_narrowed = new.query.startswith(f"{old.query} ")
         is_continued = has_same_kinds and new.subdivides(old.by) and (is_narrowed or new.query == old.query)
         if isinstance(earlier, NewKinds) and is_continued:
-            # For a narrowed query, keep only what the log has lost. The rest is learnt from the log again, because a
-            # kind that only the wider query matches has never occurred for the narrower one.
+            # After narrowing, keep only the kinds that are no longer in the log. The others are learnt from the log
+            # again, because some of them may never have matched the narrower query.
             self._known.keep_from(earlier._known, only_lost=is_narrowed)
 
     def amend(self, entry: RuleEntry, rule: Rule) -> None:
@@ -328,16 +329,22 @@ class NewKinds(Condition):
         self._started_ms = self._started_ms or self._now_ms
 
     async def _learn_history(self, tables: Tables) -> None:
-        """Learn the forms in the part of the log's history that was read last, and then read the next part."""
-        # The last rows are held back until Match has reported the late records that they may include.
+        """Take one step in learning which masked message texts (*forms*) occurred before this condition started.
+
+        `_past` queries the log's history part by part. This marks the forms of the part that it fetched last as known,
+        and then fetches the next part.
+        """
+        # Stop if the whole history is learnt, or if the fetched rows must wait (`is_held`). They may include late
+        # records that are really new, and the Match requests that follow the log must deliver those first.
         if self._past.is_read or self._past.is_held:
             return
         for number, row in enumerate(self._past.rows, 1):
-            # If this form has also just arrived, `learn` needs those matches to tell them from the history.
+            # If messages of this form have also just arrived, they wait in `groups`. `learn` needs them, so that it
+            # does not mistake them for history.
             candidate = self.groups.get(row.key.values)
 
-            # A request path that looks like a scanner's is learnt as one stand-in for all such paths. The stored state
-            # may know the exact path too, so look that up first.
+            # `with_stand_in` gives all request paths that look like a scanner's the same form. The stored state may
+            # know the exact path too, so look that up first.
             self._known.recognise(row.key)
             self._known.learn(with_stand_in(row), candidate.latest if candidate else None)
             if number % ROWS_AT_ONCE == 0:
@@ -389,10 +396,10 @@ class NewKinds(Condition):
             if room <= 0:
                 self._count_unnamed(kind)
                 continue
-            # A few forms stand for the template, and the first one takes over the matches of the others.
-            first = candidates[kind.forms[0]]
+            # Keep only the first TEMPLATE_FORMS forms of a kind. Add the matches of the others to the first form.
+            first_candidate = candidates[kind.forms[0]]
             for key in kind.forms[TEMPLATE_FORMS:]:
-                first.latest = _joined(first.latest, _matches(self.groups.pop(key.values)))
+                first_candidate.latest = _joined(first_candidate.latest, _matches(self.groups.pop(key.values)))
             kinds.append(MessageKind(kind.template, kind.forms[:TEMPLATE_FORMS]))
             room -= len(kinds[-1].forms)
 
@@ -492,14 +499,20 @@ class NewKinds(Condition):
         self._counted = StoredKinds()
 
     async def _without_ignored(self, tables: Tables, kinds: Sequence[MessageKind]) -> list[MessageKind]:
-        """Return the kinds without their ignored forms, and leave out those that have no other form."""
+        """Remove the masked texts (*forms*) of errors that a user has marked as ignored from each kind.
+
+        A kind whose forms are all ignored is left out of the result.
+        """
         matches = {key: _matches(candidate) for key, candidate in self._candidates().items()}
         ignored = await ignored_forms(tables, self.rule, matches, self._now_ms)
         remaining = (MessageKind(kind.template, [key for key in kind.forms if key not in ignored]) for kind in kinds)
         return [kind for kind in remaining if kind.forms]
 
     def _report_kind(self, kind: MessageKind, matches: MatchRange, example: Message) -> None:
-        """Queue the notification that describes one kind, and start the cooldown of its group."""
+        """Queue the notification about one kind of message in `state.closing`, and start its group's cooldown.
+
+        `matches` has the number and the time range of the kind's messages, and `example` is the one that is shown.
+        """
         # The notification records which messages its texts and its group come from, so that an erasure can remove them.
         texts = _describe_kind(kind, example, self.rule)
         notification = replace(
@@ -512,7 +525,7 @@ class NewKinds(Condition):
         self.state.closing.append(notification)
         self._reports.add(kind, self._now_ms)
 
-        # A cooldown runs from `fired_ms` of the rule's own group, such as the service, and holds back all its kinds.
+        # The cooldown begins at `fired_ms`, and holds back all kinds of this group, such as all those of one service.
         if self.rule.cooldown_ms:
             group = self._group(kind.group)
             group.fired_ms = self._now_ms
@@ -546,11 +559,12 @@ class NewKinds(Condition):
 
 
 def _describe_kind(kind: MessageKind, example: Message, rule: Rule) -> dict[str, str]:
-    """Return the texts that describe a new kind in its notification, by name.
+    """Return the texts with which a notification describes a new kind of message, by their names.
 
-    PATTERN is the masked text as people read it, such as `user <#> not found`. TEMPLATE is its exact spelling for the
-    link to the Patterns view, and so leaves out the root cause, as that view does. An exception adds CAUSE, and the
-    rule's options may add FRAME, ERROR_KIND and RECORD_KIND.
+    PATTERN is the masked text for people to read, such as `user <#> not found`. TEMPLATE is the same text in the exact
+    notation that a link to the Patterns view needs. If `example` has an exception, CAUSE is its root cause. A rule with
+    `per_frame` or `per_kind` may also get FRAME (where it was raised) and ERROR_KIND, and one with `per_kind` gets
+    RECORD_KIND, the value of `@record(kind)`.
     """
     message = DecodedMessage(example.msg, example.fields)
     template, _ = masking_for_patterns.split_cause(kind.template)
@@ -571,8 +585,9 @@ def _describe_kind(kind: MessageKind, example: Message, rule: Rule) -> dict[str,
             details = {CAUSE: cause.line, FRAME: cause.frame, ERROR_KIND: cause.kind}
         texts |= {name: text for name, text in details.items() if text}
 
-    # With `per_kind`, the key says what identifies the kind. An HTTP request is described by its key alone, a plain
-    # message by the key's pattern, and an exception by its cause with any error code.
+    # With `per_kind`, each kind has a key, whose category says what the message is. For an HTTP request, the key
+    # replaces the masked text and the exception. For a plain message ("pattern"), it replaces only the masked text. For
+    # an exception, it may add an error code to the cause.
     if rule.per_kind:
         key = kind.template or keys.exact(kind.forms[0].signature)
         texts[RECORD_KIND] = keys.spelled(key)

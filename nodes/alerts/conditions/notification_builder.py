@@ -101,10 +101,11 @@ class RuleNotifier:
                 del groups[values]
 
     def _group_notifications(self, group: GroupState) -> Iterator[Notification]:
-        """Yield the notifications of one group: first what it has not reported yet, then any change of its state.
+        """Yield the notifications that are due for one group of the rule, such as one host, and update its state.
 
-        What is *unreported* are matches, a burst of firing windows or a silence, which must be sent even if they are
-        over by now. The state is whether the group fires, compared with what receivers believe.
+        First comes anything that has happened but is not reported yet: matches, a silence, or a *burst* (a series of
+        windows above the threshold). That is sent even if it is over by now. Then follows an announcement, a reminder
+        or a resolution, depending on whether the group fires and whether receivers believe that it does.
         """
         rule = self._rule
         now_ms = self._now_ms
@@ -120,8 +121,8 @@ class RuleNotifier:
 
         # `unfinished` has the bursts whose matches are not counted yet. If such a burst is already over, its
         # announcement waits for that count, so that its start and its end go out together.
-        is_ending = bool(group.unfinished) and not group.is_firing
-        if group.has_unreported and not group.fired_ms and not is_ending:
+        awaits_count = bool(group.unfinished) and not group.is_firing
+        if group.has_unreported and not group.fired_ms and not awaits_count:
             notification = _unreported_notification(self._state, rule, group, now_ms)
             group.clear_unreported()
             if rule.cooldown_ms:
@@ -173,13 +174,14 @@ class RuleNotifier:
             matches = group.ending or MatchRange(0, (), min(last.made_ms, self._now_ms), self._now_ms + 1)
             resolution = replace(self._build(group, Occasion.RESOLVED, matches), sources=group.sources or last.sources)
 
-            # If this evaluator has not seen the end, or its resolution was sent already, `last` may be about a later
-            # burst that a previous evaluator found. So wait until the pending queries have shown which groups fire.
+            # `last` may come from a previous evaluator, and be about a later burst that is still going on. That is
+            # possible if this evaluator has seen no end, or only one that was reported already. In that case, do not
+            # resolve the alert until the pending queries have shown which groups fire.
             if not self._knows_all_firing and (not group.ending or self._is_known(resolution.id)):
                 return
             if not group.ending or group.ending.to_ms <= last.from_ms:
-                # The id normally comes from the group's last burst. If the state knows only a burst from before `last`,
-                # as after a restore, the end of that one has used the id already. So derive it from `last`.
+                # The id is normally derived from the group's last burst. If the state has no end that is newer than
+                # `last`, as after a restore, an earlier resolution may have used that id. So derive it from `last`.
                 resolution = replace(resolution, id=digest(last.id, Occasion.RESOLVED, characters=ID_CHARACTERS))
             yield self._with_unused_id(replace(resolution, lasted_ms=max(self._lasted_ms(group, last), 0)))
 

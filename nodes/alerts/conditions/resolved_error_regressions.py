@@ -44,7 +44,11 @@ class _Return(NamedTuple):
 
     @property
     def key(self) -> str:
-        """Its key in `StoredRegressions.reported`, which begins with the digest of the resolution."""
+        """The key under which `StoredRegressions.reported` remembers whether this notification was sent.
+
+        It is a hash of the mark and the time at which it was set. If there is an environment, a space and a hash of
+        that follow, as in "3fa1 9c0e".
+        """
         resolution = digest(self.mark.id, self.mark.at_ms)
         return resolution if self.environment is None else f"{resolution} {digest(self.environment)}"
 
@@ -197,26 +201,26 @@ class RegressionWatch:
 
 
 async def _returns_in(tables: Tables, rule: Rule, span: Span, marks: MarkIndex) -> dict[_Return, dict[GroupForm, Row]]:
-    """Query `span` for messages of kinds that a user has marked as resolved, and that thereby count as back.
+    """Find the errors that a user has marked as resolved, but that have occurred again during `span`.
 
-    Return their counts by form (masked text within a group), under the notification that they belong to. There is one
-    notification for each mark, or for each mark and environment if the rule is grouped by environment.
+    The result has an entry for each notification to send: one for each such mark, or for each mark and environment if
+    the rule is grouped by environment. The entry counts the new messages by their group and masked text.
     """
     # A mark applies to one topic and service, so group by those too. It may also depend on the environment or the
     # release. These two are read only if a mark needs them, because nodes of 0.8.0 refuse them.
     record_values = (group_by_dimensions.ENVIRONMENT, group_by_dimensions.RELEASE) if marks.reads_record_values else ()
-    scoped = replace(
+    regrouped_rule = replace(
         rule, by=(group_by_dimensions.TOPIC, "@service", *record_values, *rule.by, group_by_dimensions.RECORD_KEY)
     )
 
-    # Keep the rows that end the resolution of their kind in their topic, service and environment.
+    # Keep a row only if its kind has a mark, and its last message counts as a recurrence (`is_ended_by`).
     returns: dict[_Return, dict[GroupForm, Row]] = {}
-    for cells, row in (await tables.counts(scoped, span)).items():
-        named = dict(zip(scoped.by, cells, strict=True))
-        scope = MarkScope.of(named[group_by_dimensions.TOPIC], named["@service"])
-        environment = named.get(group_by_dimensions.ENVIRONMENT)
-        mark = marks.find(scope, classify_record.spelled(named[group_by_dimensions.RECORD_KEY] or ""), environment)
-        if not mark or not mark.is_ended_by(row.last_ms, named.get(group_by_dimensions.RELEASE)):
+    for cells, row in (await tables.counts(regrouped_rule, span)).items():
+        cell_of = dict(zip(regrouped_rule.by, cells, strict=True))
+        scope = MarkScope.of(cell_of[group_by_dimensions.TOPIC], cell_of["@service"])
+        environment = cell_of.get(group_by_dimensions.ENVIRONMENT)
+        mark = marks.find(scope, classify_record.spelled(cell_of[group_by_dimensions.RECORD_KEY] or ""), environment)
+        if not mark or not mark.is_ended_by(row.last_ms, cell_of.get(group_by_dimensions.RELEASE)):
             continue
         is_per_environment = group_by_dimensions.ENVIRONMENT in rule.by
         rows = returns.setdefault(_Return(mark, environment_key(environment) if is_per_environment else None), {})

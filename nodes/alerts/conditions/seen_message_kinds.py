@@ -123,14 +123,16 @@ class KindMemory(KnownKinds):
         return any(self.has(known, time_ms) and expression.fullmatch(known.form) for known in similar)
 
     def learn(self, row: FormRow, arrived: MatchRange | None) -> None:
-        """Make a form (a masked message text) known that a query has found in the log's history.
+        """Record that a masked message text (a *form*) is not new, because the log's history has it.
 
-        The query selects by timestamp, so `row` may include messages that are dated in the past, but have arrived since
-        the condition started. `arrived` has those, or is None. They are not history, so the form becomes known only if
-        the row has other messages too.
+        `row` has the count and the time range of the form's messages in that history. The history is selected by
+        timestamp, so it may include messages that are dated in the past, but have only just arrived. `arrived` has the
+        form's matches that have just arrived, or is None. The form becomes known only if the row has other messages
+        too.
         """
-        # A digest (hash) from before an edit makes its form known in all the new groups. That is only a fallback: if
-        # the log still has a message from that time, the log tells the exact groups, and the digest goes.
+        # `before_edit_ms` has hashes of the forms that the rule knew before an edit, which count for all its new
+        # groups. Drop this form's hash if the log still has a message from that time, because the log then tells
+        # exactly in which groups the form has occurred.
         for old_digest in self._digests_before_edit(row.key):
             if row.first_ms <= self.before_edit_ms[old_digest]:
                 del self.before_edit_ms[old_digest]
@@ -148,12 +150,13 @@ class KindMemory(KnownKinds):
             self.add(row.key, row.first_ms)
 
     def _forget_digest_of_earlier_form(self, row: FormRow) -> None:
-        """Remove the stored digest (hash) that a row's messages had before an upgrade changed their form.
+        """Drop the stored hash under which an earlier release knew the messages of `row`, if their masked text changed.
 
-        Otherwise `claim_earlier_form` could use it to excuse a really new error. The old digest is recognised by the
-        time of the last message, which an upgrade does not change. `_digest_at` maps such times to the digests.
+        An upgrade may mask a known error differently, and so leave its old hash unused in `_inherited`. A really new
+        error could then match that hash in `claim_earlier_form`, and go unreported. The old hash is found by the time
+        of the last message (`_digest_at`), which an upgrade does not change.
         """
-        # If the present form is known up to that time already, nothing suggests that it has changed.
+        # If today's masked text is already known up to the row's last message, the upgrade has not changed it.
         if self.last_ms.get(row.key, 0) < row.last_ms:
             self._inherited.pop(self._digest_at.get(row.last_ms, ""), None)
 
@@ -164,12 +167,13 @@ class KindMemory(KnownKinds):
         self.before_edit_ms = {key: last_ms for key, last_ms in self.before_edit_ms.items() if last_ms >= before_ms}
 
     def keep_from(self, earlier: "KindMemory", *, only_lost: bool) -> None:
-        """Fill `before_edit_ms` with the digests that `earlier`, the memory of the rule before an edit, has.
+        """Take over what the rule knew before an edit, as hashes of masked message texts in `before_edit_ms`.
 
-        With `only_lost`, leave out the forms that the earlier rule has found in the log. If there are too many digests,
-        the oldest are kept, as in `digests`.
+        `earlier` is the memory of the rule before the edit. With `only_lost`, the texts that it has seen in the log are
+        left out. Beyond STORED_DIGESTS hashes, the oldest are kept, because retention removes their messages from the
+        log first.
         """
-        # `_inherited` has the stored digests whose forms have not been seen again. `digests` adds the others.
+        # `_inherited` has only the hashes of texts that were not seen in the log, and `digests()` those of all texts.
         digests = earlier.before_edit_ms | (earlier._inherited if only_lost else earlier.digests())
         self.before_edit_ms = dict(heapq.nsmallest(STORED_DIGESTS, digests.items(), key=itemgetter(1)))
 
@@ -178,9 +182,9 @@ class KindMemory(KnownKinds):
         return len(self._inherited) + len(self.last_ms) <= STORED_DIGESTS
 
     def digests(self) -> dict[str, int]:
-        """Return the digests to store, each with the time of its last message.
+        """Return what the next evaluator needs: a hash of each known masked text, with the time of its last message.
 
-        If there are too many, the oldest are kept, because retention removes their messages from the log first.
+        Beyond STORED_DIGESTS hashes, the oldest are kept, because retention removes their messages from the log first.
         """
         oldest = heapq.nsmallest(STORED_DIGESTS, self.last_ms.items(), key=itemgetter(1))
         digests = [*self._inherited.items(), *((digest(key), last_ms) for key, last_ms in oldest)]
@@ -214,10 +218,10 @@ def _kind_of(text: str, encoded_fields: str, rule: Rule) -> str:
 
 
 def _earlier_kinds(example: Message, rule: Rule) -> list[str]:
-    """Return what `_kind_of` would have given this message in release 0.7.0, and then in release 0.6.0.
+    """Return the texts by which releases 0.7.0 and 0.6.0 identified this message's kind, in that order.
 
-    `as_earlier` selects the parsing of 0.7.0, and `earlier_kind` is the parser of 0.6.0. That release did not have the
-    option `per_kind`, so such a rule gets only the first result.
+    They are the counterparts of today's `_kind_of`: `as_earlier` selects the parsing of 0.7.0, and `earlier_kind` is
+    the parser of 0.6.0. A rule with `per_kind` gets only the first text, because 0.6.0 lacked that option.
     """
     message = DecodedMessage(example.msg, example.fields)
     if rule.per_kind:

@@ -216,14 +216,15 @@ class Windows(Condition):
         return timing.closed_ms <= self.state.checked_ms <= timing.read_ms
 
     def _start_at(self, time_ms: int) -> None:
-        """Start to evaluate at `time_ms`, for a new or edited rule, or after the clock was corrected.
+        """Make the evaluation begin at `time_ms`, for a new or edited rule, or after the clock was corrected.
 
-        Normally only windows with newly observed matches (*stale* ones) are queried. But the matches around that time
-        may have arrived unobserved, so all those windows are made stale.
+        Time is divided into steps with one window each, and the steps before `state.checked_ms` count as done. This
+        sets that time. Normally a step is queried only if new matches have marked it as *stale*. But the log may
+        already have matches around `time_ms` that this rule never saw arrive, so the steps there are marked too.
         """
         step_ms = self.rule.step_ms
-        open_ms = self._timing.first_open_ms(time_ms)
-        self.state.checked_ms = open_ms
+        first_step_ms = self._timing.first_open_ms(time_ms)
+        self.state.checked_ms = first_step_ms
 
         # Go back by one more step, because the last window that has ended tells which groups still fire.
         if self.groups or self.state.is_edited:
@@ -234,8 +235,8 @@ class Windows(Condition):
 
         # If a clock was ahead, a group's last firing window (ending at `since_ms`) may lie in the future. Forget it.
         for group in self.groups.values():
-            if group.since_ms > open_ms + step_ms and not self.state.is_edited:
-                burst_state_machine.remove_window(group, (open_ms + step_ms, ids.HIGHEST_MS))
+            if group.since_ms > first_step_ms + step_ms and not self.state.is_edited:
+                burst_state_machine.remove_window(group, (first_step_ms + step_ms, ids.HIGHEST_MS))
 
     async def _evaluate_next_step(self, tables: Tables, empty_rows: Mapping[Group, Row]) -> None:
         """Evaluate the window of the step that begins at `checked_ms`, and move `checked_ms` past it.
@@ -261,12 +262,14 @@ class Windows(Condition):
         `late_steps` are the starts of past steps whose windows have got late matches, often hundreds after a backlog. A
         few *screening* queries over many windows at once find the *quiet* ones, in which certainly no group fires.
         """
-        # Screening cannot help if an empty window fires, and is not trusted while the rule has a warning.
+        # Screening cannot help if a window fires even without matches (`_empty_rows`), and is not trusted while the
+        # rule has a warning. `_late_limit` is the number of late steps that the next call may get.
         if not late_steps or self._empty_rows or self.warning:
             self._late_limit = QUERIED_STEPS
             return late_steps
         length_ms = self.rule.step_ms
         windows = {start_ms: self._timing.windows_of((start_ms, start_ms + length_ms)) for start_ms in late_steps}
+        # A step that gets matches from now on stays due for a query, even if it is removed below.
         self._stale.begin_query()
         quiet = await tables.quiet_windows(self.rule, windows.values())
 
@@ -287,15 +290,16 @@ class Windows(Condition):
         return remaining
 
     async def _evaluate_step(self, tables: Tables, start_ms: int) -> None:
-        """Query the window of the stale step that begins at `start_ms`, and update the groups with its rows."""
-        steps = start_ms, start_ms + self.rule.step_ms
+        """Query the window of the step that begins at `start_ms`, update which groups fire, and mark the step done."""
+        step = start_ms, start_ms + self.rule.step_ms
 
-        # Matches that arrive during the query keep the step stale, in spite of `remove`.
+        # `_stale` has the steps that need a query. After `begin_query`, `remove` leaves a step in there if further
+        # matches for it have arrived during the query.
         self._stale.begin_query()
-        rows = await self._rows_or_warning(tables, steps)
-        self._stale.remove(steps)
-        self._apply_rows(steps, rows)
-        self.state.checked_ms = max(self.state.checked_ms, steps[1])
+        rows = await self._rows_or_warning(tables, step)
+        self._stale.remove(step)
+        self._apply_rows(step, rows)
+        self.state.checked_ms = max(self.state.checked_ms, step[1])
         self._end_bursts()
 
     async def _rows_or_warning(self, tables: Tables, steps: Span) -> dict[Group, Row]:
@@ -320,20 +324,20 @@ class Windows(Condition):
         return {}
 
     def _apply_rows(self, steps: Span, rows: Mapping[Group, Row]) -> None:
-        """Update the groups with the result of the windows of `steps`. `rows` has the groups that fire in them.
+        """Update which groups fire, from the result of a query. `rows` has the groups that fire in it.
 
-        Each such window is added to its group's *burst*, which is a series of firing windows. A window may also be
-        evaluated again after late or erased records. If it was the last of a burst and no longer fires, it is removed
-        from that.
+        `steps` is the time range of the evaluated step, or of several steps with the same result. Each group in `rows`
+        gets this window added to its *burst*, its series of firing windows. A window may also be evaluated again after
+        late or erased records. A group that no longer fires in it loses it, if its burst ended with it.
         """
         timing = self._timing
         retired_ms = self._retired_ms()
         end_ms = steps[1]
-        is_late = end_ms <= self.state.checked_ms
+        is_past_window = end_ms <= self.state.checked_ms
         for values, row in rows.items():
             # When a past window is queried again, use only the groups whose late records caused that. The others may
             # have fired before the rule existed, and must not be reported now.
-            if is_late and not timing.concerns(values, steps):
+            if is_past_window and not timing.concerns(values, steps):
                 continue
             # Skip a group that a user has retired, unless it has a match that is dated after the retirement. But while
             # it still fires, the retirement is not applied yet, and skipping it would wrongly send a resolution.

@@ -115,12 +115,12 @@ class Threshold(Windows):
         return exceeding
 
     async def _evaluate_open_window(self, tables: Tables) -> None:
-        """Query the open window, if a group may have exceeded the threshold in it since the last query."""
+        """Query the window that has not ended yet, if new matches may have taken a group over the threshold."""
         if self._may_exceed_threshold:
             steps = self._open_steps
 
-            # Start counting new matches anew. The query fills `_counts`, which are valid only once `_counted_step_ms`
-            # names their step again, so a failed query is repeated.
+            # Reset the count of new matches (`_added`), and let the query refill `_counts`. Until it has succeeded,
+            # `_counted_step_ms` is 0 for "not queried yet", so that a failed query is repeated.
             self._counted_step_ms, self._counts, self._added = 0, {}, Counter()
             self._apply_rows(steps, await self._rows_or_warning(tables, steps))
             self._end_bursts()

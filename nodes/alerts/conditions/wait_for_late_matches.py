@@ -77,14 +77,15 @@ class Lateness:
         return late_ms + margin_ms
 
     def may_recur(self, group: Group, end_ms: int, now_ms: int) -> bool:
-        """Check whether a slower shipper has only just sent its first batch for a burst, so that another may follow.
+        """Check whether to wait a moment before ending a burst, because a late shipper may send a second batch for it.
 
-        The burst is a series of firing windows that ends at `end_ms`. One late batch may be a single import, so
-        `slowest` ignores its shipper until a second one comes (`is_recurring`). This gives that second batch a moment
-        to arrive.
+        A burst is a series of firing windows, and this one ends at `end_ms`. A single late batch may be an import of
+        old logs, so a shipper holds up a burst only from its second batch on (`is_recurring`). This is True while that
+        second batch is not overdue yet.
         """
         for shipper in self._slower_at(group, end_ms):
-            # The next batch is due as long after the last one arrived (`fed_at_ms`) as that one has covered.
+            # If the first batch covered 10 s (`batch_ms`), the second is due 10 s after it arrived (`fed_at_ms`). Allow
+            # for some jitter, but wait at most MEMORY_MS.
             patience_ms = min(shipper.batch_ms + 2 * JITTER_MS, MEMORY_MS)
             if not shipper.is_recurring and now_ms - shipper.fed_at_ms < patience_ms:
                 return True
@@ -107,10 +108,11 @@ class Lateness:
         return max(candidates, key=lambda shipper: shipper.late_ms, default=StoredShipper(0, 0))
 
     def restore(self, group: Group, stored: StoredShipper, read_ms: int) -> None:
-        """After a takeover, restore a group's most delayed shipper, which is the only one that gets stored.
+        """Rebuild the estimate of a group's most delayed shipper from what the previous evaluator has stored.
 
-        It continues as if its last matches had arrived at `read_ms`. If it is later than any batch could be, the
-        previous evaluator is trusted that it is a live sender (`is_steady`), and not an import.
+        `stored` has the timestamp of that shipper's newest match, and how late its matches arrive. The shipper
+        continues as if its last matches had arrived at `read_ms`. A lateness above LONGEST_BATCH_MS would normally
+        suggest an import of old logs, but a stored shipper is trusted to be live (`is_steady`).
         """
         newest_ms, late_ms = stored
         shipper = ShipperProgress(
@@ -129,10 +131,10 @@ class Lateness:
         self._groups = earlier._groups
 
     def shift(self, jump_ms: int) -> None:
-        """Adapt to a jump of our clock by `jump_ms`, which is negative if the clock was set back.
+        """Correct the estimates after this host's clock has jumped by `jump_ms`. A jump forward changes nothing.
 
-        In that case, matches are less late than they seemed. Each group keeps only the lateness of its main shipper,
-        reduced by the jump. A jump forward changes nothing.
+        If the clock was set back by 60 s (`jump_ms` is -60,000), matches that seemed 70 s late were only 10 s late.
+        Each group then keeps only that corrected lateness, for the shipper of its newest matches (`main`).
         """
         if jump_ms < 0:
             self._groups = {

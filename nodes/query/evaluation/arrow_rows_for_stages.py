@@ -408,10 +408,10 @@ class _StagedEvaluator(Evaluator):
         return self._staged.levels() if subject is Builtin.LEVEL else super()._derived_column(subject)
 
     def _test_changed_field(self, term: condition_tree.Term) -> pa.Array | None:
-        """Evaluate a term that needs more than the current texts of its field, or return None for any other term.
+        """Test each message against a term whose result depends on what earlier stages of the query have written.
 
-        On None, the caller evaluates the term in the ordinary way. `of_all` is a written column with a cell for each
-        message of the batch.
+        This covers the special cases below. For any other term it returns None, and the caller tests the field's texts
+        in the ordinary way. A written column's `of_all` has a cell for each message of the batch.
         """
         batch = self._staged
 
@@ -430,7 +430,7 @@ class _StagedEvaluator(Evaluator):
         if isinstance(term, condition_tree.IsNumber) and field:
             return pc.and_(self._test_column(term, field.texts), field.is_number())
 
-        # The field has changed but was not written, so it is gone.
+        # A stage has removed the field, so no message has a number in it.
         if isinstance(term, condition_tree.IsNumber) and batch.is_changed(term.subject):
             return columns.constant(len(batch), value=False)
         return None

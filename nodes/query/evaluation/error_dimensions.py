@@ -39,7 +39,8 @@ def part(batch: Batch, dimension: str, mask: pa.Array) -> pa.Array:
     read = functools.partial(exception_dimensions.part_of, dimension)
 
     # A type or a frame is a name from the program's code, so traces that differ only in numbers can share one result.
-    # An error's message quotes values such as ids, and passing None prevents that sharing.
+    # An error's message quotes values such as ids, so it must not be shared. The last argument of `_read_distinct` is
+    # None to forbid sharing, or else returns the names in a result, here the result itself.
     is_message = ERROR_PARTS[dimension] == "message"
     values, indices = _read_distinct(batch.as_stored(), mask, read, None if is_message else lambda value: value)
     return pa.array(values, pa.string()).dictionary_encode().take(indices)
@@ -175,19 +176,20 @@ class SuspectMessages:
         return list(zip(texts, rows, strict=True))
 
     def _keep_those_with_evidence(self) -> None:
-        """Drop the suspects whose text and fields all fail the stricter test for an error.
+        """Narrow these messages, which have only a cheap sign of an error, to those that pass a stricter test.
 
-        A *suspect* is a message with a cheap sign of an error, such as the word "exception". `kept` flags the suspects
-        for which evidence has been found so far, so the search ends once it has no false left.
+        For example, the word "exception" alone is such a sign. A message stays if its text or one of its fields passes
+        the test, so that fewer messages need the slow parser.
         """
         kept = _has_evidence(self.texts)
         for name, column in self.fields.items():
+            # Stop once every message has passed.
             if not kept.false_count:
                 break
-            # An error field is parsed as a continuation of the text, so the evidence may be split between the two.
-            # Testing each alone could miss it, so any value in such a field keeps the message.
-            is_evidence = _always_counts(name) or name in root_cause_exception.ERROR_FIELDS
-            kept = pc.or_(kept, column.is_valid() if is_evidence else _has_evidence(column))
+            # Some fields count whatever their value is, such as one with an exception's type. So do error fields: they
+            # are parsed as a continuation of the text, so testing the two separately could miss an error.
+            any_value_counts = _always_counts(name) or name in root_cause_exception.ERROR_FIELDS
+            kept = pc.or_(kept, column.is_valid() if any_value_counts else _has_evidence(column))
 
         if kept.false_count:
             self._keep_only(kept)
@@ -219,10 +221,11 @@ def _clues_in_fields(batch: Batch, mask: pa.Array) -> Iterator[tuple[str, pa.Arr
 
 
 def _error_fields(batch: Batch, mask: pa.Array, fields_with_clues: list[str]) -> dict[str, pa.Array]:
-    """Read the fields with clues and those that accompany them, unless no selected message has a value there.
+    """Read the fields that the error parser needs, as a column for each name with the messages that `mask` selects.
 
-    A *clue* is a cheap sign of an error, such as the word "exception". The result maps each name to its column for the
-    messages that `mask` selects. Details of Sentry events that cannot change the error are left out.
+    These are the `fields_with_clues`, which have a sign of an error such as the word "exception", and the fields that
+    the parser reads together with those (`is_companion`). Columns without any value are left out, and so are the
+    details of Sentry events that cannot change the error.
     """
     fields = {}
     for name in batch.names():
@@ -290,7 +293,10 @@ def _has_clue(column: pa.Array) -> pa.Array:
 
 
 def _has_evidence(column: pa.Array) -> pa.Array:
-    """Return whether each value passes the stricter test for an error. A very long value always does."""
+    """Return whether each value may really describe an error, by a stricter test than that of `_has_clue`.
+
+    A value that is longer than `prefilter.MAX_CHARACTERS` always passes.
+    """
     if isinstance(column, pa.DictionaryArray):
         return _has_evidence(column.dictionary).take(column.indices).fill_null(fill_value=False)
     is_long = pc.greater(pc.binary_length(column), prefilter.MAX_CHARACTERS)

@@ -330,7 +330,10 @@ class Evaluator:
         return masked_message_patterns.of_batch(self.batch)
 
     def _kinds_where(self, wanted: pa.Array) -> pa.Array:
-        """Return `@record(kind)` of the wanted messages. It is cached, because a condition may test many kinds."""
+        """Return `@record(kind)` for each message that the mask `wanted` selects. It must select at least one.
+
+        A search may test many kinds, so each message's kind is computed only once, and then cached in `_derived`.
+        """
         # The cached column covers the whole batch, with null for the messages whose kind is not computed yet.
         known = self._derived.get(Builtin.RECORD_KIND)
         missing = wanted if known is None else pc.and_(wanted, known.is_null())
@@ -379,7 +382,10 @@ class Evaluator:
         return by_row(self._test_column(term, column.dictionary), column.indices)
 
     def _test_strings(self, term: condition_tree.Term, values: pa.Array) -> pa.Array:
-        """Return whether each string passes a term, like `term.passes` but with Arrow. Null counts as false."""
+        """Return whether each string passes a search term, like `term.passes` but with Arrow.
+
+        A null value gives null or false.
+        """
         with self._budget:
             if condition_tree.ignores_colours(term) and self.may_have_colours():
                 values = strings.without_colours(values)
@@ -391,7 +397,7 @@ class Evaluator:
                 case condition_tree.OneOf():
                     results = pc.is_in(values, pa.array(term.values, pa.string()))
                 case condition_tree.IsNumber(spellings=spellings):
-                    # Compare with the first and the last spelling of the number, which may be the same.
+                    # A number has one or two spellings, so the first and the last are all of them.
                     results = pc.or_(pc.equal(values, spellings[0]), pc.equal(values, spellings[-1]))
                 # RE2 may take seconds for a very large wildcard pattern, so Python tests that.
                 case condition_tree.Wildcard() if 2 * term_cost(term) > condition_tree.PATTERN_INSTRUCTIONS:

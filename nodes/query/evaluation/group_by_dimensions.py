@@ -122,7 +122,10 @@ def column(batch: Batch, dimension: str, mask: pa.Array) -> pa.Array:  # noqa: P
 
 
 def _shapes(batch: Batch, source: str, mask: pa.Array) -> pa.Array:
-    """Return `@shape(source)` for each selected message. The shape of each distinct value is computed only once."""
+    """Return `@shape(source)` for each selected message: the field `source`, or the text, with variable parts masked.
+
+    For example, the paths "/users/7" and "/users/8" have the same shape. Each distinct value is masked only once.
+    """
     columns = [batch.texts()] if source == TEXT else columns_named(batch, source)
     values = _encoded(first_of(columns, mask))
     return pa.DictionaryArray.from_arrays(values.indices, strings.shapes(values.dictionary), safe=False)

@@ -180,11 +180,15 @@ def _distinct_rows(columns: Sequence[pa.Array | None]) -> tuple[list[tuple[Any, 
 
 
 def _row_codes(columns: Sequence[pa.Array]) -> pa.Array:
-    """Encode each row of some dictionary arrays as one integer, which is equal only for equal rows."""
+    """Encode each row of some dictionary arrays as one integer, which is equal only for equal rows.
+
+    Each column's index is one digit. If the second column has 10 values, the indices 3 and 7 give 37. The first column
+    must have no nulls.
+    """
     first, *others = columns
     codes = first.indices
     code_limit = len(first.dictionary)  # All codes are below it.
-    # Append each column as a digit in base `size`, whose last value means null.
+    # Append each further column as a digit in base `size`. If the column has nulls, they get the highest digit.
     for column in others:
         size = len(column.dictionary) + bool(column.null_count)
         # A column with a single value cannot tell rows apart.

@@ -218,18 +218,23 @@ class FormattedLines:
         return has_prefix
 
     def _may_have_other_prefix(self) -> pa.Array:
-        """Return a mask of the lines that may have a wrapper or a rarer prefix, which only Python can remove."""
+        """Return a mask of the lines that may have a wrapper or a rarer prefix, which only Python can remove.
+
+        One such prefix is that of syslog without a colon. As with the common one, it does not count if the word in the
+        place of the host is really a level, such as "INFO".
+        """
         may_be_wrapped = _matches(self._lines, line_prefixes.MAY_ENCLOSE)
-        may_name_host = _matches(self._lines, line_prefixes.MAY_LACK_COLON)
-        if not may_name_host.true_count:
+        may_have_prefix = _matches(self._lines, line_prefixes.MAY_LACK_COLON)
+        if not may_have_prefix.true_count:
             return may_be_wrapped
-        names_level = _matches(self._lines, line_prefixes.LEVEL_AS_HOST)
-        return pc.or_(may_be_wrapped, pc.and_not(may_name_host, names_level))
+        host_is_level = _matches(self._lines, line_prefixes.LEVEL_AS_HOST)
+        return pc.or_(may_be_wrapped, pc.and_not(may_have_prefix, host_is_level))
 
     def _try_patterns(self, candidates: pa.Array) -> tuple[pa.Array, pa.Array]:
-        """Try the patterns in order, each on the candidates that no earlier one has matched, and cache the captures.
+        """Match each line of the mask `candidates` against the format's patterns, in order, until one fits.
 
-        Return two masks: the candidates that no pattern matches, and those for which another pattern may be the right
+        For each pattern, this stores the lines that it fits in `_fitting`, and their captures in `_captures`. It
+        returns two masks: the candidates that no pattern fits, and those for which a later pattern may be the right
         one.
         """
         unmatched = candidates
@@ -237,6 +242,7 @@ class FormattedLines:
         for pattern in dict.fromkeys(self._patterns):
             if not unmatched.true_count:
                 break
+            # A last group that only takes the rest of the line is slow to capture, so it is left for when it is needed.
             shortened = _without_last_group(pattern)
             captures = self._extracted(shortened, unmatched)
             self._captures[shortened] = captures
@@ -251,9 +257,10 @@ class FormattedLines:
         return unmatched, is_ambiguous
 
     def _may_fit_as_variant(self, unmatched: pa.Array, has_prefix: pa.Array) -> pa.Array:
-        """Return a mask of the unmatched lines that match without their leading time, or with their syslog prefix.
+        """Return a mask of the `unmatched` lines that may fit the format after all, in a variant that Python tries too.
 
-        The Python parser tries these variants too, so such a line may fit after all.
+        There are two variants: the line without the timestamp at its start, and the line with its syslog prefix put
+        back. `has_prefix` marks the lines that had such a prefix: `_texts` still has it, and `_lines` does not.
         """
         has_time = _matches(self._lines, line_prefixes.LEADING_TIME)
         with_time = columns.only(self._lines, pc.and_(unmatched, has_time))
@@ -343,12 +350,16 @@ class FormattedLines:
         return texts, lambda: pc.or_(is_fraction, _matches(texts, _NUMBER)), in_doubt
 
     def _extract_level_field(self, name: str) -> tuple[pa.Array, Callable[[], pa.Array], pa.Array]:
-        """Do the work of `_extract_by_column` for a field about the level.
+        """Extract a field that holds the log level, such as `level` or `levelname`, from the lines that Arrow parses.
 
-        Lines with the same inputs for their level form a group, of which Python has parsed one example. Each line gets
-        the value of its group's example.
+        The rules for levels exist only in Python. So lines with the same level-related values form a group, Python
+        parses one example of each group, and each line gets the value of its group's example.
+
+        Return the field's texts, a function that tells which of them are numbers, and a mask of the lines that the
+        caller must still parse in Python one by one.
         """
         groups, examples, in_doubt = self._level_groups
+        # `given` has the fields that Python has found in the example, and is None if it does not fit the format.
         values = [(line.given or {}).get(name) for line in examples]
         texts = pa.array([None if value is None else as_text(value) for value in values], pa.string())
         is_number = pa.array([not isinstance(value, str | None) for value in values], pa.bool_())
@@ -356,10 +367,11 @@ class FormattedLines:
         return texts.take(groups), lambda: is_number.take(groups), in_doubt
 
     def _may_set_field(self, name: str) -> pa.Array:
-        """Return a mask of the usual lines whose `key=value` pairs or JSON may have this name; for "", any name.
+        """Return a mask of the lines that may set the field `name` in their own `key=value` pairs or JSON.
 
-        A *container* is a capture of the format that can hold further fields, such as `message` or `json`. For the name
-        "user", this finds the lines with `user=` or `user"` in a container. A false match only costs time.
+        Such pairs and JSON are in the *containers*, which are captures of the format such as `message` or `json`. For
+        the name "user", this finds the lines with `user=` or `user"` in a container. The name "" finds any field. Only
+        the lines that Arrow parses (`_is_usual`) are searched. A false match only costs time.
         """
         may_set = columns.constant(len(self._rows), value=False)
 
@@ -522,7 +534,10 @@ def _grouped(keys: pa.Array) -> tuple[pa.Array, pa.Array]:
 
 @functools.lru_cache(maxsize=256)
 def _without_last_group(pattern: FormatExpression) -> FormatExpression:
-    """Return a pattern without its last group if that only takes the rest of the line, which is slow to capture."""
+    """Return a pattern without its last group if that only takes the rest of the line, which is slow to capture.
+
+    For example, `(?P<g0>[0-9]+) (?P<g1>.*)` becomes `(?P<g0>[0-9]+) `. A pattern with only one group is unchanged.
+    """
     shortened = pattern.expression.removesuffix(f"(?P<g{len(pattern.names) - 1}>.*)")
     if shortened == pattern.expression or len(pattern.names) == 1:
         return pattern

@@ -161,9 +161,11 @@ def _rebuild_layout(
     is_text: Mapping[str, bool],
     templates_of: Callable[[tuple[str, ...]], list[JsonTemplate]],
 ) -> Iterator[Spelled]:
-    """Rebuild the lines of rows with the same layout, and yield (rows, lines) once for each template.
+    """Rebuild the JSON lines of `rows`, which all have the same fields, and yield (rows, lines) for each template.
 
-    A template is a sequence of literal pieces and placeholders for the text and the fields.
+    `is_text` maps each of those fields to whether it is a string. `templates_of` returns the ways in which a line with
+    these fields may have been written, such as `{"msg":<text>,"user":<user>}`. A template consists of literal pieces
+    and placeholders. Rows whose stored text is already the whole line are left out.
     """
     layout = rebuild_json_lines.layout_of(tuple(is_text))
     rows = _rows_to_rebuild(batch, rows, layout)

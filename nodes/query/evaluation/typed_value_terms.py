@@ -16,7 +16,10 @@ _READERS = {
 
 
 def accepted(term: condition_tree.ParsingTerm, values: pa.Array) -> pa.Array:
-    """Return whether each string passes a term, like `term.accepts` but with Arrow. Null counts as false."""
+    """Return whether each string passes a term such as `took>2s`, like `term.accepts` but with Arrow.
+
+    A value that is null, or that a comparison cannot parse, may give null instead of false.
+    """
     match term:
         case condition_tree.Compare():
             return _compare(term, values)
@@ -37,7 +40,7 @@ def accepted(term: condition_tree.ParsingTerm, values: pa.Array) -> pa.Array:
 
 
 def _has_member(term: condition_tree.HasElement | condition_tree.InNetwork, values: pa.Array) -> pa.Array:
-    """Test a term that looks for an array's element, or for an address in a network.
+    """Return whether each value is a JSON array with the term's element, or has an address in the term's network.
 
     A regular expression decides most values. The JSON arrays that it cannot decide, such as those with escapes, are
     decoded in Python.
@@ -45,7 +48,7 @@ def _has_member(term: condition_tree.HasElement | condition_tree.InNetwork, valu
     folded = strings.folded(values)
     results = pc.match_substring_regex(folded, term.expression)
 
-    # A value that did not match may still pass if it is an array. One that lacks the element's last word cannot.
+    # An array that did not match may still pass once it is decoded, unless it lacks even the element's last word.
     is_undecided = pc.and_not(pc.starts_with(values, "["), results)
     if is_undecided.true_count and isinstance(term, condition_tree.HasElement):
         element_words = json_array_search.words_of(term.parts)

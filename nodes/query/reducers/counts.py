@@ -143,7 +143,12 @@ class CountReducer(ParallelReducer[Count, BatchSteps], answers=Count):
         return self._with_numbers(steps, batch, mask, groups)
 
     def _with_numbers(self, steps: BatchSteps, batch: Batch, mask: pa.Array, groups: pa.Array | None) -> BatchSteps:
-        """Add to a batch's counts the values of the field `request.of`, with the group of each, for statistics."""
+        """Return a batch's counts (`steps`) together with the numbers for statistics, such as those of `took_ms`.
+
+        `request.of` names that field, `mask` selects the matches, and `groups` has each match's group, if any. The
+        result has the number and the group of each match with that field in `rows`, and in `row_ends` where each step
+        (time bucket) ends among those.
+        """
         spellings = spellings_of(batch, self.request.of)  # Its name may have any Unicode composition.
         # Unlike `field`, `field_where` leaves a dictionary's indices in their small stored type, which saves two casts.
         number_columns = [column for name in spellings if (column := batch.field_where(name, None)) is not None]
@@ -315,9 +320,11 @@ class CountReducer(ParallelReducer[Count, BatchSteps], answers=Count):
             yield begin_ms, _StepSlice(messages, next(groups, {}), next(rows, None))
 
     def _groups_by_step(self, partial: pa.Table, starts: Sequence[int]) -> Iterator[dict[str, int] | pa.Table]:
-        """Yield the groups of each step, given the first row of each: as a dict if they are few, else as a table.
+        """Split a table of (group, count) rows by step of time, and yield the counts of each step.
 
-        With `sort`, it is always a dict: a statistic can rank any value first, so the summary needs them all.
+        `starts` has the index of each step's first row in `partial`. A step with few rows is yielded as a dict such as
+        `{"web-1": 3}`, and a longer one as a slice of the table. If the request sorts by a statistic, it is always a
+        dict, because the summary then needs all groups to rank them.
         """
         # Each conversion from Arrow to Python has a high fixed cost, so rows are converted ahead. `buffered` has the
         # (value, count) of several steps, and is refilled when a step reaches beyond it.
@@ -370,7 +377,10 @@ class CountReducer(ParallelReducer[Count, BatchSteps], answers=Count):
         self._begin_ms = begin_ms
 
     def _finish_plain_step(self, begin_ms: int) -> None:
-        """Add the current step, which has only a few counts, to the reply. Its summary is emptied for reuse."""
+        """Add the current step (time bucket) to the reply, with its most frequent values, and empty it for the next.
+
+        This is the quick way for a step that has only a few values and no statistics. `begin_ms` is its start.
+        """
         current = self._current
         top = self.request.top
         alphabetical = sorted(current.values.counts.items())  # This order breaks the ties.
@@ -456,7 +466,11 @@ class CountReducer(ParallelReducer[Count, BatchSteps], answers=Count):
             self._bytes += POINT_BYTES * len(histogram.cells)
 
     def _take_top_values_from_arrow(self, limit: int) -> None:
-        """Merge all counts of the current step in Arrow, and put the `limit` most frequent values into its summary."""
+        """Put the `limit` most frequent values of the current step (time bucket) into its summary, and drop the rest.
+
+        The step has had too many values for Python, so its counts are in the Arrow table `_values`. Any that are still
+        in the summary are moved there first. `_values` is empty afterwards.
+        """
         self._move_values_to_arrow()
         top_rows = grouping.first_rows(self._values.merged(), _ORDER, limit).to_pydict()
         counts = list(zip(top_rows["group"], top_rows["messages"], strict=True))

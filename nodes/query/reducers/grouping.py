@@ -147,7 +147,11 @@ def grouped(table: pa.Table, keys: Sequence[str], merges: Merges) -> pa.Table:
 
 
 def _apply_custom_merge(groups: pa.Table, custom: CustomMerge, states: Sequence[str]) -> pa.Table:
-    """Replace the columns `states`, which have a list of cells for each group, by the results of their custom merge."""
+    """Finish grouping the columns named in `states`, which Arrow cannot merge itself, with the function in `custom`.
+
+    `groups` has a row for each group. In these columns, each row still has the list of all its group's cells. The
+    result has one merged cell in place of each list.
+    """
     lists = {name: groups[name].combine_chunks() for name in states}
     # The custom function takes flat columns under short names, without the prefix of their aggregate.
     cells = {name.removeprefix(custom.prefix): column.flatten() for name, column in lists.items()}
@@ -189,7 +193,11 @@ def partial_of(keys: Mapping[str, pa.Array], states: Mapping[str, pa.Array], mer
 
 
 def _totals_by_code(codes: pa.Array, states: Mapping[str, pa.Array], merges: Merges) -> tuple[pa.Array, list[pa.Array]]:
-    """Group rows by their integer `codes`. Return the distinct codes, and the merged column of each state."""
+    """Group rows by their `codes`, which are their keys as integers. Return the distinct codes and their totals.
+
+    `states` are the columns to total, and `merges` says how. The codes [4, 7, 4] with `{"n": [1, 2, 5]}` and `{"n":
+    "sum"}` give [4, 7] and [[6, 2]].
+    """
     if not states:
         return codes.unique(), []
 

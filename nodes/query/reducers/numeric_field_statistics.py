@@ -82,12 +82,17 @@ def add_cells(histogram: Histogram, column: pa.Array) -> None:
 
 
 def _cell_exponent(histogram: Histogram, numbers: pa.Array) -> int:
-    """Choose the width of the cells in which to count some numbers for a histogram, as a power of ten."""
+    """Choose the width of the cells in which some numbers are counted for a histogram, and return its power of ten.
+
+    Cells are finer than the histogram's final bins. For numbers from 0 to 1,000 and 20 bins, half a bin is 25 wide.
+    That is rounded down to cells of 10, so the result is 1.
+    """
     lowest, highest = pc.min_max(numbers).as_py().values()
     # The width is based on half a bin, or on more if the index of a cell would need over CELL_DIGITS digits.
     half_bin = (highest / 2 - lowest / 2) / histogram.bins  # Halving before subtracting avoids an overflow.
     width_for_short_indices = max(-lowest, highest) / 10**CELL_DIGITS
     width = max(half_bin, width_for_short_indices)
+    # The width is 0 if all numbers are 0, and then the present cells will do.
     if not width:
         return histogram.exponent
     # Cells never become narrower than they already are.
@@ -180,12 +185,14 @@ class NumberTable:
         _add_points(everything, total["point"], total["weight"], is_sketched=bool(sketched_overall))
 
     def _add_groups_to(self, summary: Summary, points: pa.Table, states: pa.Table) -> pa.Table:
-        """Give each group that a summary lists its distribution, and all others the one named REST.
+        """Add the statistics of each group to a summary. The groups that it does not list share those named REST.
 
-        The states (sums and minimums) are also added to the distribution of all numbers. Return the points as they
-        were given to the groups.
+        `points` has rows of (group, number, how often it occurred), and `states` has the sums and minimums by group.
+        Those are also added to the summary's overall statistics. Return the points sorted by number, and with REST in
+        place of the unlisted groups, so that the caller can add them to the overall statistics too.
         """
         listed = summary.values.counts
+        # A sketched group has had so many numbers that close ones were merged. If it is not listed, REST is sketched.
         sketched: set[str | None] = {name if name in listed else REST for name in self._sketched}
         points = _with_rest(points, listed)
         # A single small table has duplicates only in REST, and is not worth merging.

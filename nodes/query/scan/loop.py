@@ -184,9 +184,9 @@ class Scan:
 
     @hook
     def compute(self, batch: Batch, limits: ScanLimits) -> list[ScannedBatch]:
-        """Apply the search's stages to a batch, and let the reducer prepare its result for the matches.
+        """Apply the search's stages, such as `extract`, to a batch, and let the reducer sum up the matches.
 
-        `prepare` calls this for the rows for which no earlier scan has left a result.
+        The result is a list of one item, because a shortcut for this hook may return several pieces or none.
         """
         unmatched: list[pa.Array] = []
         reducer = cast("ParallelReducer[Any, object]", self.reducer)
@@ -256,8 +256,12 @@ class Scan:
                 planned = self._portions(snapshot)  # These begin small again.
 
     def _portions_ahead(self, *, searches_texts: bool) -> int:
-        """Return how many portions other threads may read beyond the next one. The number grows as the scan goes on."""
-        # A turn lasts until all its started portions are added, so reading ahead would keep other queries waiting.
+        """Return how many portions (ranges of ids) other threads may read in advance, beyond the one that is due next.
+
+        The number starts at 0, and grows with the portions that the scan has added, up to the number of threads.
+        """
+        # Do not read ahead while other queries wait, because this scan's time slice lasts until all that it has started
+        # is added.
         if self.reducer.limits.is_contended():
             return 0
         if searches_texts:
@@ -266,7 +270,10 @@ class Scan:
         return min(self._added_portions // 2, threads.THREADS)
 
     def _portions(self, snapshot: Snapshot) -> Iterator[ScanPortion]:
-        """Ask the snapshot for the portions from the cursor on, sized by the cost of the search and the reducer."""
+        """Return the rest of the scan's range as *portions*: ranges of ids whose messages are processed together.
+
+        A costly search or reducer gets smaller portions, so that the time limit is checked often enough.
+        """
         reducer = self.reducer
         request = reducer.request
 
@@ -278,12 +285,12 @@ class Scan:
         elif self.cursor:
             after = self.cursor
 
-        # These tests let the snapshot skip a part, or answer from its index.
+        # A part is a section of a file with its own index. These tests let the snapshot skip a part without matches, or
+        # take many parts into one portion if their indexes answer the request.
         shortcuts = PartTests(cost=apply_search_to_batch.index_cost(request.search))
         if request.search:  # Otherwise every part matches.
             shortcuts = shortcuts._replace(may_match=self.may_match)
-        # Parts that their index answers make a portion long, however high the cost. That must not happen again after a
-        # portion has overflowed the reply.
+        # Do not allow such long portions again once one has been too large for the reply.
         if not self._has_overflowed:
             shortcuts = shortcuts._replace(is_summarised=self.is_summarised, is_quick=self.is_quick)
 

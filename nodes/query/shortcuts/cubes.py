@@ -55,7 +55,11 @@ def _prepare(reducer: Reducer[Any], batch: Batch, _limits: ScanLimits) -> _PartC
 
 @shortcut_for(ParallelReducer.condensed)
 def _sum_index_counts(reducer: CountReducer | TableReducer, prepared: list[Any]) -> list[Any] | None:
-    """Sum the counts that came from cubes into one prepared batch, and pass the other batches on as usual."""
+    """Add up the results in `prepared` that were read from the indexes' precomputed counts, into a single result.
+
+    `prepared` has a result for each batch. Those that were computed in another way are passed on beside the sum. Return
+    None, which declines this shortcut, if no result came from an index.
+    """
     if not (parts := [counts for counts in prepared if isinstance(counts, _PartCounts)]):
         return None
     total = _as_steps(reducer, parts) if isinstance(reducer, CountReducer) else _as_partials(reducer, parts)

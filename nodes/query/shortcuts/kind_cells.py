@@ -136,11 +136,11 @@ def _needs_no_rows(scan: Scan, part: PartIndex) -> bool | None:
 
 @shortcut_for(Scan.compute)
 def _compute(scan: Scan, batch: Batch, limits: ScanLimits) -> list[ScannedBatch] | None:
-    """Compute a batch's result from the counts by kind in its part's index. Decline if those cannot answer the scan.
+    """Compute a batch's result from the precomputed counts in its index, or return None if they cannot answer.
 
-    The index divides the rows into *groups* that agree in kind, service, level and a few fields. A *cell* sums up one
-    group in one interval of time. `answer` says which groups match, and what else the query needs of them. The cells
-    that are returned as PartCells are reduced later, together with those of other parts.
+    The index divides the rows of a part (a section of a file) into *groups* that agree in kind, service, level and a
+    few fields. A *cell* has the count and times of one group in one interval of time. `answer` says which groups match
+    the search. Cells that are returned as PartCells are added up later, together with those of other parts.
     """
     part, rows, reducer = batch.index, batch.file_rows, scan.reducer
     if not (part and rows and (answer := _answer_for(scan, part))):
@@ -163,7 +163,8 @@ def _compute(scan: Scan, batch: Batch, limits: ScanLimits) -> list[ScannedBatch]
         cells = _cells_for_trends(reducer, batch, part, answer, step_ms)
         return [ScannedBatch(PartCells(answer, cells), [])] if len(cells) else []
 
-    # This is a table. Cells are enough unless it reads durations or compares them with limits.
+    # Otherwise the query is a table. Cells are enough unless it needs durations, as for `mean(took)`, or has a
+    # comparison such as `took>2s` (`answer.limits`).
     reducer = cast("TableReducer", reducer)
     if not (answer.durations or answer.limits):
         return _results_for_cells(reducer, answer, _cells_in(batch, part, answer.groups, _table_steps(reducer)))
@@ -552,9 +553,10 @@ def _as_one_result(reducer: TableReducer, pieces: list[ScannedBatch]) -> Scanned
 
 
 def _results_for_cells(reducer: TableReducer, answer: GroupAnswer, cells: pa.RecordBatch) -> list[ScannedBatch]:
-    """Return the result of `Scan.compute` for the rows that some cells sum up.
+    """Return a table's results for some cells of the index, each of which counts one group of rows in one interval.
 
-    `answer` says which groups match the search, and which did not fit one of its stages.
+    `answer` says which groups match the search, and which did not fit one of its stages. Only the cells of the matching
+    groups go into the table. Of the rows that did not fit, only the number is reported.
     """
     # The rows that did not fit a stage are not read, so an array with one null for each stands in for them.
     unmatched = [pa.nulls(lines_in(_in_groups(cells, answer.unmatched)))] if any(answer.unmatched) else []
@@ -564,17 +566,18 @@ def _results_for_cells(reducer: TableReducer, answer: GroupAnswer, cells: pa.Rec
 def _results_for_matches(
     reducer: TableReducer, answer: GroupAnswer, cells: pa.RecordBatch | None, unmatched: list[pa.Array]
 ) -> list[ScannedBatch]:
-    """Return a table's prepared results for the matching cells: one with the warnings, and one with the cells.
+    """Wrap the matching cells of an index as results of `Scan.compute`: one with the warnings, and one with the cells.
 
-    A cell has the totals of one group's rows in one interval of time. `unmatched` stands for the messages that did not
-    fit a stage. An aggregate's `skipped` has, for each group, the text that is not a number, such as "-", or None.
+    A cell has the totals of one group of rows in one interval of time. Without any cell, there is only the first
+    result. The arrays in `unmatched` have an element for each message that did not fit a stage of the search.
     """
     caveats = Caveats()
     caveats_result = ScannedBatch(ReducedBatch(0, caveats), unmatched)
     if not cells:
         return [caveats_result]
 
-    # Count the lines whose value an aggregate could not read, and take the first such value as the example.
+    # Warn about the lines whose value an aggregate could not read as a number, with the first as an example. `skipped`
+    # has that text, such as "-", for each group, and None for a group without one.
     for aggregate, aggregate_input in zip(cast("Stats", reducer.stats).aggregates, answer.inputs, strict=True):
         if not aggregate_input.skipped:
             continue

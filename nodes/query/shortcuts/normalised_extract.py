@@ -22,7 +22,11 @@ from nodes.query.shortcuts import pruning
 
 @shortcut_for(BatchRows.compute_from_text)
 def _skip_impossible_texts(rows: BatchRows, function: object) -> pa.Array | None:
-    """Apply a pattern only to the texts that may fit it. Decline if the index cannot rule out any row."""
+    """Run the pattern of an `extract` or `regexp` stage only on the texts that contain its fixed words.
+
+    For `took (?P<ms>[0-9]+)`, the index shows which texts lack "took", so those need not be decoded. Return None, which
+    declines this shortcut, if the index cannot rule out any row.
+    """
     stored, mask = rows.batch.stored, rows.batch.mask
 
     # The index sees texts without their colour codes, so it cannot judge a pattern that looks for those.

@@ -220,12 +220,14 @@ def _key_expression(name: str) -> str:
 
 
 def _plain_logfmt_values(lines: pa.Array, name: str, key: str) -> pa.Array:
-    """Extract the value of the label `name` from logfmt lines with Arrow. Null means that Python must parse the line.
+    """Extract the value of the label `name` from logfmt lines with Arrow, such as "2" for `b` in `a=1 b=2 c=3`.
 
-    `key` is the regular expression for the keys that give this label.
+    `key` is the regular expression for the keys that give this label. A line gets null if its value is not simple, as
+    with escapes, or if the key may be inside a quoted value. The caller parses those lines in Python.
     """
-    # Split each line at the key's first occurrence. The padding lets a key at the start match, and guarantees two
-    # halves. For the key `b`, `a=1 b=2 c=3` gives ` a=1` and `2 c=3 b=`, and the token is `2 `.
+    # Split each line at the key's first occurrence. A blank is added in front, so that a key at the start matches, and
+    # ` b=` at the end, so that there are always two halves. So `a=1 b=2 c=3` gives ` a=1` and `2 c=3 b=`. The token is
+    # the value at the start of the second half, with the character that ends it: `2 `.
     padded = pc.binary_join_element_wise(" ", lines, f" {name}=", "")
     halves = pc.split_pattern_regex(padded, f"{_BLANK}{key}=", max_splits=1)
     tokens = pc.struct_field(pc.extract_regex(pc.list_element(halves, 1), _PLAIN_VALUE), 0)
@@ -257,11 +259,13 @@ def captures(lines: pa.Array, parser: TextParser, budget: TimeBudget) -> dict[st
 
 
 def _pattern_captures(lines: pa.Array, pattern: LinePattern) -> Iterable[tuple[str, pa.Array]]:
-    """Yield (name, column) for each named capture of a `| pattern`, like `LinePattern.labels` but by column.
+    """Apply LogQL's `| pattern` to a column of lines, and yield the name and the values of each named capture.
 
-    The pattern `<ip> - <user>` has the captures ("ip", " - ") and ("user", ""), each with the delimiter that ends it.
-    The lines are split at one delimiter after another. `rest` is what remains of each, or null if it has ended.
+    The pattern `<ip> - <user>` turns the line "10.0.0.1 - ann" into ip="10.0.0.1" and user="ann". Its `captures` are
+    ("ip", " - ") and ("user", ""): each name with the delimiter that ends it. `prefix` is any text before the first
+    capture. `LinePattern.labels` does the same for a single line.
     """
+    # `rest` is the part of each line that is not split yet. It is null if the line does not fit, or has ended.
     fits = pc.and_(pc.starts_with(lines, pattern.prefix), pc.not_equal(lines, ""))
     rest = columns.only(lines, fits)
     if pattern.prefix:

@@ -337,10 +337,11 @@ class _Pipeline:
         return first_present(self.label((), name), at_path, self.label(earlier, name), empty)
 
     def _error_label(self, earlier: Stages, stage: PipelineStage) -> pa.Array | None:
-        """Return the label `__error__` after a stage, or None if it must be computed record by record.
+        """Return each record's label `__error__` after `stage`, which follows the stages `earlier`.
 
-        `earlier` are the stages before it. A filter sets the label if it cannot parse a number, and `| json` sets it if
-        a line is not valid JSON.
+        A label filter such as `| status > 400` sets it if the value is not a number, `| json` sets it if the line is
+        not valid JSON, and `| logfmt` leaves it as it is. For any other stage, and for a filter that tests the error
+        which it may set itself, return None. The caller then computes the label record by record.
         """
         before = columns.plain(self.label(earlier, ERROR))
         if isinstance(stage, LabelFilter):
@@ -399,8 +400,14 @@ class _Pipeline:
         return self._apply_filter_group(earlier, label_filter)
 
     def _apply_filter_group(self, earlier: Stages, label_filter: FilterGroup) -> tuple[pa.Array, pa.Array]:
-        """Apply an `and` or an `or` of label filters. Return masks of the records that pass, and that get an error."""
-        # If the group reads the error that it may set itself, go record by record.
+        """Apply label filters joined by `and` or `or`, such as `a="x" or b > 5`, after the stages `earlier`.
+
+        Return two masks: the records that pass, and those that get the label `__error__` because a comparison could not
+        parse their value.
+        """
+        # If one filter tests the `__error__` that another may set, Python must go record by record. It gives null for a
+        # record that does not pass. The second mask is left false, because `_error_label` does not use it for such a
+        # group.
         if _reads_own_error(label_filter):
             results = self._records.for_each(PushReading(Asked.PASSES, stages=(*earlier, label_filter)).of_entry)
             return results.is_valid(), self._constant(value=False)

@@ -243,8 +243,11 @@ class PushedRecords:
         return pc.replace_with_mask(self._mask, self._mask, is_kept) if self._mask.false_count else is_kept
 
     def _restore_lines(self, layout: LineLayout, rows: pa.Array | None) -> pa.Array:
-        """Restore the lines of some rows that have the same layout, by joining its parts. None means all rows."""
-        # A part is either a literal text, which all rows share, or stands for a column with a value for each row.
+        """Rebuild the original lines of the records at the indices `rows`, or of all records if `rows` is None.
+
+        They all have the same `layout`, which is a template for the line. For example, the parts `user=` and <the field
+        user> give "user=ann" for a record whose stored `user` is "ann".
+        """
         pieces: list[pa.Array | str] = []
         for part in layout.parts:
             if isinstance(part, str):

@@ -406,15 +406,16 @@ def _outputs_of(stats: Stats, output_schema: Schema) -> list[_Output]:
 
 
 def _with_picked_values(partial: pa.Table, picked: State, rows: BatchRows) -> pa.Table:
-    """Replace each row number that `first` or `last` has picked in a partial by that row's value in `picked`.
+    """Replace the row numbers that `first` or `last` has picked for each group by the values of those rows.
 
-    The value is prefixed with the row's position, such as the message's id. Taking the minimum or maximum of these
-    texts then finds the right one across all batches.
+    `partial` has a row for each group of one batch. `picked` maps each column that holds such row numbers to the
+    aggregate's input values. Each value is prefixed with its row's position, such as the message's id. So the minimum
+    or maximum of these texts is the first or last value across all batches.
     """
-    for part, cells in picked.items():
-        indices = partial[part].combine_chunks()
+    for name, cells in picked.items():
+        indices = partial[name].combine_chunks()
         texts = pc.binary_join_element_wise(rows.positions(indices), cells.take(indices).cast(pa.string()), "")
-        partial = partial.set_column(partial.column_names.index(part), part, texts)
+        partial = partial.set_column(partial.column_names.index(name), name, texts)
     return partial
 
 

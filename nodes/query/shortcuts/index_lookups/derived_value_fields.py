@@ -32,7 +32,8 @@ def sources_in(part: PartIndex, spelling: str) -> tuple[ValueSource, ...] | None
     if key not in part.verdicts:
         sources = []
         for source in candidates:
-            # This has what each distinct value of the field gives, or is None if the index does not list them all.
+            # `values` has what the source derives from each distinct value of its field. It is None if the index does
+            # not list them all, and then the source may give a value.
             values = listed_values(part, source)
             if values is None or any(values):
                 sources.append(source)
@@ -44,9 +45,10 @@ def sources_in(part: PartIndex, spelling: str) -> tuple[ValueSource, ...] | None
 
 
 def listed_values(part: PartIndex, source: ValueSource) -> list[str | None] | None:
-    """Return what a source derives from each distinct value of its field, with None for a value that it rejects.
+    """Return what a source derives from each distinct value of its field in a part, with None for a rejected value.
 
-    The result itself is None unless the index lists all values of the field.
+    For example, a `status` field with the values "200" and "pending" may give ["200", None] as HTTP statuses. Return
+    None instead of a list unless the index lists all values of the field, and they are at most FEW_VALUES.
     """
     values = part.few_values(source.field, FEW_VALUES) if source.field in part.entry.fields else None
     return [read(source, value) for value in values] if values else None
@@ -54,6 +56,7 @@ def listed_values(part: PartIndex, source: ValueSource) -> list[str | None] | No
 
 def gives_all(part: PartIndex, source: ValueSource) -> bool:
     """True if the index shows that a source gives a value to every message of a part."""
+    # A source that depends on other fields (`needs`, `unless`) may not apply to every message.
     if source.needs or source.unless or not (values := listed_values(part, source)):
         return False
     return all(values) and part.has_everywhere(source.field)

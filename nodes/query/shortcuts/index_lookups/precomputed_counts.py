@@ -235,21 +235,24 @@ class CubeCounter:
     def _counts_by_step(
         self, cube: Cube, stops: dict[int, int], edges: dict[int, int]
     ) -> Iterator[tuple[int, slice, list[int]]]:
-        """Yield the start of a step, a slice of the cube's rows (combinations), and how many messages each gives to it.
+        """Divide a cube's rows of counts among the steps of time. Yield (start of a step, slice of rows, their counts).
 
-        `stops` maps the start of each step to the index at which its rows end. `edges` is empty unless a message
-        exactly on a boundary belongs to the step before, as in LogQL. It then has the index at which the rows of the
-        step's first interval end, and `cube.on_minute` says how many messages of each such row are on the boundary.
+        The rows are sorted by time. With `stops` of `{0: 3, 60000: 5}`, the rows 0 to 2 belong to the step at 0, and
+        the rows 3 and 4 to the next.
+
+        In LogQL, a message exactly on a step's start belongs to the step before, which is then yielded a further time.
+        For each step that may have such messages, `edges` has the index at which their rows end, and `cube.on_minute`
+        has their number in each row. For other queries, `edges` is empty.
         """
         start = 0
         for begin_ms, stop in stops.items():
             counts = cube.counts[start:stop]
             if begin_ms in edges and cube.on_minute:
                 # Move the messages that lie precisely on the start of this step to the step before.
-                earlier = list(map(cube.on_minute.get, range(start, edges[begin_ms]), itertools.repeat(0)))
-                yield self._step_at(begin_ms - 1)[0], slice(start, edges[begin_ms]), earlier
+                on_boundary = list(map(cube.on_minute.get, range(start, edges[begin_ms]), itertools.repeat(0)))
+                yield self._step_at(begin_ms - 1)[0], slice(start, edges[begin_ms]), on_boundary
                 # Subtract them from the first rows of this step: the counts [5, 3, 4] less [1, 0] leave [4, 3, 4].
-                counts[: len(earlier)] = map(operator.sub, counts, earlier)
+                counts[: len(on_boundary)] = map(operator.sub, counts, on_boundary)
             yield begin_ms, slice(start, stop), counts
             start = stop
 

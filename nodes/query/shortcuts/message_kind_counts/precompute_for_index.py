@@ -81,7 +81,10 @@ def build(part: Batch, known_keys: pa.Array, rest: Callable[[], None]) -> dict[s
 
 
 def stored_keys(part: PartIndex) -> pa.Array | None:
-    """Return the key of each row's kind as a dictionary array, or None if the part has no kinds of today's rules."""
+    """Read from a part's index which kind of message each row has, as a dictionary array of the kinds' keys.
+
+    Return None if the index has no stored kinds that this release can use.
+    """
     groups = stored_format.read_groups(part)
     if groups is None:
         return None
@@ -182,13 +185,14 @@ def _completed_keys(part: Batch, known_keys: pa.Array, limit: int) -> pa.Array:
 def _keep_record_fields(
     part: Batch, groups: pa.Array, most_groups: int, kept: dict[str, pa.Array], present: dict[str, pa.Array]
 ) -> pa.Array:
-    """Divide the groups by the fields behind `@record(status)` and the like, and return the finer groups.
+    """Split a part's groups of rows by the fields that give their status, environment and release, and return them.
 
-    This adds to two dicts of columns: `kept` has those whose values the groups store, and `present` those of which they
-    store only whether there is a value.
+    `groups` is a dictionary array whose indices are each row's group. Each field that is used is added to `kept`, the
+    columns whose values the index stores for each group.
 
-    A field may add too many groups, as the environment does when two of them run the same programs. Then its values are
-    kept only for errors, and `present` says which of the other rows have one.
+    A field may add too many groups, as the environment does when two of them run the same programs. Then only its
+    values in errors go into `kept`, and `present` gets a mask of the other rows that have a value. If even that adds
+    too many groups, the field is left out.
     """
     everything = columns.constant(len(part), value=True)
     for name in _fields_of_record_values(part):
@@ -233,7 +237,11 @@ def _is_error(part: Batch, levels: pa.Array) -> pa.Array:
 
 
 def _divided_within_limit(groups: pa.Array, most_groups: int, *others: pa.Array) -> pa.Array | None:
-    """Split groups further by the values of the columns `others`; None if that would make too many groups."""
+    """Split groups of rows further by the values of the columns `others`, or return None if that gives too many.
+
+    `groups` and the result are dictionary arrays whose indices are each row's group. For example, 100 groups may grow
+    to 157 (by the factor OPTIONAL_GROWTH, plus OPTIONAL_GROUPS), but never beyond `most_groups`.
+    """
     finer = _divided(groups, *others)
     limit = min(most_groups, OPTIONAL_GROWTH * len(groups.dictionary) + OPTIONAL_GROUPS)
     return finer if len(finer.dictionary) <= limit else None

@@ -157,9 +157,13 @@ class GroupReader:
         return self._tested(selection, condition)
 
     def _without(self, selection: Selection, condition: condition_tree.Condition) -> Selection:
-        """Return the selected groups that do not meet a condition."""
-        # The index may have kept the environment and the release only for the groups of errors. So test only the
-        # selected groups, because a value that is missing in any other would raise NotStoredError.
+        """Return the groups of a selection that do not meet a condition, as for `-level=debug`.
+
+        A selection maps each matching group of rows to None, or to a duration that its rows must still exceed.
+        """
+        # `meeting` tests all groups, and raises NotStoredError if the index lacks a value for one of them. The index
+        # may have the environment and the release only for groups of errors, so for those, test just the selected
+        # groups.
         if _tests_deployment(condition):
             excluded = self.narrowed(dict.fromkeys(selection), condition)
             if any(excluded.values()):  # Only some rows of these groups meet the condition.
@@ -198,9 +202,10 @@ class GroupReader:
         return term.subject in condition_tree.RECORD_SPELLINGS and not pruning.may_pass(term, self._part)
 
     def _derive(self, spelling: str) -> list[GroupValue]:
-        """Derive a value such as `@record(status)` from the fields of each group.
+        """Derive a value such as `@record(status)`, which `spelling` names, from the fields of each group of rows.
 
-        The result is True for a group that has not kept one of these fields. Its rows may or may not have a value.
+        Each result is a text, None for no value, or True for unknown. True means that the group has one of the needed
+        fields, but the index has not kept its value.
         """
         sources = derived_value_fields.sources_in(self._part, spelling)
         if sources is None:
