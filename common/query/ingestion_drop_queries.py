@@ -77,15 +77,19 @@ def _always_holds(condition: Condition) -> bool:
 
 
 def _evaluate(condition: Condition, known: Mapping[Term, bool]) -> bool | None:
-    """Evaluate a condition given the values of some of its terms. Return None if the result depends on the others."""
+    """Evaluate a condition of which only some terms are `known` to be true or false.
+
+    Return None if the result depends on an unknown term. With only `a` known to be true, `a OR b` gives True, and `a
+    AND b` gives None.
+    """
     match condition:
         case Not(operand):
             value = _evaluate(operand, known)
             return None if value is None else not value
         case And(operands) | Or(operands):
             values = {_evaluate(operand, known) for operand in operands}
-            deciding = isinstance(condition, Or)  # one True decides an OR, and one False an AND
-            if deciding in values:
-                return deciding
-            return None if None in values else not deciding
+            deciding_value = isinstance(condition, Or)  # one True decides an OR, and one False an AND
+            if deciding_value in values:
+                return deciding_value
+            return None if None in values else not deciding_value
     return known.get(condition)

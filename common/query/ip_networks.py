@@ -43,39 +43,48 @@ def _addresses(network: Network) -> str:
 
 
 def _ipv4_addresses(network: Network) -> str:
-    """Build the pattern for an IPv4 network. It also matches the IPv6 forms `::ffff:10.0.0.1` and `::ffff:a00:1`."""
+    """Build the regular expression for the addresses of an IPv4 network, such as 10.0.0.0/8.
+
+    It also matches the forms in which IPv6 writes such an address, `::ffff:10.0.0.1` and `::ffff:a00:1`. _MAPPED is
+    their common prefix.
+    """
     first = network.network_address.packed
     last = network.broadcast_address.packed
     dotted = r"\.".join(map(_octet, first, last))
     high_group = _group(first[:2].hex(), last[:2].hex())
     low_group = _group(first[2:].hex(), last[2:].hex())
-    # The alternatives are the dotted form, perhaps mapped to IPv6; the mapped form in brackets, either of them with any
-    # port; and the mapped form in hexadecimal.
+    # The three alternatives are `10.0.0.1` (perhaps after _MAPPED), `[::ffff:10.0.0.1]` and `::ffff:a00:1`. The first
+    # two may be followed by a port.
     return rf"(?:(?:{_MAPPED})?{dotted}|\[{_MAPPED}{dotted}\]){_PORT}|{_MAPPED}{high_group}:{low_group}"
 
 
 def _ipv6_addresses(network: Network) -> str:
-    """Build the pattern for an IPv6 network: all eight groups, or `::` at any place where a group can be zero."""
+    """Build the regular expression for the addresses of an IPv6 network, such as 2001:db8::/32.
+
+    An address has eight groups of digits. It may be written in full, or with `::` in place of a run of zero groups, as
+    in `2001:db8::1`. So there is a further spelling for each group at which such a run can begin.
+    """
     lowest = network.network_address.exploded.split(":")
     highest = network.broadcast_address.exploded.split(":")
     groups = list(map(_group, lowest, highest))
     can_be_zero = [group == "0000" for group in lowest]
 
     spellings = [":".join(groups)]
-    for gap in range(len(groups)):
-        if can_be_zero[gap]:
-            before = ":".join(groups[:gap])
-            after = _groups_after_gap(groups[gap + 1 :], can_be_zero[gap + 1 :])
+    for gap_start in range(len(groups)):
+        if can_be_zero[gap_start]:
+            before = ":".join(groups[:gap_start])
+            after = _groups_after_gap(groups[gap_start + 1 :], can_be_zero[gap_start + 1 :])
             spellings.append(f"{before}::{after}")
     # The address may stand in brackets, have a zone such as `%eth0`, and have a port after the closing bracket.
     return rf"\[?(?:{'|'.join(spellings)})(?:%[\w.-]+)?(?:\]{_PORT})?"
 
 
 def _groups_after_gap(groups: list[str], can_be_zero: list[bool]) -> str:
-    """Join the patterns of the groups that follow the `::` of an IPv6 address.
+    """Build the regular expression for the part of an IPv6 address that follows its `::`.
 
-    The `::` may also stand for the leading ones of them, if those can be zero. So the groups a, b and c, of which only
-    a and b can be zero, give `(?:(?:a:)?b:)?c`.
+    `groups` has the expression of each group after the first one that the `::` replaces. The `::` may replace further
+    groups if they can be zero, so these become optional. The groups a, b and c, of which only a and b can be zero, give
+    `(?:(?:a:)?b:)?c`, which matches `a:b:c`, `b:c` and `c`.
     """
     pattern = ""
     for index, group in enumerate(groups):

@@ -100,10 +100,11 @@ def pairs_beside(text: str, known: dict[str, Any], pairs: dict[str, Any], room: 
 
 
 def _pairs_with_free_names(known: dict[str, Any], pairs: dict[str, Any], room: int, spell: Spell) -> dict[str, Any]:
-    """Return at most `room` of the pairs, under names that are neither reserved nor those of `known` fields.
+    """Choose at most `room` of a line's `name=value` pairs to add to a record, without overwriting its `known` fields.
 
-    A pair whose name is taken by a different value is renamed, as in `status_extracted`. One that only repeats a field
-    is left out. `spell` converts a value to text for that comparison.
+    If the record has status=200, the pair status=500 is renamed to `status_extracted`, and status=200 is left out. So
+    is any name that begins with OWN_PREFIX, which Threefold reserves. `spell` converts a value to text, so that 200
+    also counts as equal to a stored "200".
     """
     added: dict[str, Any] = {}
     taken = dict(known)

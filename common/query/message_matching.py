@@ -202,7 +202,10 @@ class DecodedMessage:
                 yield self._spans_by_subject(term, values)
 
     def _spans_by_subject(self, term: Term, values: Mapping[Subject, str]) -> dict[Subject, list[Span]]:
-        """Return the spans to highlight for a term in each of `values` that it matches."""
+        """Return the (start, end) positions to highlight for a search term, keyed by the text or field that has them.
+
+        `values` has the texts that the term tests, under the same keys. Those without a match are left out.
+        """
         by_subject = {}
         for subject, value in values.items():
             if spans := self._spans(term, value):
@@ -227,9 +230,14 @@ class DecodedMessage:
         return values
 
     def _spans_in_stored_value(self, term: Term, subject: Subject, spans: list[Span]) -> list[Span]:
-        """Convert spans that were found in a value without its colour codes to positions in the stored value."""
+        """Shift (start, end) positions so that they refer to the stored value, which may contain ANSI colour codes.
+
+        Most terms search a value with its colour codes removed, so their `spans` do not count those characters. If
+        nothing was removed, the spans are returned unchanged. `subject` names the value: the text, or a field.
+        """
         if not (self._has_colours and ignores_colours(term) and subject in self._texts):
             return spans
+        # A locator converts a position in the text without colours to that in the stored text.
         if subject not in self._locators:
             self._locators[subject] = ansi_colours.locator(self._texts[subject])
         locate = self._locators[subject]
@@ -239,7 +247,7 @@ class DecodedMessage:
     def _fields_with_number(self, term: IsNumber) -> list[str]:
         """Return the names of the fields that hold a number which `term` accepts, among the fields that it tests."""
         names = [name for name, value in self.fields.items() if not isinstance(value, str) and term.accepts(str(value))]
-        # A term tests either all fields (ANY_TEXT), or the one that it names. `composed` normalises Unicode.
+        # The term tests either all fields (ANY_TEXT), or the one that it names. `composed` normalises Unicode.
         return [name for name in names if term.subject in (Builtin.ANY_TEXT, composed(name))]
 
     def _whole_fields(self, names: Iterable[Subject]) -> dict[Subject, list[Span]]:

@@ -328,12 +328,15 @@ class _TableParser(PipelineParser):
         self.add(SelectFields(tuple(columns.items())))
 
     def _fields_named_by_stages(self) -> list[str]:
-        """Return the fields that the stages read or write and that still exist at the end, in order of first use."""
+        """Return the fields that the stages read or write and that still exist at the end, in order of first use.
+
+        For `| math took / 1000 as seconds`, these are "took" and "seconds".
+        """
         named: dict[str, None] = {}  # This is an ordered set.
         for stage in (*self._search_stages, *self._plan_stages):
             if not stage.conditions():  # A field that is only tested by a filter gets no column.
                 named |= dict.fromkeys(subject for subject in stage.reads() if isinstance(subject, str))
-            # A name that the stage changes without writing it is gone, as after `rename`.
+            # A stage that changes a name without writing it has removed that field, as `rename` does with the old name.
             removed = [name for name in named if name not in stage.writes() and stage.changes(name)]
             for name in removed:
                 del named[name]

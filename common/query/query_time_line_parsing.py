@@ -34,13 +34,14 @@ _decode = json.JSONDecoder(strict=False, parse_constant=str, object_pairs_hook=u
 def given_fields(line_format: CompiledFormat, text: str, stored: Mapping[str, FieldValue]) -> Fields | None:
     """Parse a stored message with a line format, for `| format NAME`, and return the fields to add or to replace.
 
-    `stored` has the fields that the message already has. The format's values replace those that ingestion only
-    *guessed* from the text, but never those from the sender. A *layer* is one level of wrapping around the message,
-    such as Docker's JSON. The result is None if the text does not match the format. A format without a pattern only
-    adds its `extras` and its level.
+    `stored` has the fields that the message already has. The format's value replaces a stored one only if ingestion had
+    guessed that from the text. If the sender gave it, the format's value is named NAME_extracted instead. Return None
+    if the text does not match the format.
     """
     if text.isspace():
         return None
+    # Unwrap the text into layers, from any wrappers such as Docker's JSON down to the message itself. The stored host
+    # helps to recognise a syslog prefix.
     hosts = Hosts({as_text(stored["host"])} if "host" in stored else set())
     all_layers = layers(text, _json_in, hosts, skips_colours=True)
     if not line_format.has_pattern:
@@ -55,7 +56,8 @@ def given_fields(line_format: CompiledFormat, text: str, stored: Mapping[str, Fi
         return None
 
     innermost = all_layers[-1]
-    # Set aside the stored values that the format contradicts, if ingestion had only guessed them.
+    # `named` has the fields that the format's pattern names, and `pairs` those that the line names itself, as in
+    # `user=ann`. `known` keeps the stored fields, except for the guesses that these contradict.
     named = line_format_to_record.named_fields(fit)
     pairs = line_format_to_record.inner_fields(fit, _json_in)
     contradicted = [name for name, value in (pairs | named).items() if stored.get(name, value) != value]
@@ -78,11 +80,15 @@ def given_fields(line_format: CompiledFormat, text: str, stored: Mapping[str, Fi
 
 
 def _extras_and_level(line_format: CompiledFormat, message: str, stored: Mapping[str, FieldValue]) -> Fields:
-    """Return the fields that a format without a pattern gives a message: its `extras`, and a corrected level."""
+    """Return the fields to add to a message whose line format has no pattern for the whole line.
+
+    Such a format can still find single values with its `extras`, which are regular expressions, and can translate a
+    logged level such as "E" to "error". `stored` has the fields that the message already has.
+    """
     extras = line_format_to_record.typed_fields(line_format.extras_in(without_colours(message)))
-    given = _new_fields(stored, extras)
-    level = line_format_to_record.level_correction(line_format, {**stored, **given}, has_level=False)
-    return _as_stored(given | level)
+    added = _new_fields(stored, extras)
+    level_fields = line_format_to_record.level_correction(line_format, {**stored, **added}, has_level=False)
+    return _as_stored(added | level_fields)
 
 
 def _new_fields(known: Mapping[str, Any], fields: Mapping[str, Any]) -> dict[str, Any]:
@@ -101,9 +107,11 @@ def _new_fields(known: Mapping[str, Any], fields: Mapping[str, Any]) -> dict[str
 def _guessed_fields(names: Sequence[str], line: str, innermost: Layer, stored: Mapping[str, FieldValue]) -> set[str]:
     """Return those of `names` whose stored values ingestion has parsed from the text, rather than got from the sender.
 
-    Nothing records that for most fields, so the default parsers are run again, and their results are compared with
-    `stored`. `innermost` is the innermost layer of the text, inside any JSON wrappers.
+    A record does not say where each field came from. So the default parsers are run again, and a field counts as parsed
+    if they find its stored value. The fields that a line format made at ingestion count too. `line` is the text without
+    wrappers such as Docker's JSON, and `innermost` is the text's innermost layer, split into prefix and message.
     """
+    # Parse the text as a line of an access log, which gives (fields, time), or else take its `name=value` pairs.
     request = access_line(innermost.source.partition("\n")[0])
     guessed = dict(request[0]) if request else line_format_to_record.logged_pairs(innermost.message or innermost.source)
     if innermost.syntax is not JSON:
@@ -124,14 +132,17 @@ def _guessed_fields(names: Sequence[str], line: str, innermost: Layer, stored: M
 
 
 def _fields_of_ingestion_format(line: str, stored: Mapping[str, FieldValue]) -> list[str]:
-    """Return the names of the stored fields that a line format made at ingestion, if one was applied."""
-    # Fields keep their order. Ingestion stores those of a format from FORMAT_FIELD on, and may end them with the marker
-    # field GUESS_END. `following` is empty if no format was applied.
-    following = list(itertools.dropwhile(lambda name: name != FORMAT_FIELD, stored))
-    if GUESS_END in following:
-        return following[: following.index(GUESS_END)]
-    # Without GUESS_END the sender's fields may follow too, so only those whose values occur in the line count.
-    return [name for name in following if name == "level" or as_text(stored[name]) in line]
+    """Return the names of the stored fields that a line format made from `line` when the message was ingested.
+
+    Fields keep their order. Those of a format begin with FORMAT_FIELD, which holds the format's name, and may be
+    followed by the marker field GUESS_END. The result is empty if no format was applied.
+    """
+    names_since_format = list(itertools.dropwhile(lambda name: name != FORMAT_FIELD, stored))
+    if GUESS_END in names_since_format:
+        return names_since_format[: names_since_format.index(GUESS_END)]
+    # Without the marker, the sender's fields may follow too. So keep only those whose values occur in the line, and the
+    # level, which a format may have translated.
+    return [name for name in names_since_format if name == "level" or as_text(stored[name]) in line]
 
 
 def _as_stored(fields: Mapping[str, Any]) -> Fields:

@@ -85,9 +85,12 @@ def _even_step_at(time_ms: int, step_ms: int, zone: tzinfo | None) -> tuple[int,
 
 
 def _wall_clock_step_at(time_ms: int, step_ms: int, zone: tzinfo) -> tuple[int, int]:
-    """Return the start and the end of the step that contains a time, for steps that follow the clocks of a zone."""
+    """Return the start and the end of the time bucket (step) that contains a time, by the local time of a zone.
 
-    # Adding to a datetime with a zone ignores daylight saving time.
+    For example, a step of one day lasts from one local midnight to the next, even if that is 23 or 25 hours.
+    """
+
+    # Steps are numbered from 1970. Adding to a datetime with a zone moves its local time, whatever the zone's offset.
     def start_of(number: int) -> int:
         return round((datetime(1970, 1, 1, tzinfo=zone) + timedelta(milliseconds=number * step_ms)).timestamp() * 1_000)
 

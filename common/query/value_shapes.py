@@ -42,7 +42,10 @@ _COMPILED = [(re2.compile(expression), replacement) for expression, replacement 
 
 
 def shape_of(value: str) -> str:
-    """A value without its query string, and with `*` for each number and id."""
+    """Remove the query string from a value, and replace each number and id by `*`.
+
+    For example, `/api/orders/13802?full=1` becomes `/api/orders/*`.
+    """
     value = value[:SHAPE_CHARACTERS]
     for expression, replacement in _COMPILED:
         value = expression.sub(replacement, value)

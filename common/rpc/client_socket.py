@@ -211,7 +211,7 @@ class Channel(ClientSocket):
         if up is self.up or self.socket.closed:
             return
         self.up = up
-        # The peer may have moved to another address, so do the scheduled lookup at once.
+        # The server may have moved to another address. So if a DNS lookup is scheduled for later, do it now.
         if self._next_lookup and not up:
             self._next_lookup.cancel()
             self._look_up()

@@ -97,7 +97,10 @@ def parse_origin(text: str) -> str:
 
 
 def _matches_origin(pattern: str, origin: str) -> bool:
-    """Check an origin against a result of `parse_origin`, in which `*` stands for any text."""
+    """Check whether a page's origin matches an allowed one, such as `https://*.shop.example`.
+
+    `pattern` has at most one `*`, which stands for any text.
+    """
     if "*" not in pattern:
         return origin == pattern
     prefix, suffix = pattern.split("*")

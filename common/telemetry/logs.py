@@ -77,10 +77,12 @@ def shows_writes() -> bool:
 
 
 def should_log_failure(*failure_type: object, clock: Callable[[], float] = time.monotonic) -> bool:
-    """Check whether to log a failure that every write could cause. The arguments identify the type of failure.
+    """Check whether to log a failure now, and if so, note that it was logged. The arguments identify its type.
 
-    If this process does not log its writes, each type is logged only once a minute. Clients must not be able to choose
-    the arguments freely, because each combination is remembered.
+    This is for failures that every write could cause. If the log of this process is shipped back into Threefold, each
+    such line could cause another one. So unless the process logs all its writes anyway, each type is logged only once
+    in FAILURE_INTERVAL_S. Clients must not be able to choose the arguments freely, because each combination is
+    remembered.
     """
     if _shows_writes:
         return True

@@ -120,7 +120,10 @@ class AlertStatusPart:
         return alert_warnings(self.last, self._now_ms())
 
     def follow(self, diagnosis: Diagnosis) -> None:
-        """Every SHARE_S, send the diagnosis to the nodes that evaluate a status rule."""
+        """Send the cluster's diagnosis (its list of problems) to the nodes whose alert rules watch that status.
+
+        It is sent in the background, and at most once in SHARE_S. Calls in between do nothing.
+        """
         if self._clock() < self._share_at_s:
             return
         self._share_at_s = self._clock() + SHARE_S

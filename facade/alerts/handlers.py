@@ -334,7 +334,10 @@ def _with_warning(alert: Alert, warning: str) -> Alert:
 
 
 def _with_stopped_senders(alert: Alert, senders: Senders) -> Alert:
-    """Add the senders that stopped too early for an absence rule to watch them, and a warning about them."""
+    """Add to the response about an absence rule the senders that are silent without an alert, and a warning.
+
+    For example, a host that stopped logging before the rule was created is overdue, but the rule does not fire for it.
+    """
     stopped = senders.stopped()
     listed = senders.listed(stopped.last_ms) if stopped.last_ms else msgspec.UNSET
     return _with_warning(replace(alert, stopped=listed), stopped.warning)

@@ -75,13 +75,14 @@ def replay(tables: BoundedTables, rule: Rule, from_ms: int, to_ms: int) -> NewKi
 def _read_forms(
     tables: BoundedTables, rule: Rule, *, past_ms: int, from_ms: int, to_ms: int
 ) -> tuple[list[FormRow], int]:
-    """Read the forms (masked message texts) between `from_ms` and `to_ms`, and then their history back to `past_ms`.
+    """Read which forms (message texts with their values masked) have occurred, how often, and when.
 
-    It reads the newest part first, and stops when `tables` has used up its budget and raises ExhaustedError. Return the
-    rows, and the time back to which they are complete.
+    The preview covers `from_ms` to `to_ms`. The time from `past_ms` to `from_ms` is read too, to learn which forms were
+    already known. Reading goes backwards in time, and stops early if `tables` uses up its budget. Return the rows, and
+    the earliest time that was read completely.
     """
-    # The range is read in steps, because a row has only the first and the last time of a form. A kind that stays away
-    # for `new_ms` and returns can therefore be noticed only between two steps.
+    # A form is new again after it has been absent for `rule.new_ms`. A row has only its first and last time, which
+    # would hide such a gap, so the previewed time is read in several steps.
     step_ms = max(rule.new_ms, (to_ms - from_ms) // STEPS)
     steps = [(begin_ms, min(begin_ms + step_ms, to_ms)) for begin_ms in range(from_ms, to_ms, step_ms)]
     plan = forms_plan(rule.by, per_frame=rule.per_frame, per_kind=rule.per_kind)

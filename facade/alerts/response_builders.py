@@ -158,17 +158,21 @@ def alert_in_detail(
 
 
 def _with_titles(rule: Rule, groups: list[AlertGroup]) -> list[AlertGroup]:
-    """Fill in the rule's title for each firing group. A title that quotes a message or a count is left out."""
+    """Give each firing group the rule's title, with placeholders such as `{@host}` filled in from that group.
+
+    A group gets no title if a placeholder has no value here, as for one that quotes a message or a count.
+    """
     template = title_templates.template_of(rule)
     if not template:
         return groups
 
-    # Of the built-in placeholders, only {duration} is known here. For a silence, the rule gives only its minimum.
-    known = {}
+    # `{duration}` is the rule's window, or the time of silence after which an absence rule fires. The real silence may
+    # have lasted longer.
+    common = {}
     if duration := _duration(rule.window_ms or rule.absent_ms):
-        known["duration"] = duration if rule.window_ms else f"at least {duration}"
+        common["duration"] = duration if rule.window_ms else f"at least {duration}"
     return [
-        replace(group, title=title_templates.filled(template, {**known, **group.group, **group.values}) or UNSET)
+        replace(group, title=title_templates.filled(template, {**common, **group.group, **group.values}) or UNSET)
         for group in groups
     ]
 

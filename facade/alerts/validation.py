@@ -61,7 +61,11 @@ def rule(
 def _message_rule(
     name: str, body: AlertRequest, topics: Topics, *, has_topics: bool, formats: FormatCatalog | None
 ) -> Rule:
-    """Validate and build a rule on the messages that match a query."""
+    """Validate a request, and build a rule that watches the messages which match a query.
+
+    The rule is *computed* if its query makes a table with `stats`, instead of only selecting messages. With `changes`,
+    it sends a daily digest. With `new`, it fires for new kinds of messages.
+    """
     if body.query is msgspec.UNSET and body.changes is None:
         raise RequestError('a rule needs a query, such as "level>=error"; only a digest of changes needs none')
     text = body.query or ""
@@ -237,7 +241,10 @@ def duration_ms(given: str | float | None, member: str, least_ms: int = 0, most_
 
 
 def _status_rule(name: str, body: AlertRequest, topics: Topics) -> Rule:
-    """Validate and build a rule on the cluster's status, which takes only the options about its notifications."""
+    """Validate a request, and build a rule that watches the cluster's status instead of messages.
+
+    Besides `status`, it accepts only the options about its notifications.
+    """
     allowed = ("status", "notify", "remind", "severity", "labels", "runbook", "title")
     for member, value in msgspec.to_builtins(body).items():
         is_given = value is not False and value not in (None, "", [])
@@ -248,6 +255,7 @@ def _status_rule(name: str, body: AlertRequest, topics: Topics) -> Rule:
     built = Rule(
         name=rule_name(name),
         query="",
+        # Every rule needs a search, so this one gets a search that matches nothing.
         search=search_params.search({"q": _NO_MESSAGE}, has_topics=False),
         notify=names(body.notify),
         by=_STATUS_BY,

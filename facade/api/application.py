@@ -65,10 +65,10 @@ def _router(routes: Routes) -> CompiledRouter:
 
 
 def _respond(request: falcon.Request, response: falcon.Response, /, **path_params: str) -> None:
-    """Call the handler of the request's route.
+    """Call the handler of the request's route, and list a read among the running queries while it lasts.
 
     The handler gets services that can reach only the permitted topics: those of the token, narrowed by `?topic=` if the
-    operation supports it. So no handler can forget that restriction. Reads are listed as running queries meanwhile.
+    operation supports that. So no handler can forget the restriction.
     """
     services: Services = request.context.services
     operation = request.context.route.operation(request.method)

@@ -110,9 +110,10 @@ class Middleware:
             raise MissingError(f"there is nothing at {request.path[:100]}: remove the trailing slash")
 
     def _add_sdk_cors_headers(self, request: falcon.Request, response: falcon.Response, project: str) -> None:
-        """Let a page read the response if a key of the project lists its origin, and answer a preflight completely.
+        """Apply CORS to a request from Sentry's browser SDK. `project` is the number at the end of its DSN.
 
-        Raises CrossSiteError for the preflight of any other page.
+        A page is allowed if a DSN key of that project lists its origin. It then gets the CORS headers, and its
+        preflight request is answered here. Raises CrossSiteError for the preflight of any other page.
         """
         response.append_header("Vary", "Origin")
         origin = request.get_header("Origin")
@@ -244,7 +245,8 @@ def on_defect(request: falcon.Request, response: falcon.Response, error: Excepti
 
 
 def _log_failure(error: ThreefoldError, status: int) -> None:
-    # A restart or the end of a split causes these for a moment. Clients retry, and the status reports an outage.
+    """Log a failed request: as a warning during an outage, as an error for any other 5xx, and otherwise as info."""
+    # These occur briefly after a restart or a network split. Clients retry, and the status reports a real outage.
     if isinstance(error, UnavailableError | OutcomeUnknownError):
         log.warning("request failed", status=status, reason=error)
     elif status >= HTTPStatus.INTERNAL_SERVER_ERROR:

@@ -54,6 +54,8 @@ class RunningQueries:
 
 
 def _query_text(request: falcon.Request) -> str:
+    """Return the start of a request's query, or "". Our API calls it `q`, and Loki's `query` or `match[]`."""
+    # A handler that reads its parameters from the body has put them into the context.
     parameters = request.context.get("parameters") or request.params
     given = parameters.get("q") or parameters.get("query") or parameters.get("match[]") or ""
     text = given if isinstance(given, str) else " ".join(given)

@@ -150,9 +150,9 @@ def _check_can_add(key: DsnKey, entries: list[DsnKeyEntry]) -> None:
 
 
 def _respond_when_effective(services: Services, response: falcon.Response, changed: set[DsnKey]) -> None:
-    """Wait until every facade must apply a change, and then respond with the keys that it concerns.
+    """Wait until all facades apply the addition or revocation of the keys `changed`, and then respond with them.
 
-    A facade whose copy of the keys is MAX_AGE_S old reads them again before it admits a request, so this waits as long.
+    Each facade caches the keys for up to MAX_AGE_S, so that is how long this waits.
     """
     services.dsn_keys.log.refresh()
     services.client.scheduler.sleep(MAX_AGE_S)
@@ -160,7 +160,7 @@ def _respond_when_effective(services: Services, response: falcon.Response, chang
 
 
 def _respond(services: Services, response: falcon.Response, entries: list[DsnKeyEntry]) -> None:
-    """Respond with a list of keys, and with a warning if a host is absent."""
+    """Respond with a list of keys, and with a warning if a host of the cluster is absent and so misses changes."""
     keys = sorted(map(_listed, entries), key=lambda key: (key.name, key.changed))
     absent = ", ".join(absent_nodes(services.client))
     warning = f"changes do not reach {absent}: until such a host is in sync again, it uses its earlier keys"
@@ -168,6 +168,7 @@ def _respond(services: Services, response: falcon.Response, entries: list[DsnKey
 
 
 def _listed(entry: DsnKeyEntry) -> ListedDsnKey:
+    """Convert the stored entry of a key to its form in a response, which leaves out the hash."""
     key = entry.key
     return ListedDsnKey(
         name=key.name,
@@ -177,7 +178,7 @@ def _listed(entry: DsnKeyEntry) -> ListedDsnKey:
         origins=key.origins,
         rate=key.rate,
         state="revoked" if entry.is_revoked else "valid",
-        changed=ids.time_text(entry.version),
+        changed=ids.time_text(entry.version),  # The version is an id, which contains its time.
         changed_by=entry.author or None,
     )
 

@@ -84,28 +84,34 @@ def value(name: str, origin: Origin, own: str, values: Mapping[Subject, str]) ->
 
 
 def _collector_label_value(name: str, origin: Origin, own: str, values: Mapping[Subject, str]) -> str:
-    """Choose between a record's `own` field and the collector's value, for a label that the collector can supply.
+    """Return the value of a label such as `pod` or `host` for one record, or "" if the label is absent.
 
-    `origin` says how the label ranks the two. `values` has the record's stored fields and built-in values. The result
-    is "" if the label is absent.
+    There may be two candidates: `own`, the record's field of that name, and the value that our collector has stored
+    among `values`, for example as `k8s.pod.name`. With the origin PREFERRED the collector's value wins, with HIDING it
+    makes the label absent, and otherwise `own` wins.
     """
-    if origin is Origin.HIDING:  # The own field is hidden wherever the collector has a value.
+    if origin is Origin.HIDING:
         return "" if _collected(name, values) else own
 
+    # A program that sends its records without the collector may name its host too.
     sender_host = ""
     if name == HOST:
         sender_host = next(filter(None, map(values.get, _SENDER_HOSTS)), "")
     if origin is Origin.PREFERRED:
         return _collected(name, values) or own or sender_host
 
-    # With any other origin, the own field comes first.
+    # If the collector or the sender names a host, a record without its own field gets the value of `@host`.
     if name == HOST and (values.get(COLLECTOR_HOST) or sender_host):
         return own or values.get(Builtin.HOST, "")
     return own or _collected(name, values)
 
 
 def _displaced_value(name: str, origin: Origin, values: Mapping[Subject, str]) -> str:
-    """For a label such as `host_extracted`, return the field `host` if the collector has displaced it, or else ""."""
+    """Return the value of a label such as `pod_extracted`, or "" if the label is absent.
+
+    With the origin PREFERRED, the label `pod` shows our collector's value if there is one. The record's own field `pod`
+    is then shown as `pod_extracted`. `values` has the record's fields.
+    """
     field = name.removesuffix(EXTRACTED)
     if origin is Origin.PREFERRED and field in COLLECTED and _collected(field, values):
         return values.get(field, "")

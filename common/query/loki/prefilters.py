@@ -86,7 +86,11 @@ def _limited(condition: Condition) -> Condition:
 
 
 def _prefilter_for_stages(stages: tuple[PipelineStage, ...]) -> Condition:
-    """Combine the prefilters of positive filters, up to the first stage that rewrites the line or a label."""
+    """Return a cheap condition that a stored record must meet if its line passes the filters of a LogQL pipeline.
+
+    For `|= "timeout" | user="alice"`, the record must contain "timeout" and normally "alice". Only line filters that
+    are not negated, and label filters with `=`, require any words. EVERYTHING is the condition that rules nothing out.
+    """
     conditions = []
     for stage in stages:
         if changes_line(stage) or isinstance(stage, LabelFormat):  # later filters may see what was never stored
@@ -113,7 +117,11 @@ def _prefilter_for_line_filter(line_filter: LineFilter) -> Condition:
 
 
 def _prefilter_for_words(required: Words | str) -> Condition:
-    """Translate the words that a regular expression requires, an and/or tree, into a prefilter."""
+    """Return a cheap condition that a record must meet if its line has the words that a regular expression needs.
+
+    `required` is one word, or a group of requirements of which either all or at least one must hold. For example, `disk
+    (full|gone)` needs "disk", and "full" or "gone".
+    """
     if isinstance(required, str):
         return _prefilter_for_text(required)
     operands = [_prefilter_for_words(item) for item in required.items]
@@ -125,24 +133,26 @@ def _prefilter_for_words(required: Words | str) -> Condition:
 def _prefilter_for_text(text: str) -> Condition:
     """Return a cheap condition that a record must meet if its original line contains `text`.
 
-    The line is not stored, but is restored from the record's text, fields and time. So `text` is cut at the punctuation
-    where one stored value could end and the next begin, and the longest pieces must each occur in some value.
+    The line is not stored whole, but as separate values. So `text` is cut at the punctuation where one value could end
+    and the next begin, and the longest pieces must each occur in some value. For `"order":"failed"`, these are "order"
+    and "failed".
     """
     pieces = []
-    for piece in _PHRASE.finditer(text):
-        word = _without_escape(text, piece)
-        may_take_accent = piece.end() == len(text) or not text[piece.end()].isascii()
-        # An accent may follow the last letter, and an index would store both as one other letter.
-        if may_take_accent and word[-1:].isalpha():
-            word = word[:-1]
-        # A timestamp may contain a space, but is tested word by word, so a piece that may be one is split. So is a
-        # phrase with a very short first word, which may be the end of an escape.
-        first, *others = word.lower().split(" ")
-        may_be_timestamp = all(map(rebuild_line_timestamps.may_be_in_time, (first, *others)))
-        if len(first) < SHORTEST_WORD or may_be_timestamp:
-            pieces += [first, *others]
+    for match in _PHRASE.finditer(text):
+        # Drop a first letter that may be the end of an escape, such as the n of `\n`.
+        phrase = _without_escape(text, match)
+        may_take_accent = match.end() == len(text) or not text[match.end()].isascii()
+        # Drop a last letter that an accent may follow, because an index stores "e" and its accent as one letter, "é".
+        if may_take_accent and phrase[-1:].isalpha():
+            phrase = phrase[:-1]
+        # A phrase is normally required as a whole. It is split into words if it may be a timestamp, which is tested
+        # word by word, or if its first word is so short that it may be the end of an escape.
+        first_word, *other_words = phrase.lower().split(" ")
+        may_be_timestamp = all(map(rebuild_line_timestamps.may_be_in_time, (first_word, *other_words)))
+        if len(first_word) < SHORTEST_WORD or may_be_timestamp:
+            pieces += [first_word, *other_words]
         else:
-            pieces.append(word)
+            pieces.append(phrase)
     return _all_words(pieces)
 
 
@@ -153,10 +163,11 @@ def _without_escape(text: str, piece: re.Match[str]) -> str:
 
 
 def _prefilter_for_value(label: str, value: str) -> Condition:
-    """Return a cheap condition that a stored record must meet if its label has this value: it contains the words.
+    """Return a cheap condition that a stored record must meet if its label has this value.
 
-    Nothing can be required (EVERYTHING) for a value that is derived rather than stored, such as `detected_level`, or
-    for one with non-ASCII characters, which the line may have escaped.
+    For the value `/api/orders`, the record must contain "api" and "orders". The result is EVERYTHING, which rules
+    nothing out, if the value may be computed instead of stored, like that of `detected_level`. The same applies to a
+    value with non-ASCII characters, because the line may have escaped them.
     """
     is_derived = label.removesuffix(EXTRACTED) in (DETECTED_LEVEL, *ERROR_LABELS) or value == DEFAULTS.get(label)
     if is_derived or not value.isascii():

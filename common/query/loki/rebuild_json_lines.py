@@ -133,10 +133,11 @@ def layout_of(names: tuple[str, ...]) -> JsonLayout:
 
 
 def _sign_of_parsed_field(name: str, members: tuple[str, ...]) -> str:
-    """Build a regular expression that a record's text matches if the field `name` may have been parsed from that text.
+    """Build a regular expression that tells whether the field `name` may have been parsed from a record's text.
 
-    It matches `key=` or `"key":`. If the record's fields (`members`) suggest a line prefix, syslog or an access log, it
-    also matches a text of that form.
+    For the field `user`, it finds `user=` or `"user":`. Some formats give fields whose names are not in the text: a
+    container's prefix, syslog and access logs. If `name` or the record's other field names (`members`) are typical of
+    such a format, the expression also matches a text in that format.
     """
     _path, _, last_part = name.rpartition(".")
     key = re.sub(rf"(?:{EXTRACTED}|_\d)+$", "", last_part)  # without the suffixes that ingestion adds
@@ -206,13 +207,14 @@ def _template(members: tuple[str, ...], message: str, place: int, literal: str =
 
 
 def _object_template(members: Sequence[tuple[list[str], ValuePlaceholder]]) -> Iterator[str | ValuePlaceholder]:
-    """Yield the literal pieces and the placeholders of a JSON object, given the path of keys to each value.
+    """Yield the JSON of an object in pieces: literal texts, and a placeholder for each value.
 
-    The paths ["a", "x"], ["a", "y"] and ["b"] give the pieces of `{"a":{"x":_,"y":_},"b":_}`.
+    Each of `members` is a path of keys with the placeholder of its value. The paths ["a", "x"], ["a", "y"] and ["b"]
+    give `{"a":{"x":_,"y":_},"b":_}`, where `_` is a placeholder.
     """
     separator = "{"  # It precedes the next key: the opening brace at first, and then a comma.
 
-    # Adjacent paths with the same first key form one nested object.
+    # Group adjacent paths by their first key, and by whether further keys follow. `member[0]` is the path.
     for (key, is_nested), group in itertools.groupby(members, lambda member: (member[0][0], len(member[0]) > 1)):
         if is_nested:
             yield f"{separator}{compact(key)}:"

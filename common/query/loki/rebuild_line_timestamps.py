@@ -154,35 +154,40 @@ def _style_and_zone(value: str) -> tuple[str, str]:
 
 
 def _format_time(style: str, zone: str, time_ns: int) -> str:
-    """Format a time as a record's id preserves it, in a style and a zone, with six decimals and no zone suffix."""
+    """Format a time with six decimals, at the precision that the id of a record keeps.
+
+    With the style ISO and the zone "+01:00", a time shortly after 08:00 UTC gives "2026-11-24T09:00:00.123456". The
+    zone shifts the time, but is not appended.
+    """
     seconds, ns = divmod(time_ns, 1_000_000_000)
-    # An id keeps a time only in ticks of 1/TICKS of a millisecond. These two tables have the first three decimals for
-    # each millisecond, and the next three for each tick.
+    # An id divides each millisecond into TICKS ticks. `ms_digits` has the first three decimals for each millisecond,
+    # and `us_digits` has the next three for each tick.
     ms_digits, us_digits = _fractions()
     tick = ns % 1_000_000 * TICKS // 1_000_000
     return f"{_whole_seconds(style, zone, seconds)}{ms_digits[ns // 1_000_000]}{us_digits[tick]}"
 
 
 def _format_times(style: str, zone: str, times_ns: Sequence[int], digits: int) -> list[str]:
-    """Format many times as records' ids preserve them, with 0, 3 or 6 decimals and no zone suffix.
+    """Format many times like `_format_time`, but faster, and with 0, 3 or 6 decimals (`digits`).
 
-    The part up to the whole second is formatted only once for each distinct second.
+    With the style ISO and 3 decimals, a result looks like "2026-11-24T08:00:00.123". The zone is not appended.
     """
+    # Format the part before the decimals, such as "2026-11-24T08:00:00.", only once for each distinct second.
     seconds = [time_ns // 1_000_000_000 for time_ns in times_ns]
-    by_second = {second: _whole_seconds(style, zone, second) for second in set(seconds)}
-    whole = map(by_second.__getitem__, seconds)
+    prefix_by_second = {second: _whole_seconds(style, zone, second) for second in set(seconds)}
+    prefixes = map(prefix_by_second.__getitem__, seconds)
     if not digits:
-        return [text.removesuffix(".") for text in whole]
+        return [prefix.removesuffix(".") for prefix in prefixes]
 
-    # An id keeps a time only in ticks of 1/TICKS of a millisecond. Look up the first three decimals by the millisecond,
-    # and the next three by the tick.
+    # A record's id divides each millisecond into TICKS ticks. `ms_digits` has the first three decimals for each
+    # millisecond, and `us_digits` has the next three for each tick.
     ms_digits, us_digits = _fractions()
     if digits < MOST_DIGITS:
-        return list(map(add, whole, [ms_digits[time_ns // 1_000_000 % 1_000] for time_ns in times_ns]))
+        return list(map(add, prefixes, [ms_digits[time_ns // 1_000_000 % 1_000] for time_ns in times_ns]))
     fractions = [time_ns % 1_000_000_000 for time_ns in times_ns]
     return [
-        f"{text}{ms_digits[ns // 1_000_000]}{us_digits[ns % 1_000_000 * TICKS // 1_000_000]}"
-        for text, ns in zip(whole, fractions, strict=True)
+        f"{prefix}{ms_digits[ns // 1_000_000]}{us_digits[ns % 1_000_000 * TICKS // 1_000_000]}"
+        for prefix, ns in zip(prefixes, fractions, strict=True)
     ]
 
 

@@ -315,27 +315,31 @@ def _decode_line(part: str) -> LineLayout:
 def _sources_of_holes(
     holes: Sequence[Hole | Clock], members: Sequence[JsonMember | None]
 ) -> tuple[list[HoleSource], int]:
-    """Return where the value for each hole of a line is stored, and how many of the values are in the remainder.
+    """Work out where a record stores the value for each placeholder (hole) in the template of its line.
 
-    A *hole* is a place in the line's layout that each record fills with its own value. The *remainder* stores, in
-    order, the values that neither a field nor the text has. A Clock is a hole for the record's time, and may keep its
-    last digits there. `members` has the JSON member whose value each hole is, or None if the line is not JSON.
+    In `{"msg":"$t","id":$f,"total":$r}`, the hole `$t` takes the record's text, and `$f` the field `id`. `$r` takes the
+    next value of the remainder, a list of the values that are stored nowhere else. `members` has the JSON member of
+    each hole, or None for each if the line is not JSON.
+
+    Return the sources in the order of `holes`, and the number of values in the remainder.
     """
     sources = []
-    remainders = 0
+    remainder_count = 0
     for hole, member in zip(holes, members, strict=True):
+        # A Clock is the hole for the timestamp. It uses the remainder only for final digits that the id lacks.
         if hole is Hole.REMAINDER or isinstance(hole, Clock):
-            sources.append(HoleSource(hole, position=remainders))
+            sources.append(HoleSource(hole, position=remainder_count))
             if has_remainder(hole):
-                remainders += 1
+                remainder_count += 1
         elif member is None:
             sources.append(HoleSource(hole))
         else:
             field = ".".join(member.path)
+            # The name was taken when the line arrived, so the field was stored as NAME_extracted.
             if hole is Hole.RENAMED:
                 field += EXTRACTED
             sources.append(HoleSource(hole, field, is_escaped=member.kind is JsonType.STRING))
-    return sources, remainders
+    return sources, remainder_count
 
 
 _short_line = functools.lru_cache(maxsize=CACHED_LAYOUTS)(_decode_line)

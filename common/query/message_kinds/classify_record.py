@@ -73,9 +73,11 @@ def key_of(text: str, fields: Mapping[str, FieldValue], *, as_earlier: bool = Fa
 
 
 def features_of(text: str, fields: Mapping[str, FieldValue], *, as_earlier: bool = False) -> ErrorFeatures:
-    """Work out what a failed systemd unit or an exception in a record contributes to its key.
+    """Return what the error in a record contributes to the key by which similar records are grouped.
 
-    A failed unit or an exception with a type identifies the kind by itself, so the record's text does not count.
+    A failed systemd unit, the fingerprint of a Sentry event, or an exception with a type identifies the group by
+    itself. The result then has a signature such as "shop.service failed", and `counts_text` is False, so that the
+    record's text is ignored. With `as_earlier`, exceptions are read as release 0.7.0 did.
     """
     if unit := as_text(fields.get(FAILED_UNIT, "")):
         return ErrorFeatures(" ".join([*unit.split(), "failed"])[:SIGNATURE_CHARACTERS], counts_text=False)
@@ -86,7 +88,8 @@ def features_of(text: str, fields: Mapping[str, FieldValue], *, as_earlier: bool
     if not (cause and cause.type):
         return exception_dimensions.untyped_features(text, fields, cause, per_frame=False)
 
-    # A made-up error, or a mere wrapper without a stack frame, does not identify the problem, so it adds nothing.
+    # Two exceptions say nothing about the problem: the one that pino-http adds to each 5xx response, and a generic
+    # wrapper of Go without a stack frame. Empty features leave the grouping to the rest of the record.
     if _MADE_UP_ERROR.fullmatch(cause.message) or (not cause.frame and _WRAPPER_TYPE.search(cause.type)):
         return ErrorFeatures()
     return ErrorFeatures(

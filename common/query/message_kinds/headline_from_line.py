@@ -82,7 +82,11 @@ def _first_word(text: str) -> str:
 
 
 def _message_of(line: str) -> str:
-    """Reduce a line to its message, without the preamble, a web server's wrapper, or the client's details."""
+    """Reduce a log line to its message, by removing what the logger or the web server has put around it.
+
+    "08:00:00 ERROR [pid 7] disk full, client: 10.0.0.1, server: shop" becomes "disk full". A step that would leave
+    nothing is skipped.
+    """
     text = without_preamble(line)
     if wrapped := _PHP_WRAPPER.match(text):
         text = wrapped[1] or text

@@ -81,7 +81,11 @@ def _requests_among(keys: Iterable[str]) -> Iterator[Request]:
 
 
 def _keys_merging_with(old_requests: set[Request], new_requests: Iterable[Request]) -> Iterator[str]:
-    """Merge old and new requests into templates, and yield the keys of all that share a template with an old one."""
+    """Yield the keys of the requests that resemble an old one, including those of the old requests themselves.
+
+    Requests resemble each other if they merge into one template. For example, a new `GET /products/blue-hat 500` and an
+    old `GET /products/red-shoe 500` both become `GET /products/<*> 500`.
+    """
     members_by_template = merging_url_paths.by_values([*old_requests, *new_requests])
     for members in members_by_template.values():
         if not old_requests.isdisjoint(members):
@@ -171,10 +175,11 @@ def _merged_requests(counts: Mapping[Request, int]) -> dict[Request, list[Reques
 
 
 def _rows_beyond_query_limits(rows: set[Request], totals: Mapping[Request, int]) -> list[Request]:
-    """Return the least frequent `rows`, which must be merged into a flood. `totals` has each row's count.
+    """Return the least frequent `rows`, which cannot be listed separately beside a catch-all row.
 
-    A flood's query has to exclude each row that is listed beside it. It can exclude at most ROWS_BESIDE_FLOOD rows,
-    with CHARACTERS_BESIDE_FLOOD characters in all, so only the most frequent rows stay separate.
+    A catch-all row (a flood), such as `GET /<*> 404`, has a query that must exclude every other row with its status.
+    That query has room for ROWS_BESIDE_FLOOD rows, with CHARACTERS_BESIDE_FLOOD characters in all. `totals` has the
+    number of messages of each row.
     """
     most_frequent_first = sorted(rows, key=lambda row: (-totals[row], row))
     characters = 0
@@ -186,7 +191,8 @@ def _rows_beyond_query_limits(rows: set[Request], totals: Mapping[Request, int])
 
 
 def _rows_matching(template: Request, rows: Iterable[Request]) -> set[Request]:
-    """Return those of `rows` that a template with a wildcard matches."""
+    """Return those of `rows` that match a template with a wildcard, such as `GET /products/<*> 500`."""
     expression = compiled(expression_of(template.kind))
+    # Comparing the text before the first wildcard rules out most rows without the slower regular expression.
     fixed_prefix, _, _ = template.path.partition(ANY)
     return {row for row in rows if row.path.startswith(fixed_prefix) and expression.search(row.kind)}

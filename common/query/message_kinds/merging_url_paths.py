@@ -71,9 +71,11 @@ def by_values(requests: Iterable[Request]) -> dict[Request, list[Request]]:
 
 
 def _siblings(requests: Iterable[Request], place: int) -> dict[Request, dict[str, Request]]:
-    """Group the requests that differ only in the path's segment at the index `place`, if that may be a name.
+    """Group the requests that differ only in one segment of their path, and return the groups by template.
 
-    The result maps each template, which has a wildcard there, to its requests by their segment.
+    `place` is the position of that segment, counted from 1. With 2, `/products/red-shoe` and `/products/blue-hat` are
+    grouped under `/products/<*>`, with the keys "red-shoe" and "blue-hat". A request is left out if its path is too
+    short, or if the segment cannot be the name of a thing, like the last one of `/products/search`.
     """
     siblings = defaultdict[Request, dict[str, Request]](dict)
     for request in requests:

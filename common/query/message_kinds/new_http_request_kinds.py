@@ -49,8 +49,9 @@ class NewRequests:
         self._recent[key] = _Recent(request, messages + (earlier.messages if earlier else 0), time_ms)
 
     def _evict_counts(self, now_ms: int) -> None:
-        """Drop the oldest counts until there is room for another one, and none has been idle for RECENT_MS."""
+        """Drop the counts of requests that have not occurred for RECENT_MS, and make room for one more count."""
         while self._recent:
+            # `_recent` is ordered by the last occurrence of each request, the oldest first.
             oldest = next(iter(self._recent))
             has_room = len(self._recent) < COUNTED_REQUESTS
             is_fresh = now_ms - self._recent[oldest].last_ms < RECENT_MS
@@ -116,13 +117,15 @@ class NewRequests:
                 yield stand_in, MessageKind(classify_record.exact(_shown_request(template, unseen).kind), forms)
 
     def _judge_flood(self, stand_in: GroupForm, unseen: list[GroupForm], status: str, began_ms: int) -> bool:
-        """Return whether a *flood*, the many paths that a scanner requests with one status, is new.
+        """Return whether a flood is new, and choose what the alert rule will remember of it.
 
-        `unseen` has the keys of its unknown requests. They would fill the rule's memory, so this notes in `_stand_ins`
-        that the single key `stand_in` is to be remembered in their place. The flood is new unless that key was already
-        known at `began_ms`.
+        A flood is many rare paths with one status, as from a scanner. `unseen` has the keys of its unknown requests,
+        the first of which arrived at `began_ms`. They would fill the rule's memory, so `_stand_ins` maps each to the
+        single key `stand_in`, such as `<*> /<*> 404`, which is remembered instead. The flood is new unless that key is
+        known.
         """
         self._stand_ins |= {key: [stand_in] for key in unseen}
+        # If there is a further source of known keys, this looks the key up there, so that `has` finds it.
         self._known.recognise(stand_in)
         if self._known.has(stand_in, began_ms):
             return False
@@ -133,12 +136,14 @@ class NewRequests:
         return True
 
     def _judge_template(self, members: list[GroupForm], unseen: list[GroupForm], began_ms: int) -> bool:
-        """Return whether a template of paths is new, which it is if none of its `members` was known at `began_ms`.
+        """Return whether a template such as `GET /products/<*> 500` is new, and choose what to remember of it.
 
-        TEMPLATE_FORMS known members are enough to recognise further paths. If there are that many, this notes in
-        `_stand_ins` that they are to be remembered in place of the `unseen` members, which saves memory.
+        `members` has the keys of all requests that fit the template. `unseen` has the unknown ones, the first of which
+        arrived at `began_ms`. The template is new if no member was known by then.
         """
         known = [key for key in members if self._known.has(key, began_ms)]
+        # That many known members are enough to recognise further paths. To save memory, `make_known` will renew them
+        # instead of remembering the unseen ones.
         if len(known) >= TEMPLATE_FORMS:
             self._stand_ins |= dict.fromkeys(unseen, known[:TEMPLATE_FORMS])
         return not known
@@ -171,9 +176,10 @@ class NewRequests:
 
 
 def _shown_request(template: Request, requests: list[Request]) -> Request:
-    """Return what a notification shows for some new requests: a single one as itself, and several by a template."""
+    """Return the request or the template that a notification shows for some new `requests`, which fit `template`."""
     if len(requests) == 1:
         return requests[0]
+    # The catch-all template `/<*>` is built anew, so that it names the method if all requests have the same one.
     if template.path == ANY_PATH:
         return merging_url_paths.flood_template(requests)
     return template

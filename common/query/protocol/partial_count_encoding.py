@@ -92,13 +92,18 @@ def _count_fitting_keys(keys: Iterable[str]) -> int:
 
 
 def _distribution_parts(summary: Summary) -> Iterator[SentNumbers]:
-    """Split the distribution of each value into parts of at most PART_POINTS numbers, for sending."""
+    """Split the numbers that a summary has collected for each value into parts that are small enough to send.
+
+    A summary may hold, for example, the durations of the requests for each host. Each part has at most PART_POINTS of
+    these numbers, with their weights.
+    """
     for value, numbers in summary.numbers.items():
         for start in range(0, len(numbers.points.numbers), PART_POINTS):
             end = start + PART_POINTS
             yield SentNumbers(
                 value=value,
-                total=numbers.total.number if start == 0 else 0.0,  # The receiver adds up the totals of all parts.
+                # Only the first part has the total, because the receiver adds up the totals of all parts.
+                total=numbers.total.number if start == 0 else 0.0,
                 lowest=numbers.lowest.number,
                 points=tuple(numbers.points.numbers[start:end]),
                 weights=tuple(numbers.points.weights[start:end]),

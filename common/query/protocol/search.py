@@ -185,10 +185,11 @@ def _with_numbers(condition: Condition) -> Condition:
 
 
 def uses_record_values(search: Search) -> bool:
-    """True if a term or a stage of a search reads one of RECORD_VALUES, so that release 0.8.0 cannot decode it."""
+    """Check whether a search reads a derived value such as `@record(release)`, which release 0.8.0 cannot decode."""
     staged = staged_of(search)
-    read = [*subjects(staged.conditions), *(subject for stage in staged.stages for subject in stage.reads())]
-    return any(subject in RECORD_SPELLINGS or subject in RECORD_VALUES for subject in read)
+    used_subjects = [*subjects(staged.conditions), *(subject for stage in staged.stages for subject in stage.reads())]
+    # Such a value appears either as a built-in subject (RECORD_SPELLINGS) or as a plain name (RECORD_VALUES).
+    return any(subject in RECORD_SPELLINGS or subject in RECORD_VALUES for subject in used_subjects)
 
 
 def condition_of(search: Search) -> Condition:

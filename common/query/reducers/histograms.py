@@ -52,9 +52,13 @@ class Histogram:
         return [(self._edge(index * width), self._edge((index + 1) * width), counts[index]) for index in indices]
 
     def _cells_per_bin(self) -> int:
-        """Return the first width among 1, 2, 5, 10, 20 and so on, in cells, that needs at most `bins` bins."""
-        # Bins need not be narrower than the last decimal that the numbers use. A cell is 10**exponent wide, so this
-        # power of ten is the number of cells in a width of 1. Reduce it until it divides the index of every cell.
+        """Return how many cells (narrow buckets) to combine into each bin of the histogram that users see.
+
+        This is the first of 1, 2, 5, 10, 20 and so on that needs at most `bins` bins. For example, the cells 0 to 37
+        fit into 10 bins if each bin has 5 cells.
+        """
+        # Skip widths that are finer than the data: whole numbers need no bins of width 0.1. Begin with the width 1,
+        # which is 10**-exponent cells, and divide it by ten until every occupied cell is a multiple of it.
         power = max(0, -self.exponent)
         while any(cell % 10**power for cell in self.cells):
             power -= 1

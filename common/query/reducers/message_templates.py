@@ -102,10 +102,11 @@ def merged(
 
 
 def _varying_places(words_of_forms: list[list[str]], places: Iterable[int], fewest: int) -> dict[int, _Variation]:
-    """Return those of `places` (indexes of words) at which some forms differ, and how much each of them varies.
+    """Compare some messages word by word, and return how much they vary at each position where they differ.
 
-    `words_of_forms` has the words of each form. A place counts as variable data, such as a name, only if at least
-    `fewest` different words occur there.
+    `words_of_forms` has the words of each message, and `places` the positions to compare. "user ann left" and "user bob
+    left" differ at position 1, with two different words. A position counts as variable data, such as a name, only if it
+    has at least `fewest` different words.
     """
     varying = {}
     for place in places:
@@ -116,8 +117,11 @@ def _varying_places(words_of_forms: list[list[str]], places: Iterable[int], fewe
 
 
 def _with_wildcards(form: str, places: Iterable[int]) -> str:
-    """Replace the words of a form at the indexes `places` by ANY_WORD."""
-    pieces = split(form)  # Separators and words alternate.
+    """Replace the words at the positions `places` by the wildcard ANY_WORD, which users see as `<*>`.
+
+    With the position 1, "user ann left" becomes the template that is shown as "user <*> left".
+    """
+    pieces = split(form)  # Separators and words alternate, so the words have the odd indexes.
     for place in places:
         pieces[2 * place + 1] = ANY_WORD
     return "".join(pieces)

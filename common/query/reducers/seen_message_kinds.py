@@ -166,7 +166,7 @@ class KnownKinds:
             self._evict_oldest()
 
     def _evict_oldest(self) -> None:
-        """Drop the least recently seen forms until only KEPT_SHARE of the memory is used."""
+        """Forget the messages that were seen least recently, until only KEPT_SHARE of the limit MOST_FORMS remain."""
         excess = len(self.last_ms) - int(KEPT_SHARE * MOST_FORMS)
         oldest = heapq.nsmallest(excess, self.last_ms, key=self.last_ms.__getitem__)
         # `lost_ms` is the time up to which forms may have been forgotten.
@@ -199,22 +199,25 @@ class KnownKinds:
         return sorted(kinds, key=lambda kind: (first_ms[kind.forms[0]], kind.template))
 
     def _is_known_with_many_names(self, key: GroupForm) -> bool:
-        """Check whether a form's error is known with many different identifiers, as in "no such column: X".
+        """Check whether the error `key` has already occurred with many different names, as in "no such column: NAME".
 
-        Those are evidently users' values, so a further one is not new. Fewer suffice if the identifier was doubtful to
-        begin with.
+        Such names evidently come from users' input, so one more does not make a new error. Fewer names are enough if
+        they are often users' input anyway, like a missing key. The error's signature then ends with
+        AFTER_DOUBTFUL_NAME.
         """
         is_doubtful = key.signature.endswith(AFTER_DOUBTFUL_NAME)
         enough_names = DOUBTFUL_NAMES if is_doubtful else OPEN_NAMES
+        # `unnamed_family` identifies the error without its name.
         return self._names[key.unnamed_family] >= enough_names
 
     def _new_kinds_of_template(
         self, template: str, members: list[GroupForm], first_ms: Mapping[GroupForm, int]
     ) -> Iterator[MessageKind]:
-        """Yield the new kinds among the forms that fit one template.
+        """Yield what is new among the messages (`members`) that fit one template, such as "user <*> left".
 
-        If none of them has occurred recently, that is the template itself. Otherwise it is each unseen form that has a
-        word such as "failed" where the template varies.
+        `first_ms` has the arrival time of the members that are being judged; the others were seen before. If no member
+        is known, the whole template is new. Otherwise a member is new only if it has an alarming word, such as
+        "failed", in place of a wildcard.
         """
         unseen = [key for key in members if key in first_ms and not self.has(key, first_ms[key])]
         if not unseen:

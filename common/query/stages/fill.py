@@ -66,11 +66,12 @@ class Fill(TableStage, frozen=True):
 def _missing_pairs(
     group_of_row: Column, start_of_row: Column, group_count: int, starts: Column
 ) -> tuple[Column, Column]:
-    """Find the pairs of a group and a time step that no row has. Return their group numbers and step starts.
+    """Find the combinations of a group and a time step for which a table has no row.
 
-    The first two columns have each row's group number and the start of its step. `starts` has the starts of all steps.
+    `group_of_row` has the number of each row's group, and `start_of_row` the start of its time step. `starts` has the
+    starts of all steps. Return two columns, with the group number and the start of each missing combination.
     """
-    # Number each pair as group * number of steps + step. Integer division and its remainder reverse that.
+    # Give each combination one number: with 10 steps, step 3 of group 2 is 23. Division and remainder reverse that.
     step_count = len(starts)
     step_of_row = pc.index_in(start_of_row.combine_chunks(), starts)
     present = pc.add(pc.multiply(group_of_row, step_count), step_of_row)
@@ -103,10 +104,14 @@ def _step_starts(present: Column, timeframe: Timeframe) -> Column:
 
 
 def _times_to_cover(present: Column, timeframe: Timeframe) -> list[int]:
-    """Return the times that the steps must include: the first and last of the rows, and the bounds of the query."""
+    """Return the times in milliseconds that the filled table must span: those of its rows, and the query's range.
+
+    `present` is the time column of the existing rows, of which only the earliest and the latest value matter.
+    """
     extremes = pc.min_max(present).as_py()
     times_ms = [int(time_ms) for time_ms in extremes.values() if time_ms is not None]
-    # `to_ms` is exclusive, hence the `- 1`. A query without a start is filled up to its end only if it has rows.
+    # A range with a start lasts until its end, which is exclusive, or else until now. Without a start, the end counts
+    # only if there are rows, because nothing else says where to begin.
     if timeframe.from_ms is not None:
         until_ms = timeframe.now_ms if timeframe.to_ms is None else timeframe.to_ms - 1
         if timeframe.from_ms <= until_ms:

@@ -193,8 +193,10 @@ def _parse_aggregate(parser: StageParser) -> Aggregate:
 
 def _take_distinct_keyword(parser: StageParser) -> bool:
     """Consume the `(distinct` of SQL's `count(distinct x)`, and return whether it was there."""
-    following = r"\s+(?=[^\s)])"  # a name
-    if parser.schema.is_open:  # After `stats`, `distinct(user)` may be the name of a column instead.
+    # `distinct` must be followed by a space and a name, or on raw messages (an open schema) also by a parenthesis.
+    # After `stats`, `count(distinct(user))` may count a column that is named `distinct(user)` instead.
+    following = r"\s+(?=[^\s)])"
+    if parser.schema.is_open:
         following += r"|(?=\()"
     return bool(parser.take(rf"\s*\(\s*(?i:distinct)(?:{following})"))
 
@@ -206,7 +208,8 @@ def _parse_argument(parser: StageParser, function: type[AggregateFunction]) -> V
     if not parser.take(r"\s*\(\s*"):
         return None
 
-    # In `sum(took_ms/1000)`, the user means a division, and not a field with a slash in its name.
+    # In `sum(took_ms/1000)`, the user means a division, and not a field with a slash in its name. That matters only on
+    # raw messages (an open schema), where any name would be accepted as a field.
     if function.reads_numbers and parser.schema.is_open and parser.take(r"(?=[\w.-]+/)"):
         reason = "a function takes one name; divide with math, or quote a name that has a /"
         parser.fail(reason, "| math took_ms / 1000 as took | stats sum(took)")

@@ -136,7 +136,11 @@ class ConditionParser:
         return self._term()
 
     def _rest_of_group(self, depth: int, start: int) -> Condition:
-        """Consume a condition and its closing parenthesis. The opening one was at the position `start`."""
+        """Parse the condition after an opening parenthesis, and consume the closing one.
+
+        `start` is the position of the opening parenthesis, for errors. `depth` counts the parentheses and negations
+        around it.
+        """
         condition = self._any(depth + 1)
         if self.take(r"(?=\|)"):
             self.fail("a stage cannot be inside parentheses", '(disk OR memory) | extract "took <ms>ms"')
@@ -303,7 +307,10 @@ class ConditionParser:
         return array_element_terms.widened(Wildcard(subject, tuple(map(folded, parts))))
 
     def _equality_without_star(self, subject: Subject, text: str, start: int, *, is_quoted: bool) -> Condition:
-        """Build the condition for `name=text`, whose value has no wildcard `*` and began at the position `start`."""
+        """Build the condition for a test such as `host=web-1`, whose value `text` has no wildcard `*`.
+
+        `subject` is what is tested, and `start` is the position of the value in the query, for errors.
+        """
         # People leave out an exception's package, so `Declined` also matches `shop.Declined`, `Shop::Declined` and
         # `Shop\Declined`.
         if subject is Builtin.ERROR_TYPE and not is_quoted:
@@ -311,7 +318,7 @@ class ConditionParser:
             with_package = (Wildcard(subject, ("", separator + name)) for separator in ".:\\")
             return Or((Equals(subject, name), *with_package))
 
-        # In a kind, `<*>` is a wildcard, so the value becomes a regular expression.
+        # In a value of `@record(kind)`, such as "GET /<*> 404", the text `<*>` (`kind_terms.ANY`) is a wildcard.
         if subject in (Builtin.RECORD_KIND, RECORD_KIND) and kind_terms.ANY in text:
             try:
                 return Regex(subject, kind_terms.expression_of(composed(text)))
@@ -332,7 +339,10 @@ class ConditionParser:
         return Pattern(Builtin.TEXT, template)
 
     def _shape(self, name: str, operator: str) -> Condition:
-        """Parse the value after `@shape(NAME)=` or `@shape(NAME)!=`."""
+        """Parse the value in a test such as `@shape(path)="/api/orders/*"`, and return the condition.
+
+        A field's shape is its value with `*` for each number and id. `name` is the field, or `msg` for the text.
+        """
         start = self.position
         shape = self.quoted()
         if shape is None:

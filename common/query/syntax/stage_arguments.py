@@ -462,7 +462,11 @@ class StageParser(ConditionParser, ABC):
         return self._compare_difference(left, relation, right, start)
 
     def _compare_difference(self, left: Formula, relation: str, right: Formula | _Duration, start: int) -> Condition:
-        """Compare two formulas by comparing a hidden column `left - right` with 0, because a term needs a constant."""
+        """Build the condition that compares two formulas, by turning `a > b` into `a - b > 0`.
+
+        A condition can compare a column only with a constant, so this adds a hidden stage that computes the difference.
+        `start` is the position of the comparison in the query.
+        """
         difference = cast("Formula", self._operation("-", left, right))
         if expressions.mixes_units(difference, self.schema):
             self.fail("this compares seconds with milliseconds", "| where now() - last > 1000 * slowest", start)
@@ -487,14 +491,14 @@ class StageParser(ConditionParser, ABC):
         return super()._shape(name, operator)
 
     def _column_condition(self, column: str, operator: str) -> Condition:
-        """Parse the value after a column and its operator, and return the condition on that column.
-
-        A column of levels is compared like `level`, so that `>=warn` works on it.
-        """
+        """Parse the value in a test of a column, such as the 100 of `n>100`, and return the condition."""
+        # The value is missing if another operator, a space, a `|`, a `)` or the end of the query comes next.
         if self.take(r"(?=[=~<>|)\s]|\Z)"):
             self.fail(f"expected a value after {operator}", _WHERE_EXAMPLE)
         relation = operator.removeprefix("!")
         column_type = self.schema.columns[column]
+        # A column of log levels is parsed like `level`, so that `>=warn` works. The result is then applied to the
+        # column.
         if column_type.kind is Kind.TEXT and column_type.unit is Unit.LEVEL:
             condition = _with_subject(column, self._condition(Builtin.LEVEL, relation))
         else:

@@ -373,11 +373,14 @@ class ClusterSource:
             cell[PATTERN] = [kind or template for kind, template in zip(kinds, cell[PATTERN], strict=True)]
 
     def _replace_forms_by_patterns(self, cells: Sequence[Columns]) -> None:
-        """In the sample's column PATTERN, replace each form by the template that it shares with similar forms.
+        """Merge similar texts in the sample's column PATTERN, by replacing each with the template that it fits.
 
-        A *form* is a text with its variable parts masked. Forms that differ in a word, such as a user's name, can get
-        one template, with a wildcard for that word. A form that is too rare to be merged becomes None. `cells` are the
-        four parts of the sample, each a dictionary of columns.
+        On entry, the column has *forms*: message texts with their numbers and ids masked. Forms that differ in a word,
+        such as a user's name, may get one template, such as "user <*> left". Forms beyond the MAX_FORMS most frequent
+        ones become None.
+
+        `cells` are the four parts of the sample, each a dictionary of columns: the messages that match the search and
+        the others, first in the requested range and then in the time before it.
         """
         # Count the forms of matches and of others separately, so that the many others cannot crowd out the matches.
         matches, others, earlier_matches, earlier_others = (cell[PATTERN] for cell in cells)

@@ -669,11 +669,11 @@ class Ranking:
         )
 
     def _cause_of_outcome(self, outcome: Candidate, others: Sequence[Candidate]) -> Candidate | None:
-        """Return the candidate among `others` whose failures have produced the matches of `outcome`, or None.
+        """If the group of messages `outcome` is only an effect of failures, return their cause among `others`, or None.
 
-        For example, a failing region produces messages with `attempts=3`. Such an outcome may have more evidence than
-        its cause, if the range begins before the incident. They differ in that the cause has lost healthy messages,
-        while the outcome has as many as before, and its matches come on top of them.
+        For example, `region=eu` fails, and its retries log errors with `attempts=3`. Both groups then have more errors
+        (matches of the search). But the region has also lost healthy messages, while `attempts=3` has as many as
+        before. That difference identifies the region as the cause.
         """
         if not any(map(self._has_only_gained_matches, outcome.group)):
             return None
@@ -716,11 +716,11 @@ class Ranking:
         return (counts.others, rest.others), (counts.earlier_others, rest.earlier_others)
 
     def _more_precise_part(self, wide: Candidate, others: Sequence[Candidate]) -> Candidate | None:
-        """Return a candidate that lies within `wide` and is the more precise answer, or None.
+        """Return a group among `others` that lies within the group `wide` and locates the errors better, or None.
 
-        Such a part has less evidence only because some matches of `wide` lack its field. For example, a failed payment
-        logs a line with the provider, and a stack trace without it. The provider is still a better answer than the
-        service, if the service is healthy with all other providers.
+        For example, `wide` is `service=pay`, and the part is `provider=acme`. Each failed payment logs a line with the
+        provider, and a stack trace without it. So the service has more errors (matches of the search), and ranks
+        higher. The provider is still the better answer if the service is healthy with all other providers.
         """
         for part in others:
             field_name = part.first_value.field
@@ -743,13 +743,14 @@ class Ranking:
         return None
 
     def _sharper_overlapping_pair(self, pair: Candidate, others: Sequence[Candidate]) -> Candidate | None:
-        """Return another pair that contains nearly all matches of `pair`, with more matches and far higher odds.
+        """Return a group among `others` that explains the errors of `pair` better, or None.
 
-        Return None if there is none. The better pair may have been ranked lower because its incident began before the
-        range: its counts then vary a lot in the earlier period, which costs it evidence.
+        Both groups must be pairs of values, such as `region=eu version=2`. The better one contains nearly all errors
+        (matches of the search) of `pair`, has further ones, and has a far higher error rate. It may have ranked lower
+        only because its incident began before the requested range.
         """
         for other in others:
-            # Both must be pairs, and the other one must not contain a value that is only an outcome of failures.
+            # Skip single values, and pairs with a value that is only an effect of failures, such as `attempts=3`.
             if len(pair.group) == 1 or len(other.group) == 1 or any(map(self._has_only_gained_matches, other.group)):
                 continue
             is_sharper = excess_score(other.counts.recent, pair.counts.recent, LARGE_RATIO) > THREE_SIGMA

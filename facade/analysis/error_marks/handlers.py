@@ -109,7 +109,7 @@ class _MarkEntries:
         self._entries = {store: replicated_objects.read(client, store, timing) for store in MARK_STORES}
 
     def in_force(self, topics: Topics) -> dict[str, StoredMark]:
-        """Return the marks that are in force in some topics, by id."""
+        """Return by id the marks in `topics` that are neither removed nor expired. None stands for all topics."""
         entries = (entry for store_entries in self._entries.values() for entry in store_entries.values())
         return {mark.id: mark for mark in marks_in_force(entries, topics, ids.now_ms())}
 

@@ -22,7 +22,7 @@ WITHOUT_RECORD_VALUES = (
 
 
 def read_marks(client: Client, timing: Timing) -> list[StoredMark]:
-    """Return the marks that are in force in the topics of a client."""
+    """Read the marks (decisions to ignore or resolve an error) in the client's topics, except expired ones."""
     entries = (entry for store in MARK_STORES for entry in replicated_objects.read(client, store, timing).values())
     return marks_in_force(entries, client.topics, ids.now_ms())
 
@@ -55,7 +55,7 @@ class OccurrenceReader:
     def read_if_possible(
         self, search: Search, after: str = "", before: str = "", step_ms: int = 0
     ) -> Sequence[Occurrences]:
-        """Like `read`, but leave out environments and releases if only nodes of 0.8.0 answer."""
+        """Like `read`, but try again without environments and releases if the nodes are too old to report them."""
         try:
             return self.read(search, after, before, step_ms)
         except NotUpgradedError:
@@ -63,8 +63,9 @@ class OccurrenceReader:
             return self.read(search, after, before, step_ms)
 
     def applicable(self, marks: Iterable[StoredMark]) -> list[StoredMark]:
-        """Return the marks that can be applied to the occurrences that were read.
+        """Return the marks (decisions to ignore or resolve an error) that can be applied to what this reader has read.
 
-        That is all of them, unless those lack environments and releases. Marks that depend on these are then left out.
+        Normally that is all of them. But if old nodes could not report environments and releases, a mark that depends
+        on these, such as "ignore in staging", is left out.
         """
         return [mark for mark in marks if self.has_record_values or not mark.reads_record_values]

@@ -66,8 +66,8 @@ def draft_marks(
         marks = _in_environment(marks, body.environment)
         return MarkDraft(marks, 0, _warnings_if_ignored(marks, body.kind, present))
 
-    # Count all lines of the error, whatever the query says. Old nodes cannot report environments and releases. `read`
-    # then fails, while `read_if_possible` does without them.
+    # Count all lines of the error, whatever the query says. Old nodes cannot report environments and releases. That is
+    # an error (`read`) if the marks depend on them, and is otherwise tolerated (`read_if_possible`).
     has_environments = body.environment is not None or (query is not None and names_environment(query))
     read = reader.read if has_environments or body.next_release else reader.read_if_possible
     condition = of_error(body.kind, body.service)
@@ -84,7 +84,7 @@ def draft_marks(
         if has_environments and body.environment is None:
             marks = [mark for name in _environments(found) for mark in _in_environment(marks, name)]
 
-        # A kind with wildcards covers several exact kinds. Except those that the query does not find.
+        # A kind with wildcards covers several exact kinds. Make exceptions for those that the query does not find.
         covered_kinds = {lines.kind for lines in _covered_by(marks, all_lines)}
         found_kinds = {body.kind, *(lines.kind for lines in found)}
         unfound = covered_kinds - found_kinds
@@ -98,7 +98,8 @@ def draft_marks(
         )
 
     if body.next_release:
-        # Releases count from all environments: one that had the error in staging does not fix it in production.
+        # Remember the releases that have had the error, so that only a new one reopens it. All environments count,
+        # because a release that had the error in staging does not fix it in production.
         known = _known_releases([*_covered_by(_in_environment(marks, None), all_lines), *found], marks, present)
         if len(known) > MOST_RELEASES:
             notes.append(f"The mark remembers only the latest {MOST_RELEASES:,} releases; an older one counts as new.")
@@ -124,7 +125,7 @@ def _warnings_if_ignored(marks: Sequence[StoredMark], kind: str, present: Mappin
 
 
 def _excepting(marks: Iterable[StoredMark], kinds: Sequence[str]) -> list[StoredMark]:
-    """Return copies of `marks` whose exceptions, the kinds to which they do not apply, are exactly `kinds`."""
+    """Return copies of `marks` that do not apply to `kinds`. These replace any earlier `excepted` kinds."""
     excepted = HashedKinds.of(kinds) if kinds else None
     return [replace(mark, excepted=excepted) for mark in marks]
 
@@ -145,6 +146,7 @@ def _count(occurrences: Iterable[Occurrences]) -> int:
 
 def _environments(found: Iterable[Occurrences]) -> list[str]:
     """Return the distinct environments of some lines, with "" for those that have none."""
+    # Keying by `environment_key` makes "Prod" and "prod" one environment.
     names = {environment_key(lines.environment): lines.environment or "" for lines in found}
     if len(names) > MOST_ENVIRONMENTS:
         raise RequestError(
@@ -156,9 +158,11 @@ def _environments(found: Iterable[Occurrences]) -> list[str]:
 def _known_releases(
     occurrences: Iterable[Occurrences], marks: Iterable[StoredMark], present: Mapping[str, StoredMark]
 ) -> list[str]:
-    """Return the hashes of the releases that have had an error, the latest first. Raises RequestError if there is none.
+    """Return the hashes of the releases that have had an error. Raises RequestError if there is none.
 
-    They include those that the replaced marks remember, because retention may have removed their lines since.
+    First come the releases of the error's lines (`occurrences`), the most recently seen first. Each of the new `marks`
+    may replace a stored mark with the same id in `present`. The releases that such a mark remembers follow, because
+    retention may have removed their lines.
     """
     newest_first = sorted(occurrences, key=lambda lines: -lines.last_ms)
     release_hashes = [release_hash_of(lines.release) for lines in newest_first if lines.release]

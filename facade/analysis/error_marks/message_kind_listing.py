@@ -48,25 +48,29 @@ class MarkedSearch(PatternSearch):
         self._marks = read_marks(client, timing)
         self._reader = OccurrenceReader(client, timing, must_end)
         self._verdicts = MarkVerdicts(())
-        # The occurrences of each key that belong in this list, and those that belong in the opposite one.
+        # Marks (decisions to ignore or resolve an error) divide the lines into hidden and open ones, and `lists_hidden`
+        # says which are listed. These have the counts of the listed lines and of the rest, by the key of their kind.
         self._listed: dict[str, list[Occurrences]] = {}
         self._left_out: dict[str, list[Occurrences]] = {}
         self._fitting = FittingKeys(())
-        self._template_of: dict[str, str] = {}  # the row of each key, preferably in this list
+        self._template_of: dict[str, str] = {}  # for each key, the template of the row that shows it
 
     def answer(self, question: PatternQuestion) -> PatternList:
-        """List the kinds as usual, and add the number of rows that marks hide."""
+        """List the kinds of messages, and count the rows that are hidden because someone ignored or resolved them."""
         listing = super().answer(question)
-        # `_listed` has the lines of this list, and `_left_out` the rest. Which of them are hidden depends on the list.
+        # The call above has put the lines that it lists into `_listed`, and all others into `_left_out`.
         hidden_rows = self._rows_of(self._listed if self._lists_hidden else self._left_out)
         return replace(listing, hidden=len(dict(hidden_rows)))
 
     def _listed_tallies(self, request: Classify, tallies: dict[str, PatternTally]) -> dict[str, PatternTally]:
-        """Reduce the counts of each kind to the lines that this list shows: the open ones, or those that marks hide.
+        """Reduce the counts of each kind of message to the lines that belong in this list.
 
-        `tallies` has the counts of all lines, by the key that identifies their kind. A kind may be ignored in one
-        service and open in another, so a second query counts its *occurrences*: its lines by service, environment and
-        release. These are sorted into `_listed` and `_left_out`, from which the rows are completed later.
+        A list shows either the lines that someone has ignored or resolved (hidden), or all others (open). `tallies`
+        counts both. If an error has 70 lines in `shop` and 30 in `cart`, and is ignored in `cart`, the open list gets a
+        count of 70.
+
+        This needs a second query, for the counts by service, environment and release (occurrences). They are kept in
+        `_listed` and `_left_out`, for the later steps.
         """
         if not tallies:
             return tallies
@@ -78,6 +82,7 @@ class MarkedSearch(PatternSearch):
         # Steps of time are needed only to redraw the chart of a kind that a mark hides in part.
         step_ms = trend_step_ms(oldest_ms, newest_ms) if self._marks else 0
         occurrences = self._reader.read_if_possible(request.search, after, request.before, step_ms)
+        # This sets `_verdicts`.
         self._judge(request, occurrences)
         for lines in self._paced(occurrences):
             is_listed = self._verdicts.is_hidden(lines) == self._lists_hidden
@@ -96,15 +101,16 @@ class MarkedSearch(PatternSearch):
         return listed
 
     def _judge(self, request: Classify, occurrences: Sequence[Occurrences]) -> None:
-        """Set `_verdicts`, which tells for each occurrence whether a mark hides it.
+        """Set `_verdicts`, which tells whether a group of lines is hidden because its error is ignored or resolved.
 
-        A resolved error is *back*, and no longer hidden, once it has occurred after its resolution, or in a new release
-        if it was resolved for the next one. That line may lie outside the requested range, so the log before and after
-        the range is read too, starting at the oldest resolution that still seems to hold.
+        A resolved error stops being hidden when it occurs again. That may have happened outside the requested range,
+        which is all that `occurrences` covers. So if some errors still seem resolved, the rest of the log since the
+        oldest of their resolutions is read too.
         """
         if not self._reader.has_record_values:
             self._notes.append(WITHOUT_RECORD_VALUES)
         verdicts = self._verdicts = MarkVerdicts(self._reader.applicable(self._marks))
+        # `observe` notes the resolved errors that have occurred again.
         verdicts.observe(self._paced(occurrences))
         resolved = (lines for lines in self._paced(occurrences) if verdicts.state_of(lines) == "resolved")
         resolution_times_ms = {mark.at_ms for mark in map(verdicts.mark_of, resolved) if mark}
@@ -121,35 +127,40 @@ class MarkedSearch(PatternSearch):
             verdicts.observe(self._paced(self._reader.read(request.search, after)))
 
     def _rows_of(self, occurrences: dict[str, list[Occurrences]]) -> Iterator[merging_similar_kinds.Row]:
-        """Merge similar kinds into rows, given the occurrences of each key. A row is a template with its keys."""
+        """Merge similar kinds of messages into rows, given the counts of their lines by the key of each kind.
+
+        A row is a template, such as "user <*> left", with the keys of the kinds that it merges.
+        """
         counts = {key: sum(lines.messages for lines in of_key) for key, of_key in self._paced(occurrences.items())}
         return markable_rows(merging_similar_kinds.merged(counts, self._paced), self._paced)
 
     def _final_rows(self, rows: Iterable[merging_similar_kinds.Row]) -> dict[str, list[str]]:
-        """Return the rows of the list, as the keys of the exact kinds under each template.
+        """Return the rows to list, as a mapping from each template to the keys of the kinds that it merges.
 
-        A row that a single mark could not cover is divided, so that each row can be ignored or resolved. This also
-        fills `_template_of`, which gives the row of each key.
+        A row is split if ignoring or resolving its template would not cover all its kinds. For example, "job failed"
+        gets a row of its own beside "job <*>". This also records the template of each key in `_template_of`.
         """
         final = dict(markable_rows(rows, self._paced))
 
-        # A key may have a row in both lists. The rows of this list come last, so that they win.
+        # A kind with both hidden and open lines also has a row among those that are left out. The listed rows come
+        # last, so that their templates win.
         for template, members in self._paced([*self._rows_of(self._left_out), *final.items()]):
             self._template_of.update(dict.fromkeys(members, template))
         return final
 
     def _excluded_keys(self, template: str, rows: dict[str, list[str]], _listed_keys: Iterable[str]) -> list[str]:
-        """Return what the query of the row `template` must exclude, so that its wildcards find no other row.
+        """Return the kinds and templates that a row's query must exclude, so that it finds no lines of other rows.
 
-        `rows` has the keys of each row, by template. The result consists of templates and keys.
+        For example, the query for "job <*>" must exclude "job failed" if that has its own row. `rows` has the keys of
+        the kinds in each row, by template.
         """
         return self._fitting.exceptions(rows[template], self._other_keys(template, rows[template]), self._template_of)
 
     def _other_keys(self, template: str, keys: list[str]) -> list[str]:
-        """Return the kinds that the wildcards of a row's `template` also select, although they are not in the row.
+        """Return the keys of the kinds that a template such as "job <*>" matches, although they are not in its row.
 
-        `keys` identify the kinds in the row. A kind from the opposite list (hidden instead of open, or the reverse) is
-        omitted if it occurs only in services that the row's query excludes anyway.
+        `keys` are those in the row. A kind without any line in this list counts only if it occurs in one of the row's
+        services, because the row's query excludes its other services anyway.
         """
         services = {scope.service for scope in self._scopes_of(keys)}
         members = set(keys)
@@ -161,27 +172,28 @@ class MarkedSearch(PatternSearch):
         ]
 
     def _is_urgent(self, keys: list[str]) -> bool:
-        """Check whether the row with these keys is *back*: it was resolved, and has occurred again.
-
-        In the list of open errors, that is the only way for a line to have a mark.
-        """
+        """Check whether the row with these keys is a resolved error that has occurred again. Such rows come first."""
+        # An ignored or resolved error is normally hidden. So one that has a mark and is in the open list has come back.
         return not self._lists_hidden and any(map(self._verdicts.mark_of, self._occurrences_of(self._listed, keys)))
 
     def _services_by_template(
         self, _query: search_params.Query, forms_by_template: dict[str, list[str]], _dimension: str
     ) -> dict[str, list[str]]:
-        """Return the services in which each row is listed, the most frequent first, given each row's keys (forms)."""
+        """Return the services of each row, the most frequent first, from the counts that were already read.
+
+        `forms_by_template` maps the template of each row to the keys of its kinds.
+        """
         return {
             template: list(dict.fromkeys(service for _, service in self._scopes_of(keys) if service is not None))
             for template, keys in forms_by_template.items()
         }
 
     def _completed(self, row: ListedPattern, template: str, keys: list[str]) -> ListedPattern:
-        """Add to a row what a client needs to mark it: its kind, services, environments, releases and marks.
+        """Add to a row what a client needs to ignore or resolve it, such as its services, environments and releases.
 
-        `template` is the row's kind, perhaps with wildcards, and `keys` identify the exact kinds that it merges. The
-        row's query is also narrowed to the places in which the row is listed, unless that makes it too long, in which
-        case a note says so.
+        `template` is the row's kind, such as "user <*> left", and `keys` identify the exact kinds that it merges. The
+        row's query also gets terms that exclude the services and environments whose lines this list leaves out. If that
+        would make the query too long, a note says so instead.
         """
         listed = list(self._occurrences_of(self._listed, keys))
         exclusions = self._exclusions(template, keys, listed)
@@ -210,11 +222,11 @@ class MarkedSearch(PatternSearch):
         )
 
     def _exceptions_of_mark(self, template: str, keys: list[str]) -> list[str]:
-        """Return the kinds that a mark on this row must except, so that its wildcards hide no other row.
+        """Return the kinds to make exceptions for when someone ignores or resolves (marks) this row.
 
-        `template` is the row's kind, and `keys` identify the exact kinds in it. A new mark replaces an earlier one on
-        the same template. So it must not except the kinds that have no open lines because of that earlier mark, or they
-        would reappear.
+        A mark on the `template` "job <*>" would also hide the lines of other rows that match it. `keys` identify the
+        kinds in the row itself. A kind that an earlier mark on the same template hides gets no exception: the new mark
+        replaces that one, so the kind would reappear.
         """
         kind_hash = hash_of(classify_record.spelled(template))
 
@@ -223,29 +235,29 @@ class MarkedSearch(PatternSearch):
             marks = map(self._verdicts.mark_of, self._left_out.get(key, ()))
             return key not in self._listed and any(mark and mark.kind_hash == kind_hash for mark in marks)
 
-        # In the list of hidden errors, all other kinds are excepted. The rule above concerns only the open list.
+        # In the list of hidden errors, all other kinds get an exception, even those that the same template hides.
         others = (
             key for key in self._other_keys(template, keys) if self._lists_hidden or not is_hidden_by_same_template(key)
         )
         return [*map(classify_record.spelled, self._fitting.exceptions(keys, others, self._template_of))]
 
     def _exclusions(self, template: str, keys: list[str], listed: list[Occurrences]) -> list[str]:
-        """Return the query terms that keep a row's query from finding lines of the opposite list.
+        """Return the terms to add to a row's query, so that it does not find the lines that this list leaves out.
 
-        For example, an open row whose error is ignored in the service `shop` gets a term that excludes that service. If
-        it is ignored only in staging, the term excludes that environment of the service. `keys` identify the row's
-        kinds, and `listed` are their lines in this list.
+        For example, if an error is ignored in the service `shop`, its row in the open list gets a term that excludes
+        `shop`. If it is ignored only in staging, the term excludes only that environment of `shop`. `keys` identify the
+        kinds that the row merges under `template`, and `listed` has the counts of the lines that it shows.
         """
-        services = {lines.scope.service for lines in listed}
-        places = {(lines.scope.service, environment_key(lines.environment)) for lines in listed}
-        members = set(keys)
+        listed_services = {lines.scope.service for lines in listed}
+        listed_places = {(lines.scope.service, environment_key(lines.environment)) for lines in listed}
+        row_keys = set(keys)
         terms = set()
         for lines in self._occurrences_of(self._left_out, self._fitting.of(template)):
             service = lines.scope.service
-            if service not in services:
+            if service not in listed_services:
                 # The term for lines without a service is already a negation, and two negations cancel out.
                 terms.add(f"-{service_term(service)}".removeprefix("--"))
-            elif lines.key in members and (service, environment_key(lines.environment)) not in places:
+            elif lines.key in row_keys and (service, environment_key(lines.environment)) not in listed_places:
                 terms.add(f"-({service_term(service)} {value_term(ENVIRONMENT, lines.environment or None)})")
         return sorted(terms)
 

@@ -103,12 +103,11 @@ def get_error(services: QueryServices, request: falcon.Request, response: falcon
 
 
 def _identify(reader: PageReader, selection: ErrorSelection, notes: list[str]) -> tuple[ErrorSelection, Message | None]:
-    """Fetch the message whose id is `selection.at`, if any, and take from it the kind if the request names none.
+    """Work out which error the request means. It names a kind of error, the id of a message (`at`), or both.
 
-    Return the completed selection, and that message or None. Any explanation for the user is appended to `notes`.
-
-    Raises:
-        MissingError: the request names no kind, and its message is gone or belongs to another topic.
+    Without a kind, that of the message is used. Return the completed selection, and the message or None. Any
+    explanation for the user is appended to `notes`. Raises MissingError if there is no kind, and the message is gone or
+    belongs to another topic.
     """
     chosen = reader.message(selection.at) if selection.at else None
     if selection.kind is None:

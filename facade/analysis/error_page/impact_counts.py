@@ -41,7 +41,7 @@ class LineGroup(NamedTuple):
     last_ms: int
 
     def as_occurrences(self) -> Occurrences:
-        """Convert this group to the type to which marks are applied, so that marks need no query of their own."""
+        """Convert this group to `Occurrences`, the input for deciding whether the error is ignored or resolved."""
         key = classify_record.exact(self.kind)
         return Occurrences(self.scope, self.environment, self.release, key, self.messages, self.last_ms, self.first_ms)
 
@@ -52,6 +52,7 @@ def read_groups(reader: PageReader, query: str) -> list[LineGroup]:
     The group with the newest line comes first. The groups are also divided by steps of time if possible, so that
     `read_trend` can often draw the error's chart from them without another scan.
     """
+    # Choose a step that suits the time from the first line of the whole log until now.
     oldest_lines = reader.messages("", IdBounds(), 1)
     now_ms = ids.now_ms()
     log_start_ms = min(ids.time_ms(oldest_lines[0].id), now_ms) if oldest_lines else now_ms

@@ -61,7 +61,7 @@ def _facts(page: ErrorPage) -> Iterator[str]:
 
 
 def _occurrence(occurrence: Occurrence) -> Iterator[str]:
-    """Yield the blocks about one message: its values, its causes in short, its text, its trace and its fields."""
+    """Yield the Markdown blocks about one message: its service and host, exceptions, text, stack trace and fields."""
     message = occurrence.message
     values = {name: getattr(occurrence.values, name) for name in occurrence.values.__struct_fields__}
     yield f"## Occurrence at {message.time}"
@@ -87,11 +87,14 @@ def _occurrence(occurrence: Occurrence) -> Iterator[str]:
 
     # Leave out Threefold's internal fields (HIDDEN and NOTES), and those whose content is already shown: the stack
     # trace, and the exceptions and breadcrumbs of a Sentry event, which is recognised by its fingerprint.
-    shown = (sentry_fields.EXCEPTION, sentry_fields.BREADCRUMBS) if sentry_fields.FINGERPRINT in fields else ()
+    already_shown = (sentry_fields.EXCEPTION, sentry_fields.BREADCRUMBS) if sentry_fields.FINGERPRINT in fields else ()
     lines = [
         f"{_one_line(name)} = {_one_line(value if isinstance(value, str) else json.encode(value).decode())}"
         for name, value in fields.items()
-        if name not in HIDDEN and name not in NOTES and name not in shown and not (stack and value == stack.text)
+        if name not in HIDDEN
+        and name not in NOTES
+        and name not in already_shown
+        and not (stack and value == stack.text)
     ]
     if lines:
         yield "### Fields"
@@ -121,7 +124,10 @@ def _breadcrumb_line(breadcrumb: Breadcrumb) -> str:
 
 
 def _summary(exception: RaisedException) -> Iterator[str]:
-    """Yield the line of an exception, and below it the application's frames, or else its innermost frame."""
+    """Yield the lines that summarise an exception: its type and message, and the application's own stack frames.
+
+    If all frames belong to libraries, only the innermost one is shown. A last line counts the omitted frames.
+    """
     yield _one_line(": ".join(filter(None, (exception.type, exception.message))) or "(no message)")
     calls = [frame for frame in exception.frames if frame.path or frame.function]
     shown_frames = [frame for frame in calls if frame.in_app][:NAMED_FRAMES] or calls[:1]
@@ -144,7 +150,10 @@ def _related(related: RelatedLines) -> Iterator[str]:
 
 
 def _related_line(message: MessageBody) -> str:
-    """One line for a message. An exception is named, because its trace is cut off or stands in a field."""
+    """Format a message as one line: its time, service, level and first line of text.
+
+    The summary of its exception, if any, is added in brackets unless that line already shows it.
+    """
     text = (message.text or message.msg).strip().partition("\n")[0]
     parts = [message.time, message.service or "-", message.level or "-", text]
     if message.error and message.error.summary not in text:
@@ -187,7 +196,11 @@ def _code(text: str) -> str:
 
 
 def _fenced(text: str, limit: int | None = BLOCK_CHARACTERS) -> str:
-    """Put a text into a fenced block. A longer one than `limit` keeps both ends, where a trace has its causes."""
+    """Put a text into a fenced code block of Markdown.
+
+    A text of over `limit` characters loses its middle, because the ends of a stack trace say the most. None is no
+    limit.
+    """
     text = _visible(text.replace("\r\n", "\n"))
     if limit and len(text) > limit:
         text = f"{text[: limit // 2]}\n[{len(text) - limit:,} characters are left out]\n{text[-limit // 2 :]}"

@@ -32,7 +32,7 @@ class IdBounds(NamedTuple):
 
     @classmethod
     def of_times(cls, first_ms: int, last_ms: int) -> "IdBounds":
-        """The range that includes both times."""
+        """Return the bounds for the messages from `first_ms` to `last_ms`, including both."""
         after = ids.last_id(first_ms - 1) if first_ms > 0 else ""
         before = ids.first_id(last_ms + 1) if last_ms < ids.HIGHEST_MS else ""
         return cls(after, before)
@@ -85,6 +85,7 @@ class PageReader:
             if time.monotonic() >= deadline_s or self._must_end():
                 self.omissions.append("A search ran out of time, so occurrences or related lines may be missing.")
                 return found
+            # The scan has stopped at the id `page.next`, so continue from there in the same direction.
             request = replace(request, before=page.next) if newest_first else replace(request, after=page.next)
 
     def table(self, query: str, stages: str, bounds: IdBounds) -> list[Any]:

@@ -40,9 +40,10 @@ SAME_OCCURRENCE_MS = 5_000
 def read_occurrence(
     reader: PageReader, query: str, span: IdBounds, chosen: Message | None
 ) -> tuple[Message, Occurrence] | None:
-    """Describe the message `chosen`, or else the newest occurrence among a query's matches, which `span` includes.
+    """Choose the message to show on an error's page, and return it with its details and its neighbours' ids.
 
-    Returns None if the matches were removed after they had been counted.
+    That is `chosen` if the user has opened one, and otherwise the newest match of `query`. `span` bounds the ids of all
+    matches. Return None if they were removed after they had been counted.
     """
     # Find the message and its neighbours. Both `older` and `newer` begin with the nearest one.
     if chosen:
@@ -57,8 +58,9 @@ def read_occurrence(
     else:
         return None
     fields = fields_of(message.fields)
-    # The message is the newest occurrence if the rule above would choose it too. In a list with the newest first, its
-    # own index is `len(newer)`. If `newer` is full, further records may follow, so it is not the newest.
+    # The message counts as the newest if the page would also show it without `chosen`. To test that, repeat the choice
+    # on a list with the newest first, in which this message has the index `len(newer)`. With RECORDS_PER_OCCURRENCE
+    # newer records or more, it could not be chosen.
     is_newest = len(newer) < RECORDS_PER_OCCURRENCE and _index_of_event([*reversed(newer), message]) == len(newer)
     return message, Occurrence(
         message=reader.bodies([message])[0],
@@ -73,7 +75,11 @@ def read_occurrence(
 
 
 def read_related(reader: PageReader, message: Message, values: RecordValues, *, has_topics: bool) -> RelatedLines:
-    """Find the lines around a message that have its trace id, or without one the lines before it in its source."""
+    """Find the lines that help to explain a message, whose service, host and trace id are in `values`.
+
+    With a trace id, these are the lines of the same request, before and after the message. Otherwise they are the lines
+    that its source (service, host and file) wrote before it.
+    """
     time_ms = ids.time_ms(message.id)
     if values.trace:
         reader = reader.in_all_topics()  # The other services of a request may log to other topics than the error's.
@@ -101,8 +107,8 @@ def title_of(message: Message, kind: str) -> str:
     key = classify_record.key_of(message.msg, fields)
     cause = root_cause_body(message.msg, fields)
 
-    # A message is in one of three categories: an exception, a request, or else plain text, which is called "pattern".
-    # A message without an exception counts as one if a Sentry event's fingerprint is its kind.
+    # The title comes from the text if the message is plain text (the category "pattern"), or a Sentry event that has a
+    # custom fingerprint but no exception.
     if classify_record.category_of(key) == "pattern" or (not cause and sentry_events.custom_fingerprint(fields)):
         text = unwrapped(message.msg)[0].strip()
         title = headline_of(text.partition("\n")[0][: 2 * TITLE_CHARACTERS], text)
@@ -122,10 +128,11 @@ def title_of(message: Message, kind: str) -> str:
 
 
 def _index_of_event(newest: list[Message]) -> int:
-    """Return the index of the Sentry event that has just preceded the newest message, or else 0.
+    """Choose which of an error's latest messages to show, and return its index in `newest`, which has the newest first.
 
-    `newest` has the latest messages, the newest first, so 0 selects that one. A program that sends an exception often
-    logs it a moment later. Only the event has its variables and breadcrumbs.
+    A program that sends an exception to Sentry often logs it a moment later, but only the Sentry event has its
+    variables and breadcrumbs. So an event within SAME_OCCURRENCE_MS of the newest message is preferred. Without one,
+    the result is 0.
     """
     earliest_ms = ids.time_ms(newest[0].id) - SAME_OCCURRENCE_MS
     for index, message in enumerate(newest):

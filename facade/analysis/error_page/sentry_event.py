@@ -30,9 +30,10 @@ LAST_TIME_MS = 7_258_118_400_000  # A time after the year 2199 is not one either
 
 
 def event_stack_of(fields: Mapping[str, object]) -> StackTraceBody | None:
-    """Return the exceptions of an event, the root cause first. Return None for any other record, or if it has none.
+    """Return the stack trace of a Sentry event, or None if the record is not an event or has no exception.
 
-    The exceptions that are not causes, such as the further members of a group, come last.
+    The chain of causes comes first, beginning with the root cause. Other exceptions, such as the further members of an
+    exception group, follow it.
     """
     exceptions = valid_exceptions(_entries_in(fields, names.EXCEPTION))
     if not exceptions:
@@ -80,7 +81,8 @@ def _entries_in(fields: Mapping[str, object], name: str) -> list[Json]:
     if not is_event(fields):
         return []
     try:
-        # JSON can spell half a surrogate pair, which no response can carry. Encoding it again reveals those.
+        # JSON can escape half a surrogate pair, which cannot be sent as UTF-8. Decoding and encoding it turns such
+        # escapes into characters, which `as_unicode` then replaces.
         text = json.dumps(json.loads(str(fields.get(name, "[]"))), ensure_ascii=False)
         return as_entries(json.loads(as_unicode(text)))
     except (ValueError, RecursionError):
@@ -100,7 +102,10 @@ def _exception(exception: Json, language: str, *, is_beside: bool) -> RaisedExce
 
 
 def _frame(frame: Json, language: str) -> StackFrame:
-    """Describe a frame. Its `text` has its place, and below that its own line of source code."""
+    """Convert a stack frame of a Sentry event to its form on the page.
+
+    Its `text` looks like "cart.py:12 in pay", followed by that line of source code if the event has it.
+    """
     path, function = place_of(language, frame)
     line = frame["lineno"] if 0 < frame.get("lineno", 0) < LAST_LINE else None
     position = f"{path}:{line}" if path and line else path
@@ -119,7 +124,10 @@ def _frame(frame: Json, language: str) -> StackFrame:
 
 
 def _source_lines(frame: Json, line: int) -> list[SourceLine]:
-    """Number the lines of source code that a frame carries. `line` is the number of its own, the `context_line`."""
+    """Number the lines of source code in a frame of a Sentry event.
+
+    The frame has its own line (`context_line`), whose number is `line`, and perhaps some lines before and after it.
+    """
     before = frame.get("pre_context", [])
     texts = [*before, frame["context_line"], *frame.get("post_context", [])]
     return [SourceLine(number, text) for number, text in enumerate(texts, start=line - len(before))]

@@ -27,9 +27,10 @@ class DeclinedTotal(Struct, frozen=True):
 def find_declined(
     services: Services, query: search_params.Query, timing: Timing
 ) -> tuple[list[DeclinedTotal], list[str]]:
-    """Return the declined items by service and kind, and notes about what had to be left out.
+    """Count the items that services have sent but Threefold does not store, such as spans, by service and kind.
 
-    Of the user's `query`, only the topics and the time range apply.
+    Return these totals, and a note if there were too many to list. Of the user's `query`, only the time range applies,
+    and only the topics of the request are counted.
     """
     counts = Counter[ItemKey]()
     last_ms: dict[ItemKey, int] = {}

@@ -323,10 +323,10 @@ class SourceSurvey:
         return service_remedy(source, {other.service for other in siblings}) or self._site_remedy(key, source)
 
     def _site_remedy(self, key: _SourceKey, source: SourceSample) -> Remedy | None:
-        """Return the advice to name a website's log after its site, or None if it does not apply.
+        """Return the advice to use a website's name as the service of its log, or None if that does not apply.
 
-        `key.value` is the path of the log. If the site writes one file a day, only the newest file gets the advice,
-        because its pattern covers them all.
+        `key.value` is the path of the log. For /var/www/shop/storage/logs/laravel.log, the name is `shop`. If the site
+        writes one file a day, only the newest file gets the advice, which has a glob pattern for them all.
         """
         if not site_of(key.value):
             return None

@@ -151,23 +151,24 @@ def _parse_prefix(text: str, level_column: int | None) -> _LinePrefix | None:
             break
         is_padded = "  " in separator
         separator = re.sub(" +", " ", separator)
+        # If the previous word was a time or a level, the message may begin at this one.
         if placeholder in ("<time>", "<level>"):
-            # The message may begin with punctuation, such as `[` or `"`, which other lines lack.
+            # Punctuation that is attached to this word, such as `[` or `"`, belongs to the message.
             before_message = pattern + re.sub(r"(?<=\s)\S+\Z", "", separator)
         pattern += separator
 
         # Only the first timestamp counts, and only near the start of the line. It may span several words.
         time = None if layouts or word_index > WORDS_BEFORE_TIME else _TIME.match(line, word.start())
         position = (time or word).end()
-        # Between blanks, a word such as `error` may belong to a sentence. It stands apart if it begins the line,
-        # follows the time, punctuation or padding, or is in capitals.
-        is_column = placeholder in ("", "<time>") or bool(separator.strip(" ")) or word[0].isupper() or is_padded
+        # A word such as `error` may also belong to a sentence. It stands apart if it begins the line, follows the time,
+        # punctuation or padding, or is in capitals.
+        stands_apart = placeholder in ("", "<time>") or bool(separator.strip(" ")) or word[0].isupper() or is_padded
         if time:
             layouts = _layouts_of(time)
             placeholder = "<time>"
         elif word_index == level_column and _is_level(word[0]):
             level = word[0]
-            is_clear = is_column and not _LABEL.match(line, word.start())
+            is_clear = stands_apart and not _LABEL.match(line, word.start())
             placeholder = "<level>"
         else:
             placeholder = "<_>"

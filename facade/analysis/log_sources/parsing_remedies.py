@@ -168,11 +168,14 @@ class RemedyFinder:
         return _format_remedy("setting", advice, SETTING, self._detecting.catalog.named(name), source, improvements), ""
 
     def _fragments_remedy(self, source: SourceSample) -> tuple[Remedy, str] | None:
-        """Advise how to join the lines of errors that were stored as several records, if the sample has any.
+        """Advise how to join the lines of stack traces that were stored as separate records (fragments).
 
-        In order of preference, the advice is to change the sender, to turn on `detect_formats`, or to use a drafted
-        `start` expression. Return the remedy and the name of the table that it proposes, or "". Return None if a
-        built-in multiline format fits, because `_existing_format_remedy` proposes that.
+        In order of preference, the advice is to change the sender, to turn on `detect_formats`, or to configure a
+        regular expression (`start`) for the first line of each record. Return the advice, and the name of the
+        `[formats.NAME]` table that it proposes, or "".
+
+        Return None if there are no fragments, if their cause is already fixed, or if a built-in multiline format fits,
+        which `_existing_format_remedy` proposes.
         """
         lines = source.lines
         fragments = find_fragments(lines)
@@ -230,7 +233,8 @@ class RemedyFinder:
             description = msgspec.structs.replace(drafted.format.description, start=start)
             advice += drafted.advice
         name = self._name_for(record_starts.service, description)
-        # If `start` matched no line in another of the service's files, all its lines would become one record.
+        # A table applies to all logs of a service (`siblings`). Assign it to the service only if `start` suits each of
+        # them, because otherwise a whole file could become one record.
         candidate = CompiledFormat(name, description)
         if all(starts_all(candidate, first_lines(sample) or sample) for sample in record_starts.siblings):
             # This records the table, and returns a further sentence of advice, or "".
@@ -243,16 +247,17 @@ class RemedyFinder:
     def _time_remedy(self, source: SourceSample) -> tuple[Remedy, str] | None:
         """Advise how to parse a timestamp that many sampled lines show, but that no format reads.
 
-        If the timestamp is in a field whose layout can be guessed, a table that reads it is proposed. Return the
-        remedy and the name of that table, or "". Return None if there is nothing to advise.
+        If the timestamp is in a field whose layout can be guessed, the advice has a `[formats.NAME]` table for the
+        configuration. Return the advice, and the name of that table or "". Return None if there is nothing to advise.
         """
         unread = find_unread_times(source.lines)
         if len(unread.lines) < max(LEAST_SHARE * len(source.lines), 1):
             return None
         example = unread.lines[0]
         configured = self._catalog.of_service(source.service)
+        # If the service's format already reads that field, the lines were merely stored before it was configured.
         if unread.field and configured and configured.time_name == unread.field and times_by(configured, unread):
-            return None  # They were stored before that format was configured.
+            return None
 
         # State the problem, and then propose a table if the layout can be guessed, or else give general advice.
         place = f" in the field {unread.field} ({unread.example})" if unread.field else ""
@@ -318,7 +323,11 @@ class RemedyFinder:
         return _format_remedy("format", advice, "", best, source, improvements), table
 
     def _identifying_improvements(self, candidate: CompiledFormat, lines: Sequence[SampledLine]) -> list[_Improvement]:
-        """Parse lines with a candidate format, and return the improvements that show it to be their real format."""
+        """Parse lines with a candidate format, and return the results that are evidence that it is the right format.
+
+        A line must gain enough, compared with how it is parsed now. A single new field, such as an IP address, is not
+        enough, because many logs have one.
+        """
         improvements = _improvements(lines, FormatChoice(self._catalog, candidate))
         return [
             improvement
@@ -374,10 +383,10 @@ class RemedyFinder:
         return _format_remedy("description", advice, "", best, source, drafted.improvements), best.name
 
     def _best_draft(self, source: SourceSample) -> _Draft | None:
-        """Draft formats for the plain lines that lack a level or a time, and return the best one, or None.
+        """Guess new line formats for the plain text lines that lack a level or a time. Return the best one, or None.
 
-        A draft must improve most of those lines, and must not take the level away from a warning or an error. Of
-        equally good drafts, the one whose parsed time is closest to the stored time wins.
+        A guess (draft) must extract more from most of those lines, and must not take the level away from a warning or
+        an error. Of equally good drafts, the one whose parsed time is closest to the stored time wins.
         """
         plain = [line for line in source.lines if line.reading.format == PLAIN_TEXT]
         incomplete = [line for line in plain if not (line.has_level and line.has_time)]
@@ -415,9 +424,10 @@ class RemedyFinder:
         return _Draft(best, improvements, advice)
 
     def _propose(self, source: SourceSample, name: str, description: FormatDescription) -> str:
-        """Record a proposed `[formats.NAME]` table, and list the source's service in it if that is possible.
+        """Record a `[formats.NAME]` table to propose, and assign the source's service to it if that is possible.
 
-        Return "" in that case. Otherwise return a sentence that tells the user to name the format at the sender.
+        Return a sentence to append to the advice. It is "" if the service was assigned, and otherwise tells the user to
+        name the format where the lines are sent.
         """
         self._tables[name] = description
         if not self._can_assign(source.service, name):
@@ -553,7 +563,11 @@ def _format_remedy(  # noqa: PLR0917 (the parts of one answer)
     source: SourceSample,
     improvements: Sequence[_Improvement],
 ) -> Remedy:
-    """Build the Remedy for a format that improves the sample. Its example is the line that gains the most."""
+    """Build the Remedy (advice with its settings) for a line format that parses the sampled lines better.
+
+    `improvements` are the lines from which it extracts more, and the one that gains most becomes the example. `config`
+    is TOML for the configuration, or "".
+    """
     example = max(improvements, key=lambda improved: improved.gain.score).line
     has_wrong_times = any(improved.gain.time for improved in improvements)
     return Remedy(
@@ -563,6 +577,8 @@ def _format_remedy(  # noqa: PLR0917 (the parts of one answer)
         format=line_format.name,
         example=example_of(example),
         query=format_query(source.query, line_format.name),
+        # A query can apply the format to stored lines, but only reading the file again corrects their times or joins
+        # them.
         command=again_command(example) if has_wrong_times or has_wrong_boundaries(line_format, source.lines) else "",
         is_important=any(improved.is_important for improved in improvements),
         levels=_levels_with(line_format, source.lines),

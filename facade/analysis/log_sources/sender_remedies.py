@@ -110,9 +110,10 @@ def service_remedy(source: SourceSample, services: Collection[str]) -> Remedy | 
 
 
 def site_remedy(source: SourceSample, paths_of_service: Collection[str]) -> Remedy | None:
-    """The advice to name a website's log after the site, if its service is only the collector's guess, as `laravel` is.
+    """Advise using a website's name, such as `shop`, as the service of its log, instead of a guess such as `laravel`.
 
-    `paths_of_service` are all files that have this service. The advice is important if another site is among them.
+    Return None unless the file belongs to a site, and its service is only the collector's guess. `paths_of_service` are
+    all files that have this service. The advice is important if another site is among them.
     """
     if not source.lines:
         return None

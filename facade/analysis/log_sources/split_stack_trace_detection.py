@@ -44,14 +44,15 @@ _LEVEL_AT_START = r"\W?(?i:trace|debug|info|notice|warn|warning|error|severe|cri
 
 
 def find_fragments(lines: Sequence[SampledLine]) -> list[SampledLine]:
-    """Return the sampled lines that seem to continue an earlier record. `lines` are ordered newest first.
+    """Return the sampled records that seem to be further lines of the error above them, such as its stack frames.
 
-    Stack frames always count. Undated lines below an error count only if there are many frames too, or if most undated
-    lines follow errors. The result is empty if there are fewer than FEWEST_FRAGMENTS.
+    `lines` has the newest first. A line that looks like a stack frame counts if it closely follows the line above it. A
+    line without a timestamp below an error counts only if there are many frames too, or if most such lines follow
+    errors. The result is empty if there are fewer than FEWEST_FRAGMENTS.
     """
     frames = []
     undated_below_errors = []
-    errors_with_undated = set()
+    continued_error_ids = set()
     error_line = None  # the dated line that the current one may continue
 
     # Go through the lines from the oldest, each with the line above it.
@@ -65,15 +66,14 @@ def find_fragments(lines: Sequence[SampledLine]) -> list[SampledLine]:
             error_line = line if _has_timestamp(line) and line.level in (WARN, ERROR, FATAL) else None
         elif error_line and _are_close(error_line, line) and line.level in ("", WARN, ERROR, FATAL):
             undated_below_errors.append(line)
-            errors_with_undated.add(id(error_line))
+            continued_error_ids.add(id(error_line))
         else:
             error_line = None
 
-    # Undated lines are evidence only if most of those that are not frames follow errors, and do so after several
-    # errors.
+    # Apart from frames, most lines without a timestamp must follow an error, and not all the same one.
     undated_count = sum(map(_is_undated_text, lines)) - sum(map(_is_undated_text, frames))
     mostly_follow_errors = (
-        len(errors_with_undated) >= FEWEST_ERRORS and len(undated_below_errors) >= MAJORITY * undated_count
+        len(continued_error_ids) >= FEWEST_ERRORS and len(undated_below_errors) >= MAJORITY * undated_count
     )
     has_many_frames = len(frames) >= FEWEST_FRAGMENTS
     fragments = frames + undated_below_errors if mostly_follow_errors or has_many_frames else frames
@@ -87,7 +87,10 @@ def first_lines(lines: Sequence[SampledLine]) -> list[SampledLine]:
 
 
 def are_joined_by(formats: FormatChoice, lines: Sequence[SampledLine], fragment_count: int) -> bool:
-    """Check whether these formats would join most of the fragments if the sample were read from a file."""
+    """Check whether `formats` would join most lines of the split stack traces, if the sample were read from a file.
+
+    `lines` has the newest first, and `fragment_count` of them seem to continue the line above them.
+    """
     joiner = EntryJoiner(None, level_of=level_of, formats=formats.within(lines[0].source_fields))
     entry_count = 0
     for line in reversed(lines):
@@ -130,7 +133,10 @@ def starts_all(line_format: CompiledFormat, lines: Sequence[SampledLine]) -> boo
 
 
 def _generalised(text: str) -> str:
-    """Return a regular expression for all texts that differ from `text` only in words, numbers and padding."""
+    r"""Return a regular expression for all texts that differ from `text` only in words, numbers and padding.
+
+    For example, `[Nov 24` gives `\[[A-Za-z]+\s+\d+`.
+    """
     parts = []
     for part in re.findall(r"[A-Za-z]+|[0-9]+|\s+|.", text):
         # Letters, digits, blanks or a sign become the pattern in _RUNS for any such run. Other punctuation stays

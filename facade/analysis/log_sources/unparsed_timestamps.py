@@ -43,10 +43,12 @@ class UnreadTimes(NamedTuple):
 
 
 def find_unread_times(lines: Sequence[SampledLine]) -> UnreadTimes:
-    """Return the largest group of undated lines that show a time in the same field, or at the start of the text.
+    """Find the lines that show a timestamp but were stored with their time of arrival, and say where it stands.
 
-    A line whose container, journal or shipper has given it a time does not count, because that time is good enough.
+    It may stand in a field such as `logged_at`, or at the start of the text. The place with the most lines wins. A line
+    whose container, journal or shipper has given it a time does not count, because that time is good enough.
     """
+    # A line with `shift` has a time, which was only read in the wrong zone.
     undated = [line for line in lines if not line.has_time and not line.shift]
 
     # Form a group for each of the three most common fields that are named like a time, and one for the text itself.
@@ -59,9 +61,9 @@ def find_unread_times(lines: Sequence[SampledLine]) -> UnreadTimes:
 
 
 def draft_for_field(unread: UnreadTimes) -> FormatDescription | None:
-    """Return a format that parses the time field of all these lines, or None if no layout does.
+    """Guess a line format that parses the timestamps in the field `unread.field`. Return None if none parses them all.
 
-    If several layouts do, the one that dates the newest line closest to its stored time is chosen.
+    A date such as 03/04 fits several layouts. The one that dates the newest line closest to its stored time wins.
     """
     candidates = []
 

@@ -40,9 +40,9 @@ class TraceSection:
         (self.tail if self.frames else self.head).append(line)
 
     def add_frame(self, frame: StackFrame) -> None:
-        """Append a frame, after any lines that have been read since the previous frame.
+        """Append a stack frame. Any other lines that were read since the previous frame are kept in front of it.
 
-        Those lines wait in `tail`. They keep their place as a *remark*, which is a frame that has only a text.
+        Those lines have waited in `tail`. Unless they are blank, they become a `remark`: a frame that has only a text.
         """
         if any(map(str.strip, self.tail)):
             self.frames.append(remark("\n".join(self.tail)))
@@ -54,16 +54,17 @@ class TraceSection:
         self.frames[-1] = replace(self.frames[-1], text=f"{self.frames[-1].text}\n{line}")
 
     def name(self, raised: Raised, *, until: str = "(?!)") -> None:
-        """Set this exception's type and its whole message, given `raised`, which has only the start of the message.
+        """Set this exception's type and message from `raised`, and extend the message to all its lines.
 
-        The rest is taken from `head`, the lines above the first frame. The message ends before the first line in which
-        the regular expression `until` is found. The default never matches, so it takes all lines, and "" takes none.
+        `raised` has only the start of the message. The rest is taken from `head`, the lines above the first frame, up
+        to the first line that matches the regular expression `until`. The default never matches, so all lines are
+        taken. With "", none are.
         """
         self.type = raised.type
         self.message = raised.message
 
-        # Find the line on which the message begins. A logger may repeat it, so prefer the last one that has the type
-        # too.
+        # Find the line on which the message begins. A logger may repeat the message, so prefer a line that also has the
+        # type, and among those the last.
         lines_with_message = (index for index, line in enumerate(self.head) if raised.message in line)
         index = max(lines_with_message, key=lambda index: (raised.type in self.head[index], index), default=None)
         if not raised.message or index is None:
@@ -81,11 +82,9 @@ class TraceSection:
         self.message = "\n".join(lines).rstrip()
 
     def read_as(self, language_name: str) -> Raised:
-        """Parse this section's lines by the rules of a language, and return the exception that they name.
-
-        This is the parser that classifies errors. It is given at most LINE_CHARACTERS of each line.
-        """
+        """Find the exception in this section's lines, using the parser of a language such as "java"."""
         language = LANGUAGES[language_name]
+        # The parser takes at most LINE_CHARACTERS of a line. A language may have its own way to shorten a longer one.
         shorten = language.shorten or (lambda line, characters: line[:characters])
         lines = "\n".join([*self.head, *(frame.text for frame in self.frames)]).split("\n")
         lines = [shorten(line, LINE_CHARACTERS) if len(line) > LINE_CHARACTERS else line for line in lines]

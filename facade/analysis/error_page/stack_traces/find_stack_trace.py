@@ -64,8 +64,8 @@ def stack_of(text: str, fields: Mapping[str, object]) -> StackTraceBody | None:
         traces = [_Trace(_TEXT, cause.printed, cause.language, [])]
         sections = [TraceSection(head=[cause.printed])]
     root = sections[0]
-    # Complete the root's type and message from that cause, because Go's loggers, for example, keep them apart from the
-    # frames. A section with a type prefers its own message, and one without prefers that of the cause.
+    # Complete the first section from `cause`, unless it is another exception. Go's loggers, for example, keep the
+    # message apart from the frames. A section that has its own type also keeps its own message.
     if cause and root.type in ("", cause.type):
         if root.type:
             root.message = root.message or cause.message
@@ -81,10 +81,10 @@ def stack_of(text: str, fields: Mapping[str, object]) -> StackTraceBody | None:
 
 
 def _trace_among(values: dict[str, str]) -> _Trace | None:
-    """Read the exceptions from the fields of one level of a chain of causes. Return None if they have none.
+    """Read a stack trace from some fields, given as texts by name. Return None if they describe no exception.
 
     A trace that is printed in a field such as `err.stack` is preferred. If there is none, or its outermost exception
-    has no type, the exception that separate fields such as `err.type` and `err.message` *declare* fills the gap.
+    has no type, separate fields such as `err.type` and `err.message` supply the exception (`declared`).
     """
     trace = _printed_trace(values)
     # The sections begin with the root cause, so the last one is the outermost exception.
@@ -100,8 +100,8 @@ def _trace_among(values: dict[str, str]) -> _Trace | None:
     section = trace.sections[-1]
     section.type = declared.type
 
-    # `declared.message` is only the first line, so look for the field that has all of it. A field's role is "type",
-    # "message" or "file", according to its name.
+    # `declared.message` is only the first line, so look for the field that has all of it. `member_of(name)[1]` is the
+    # role of a field, such as "message" for `err.message`, or "file".
     members = [(from_fields.member_of(name)[1], value) for name, value in values.items()]
     messages = (value for role, value in members if role == "message" and value.startswith(f"{declared.message}\n"))
     section.message = next(messages, declared.message)

@@ -89,7 +89,7 @@ def _python(lines: list[str]) -> list[TraceSection]:
 
 
 def _name_by_last_line(section: TraceSection) -> bool:
-    """Name a section by the last of its lines that looks like a Python exception. Return False if none does."""
+    """Set a section's type and message from its last line that looks like `KeyError: 7`. Return whether it has one."""
     line = next((line for line in reversed(section.head) if may_name_exception(line[:LINE_CHARACTERS])), None)
     if line:
         section.name(whole_line(line[:LINE_CHARACTERS]))
@@ -97,16 +97,19 @@ def _name_by_last_line(section: TraceSection) -> bool:
 
 
 def _in_python_order(sections: list[TraceSection], depths: list[int]) -> list[TraceSection]:
-    """Put the innermost frames first, and each group of exceptions behind its members, which are its causes.
+    """Reorder the exceptions of a Python traceback, so that causes come first, and so do the innermost frames.
 
-    The members are printed below their group, with a greater depth.
+    Python prints an ExceptionGroup above its members, which are its causes. `depths` has the indentation of each
+    section, which is 0 outside any group. A group G with the members A and B is printed as G, A, B, and is returned as
+    A, B, G.
     """
-    if len(sections) > 1 and not (sections[-1].type or sections[-1].frames):  # such as the rule that closes a group
+    # A last section without an exception is only text, such as the line of dashes that closes a group.
+    if len(sections) > 1 and not (sections[-1].type or sections[-1].frames):
         closing = sections.pop()
         sections[-1].tail += closing.head
 
-    # `open_groups` is a stack of (depth, section). A section inside a group waits there until one follows that is no
-    # deeper, which means that all its own members have been placed. The depth 0 is outside any group.
+    # An indented section may be a group, and must then follow its members. So it waits on the stack `open_groups`, with
+    # its depth, until a section comes that is not deeper.
     ordered: list[TraceSection] = []
     open_groups: list[tuple[int, TraceSection]] = []
     for section, depth in zip(sections, depths, strict=False):
@@ -248,6 +251,8 @@ def _node(lines: list[str]) -> list[TraceSection]:
             section.add_frame(frame)
         elif section.frames and _NODE_OMITTED.match(line):
             section.add_frame(remark(line))
+        # A cause begins at a line such as `[cause]: Error: ...`. After the first frames, so does an indented error that
+        # has a frame directly below it.
         elif _NODE_CAUSE.match(line) or (section.frames and frame_below and _NODE_NESTED.match(line)):
             sections.append(TraceSection(head=[line]))
         else:
@@ -331,8 +336,9 @@ def _ruby(lines: list[str]) -> list[TraceSection]:
             sections.append(TraceSection())
         section = sections[-1]
         if match:
+            # If the first frame was on the exception's own line, any lines between it and this second frame are the
+            # rest of the message. So move them from below the frames (`tail`) to above them (`head`).
             if len(section.frames) == 1 and section.tail and section.head[-1:] == [section.frames[0].text]:
-                # The lines between the first two frames are the rest of a message with several lines.
                 section.head += section.tail
                 section.tail = []
             if has_error:
@@ -447,8 +453,10 @@ def _rust(lines: list[str]) -> list[TraceSection]:
     section.name(section.read_as("rust"), until="^note: |^[Ss]tack backtrace:|^$")
 
     panics = (_RUST_PANIC_PLACE.search(line[:LINE_CHARACTERS]) for line in section.head)
+    # A panic is a single exception. If the backtrace has no path of the application, as in a release build, the place
+    # in its line "panicked at src/cart.rs:12:5" becomes the first frame.
     if panic := next(filter(None, panics), None):
-        if not any(frame.in_app and frame.path for frame in section.frames):  # A release build has no paths.
+        if not any(frame.in_app and frame.path for frame in section.frames):
             section.frames.insert(0, frame_of(panic["path"], None, panic["line"], panic["place"], "rust"))
         return [section]
     if "Caused by:" not in section.head:
