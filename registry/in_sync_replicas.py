@@ -459,15 +459,17 @@ def _outranks(renewal: Renew, members: Mapping[str, Lineage]) -> bool:
 
 
 def _may_be_successor(later: InSyncSet, earlier: InSyncSet) -> bool:
-    """Check whether `later` could have developed from `earlier` by ordinary changes, and not by a split.
+    """Check whether the in-sync set `later` could have developed from `earlier`, and not on the far side of a split.
 
-    It could if it lists a member of `earlier`. A member that was still joining there counts only if it has not been
-    removed and admitted again since, which would have changed `since`, the term in which it was added.
+    It could if a replica that serves clients in `later` (it is `listed`) did so in `earlier` too. A replica that was
+    still catching up in `earlier` counts as well, if it has been a member ever since. Its `since`, the term in which it
+    was added, is then the same in both sets.
     """
     return any(
-        member.address == listed.address and (member.listed or member.since == listed.since)
-        for member in earlier.members
-        for listed in later.listed
+        earlier_member.address == later_member.address
+        and (earlier_member.listed or earlier_member.since == later_member.since)
+        for earlier_member in earlier.members
+        for later_member in later.listed
     )
 
 

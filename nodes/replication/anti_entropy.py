@@ -242,7 +242,8 @@ class AntiEntropy:
         Raises:
             StoreError: this replica cannot append now.
         """
-        # An id begins with its time, so the hour is the range of ids in (after, until].
+        # An id begins with its time, so the hour is the range of ids in (after, until]. The caller's `until` may end it
+        # earlier. Hour 0 has no id before it, and "" sorts before all ids.
         after = ids.last_id(hour * HOUR_MS - 1) if hour else ""
         until = min(until, ids.last_id((hour + 1) * HOUR_MS - 1))
         repaired = 0

@@ -237,7 +237,11 @@ class Replicator:
             del self._append_outcomes[token]
 
     async def wait_until_stable(self, versions: Versions) -> None:
-        """Wait until all in-sync replicas have the records up to a version vector, or this replica is removed."""
+        """Wait until all in-sync replicas have stored certain records, so that a read may show them.
+
+        `versions` names those records by the last sequence number of each origin. The wait also ends if this replica is
+        removed from the in-sync set, because no confirmation will come then.
+        """
 
         def may_show_or_ask() -> bool:
             """Check whether the records are stable, and if not, ask the peers for their confirmations."""
@@ -601,16 +605,24 @@ def _resume_ready(waiters: list[_Waiter]) -> None:
 
 
 def outcome_of_forwarding(owner: str, reply: Reply | PeerError, count: int, *, is_packed: bool = False) -> FinishAppend:
-    """Translate the answer of a key's owner into the outcome of the append of `count` forwarded messages.
+    """Translate the reply to `count` forwarded messages into the outcome that their sender gets.
 
-    REFUSED means that they are certainly not stored, and UNKNOWN that they may be.
+    Messages with an idempotency key are forwarded to the replica that owns the key, whose address is `owner`.
+    `is_packed` says that they went as one packed batch. The outcome is one of these:
+
+    - STORED: the owner has stored them, except for the `conflicts`, whose keys belong to other content.
+    - CONFLICT: all of them were such conflicts.
+    - REFUSED: they are certainly not stored.
+    - UNKNOWN: they may be stored.
+
+    The first argument of FinishAppend is the token of an append that waits in the local core. There is none here.
     """
     if isinstance(reply, Appended):
-        # A valid reply has the stored id of each message in `stored_as`. It may omit them if a packed batch was stored
-        # with all ids unchanged. `vector` has one entry, the position of the last new record, if there is one.
+        # `stored_as` must have an id for each message. It may be empty if a packed batch was stored with its own ids.
+        # `vector` has the origin and sequence number of the last new record, and is empty if nothing was stored.
         is_stored_unchanged = is_packed and bool(reply.vector) and not reply.stored_as
         if len(reply.stored_as) == count or is_stored_unchanged:
-            if not reply.vector:  # no record was made, so every message was a conflict
+            if not reply.vector:
                 return FinishAppend(None, AppendOutcome.CONFLICT, stored_as=reply.stored_as, conflicts=reply.conflicts)
             origin, upto = reply.vector[0]
             return FinishAppend(None, AppendOutcome.STORED, origin, upto, reply.stored_as, reply.conflicts)
@@ -620,4 +632,5 @@ def outcome_of_forwarding(owner: str, reply: Reply | PeerError, count: int, *, i
     if isinstance(reply, Failure):
         outcome = AppendOutcome.UNKNOWN if reply.code is Code.FAILED else AppendOutcome.REFUSED
         return FinishAppend(None, outcome, reason=reply.reason)
+    # The reply has an unexpected type, or is an Appended with the wrong number of ids.
     return FinishAppend(None, AppendOutcome.UNKNOWN, reason=f"{owner} answered with {reply!r:.100}")

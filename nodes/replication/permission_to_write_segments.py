@@ -129,9 +129,10 @@ class SealingGate:
         self._is_decided = not silent and Sealing.WAITING not in all_states
 
     def _choose_state(self, reports: Mapping[str, Report], silent: list[str]) -> tuple[Sealing, str]:
-        """Return the sealing state that this node should have, and the reason if it must not seal.
+        """Decide whether this node may *seal*, which moves records from SQLite into segment files, and if not, why.
 
-        `reports` has the peers' reports by address, and `silent` are the peers that have not reported.
+        The state is ON, OFF by the setting, OPT_IN if the operator must consent first, or WAITING while too little is
+        known. `reports` has the peers' reports by address, and `silent` are the peers that have not reported.
         """
         if not self._setting:
             return Sealing.OFF, "[storage] seal is false"

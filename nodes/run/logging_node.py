@@ -304,7 +304,10 @@ def _open_journal(
 def _following_hosts(
     hosts: RosterFile, identity: NodeIdentity, replicator: Replicator, peers: list[str]
 ) -> Iterator[None]:
-    """Keep the identity, the replicator and the list `peers` up to date with the hosts, while the block runs."""
+    """Watch the file that lists the cluster's hosts (the *roster*) while the block runs, and pass on each change.
+
+    The list `peers` is changed in place, because the node's jobs hold references to it.
+    """
 
     def use_roster(roster: Roster) -> None:
         identity.use_roster(roster)

@@ -541,7 +541,7 @@ class StorageEngine:
         """Update the caches with the effects of a committed transaction, and notify the watchers of its removals."""
         if change.packed:  # Erasures have moved from rows into a page. Index it before the cache drops their ids.
             self.segments.erasures.load(connection)
-            self.needs_scrub = True
+            self.needs_scrub = True  # A scrub later clears deleted rows out of the SQLite file and its log.
         self.cache.apply(change)
         if change.erased:  # Cached query results may quote the erased messages.
             self.segments.results.discard_erased(change.erased)

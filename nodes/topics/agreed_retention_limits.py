@@ -270,7 +270,10 @@ class Agreement:
         return {member.address for member in self._replicator.core.in_sync.members}
 
     def _unanswered_members(self) -> list[Identity]:
-        """The other members of the in-sync set whose present processes have not answered."""
+        """Return the other in-sync replicas that have not told their topic settings since they last started.
+
+        Each start gives a replica a new incarnation, and `_answered` has the one that has answered from each address.
+        """
         core = self._replicator.core
         others = (member.identity for member in core.in_sync.members if member.address != core.replica.own)
         return [identity for identity in others if self._answered.get(identity.address) != identity.incarnation]
@@ -279,14 +282,15 @@ class Agreement:
         return {address: host for address, host in self._known.items() if address in self.peers}
 
     def _peer_settings(self) -> dict[str, Declared]:
-        """Return the topic settings of each peer by address, leaving out removed hosts.
+        """Return the topic settings of each peer by address, leaving out hosts that were removed from the cluster.
 
-        A peer outside the in-sync set that has never answered counts as having no limits.
+        A peer outside the in-sync set that has never answered counts as having no limits, so that nothing is deleted
+        against its settings. A member of the set that has never answered is missing from the result.
         """
         members = self._members()
 
-        # `peers` may change while the node runs. A host was removed if it was there once, and is now neither there nor
-        # in the in-sync set.
+        # `peers` may change while the node runs, and `_configured` collects all that it has ever had. A host was
+        # removed if it is now neither in `peers` nor in the in-sync set.
         self._configured.update(self.peers)
         removed = self._configured.difference(self.peers, members)
         settings = {address: host.topics for address, host in self._known.items() if address not in removed}

@@ -102,11 +102,14 @@ class _RoughSize:
             self._changed.notify()
 
     async def wait_for_growth(self, timeout_s: float, *, was_exact: bool) -> bool:
-        """Wait until the next round of retention is due for this topic's size limit.
+        """Wait until retention should check this topic against its size limit again.
+
+        During writes, a check is due whenever the topic has grown by `step_bytes`. Such a check is cheap, but may leave
+        the topic somewhat too large. When the writes pause, an *exact* check removes that excess.
 
         Args:
             timeout_s: the longest wait.
-            was_exact: the last round was an exact one, so only the bytes since then count as being over the limit.
+            was_exact: the last check was exact, so only the bytes since then count as excess.
 
         Returns:
             True if the topic has grown by a step. False after the timeout, if the limit has changed, or if the writes
@@ -118,8 +121,8 @@ class _RoughSize:
                 while self.limit_bytes == limit_bytes:
                     if self.is_round_due:
                         return True
-                    # If the topic is noticeably over its limit, QUIET_S without a write ends the wait, so that an exact
-                    # round can remove the excess that the cheaper rounds during writes have left.
+                    # Wait for the next change of size. If the topic is noticeably over its limit, QUIET_S without one
+                    # is a pause in the writes.
                     over_bytes = self.new_bytes if was_exact else self.usage.stored_bytes - limit_bytes
                     is_over = limit_bytes > 0 and over_bytes > self.tolerance_bytes(exact=True)
                     async with asyncio.timeout(QUIET_S if is_over else None):  # Its TimeoutError leaves the loop.
@@ -297,7 +300,11 @@ class RetentionJob:
             exact = not is_growing
 
     async def _limit_removed_keys(self, topic: str, limit_bytes: int) -> None:
-        """Limit the idempotency keys of a topic's removed messages, which could fill the disk. `default` is exempt."""
+        """Keep the idempotency keys of a topic's removed messages from filling the disk, by deleting the oldest ones.
+
+        Keys outlive their messages. They may take the share KEY_SHARE of the topic's size limit, `limit_bytes`, or
+        KEY_BYTES if that is more. The topic `default` is exempt.
+        """
         if topic and limit_bytes:  # The topic `default` is "", and a limit of 0 means none.
             key_bytes = max(KEY_SHARE * limit_bytes, KEY_BYTES)
             with contextlib.suppress(StoreError):  # the status reports a journal that fails
@@ -401,6 +408,7 @@ class RetentionJob:
 
     async def _refresh_sizes(self) -> None:
         """Read the current sizes of the topics that have a size limit from the journal."""
+        # Arrival numbers count the stored messages. This one later tells how many have come since the measurement.
         arrival = self._journal.last_arrival()
         with contextlib.suppress(StoreError):  # the last sizes stay, and a round is due after EXPIRE_S anyway
             for topic, usage in (await self._journal.usages(self._sizes)).items():

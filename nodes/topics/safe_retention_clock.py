@@ -93,32 +93,35 @@ class AgreedClock:
         return bool(self._readings) and self._confirmed_offset_ms is None and not self._is_lone()
 
     async def read_clocks(self) -> None:
-        """Take a reading of this node's clock and those of its peers.
+        """Ask the peers for the time, and record two estimates of it that are safe if this clock jumps ahead.
 
-        If a peer answers, the slowest clock becomes the confirmed time. Between such answers, that time advances with
-        the monotonic clock, which cannot jump.
+        - `confirmed_ms` is the time of the slowest clock when a peer last answered, plus the time since then.
+          It is never later than this node's clock, and 0 if no peer has ever answered.
+        - `lone_ms` is for a host without peers. It is this node's time without the jumps ahead of the last day.
+
+        Both are computed as the monotonic clock, which cannot jump, plus an *offset*. If the wall clock jumps ahead by
+        an hour, its offset grows by an hour, but the earlier, lower offset stays in use. On a host without peers,
+        `jumped_ms` is then that hour.
         """
-        now_ms = self._now_ms()
+        wall_clock_ms = self._now_ms()
         monotonic_ms = int(1_000 * asyncio.get_running_loop().time())
 
-        # An offset is a time since 1970 minus the monotonic time, so it changes only if that clock jumps or drifts.
-        # Without an answer of a peer, note this node's own offset. A confirmed one replaces all earlier ones.
-        slowest_ms = await self._slowest_clock(now_ms)
+        # Without an answer, note the offset of this node's own clock. An answer replaces all earlier offsets.
+        slowest_ms = await self._slowest_clock(wall_clock_ms)
         if slowest_ms is None:
-            self._note_offset(_Offset(now_ms - monotonic_ms, monotonic_ms))
+            self._note_offset(_Offset(wall_clock_ms - monotonic_ms, monotonic_ms))
         else:
             self._confirmed_offset_ms = slowest_ms - monotonic_ms
             self._offsets = deque([_Offset(self._confirmed_offset_ms, monotonic_ms)])
 
-        # Derive two times from the monotonic clock. `lone_ms` is for a host without peers: it uses the lowest offset of
-        # the last day, and so ignores a recent jump ahead. `confirmed_ms` is 0 if no peer has ever answered.
+        # `_note_offset` keeps the lowest offset of the last day at the front of `_offsets`.
         lone_ms = monotonic_ms + self._offsets[0].offset_ms
         confirmed_ms = 0
         if self._confirmed_offset_ms is not None:
-            confirmed_ms = min(now_ms, monotonic_ms + self._confirmed_offset_ms)
+            confirmed_ms = min(wall_clock_ms, monotonic_ms + self._confirmed_offset_ms)
 
         self._readings.append(_Reading(confirmed_ms, lone_ms))
-        self.jumped_ms = now_ms - lone_ms if self._is_lone() else 0
+        self.jumped_ms = wall_clock_ms - lone_ms if self._is_lone() else 0
         if self.needs_peer:
             log.warning("retention by age waits until another logging node confirms the time")
 

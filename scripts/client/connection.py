@@ -487,7 +487,7 @@ def _most_informative(failures: Sequence[UnavailableError]) -> UnavailableError:
     is_servers_answer = bool(failure.problem_type)
     if not is_servers_answer:
         failure = next((error for error in reversed(failures) if isinstance(error, UntrustedError)), failure)
-    failure.may_be_stored = last.may_be_stored  # That covers all attempts so far.
+    failure.may_be_stored = last.may_be_stored  # The last failure's flag covers all earlier attempts too.
     return failure
 
 

@@ -48,9 +48,10 @@ _CACHE = _FormCache()
 
 @shortcut_for(masked_message_patterns.normalised_in)
 def _normalised(batch: Batch, mask: pa.Array | None) -> pa.Array | None:
-    """Return the normalised texts of the selected messages from the index. Decline if it does not have them.
+    """Take the normalised texts of the messages that `mask` selects from the index, or return None if it has none.
 
-    The index's dictionary covers the whole part, so for fewer messages the unused entries are removed.
+    A normalised text is in lower case, with "0" for each number and id. The result is a dictionary array. The index's
+    dictionary covers a whole part of a file, so it is reduced to the entries in use if the result has fewer messages.
     """
     normalised = batch.normalised_texts()
     if normalised is None or (mask is None and batch.is_whole_part):
@@ -60,17 +61,21 @@ def _normalised(batch: Batch, mask: pa.Array | None) -> pa.Array | None:
 
 @shortcut_for(masked_message_patterns.of_stored_texts)
 def _forms(batch: Batch, mask: pa.Array | None) -> pa.Array:
-    """Return the form of each selected message. Each distinct normalised text is masked once, or is cached."""
+    """Return the *form* of each message that `mask` selects: its text with numbers, URLs, paths and so on masked.
+
+    Many messages share a normalised text (lower case, with "0" for numbers), so only the distinct ones are masked.
+    """
     normalised = masked_message_patterns.normalised_in(batch, mask)
     return _CACHE.of_normalised(normalised.dictionary).take(normalised.indices)
 
 
 @shortcut_for(service_and_host.names_in_texts)
 def _names(batch: Batch, subject: Subject, wanted: pa.Array) -> pa.Array | None:
-    """Parse the service or host only from the texts whose normalised text shows that they may name one.
+    """Parse the service or the host, as `subject` says, from the texts of the `wanted` messages, reading few of them.
 
-    A normalised text is the index's copy of a text, in lower case and with "0" for each number and id. `subject` says
-    whether the service or the host is wanted. Return None to decline if the batch has no index.
+    The index has a *normalised* copy of each text, in lower case and with "0" for each number and id. Only the texts
+    whose copy may contain such a name are read. Without an index the result is None, and the ordinary code does the
+    work.
     """
     if not (part := batch.index):
         return None

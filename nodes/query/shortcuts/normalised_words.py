@@ -57,9 +57,10 @@ def _normalised_of(evaluator: Evaluator) -> pa.Array | None:
 
 
 def _judge_normalised(term: condition_tree.Term, distinct: pa.Array, part: PartIndex) -> tuple[pa.Array, pa.Array]:
-    """Judge a term on the `distinct` normalised texts, and return two masks over them.
+    """Decide as much of a search term as the `distinct` normalised texts of a part allow.
 
-    The first says that all messages with that normalised text pass. The second says that they may, and must be tested.
+    Returns two masks over those texts: where all messages certainly pass, and where they may pass and must be read. For
+    "retry 0 failed", the term `failed` sets the first, `12` sets the second, and `timeout` sets neither.
     """
     possible = pruning.normalised_with(required_substrings.required_by(term), part)
     passes = part.normalised_proving(term.text) if isinstance(term, condition_tree.Contains) else None

@@ -245,7 +245,10 @@ def may_pass(term: condition_tree.Term, part: PartIndex) -> bool:  # noqa: PLR09
 
 
 def _may_pass_record_value(term: condition_tree.Term, part: PartIndex) -> bool:
-    """False if no field of a part gives a value, such as `@record(status)`, that passes a term."""
+    """Return False if the index proves that no message of a part passes a term on a value like `@record(status)`.
+
+    Such a value is derived from one of several fields, its *sources*, because programs name the same thing differently.
+    """
     spelling = condition_tree.RECORD_SPELLINGS[term.subject]
     sources = derived_value_fields.sources_in(part, spelling)
     if sources is None:
@@ -261,10 +264,11 @@ def _may_pass_record_value(term: condition_tree.Term, part: PartIndex) -> bool:
 
 
 def _may_give(term: condition_tree.Term, source: ValueSource, part: PartIndex) -> bool:
-    """Return False if no value that one source gives in a part passes a term.
+    """Return False if the index proves that one field cannot supply a value that passes a term.
 
-    A source is a field from which a value such as `@record(status)` may be derived. With `is_piece`, the value is only
-    a piece of the field's text, so an equality means only that the field contains it.
+    The term tests a derived value such as `@record(status)`, and `source` is a field from which that may come. With
+    `source.is_piece`, the value is only a piece of the field's text, so it can equal "500" only if the field contains
+    "500".
     """
     # If the index lists all values of the field, test what each one gives. Those that give nothing are skipped.
     if is_cheap(term) and (values := derived_value_fields.listed_values(part, source)) is not None:

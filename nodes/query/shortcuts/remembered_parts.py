@@ -141,9 +141,10 @@ def _has_whole_part(scan: Scan, part: PartIndex) -> bool | None:
 
 @shortcut_for(Scan.is_quick)
 def _is_quick(scan: Scan, part: PartIndex) -> bool | None:
-    """Return False for a cached part, so that `kind_cells` does not evaluate its groups.
+    """Answer `Scan.is_quick` with False if the result for a whole part of a file is cached and can be used.
 
-    This is a shortcut for `Scan.is_quick`. For any other part it returns None, which declines to answer.
+    Such a part is not scanned at all. The answer keeps the shortcut `kind_cells` from being asked, which would evaluate
+    the part's index in vain. For any other part the result is None, which leaves the question to that shortcut.
     """
     request = scan.reducer.request
     is_within_range = part.is_between(request.after, request.before or ABOVE_ALL)

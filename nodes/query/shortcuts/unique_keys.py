@@ -116,10 +116,11 @@ def _repeated(hashes: pa.Array) -> pa.Array | None:
 
 
 def _find_duplicates_once(hashes: pa.Array) -> Iterator[pa.Array]:
-    """Make one pass of finding duplicates, and return the indices of the repeated and of the undecided hashes.
+    """Make one pass over some hashes, and return two arrays of indices: the repeated hashes, and the undecided ones.
 
-    All other hashes are unique. Each hash writes its index into a bucket of a table, and the last one owns that bucket.
-    Equal hashes meet in one bucket, so either they all equal its owner, or they all remain undecided.
+    Each hash falls into a bucket of a table, and the last one to do so *owns* that bucket. Any other hash in the bucket
+    either equals the owner, so that both are repeated, or is undecided and needs another pass. If [7, 9, 7] all fall
+    into one bucket, the indices 0 and 2 are repeated, and 1 is undecided. A hash in neither array is unique.
     """
     # The table has at least 1.5 buckets for each hash. The top bits of a hash choose its bucket.
     bits = (3 * len(hashes) // 2).bit_length()

@@ -34,9 +34,10 @@ def group_by_owner(keys: Sequence[str], addresses: Sequence[str]) -> dict[str, l
 
 
 def series_of(key: str) -> str:
-    """Return a key without its counter if it belongs to a series, and otherwise the whole key.
+    """Return the part of an idempotency key that decides its owner, so that consecutive keys of a client share one.
 
-    A key of a series has 40 characters: a name of 32, then a counter such as "00000017". The key "order-17" has none.
+    The Python client makes keys of 40 characters: the name of a *series* (32), and a counter such as "00000017". Such a
+    key loses its counter. Any other key, such as "order-17", is returned whole.
     """
     # In a named topic, a prefix that ends in a space comes before the key. Without a space, `start` is 0.
     start = key.find(" ") + 1

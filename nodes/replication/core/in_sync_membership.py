@@ -234,9 +234,10 @@ class Membership:
         self.renew()
 
     def _handle_removed_member(self, removed: Member) -> None:
-        """Tell a former member that it was fenced, and count the failure towards its hold-down.
+        """Tell a replica that it was removed from the in-sync set, and count a failure if it was too slow.
 
-        A process that has ended or restarted is not held down, because it was not slow.
+        The more failures a replica has, the longer it must wait before it rejoins. None is counted if its process has
+        ended (it is not connected) or restarted (it has another incarnation).
         """
         replica = self.replica
         if removed.address != replica.own:
@@ -333,22 +334,26 @@ class Membership:
         self._apply_peer_report(peer, state)
 
     def _apply_peer_report(self, peer: Peer, state: Heartbeat | ReplicaState) -> None:
-        """Take in the version vector, in-sync set and watermark that a peer has reported.
+        """Process a peer's report of which records it has (its vector), and of the in-sync set that it knows.
 
-        A member's first report under the current set also fixes its `target`: the records that it had, or was
-        committing, by then. This replica must have those before it is listed, or decides about idempotency keys.
+        Each change of the set raises its `term`. A member's first report under the current term fixes `peer.target`:
+        the records that it had, or was committing, by then. This replica must have those before it serves clients, or
+        decides about idempotency keys.
         """
         replica = self.replica
         merge(peer.vector, state.vector)
         self.consider(state.in_sync, peer.identity)
+        # Only a member is believed about its watermark, the number up to which all members have its records.
         if replica.in_sync.find(peer.identity):
             self._records.learn_watermark(state.incarnation, state.watermark)
             if peer.target is None and state.in_sync.term >= replica.in_sync.term:
                 peer.target = dict(peer.vector)
                 merge(peer.target, state.pending)
         replica.add_missing_origins(peer)
+        # A member whose heartbeat has an older set needs the current one. Marking it as never contacted makes the next
+        # tick send that.
         if state.in_sync.term < replica.in_sync.term and peer in replica.members and isinstance(state, Heartbeat):
-            peer.contacted_s = float("-inf")  # its set is older: send it the current one at the next tick
+            peer.contacted_s = float("-inf")
 
     # Members that fail
 
@@ -613,7 +618,8 @@ class Membership:
         if owes_answer or replica.now_s - peer.contacted_s < replica.settings.retry_s:
             return
         peer.contacted_s = replica.now_s
-        # A replica that is in no set names its last one, so that founders know whom to wait for.
+        # A replica that is in no set names the other members of its last one. If all replicas have stopped, those that
+        # form the next set then know whom to wait for.
         in_sync = replica.in_sync if replica.in_sync.members else self._others_of_last_set()
         replica.send(
             peer,
@@ -628,9 +634,10 @@ class Membership:
         )
 
     def _has_caught_up(self) -> bool:
-        """Check whether this joiner has exchanged enough records with each listed member to be listed itself.
+        """Check whether this joining replica is up to date with the members that serve clients, so it may serve too.
 
-        `covers(a, b)` is true if the vector `a` includes every record of `b`.
+        Those members are the *listed* ones. A vector says which records a replica has, and `covers(a, b)` is true if
+        `a` includes every record of `b`.
         """
         replica = self.replica
         listed = [replica.peer(member.address) for member in replica.in_sync.listed]
@@ -661,7 +668,11 @@ class Membership:
         return InSyncSet(replica.in_sync.term, tuple(member for member in members if member.address != replica.own))
 
     def _expected_replicas(self) -> list[str]:
-        """The addresses of replicas that may have records that this one lacks, when no replica is listed."""
+        """Return the addresses of the other replicas that may have records: the configured ones, and former members.
+
+        The former members are those of this replica's last in-sync set. The list is needed when no replica serves
+        clients.
+        """
         last_members = [member.address for member in self._others_of_last_set().members]
         addresses = dict.fromkeys([*self.configured, *last_members])
         return [address for address in addresses if address != self.replica.own]
@@ -874,10 +885,11 @@ class Membership:
             self._no_registry_answered = True
 
     def _may_switch_incarnation(self, joiner: Identity, reply: Renewed | None) -> bool:
-        """Check whether `joiner` is a new incarnation of this replica that may now replace the current one.
+        """Check whether this replica may continue under the identity `joiner`.
 
-        It may if the registry's `reply` has it in the set. If no registry has answered, only the sole member of a set
-        may make the change itself, so that it can continue after its disk has recovered.
+        `joiner` must be this node's address with a new *incarnation*, the random number under which a node numbers its
+        records. If a registry has answered, the in-sync set in its `reply` must contain `joiner`. If none has, this
+        replica may decide alone only if it is the sole member, so that it can continue after its disk has recovered.
         """
         replica = self.replica
         if joiner.address != replica.own or joiner == replica.identity:
@@ -887,9 +899,10 @@ class Membership:
         return bool(replica.member() and not replica.members)  # `members` has only the other members.
 
     def _apply_registry_answer(self, reply: Renewed, asked_s: float) -> None:
-        """Apply a registry's answer: end a suspension, adopt a newer set, or leave if this replica was fenced.
+        """Act on a registry's answer: resume after a pause, adopt a newer in-sync set, or leave if no longer a member.
 
-        `asked_s` is when the request was sent. Only a request sent after the suspension began can end it.
+        A process that has stood still is *suspended*, because it may have been removed from the set meanwhile. Only the
+        answer to a request that was sent after that can end the suspension, and `asked_s` is when this one was sent.
         """
         replica = self.replica
         replica.registry_s = replica.now_s
@@ -900,7 +913,7 @@ class Membership:
             return
         if asked_s >= replica.suspended_s:
             replica.suspended = False
-        self.consider(reply.in_sync, None)
+        self.consider(reply.in_sync, None)  # None says that a registry has reported it, and not a peer.
 
         # `consider` ignores a set without members, which a registry reports once all of their leases have lapsed.
         if reply.standing is Standing.OUTSIDE and replica.member() and reply.in_sync.term >= replica.term:

@@ -256,11 +256,11 @@ class Replica:
         return not self.read_only and self.now_s - self.registry_s <= 2 * self.settings.heartbeat_s
 
     def answer_timeout_s(self, peer: Peer) -> float:
-        """Return the seconds for which a peer may owe an answer before it is suspected.
+        """Return how many seconds a peer may take to answer before it is suspected of having failed.
 
-        This is the longer of the peer's likely answer time and a few of our own commits, but at least `confirm_s` and
-        at most `confirm_max_s`. If our ticks run late (`late_s`), the machine is busy, and that delay is added for each
-        of the HOPS times that a request and its answer wait for a processor.
+        The timeout is the peer's likely answer time, or COMMITS times the duration of our own commit if that is longer.
+        The settings `confirm_s` and `confirm_max_s` bound it. On a busy machine our timers fire `late_s` seconds late.
+        A request and its answer wait HOPS times for a processor, so that delay is added as often.
         """
         needed_s = max(peer.likely_s, COMMITS * self.commit_s)
         bounded_s = min(max(needed_s, self.settings.confirm_s), self.settings.confirm_max_s)
@@ -369,9 +369,10 @@ class Replica:
         )
 
     def next_vector_chunk(self, peer: Peer) -> Vector:
-        """Return the next chunk of this replica's vector for a peer, and advance `peer.part`, where it starts.
+        """Return the next piece of this replica's version vector to send to a peer, and remember where it has ended.
 
-        A message has room for VECTOR_ENTRIES entries. A shorter chunk is the last one, and the next call starts over.
+        A message has room for only VECTOR_ENTRIES entries, so a long vector takes several. `peer.part` is the index at
+        which the next piece starts. It returns to 0 after the last piece, which is one that is not full.
         """
         chunk = to_wire(self.vector)[peer.part : peer.part + VECTOR_ENTRIES]
         peer.part = peer.part + VECTOR_ENTRIES if len(chunk) == VECTOR_ENTRIES else 0

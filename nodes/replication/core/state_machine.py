@@ -415,11 +415,11 @@ class Core:
         return effects
 
     def _was_rolled_back(self) -> bool:
-        """Check whether this host was rolled back to an earlier state of its memory, as by restoring a VM snapshot.
+        """Return True if this process has forgotten records that it created, as after restoring a VM snapshot.
 
-        The proof is a peer that has more records of this incarnation than this process has created. The caller treats
-        True like a failed commit. So the result is False if the replica is read-only, because that has been done
-        already, and while a commit is running, because its result must arrive first.
+        For example, it has numbered its records up to 40, but a peer already has its number 55. The caller then acts as
+        if a commit had failed. That must not happen twice, or before the result of a running commit has arrived, so the
+        result is False while the replica is read-only or is committing.
         """
         replica, incarnation = self.replica, self.replica.incarnation
         last_created = replica.pending.get(incarnation, 0)

@@ -484,17 +484,20 @@ class Records:
 
 
 def first_records_after(ranges: Iterable[Range], after: int, max_records: int, max_bytes: int) -> Sequence[Record]:
-    """Return the first records after the sequence number `after` from consecutive ranges.
+    """Choose the records for one request to a peer: the first ones in `ranges` after the sequence number `after`.
 
-    The result has at most `max_records` records and `max_bytes` of content. The exception is a packed batch at the
-    start, which is returned whole so that it need not be unpacked.
+    The ranges are consecutive, and each has the records with numbers in (part.after, part.upto]. With the ranges 1-5
+    and 6-9, `after` 3 and `max_records` 4, the result is 4, 5, 6 and 7. `max_bytes` limits their content.
+
+    A *packed* batch is still in its compact wire form. If one comes first, it is returned whole despite the limits, so
+    that it need not be unpacked.
     """
     records: list[Record] = []
     for part in ranges:
         if part.upto <= after:
             continue
 
-        # An untouched packed batch is never mixed with other records. Return those before it, or else the batch itself.
+        # A packed batch that is wanted whole travels alone. Return the records before it, or else the batch itself.
         if type(part.records) is PackedRecords and part.after >= after:
             return limit_records(records, max_records, max_bytes) if records else part.records
 

@@ -137,17 +137,19 @@ class Adoption:
     def _catalog_entry(
         self, segment: Segment, matches: list[_Match], *, has_erased: bool, has_unmatched: bool
     ) -> Segment:
-        """Complete a new object's catalog entry with what it inherits from the segments whose messages it takes over.
+        """Complete the catalog entry of a new archived object with what only this node knows about its messages.
 
-        `has_erased` means that the object has erased messages, and `has_unmatched` that it has some that are in no
-        local file.
+        Until now those messages were in local files, for which there are `matches`, or in older objects that the new
+        one replaces (`_dropped`). `has_erased` says that some of them are erased, and `has_unmatched` that some are in
+        no local file.
         """
         replaced = list(self._dropped.values())
 
         # The newest arrival number at this node tells whether clients may still retry the object's messages.
         arrivals = [match.last_arrival for match in matches] + [old.newest_arrival for old in replaced]
 
-        # Its idempotency keys are in this node's index only if every message comes from a segment whose keys are.
+        # `has_claims` means that a segment's idempotency keys are in this node's index of keys. The object inherits
+        # that only if all its messages come from segments that have it, or if it has no keys at all.
         sources = replaced + [match.file for match in matches]
         is_all_from_sources = bool(replaced) or not has_unmatched
         are_keys_indexed = is_all_from_sources and all(source.has_claims for source in sources)

@@ -164,13 +164,13 @@ class Archiver:
                 await self._pause(0 if is_busy else POLL_S, erased_count)
 
     async def _pause(self, duration_s: float, erased_count: int) -> None:
-        """Wait between two rounds, but only while the number of erased ids is still `erased_count`.
+        """Wait for `duration_s` between two rounds, but stop at a new erasure, which must be published soon.
 
-        A new erasure ends the pause, because it must be published soon.
+        `erased_count` is the number of erased ids when the last round began.
         """
         ends_s = self._clock() + duration_s
         while self._clock() < ends_s and erased_count == len(self._engine.erased):
-            # Waking at every commit would be costly, so first sleep for ERASURE_S.
+            # Sleep for ERASURE_S, and then until the journal has changed. Waking at every commit would be costly.
             seen_changes = self._engine.changes.count
             await asyncio.sleep(ERASURE_S)
             if erased_count == len(self._engine.erased):
@@ -381,7 +381,11 @@ class Archiver:
             self._is_probed = True
 
     async def _decide_whether_to_upload(self, vector: Mapping[int, int], head: Head) -> None:
-        """Make this node the uploader of this round if it leads, and its version `vector` covers the archive's."""
+        """Decide whether this node uploads to the archive in this round, and note that in `_is_uploader`.
+
+        Only the leading node does, and none if the bucket may belong to another data folder (`doubt`). `vector` says
+        which records this node has, and `head.vector` which the archive has.
+        """
         if self._bucket.doubt or not await self._role.leads(vector):
             self._uploader.step_down()
         else:
@@ -572,10 +576,12 @@ class Archiver:
         return head
 
     async def _forget_manifests(self, head: Head) -> None:
-        """Forget the stored manifests up to `head`, because the bucket now holds another archive.
+        """Delete this node's copies of the manifests, so that it starts afresh with the archive now in the bucket.
+
+        The caller has found that `head`, the last manifest known here, is missing from the bucket or differs there.
 
         Raises:
-            StoreError: messages of this node have already moved into the old archive.
+            StoreError: messages of this node have already moved into the old archive, so it cannot start afresh.
         """
         is_forgotten = await self._engine.in_transaction(lambda log: manifest_state.forget(log.sql))
         if not is_forgotten:
@@ -627,11 +633,13 @@ class Archiver:
     async def _may_adopt(
         self, group: list[PendingSlot], head: Head, vector: Mapping[int, int], settled: Mapping[int, int] | None
     ) -> bool:
-        """Check whether this node has all records of a group's objects, and may drop the objects that they replace.
+        """Check whether this node may switch to a `group` of new archived objects, and read their messages from them.
 
-        `vector` is the journal's version vector. `settled` is that of the records which have been on this node for a
-        few seconds, or None if a flush skips that wait.
+        It must have all of their records, be allowed to use segments (`sealing`), and be able to drop the older objects
+        that they replace. `vector` has the last sequence number of each origin in the journal. `settled` has those
+        numbers as they were a few seconds ago, and is None if a flush skips that wait.
         """
+        # `listed` is the older object that the catalog still has in a changed slot.
         replaced_names = [change.listed.name for change in group if change.listed]
 
         # A group that replaces no object is a new upload. Adopting it takes messages out of the node's own files, so

@@ -174,14 +174,17 @@ class Bucket:
             return self._create_in_s3(name, data)
 
     def _create_in_s3(self, name: str, data: bytes) -> bool:
-        """Put an object if its name is free, and return whether it now has these bytes. Retries after a conflict."""
+        """Create an object unless its name is taken. Return True if it now has `data`, and False if it has other bytes.
+
+        Retries if S3 reports that the name is taken, but there is no such object yet.
+        """
         for pause_s in (0.0, *CONFLICT_PAUSES_S):
             time.sleep(pause_s)
             try:
                 self._put(name, data)
             except AlreadyExistsError:
-                # After a 412 the object may be ours, from an attempt whose response was lost. After a 409 another put
-                # is in flight, and may still fail.
+                # S3 has answered 412 (it exists) or 409 (another put is in flight, and may still fail). An existing
+                # object may be our own, from an attempt whose response was lost.
                 stored = self._download(name, LONG_S)
                 if stored is not None:
                     return stored == data

@@ -139,7 +139,12 @@ async def trim(engine: StorageEngine, bucket: Bucket, limit_bytes: int, verified
 
 
 def _survey(log: Log) -> tuple[list[Segment], Segment | None, Counter[str]]:
-    """Return the objects with a local copy (oldest first), the newest of all objects, and each topic's disk usage."""
+    """Collect what `trim` needs to choose the local copies of archived objects that it deletes or downloads.
+
+    Returns: the objects that have a local copy, oldest first; the newest object, with or without a copy, or None; and
+    the bytes that each topic uses on the disk.
+    """
+    # The copies are the files in the subfolder HISTORY. `find` gives None for one that the catalog does not list.
     entries = [catalog.find(log.sql, name) for name in log.segments.folder.names(f"{HISTORY}/")]
     copies = sorted(filter(None, entries), key=lambda segment: segment.last_id)
 

@@ -134,7 +134,11 @@ def number_of(connection: sqlite3.Connection, name: str) -> int:
 
 
 def note_followed(connection: sqlite3.Connection, slot: Slot) -> None:
-    """Record that the catalog now reflects a slot, which ends its pending state. An emptied slot is deleted."""
+    """Record that this node has applied a manifest's change of one slot to its catalog, so it is no longer pending.
+
+    A slot is the numbered entry of one archived object. The column `listed` gets the name of the object that the
+    catalog now has for it. A slot without a segment stands for a removed object, and its row is deleted.
+    """
     if slot.segment:
         update = "UPDATE slots SET pending = NULL, moving = 0, listed = ?, kept = ? WHERE number = ?"
         connection.execute(update, (slot.name, slot.kept, slot.number))

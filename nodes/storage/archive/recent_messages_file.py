@@ -127,8 +127,12 @@ def collect(
 
 
 def _messages_within(log: Log, segment: Segment, vector: Mapping[int, int]) -> list[Stored]:
-    """Return the messages of a block or file whose records a version vector covers."""
+    """Return the messages of a block or file up to the sequence number that `vector` has for their origin.
+
+    With the vector {7: 100}, these are the messages of origin 7 that are numbered up to 100, and none of other origins.
+    """
     messages: list[Stored] = []
+    # Each span says that the segment has records of one origin with numbers in (after, upto].
     spans = catalog.spans(log.sql, segment.name)
     origins_within_vector = {span.origin for span in spans if span.after < vector.get(span.origin, 0)}
     for origin in origins_within_vector:

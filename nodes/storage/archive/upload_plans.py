@@ -133,9 +133,11 @@ def _highest_uploadable(
 ) -> dict[int, int]:
     """Return the highest sequence number of each origin that an upload may include.
 
-    The archive's vector promises every message up to it. So an upload stops at the last confirmed record, which is in
-    `settled`, and before the first one that is still in SQLite, unless that goes into the spool. The messages of the
-    `quiet` topics go there, and with `spools_unresolved` so do the rows that cannot be sealed yet.
+    The archive must have no gaps. So an upload ends at the last record that the replicas have confirmed (`settled`), or
+    before the first one that is still in SQLite. If 100 is confirmed and 81 is in SQLite, the result is 80.
+
+    Messages in SQLite do not hold it up if they go into the *spool*, an extra file that is uploaded too. Those of the
+    `quiet` topics do, and with `spools_unresolved` also the rows that still await their check for duplicates.
     """
     busy_topics = log.narrowed(lambda topic: topic not in quiet)
     first_unsealed = messages_still_in_sqlite.first_sequences(busy_topics, head.vector, only_resolved=spools_unresolved)
@@ -168,7 +170,12 @@ def _is_under_half_a_segment(readers: Iterable[FileReader], limits: SegmentLimit
 def _readers_up_to(
     log: Log, files: Iterable[tuple[Segment, list[Span]]], archived: Sequence[Cutoff], vector: Mapping[int, int]
 ) -> list[FileReader]:
-    """Return readers that show only the messages of `files` which `vector` covers and `archived` does not."""
+    """Open local files for an upload, and return readers that show only the messages to upload.
+
+    Those are the messages up to the sequence number that `vector` has for their origin, except for the ones that are in
+    an object already, which `archived` describes. A file with no such message gets no reader. Each file comes with its
+    spans: the ranges (after, upto] of the sequence numbers that it has of each origin.
+    """
     readers = []
     for file, spans in files:
         begins_within_vector = any(span.after < vector.get(span.origin, 0) for span in spans)
@@ -323,7 +330,11 @@ def _spans_between(after: Mapping[int, int], upto: Mapping[int, int]) -> Iterato
 
 
 def _as_object(new: write_surviving_rows.NewSegment, number: int, index: int) -> NewObject:
-    """Name a new segment as the object number `index` of the manifest `number`, and make its slot."""
+    """Give a newly encoded segment its name in the bucket, and the slot under which a manifest will list it.
+
+    `number` is the number of that manifest, and `index` counts its new objects from 0. Each manifest has SLOTS slot
+    numbers of its own.
+    """
     data, segment, spans, sums = new
     name = object_name(number, index, data, segment.topic, segment.run_set)
     return NewObject(Slot(number * SLOTS + index, segment._replace(name=name), spans, sums), data)

@@ -277,10 +277,10 @@ class Uploader:
         return False
 
     async def _start_grace_periods(self) -> bool:
-        """Start the grace period of the objects in `_unlisted` that no manifest lists; False if there are none.
+        """Schedule the deletion of the objects that no manifest lists (*orphans*), and return whether there were any.
 
-        Such an *orphan* is added to `_garbage`, and is deleted from the bucket when its grace period is over. If the
-        commit below fails, the names stay in `_unlisted` for the next call.
+        `_unlisted` has the candidates. `replaced` adds the orphans to `_garbage`, whose objects are deleted after a
+        grace period. If the commit below fails, the candidates stay for the next call.
         """
         names = set(self._unlisted)
         orphans = await self._engine.in_background(lambda log: manifest_state.unlisted(log.sql, names))
@@ -295,8 +295,9 @@ class Uploader:
 
     async def _delete_garbage(self) -> None:
         """Delete the objects whose grace period is over, unless this node still shows messages from them."""
-        # Damage has kept this node from switching to the successors of these objects.
+        # `held_up` has the replacements that damage has kept this node from making. It still reads their old objects.
         in_use = {change.listed.name for change in self.held_up if change.listed}
+        # `_garbage` has the time at which each obsolete object began its grace period.
         due = [
             name
             for name, since_s in self._garbage.items()

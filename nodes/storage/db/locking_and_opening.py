@@ -138,7 +138,10 @@ class Files:
         return self._outdated.exists()
 
     def flag_outdated(self) -> bool:
-        """Durably flag the stored in-sync set as outdated by an empty file, which needs no room; False on failure."""
+        """Tell the next start to distrust the in-sync set in the journal, because the disk had no room for the new one.
+
+        The flag is an empty file, which needs no room. Returns False if even that cannot be created.
+        """
         try:
             self._outdated.touch(mode=0o600)
             flush_folder(self.path.parent)

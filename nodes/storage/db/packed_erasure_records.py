@@ -291,9 +291,10 @@ def _read(connection: sqlite3.Connection, number: int) -> tuple[bytes, _Details]
 
 
 def _index_of(raw_ids: bytes, message_id: str) -> int:
-    """Return the index of an id among the concatenated binary ids of a page. Unaligned matches are skipped."""
+    """Return the position of an id in `raw_ids`, where the ids of a page are concatenated with ID_BYTES bytes each."""
     raw = _id_to_bytes(message_id)
     start = raw_ids.index(raw)
+    # The same bytes may occur by chance across two neighbouring ids. A real match starts at the start of an id.
     while start % ID_BYTES:
         start = raw_ids.index(raw, start + 1)
     return start // ID_BYTES

@@ -59,7 +59,10 @@ class SortedBytes:
 
 
 def _divided(entries: list[bytes]) -> list[list[bytes]]:
-    """Divide entries evenly among chunks. They stay in one unless they are twice CHUNK_ENTRIES or more."""
+    """Divide entries into chunks of about equal length, each with at least CHUNK_ENTRIES unless there is only one.
+
+    If CHUNK_ENTRIES were 100, then 199 entries would stay in one chunk, and 250 would give two chunks of 125.
+    """
     count = max(len(entries) // CHUNK_ENTRIES, 1)
     cuts = [len(entries) * number // count for number in range(count + 1)]
     return [entries[start:end] for start, end in itertools.pairwise(cuts)]

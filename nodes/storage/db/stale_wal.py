@@ -40,8 +40,12 @@ def is_stale(database: Path) -> bool:
 
 
 def _vector_with_log(with_log: sqlite3.Connection) -> dict[int, int]:
-    """Read the version vector through a connection that applies the log. Return {} if that looks corrupt."""
-    with_log.execute("PRAGMA writable_schema = ON")  # SQLite then accepts a header that states another size.
+    """Read the last sequence number of each origin, as SQLite sees them with the write-ahead log applied.
+
+    A stale log can make the database look corrupt. The result is then {}, which the caller takes for lost records.
+    """
+    # Nothing is written. This pragma only makes SQLite accept a file whose header states a wrong size.
+    with_log.execute("PRAGMA writable_schema = ON")
     try:
         return metadata_tables.vector(with_log)
     except sqlite3.DatabaseError as error:

@@ -73,7 +73,11 @@ def plan(log: Log, miss: NotFetchedError, missed: Collection[str]) -> list[Fetch
 
 
 def _columns_to_fetch(course: Course, miss: NotFetchedError) -> _Columns:
-    """Choose the columns to fetch after a miss: () for only the indexes, None for all, or those that were missed."""
+    """Choose the columns to download after a read has needed bytes that are only in the bucket.
+
+    The result is () for only the search indexes, None for all columns, or else the columns that the read has lacked.
+    `miss.columns` names those, and is empty if it has lacked an index.
+    """
     has_missed_index = not miss.columns
     if course.is_scan and has_missed_index:
         return ()  # The indexes may rule out the rows.

@@ -245,16 +245,18 @@ def _pending_sums(log: Log, after: str, before: str) -> Iterator[Sums]:
     A removal holds from its commit on, but the compactor updates the storage only later. Until then the caller must
     subtract these. The result includes all such messages between two exclusive ids, and possibly others.
     """
-    # Collect the segments that may have such messages. First come those to which a cut-off has not been applied yet.
+    # Collect the segments that may have such messages. A *stale* one waits for a cut-off, the record by which retention
+    # removes a topic's messages up to the id `bound`.
     segments = list(catalog.stale(log.sql))
     highest_bound = max((cutoff.bound for cutoff in log.pending.cutoffs if log.shows(cutoff.topic)), default="")
     if highest_bound:  # A cut-off has not been applied to the rows and the blocks yet.
+        # `row_condition` is false for the rows that a pending cut-off removes, so NOT selects those.
         query = f"""SELECT id, crc FROM messages WHERE id > ? AND id <= ? AND {log.topic_filter.condition}
             AND NOT {log.pending.row_condition}"""  # noqa: S608
         yield from sums_of(log.sql.execute(query, (after, min(highest_bound, before))))
         segments += catalog.in_tier(log.sql, Tier.BLOCK)
 
-    # Segments that may have an erased or duplicate id are affected, too.
+    # An *unresolved* id belongs to an erased or duplicate message that a segment may still count.
     unresolved = log.pending.unresolved_between(after, before)
     if unresolved:
         segments += log.containing(unresolved, SEALED)
@@ -267,8 +269,11 @@ def _pending_sums(log: Log, after: str, before: str) -> Iterator[Sums]:
 
 
 def _sums_of_removed_rows(log: Log, segment: Segment) -> list[Sums]:
-    """Return the sums of a segment's rows that its stored mask still shows, although their removal is committed."""
-    if log.pending.has_expired(segment):
+    """Return (hour, count, checksum total) for the messages of a segment that are removed, but still counted.
+
+    A removal holds from its commit on, but the segment's stored mask of visible rows is updated only later.
+    """
+    if log.pending.has_expired(segment):  # Retention has removed all of it.
         return catalog.hours(log.sql, segment.name)
     reader = log.reader(segment)  # Unlike the stored mask, a reader also hides the rows whose removal is pending.
     if reader.segment.messages == segment.messages:

@@ -83,7 +83,11 @@ def decoded(messages: Iterable[Stored | Place], read_ahead: int = READ_AHEAD) ->
 
 
 def _take_chunk(messages: Iterator[Stored | Place], max_messages: int) -> list[Stored | Place]:
-    """Take the next messages until they reach a limit: on their number, their size, or their archived segments."""
+    """Take as many of the next messages as should be decoded together.
+
+    The chunk ends at `max_messages`, above LOAD_BYTES, or when it touches too many segments in the bucket. A `Stored`
+    is a message that is decoded already, and a `Place` points to a row of a segment.
+    """
     chunk = []
     size_bytes = 0
     archived_readers = set()  # Each of these may need a download.

@@ -578,9 +578,11 @@ class Log:
     def _fetching_whole_parts(
         self, segment: Segment, places: Iterable[tuple[int, Place]]
     ) -> Iterator[tuple[int, Place]]:
-        """Yield the (number, place) pairs of a segment in the bucket, and download each part on first reaching it.
+        """Pass on `places` unchanged, but first require the download of the whole part of the file that has each one.
 
-        Rows are sorted by id, so consecutive numbers are scattered over all row groups of a part.
+        They point to rows of an archived `segment`, and come in the order of their sequence or arrival numbers. The
+        file is sorted by id instead, so the next ones are scattered over the part, which is a series of row groups. One
+        download of it is quicker than one for each row group.
         """
         file = self.file_reader(segment)
         required_parts = set[range]()

@@ -143,12 +143,13 @@ def _first_records(files: SnapshotFiles, span: Span, count: int, size_bytes: int
 def _decode_upto(candidates: list[tuple[FileReader, pa.RecordBatch]], upto: int) -> pa.RecordBatch:
     """Decode the records up to the sequence number `upto` from several files, and sort them by that number.
 
-    Each file comes with the sequence numbers and rows of its candidates, in ascending order of the numbers.
+    Each reader comes with a table of its records, sorted by the column "number". The column "row" says where each one
+    is in the file.
     """
     pieces = []
-    for reader, order in candidates:
-        count = _count_upto(order["number"], upto)
-        rows = order["row"].slice(0, count).to_pylist()
+    for reader, rows_by_number in candidates:
+        count = _count_upto(rows_by_number["number"], upto)
+        rows = rows_by_number["row"].slice(0, count).to_pylist()
         if rows:
             pieces.append(reader.records_in(sorted(rows)))
     return _sorted(pieces, "sequence") if pieces else _NO_RECORDS

@@ -296,10 +296,10 @@ class LogWriter(Log):
         self.sql.executemany(delete, entries)
 
     def flag_stale(self, cutoff: Cutoff) -> bool:
-        """Mark the segments that a retention cut-off may cover as stale, and return whether there were any.
+        """Mark the segments from which a retention cut-off may remove messages, and return whether there are any.
 
-        Reads then hide the covered messages, until the compactor applies the cut-off. That needs a newer format of the
-        database, so its format number is raised.
+        Reads hide those messages until the compactor has applied the cut-off. Older releases do not know this mark, so
+        the database's format number is raised.
         """
         if is_flagged := catalog.flag_stale(self.sql, cutoff):
             raise_format(self.sql, schema.DEFERRED_FORMAT)

@@ -235,10 +235,12 @@ class ExcessSearch:
 
 
 def _segments_with_hidden_rows(log: Log, topic: str, tiers: tuple[Tier, ...]) -> set[Segment]:
-    """Return the segments of a topic that hide rows, or in which a pending erasure or cut-off is about to.
+    """Return the segments of a topic whose files may still contain messages that were removed.
 
-    The size of such a file overstates its messages, so they must be measured instead.
+    The size of such a file overstates what the topic has, so its remaining messages must be measured instead.
     """
+    # There are three sorts: those that hide any share of rows above 0 (`wasteful`), those that wait for a removal by
+    # retention (`stale`), and those that may have an erased or duplicate id (`unresolved`).
     unresolved = log.containing(log.pending.unresolved_between("", ABOVE_ALL), tiers)
     hiding = [*catalog.wasteful(log.sql, tiers, 0), *catalog.stale(log.sql), *unresolved]
     return {segment for segment in hiding if segment.topic == topic}
@@ -272,7 +274,10 @@ def sparing_newest(log: Log, until: str, limits: SegmentLimits) -> str:
 
 
 def _exceeds_a_segment(log: Log, after: str, limits: SegmentLimits) -> bool:
-    """Check whether the rows of `default` and the whole segments after an id hold more than one full segment."""
+    """Check whether the messages of the topic `default` after an id are more than one full segment holds.
+
+    `log` must show only that topic. So that no file is opened, a segment counts only if all of it lies after that id.
+    """
     segments = [segment for segment in log.overlapping(after, ABOVE_ALL) if segment.first_id > after]
     messages, content_bytes = messages_still_in_sqlite.default_rows_after(log, after)
     messages += sum(segment.messages for segment in segments)
@@ -281,13 +286,17 @@ def _exceeds_a_segment(log: Log, after: str, limits: SegmentLimits) -> bool:
 
 
 def _measure_as_rows(log: Log, topic: str) -> _UnsealedSizes:
-    """Return the oldest unsealed ids, and a function for the size from an id on, counted as rows in SQLite."""
-    oldest = dict(itertools.islice(messages_still_in_sqlite.oldest(log, ABOVE_ALL, topic), OLDEST_ROWS))
-    message_ids = list(oldest)
+    """Measure a topic's messages that are still in SQLite, by the space that they take as rows.
+
+    Returns the ids of the oldest OLDEST_ROWS of them, and a function that takes an id, and gives the bytes that would
+    remain if all messages before it were removed.
+    """
+    bytes_by_id = dict(itertools.islice(messages_still_in_sqlite.oldest(log, ABOVE_ALL, topic), OLDEST_ROWS))
+    message_ids = list(bytes_by_id)
     total_bytes = messages_still_in_sqlite.row_bytes(log, topic)
 
     # `sizes[n]` is the size from the n-th oldest row on: rows of 10 and 20 bytes in a total of 100 give [100, 90, 70].
-    sizes = [total_bytes - older for older in itertools.accumulate(oldest.values(), initial=0)]
+    sizes = [total_bytes - older for older in itertools.accumulate(bytes_by_id.values(), initial=0)]
     sizes[-1] = 0  # An id beyond these rows cannot be measured, and counts as nothing so that no more is removed.
     return _UnsealedSizes(message_ids, lambda start: sizes[bisect.bisect_left(message_ids, start)])
 
@@ -301,15 +310,16 @@ def _tiny_files(log: Log, topic: str, limits: SegmentLimits) -> list[Segment]:
 
 
 def _measure_as_segment(log: Log, topic: str, tiny: list[Segment], limits: SegmentLimits) -> _UnsealedSizes:
-    """Return the oldest unsealed ids, and a function for the size from an id on, counted as a compressed segment.
+    """Measure a topic's messages that are still in SQLite, by the space that they would take in a segment file.
 
-    It takes the messages that would be sealed next, together with those of the `tiny` files, and encodes them in
-    memory.
+    It takes those that would be sealed next, and those of the `tiny` files. Returns their ids in ascending order, and a
+    function that takes an id, compresses the messages from it on in memory, and gives their bytes.
     """
     import pyarrow as pa  # noqa: PLC0415
 
     from nodes.storage.maintenance.seal import sqlite_to_segment_steps  # noqa: PLC0415
 
+    # The last argument would let a background job pause between steps. This one does not pause.
     batches = [
         source.records for source in sqlite_to_segment_steps.read_oldest(log, topic, SegmentLimits(), lambda: None)
     ]

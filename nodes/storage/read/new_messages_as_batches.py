@@ -98,14 +98,16 @@ def _by_columns(log: Log, got: Mapping[int, int], stored: Mapping[int, int], rec
 def _truncated_span(
     log: Log, span: Span, records: float, size_bytes: float
 ) -> tuple[Span, list[Segment], list[Message]]:
-    """Shorten a span, a range of one origin's sequence numbers, so that it has about `records` and `size_bytes`.
+    """Shorten a range of one origin's sequence numbers to what one chunk of a read should take.
+
+    `records` and `size_bytes` are rough limits on the number and the size of its messages.
 
     Returns: the shorter span, the blocks and segments that have records in it, and its messages that are SQLite rows.
     """
     origin, after, upto = span
     reached = []
 
-    # Each segment that the span reaches may lower its end, `upto`.
+    # Each segment that the span reaches may lower its end, `upto`. They come in the order of their first numbers.
     for first_sequence, segment in catalog.of_origin(log.sql, span, log.topic_filter):
         if first_sequence > upto:
             break

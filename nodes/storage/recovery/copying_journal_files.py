@@ -102,7 +102,12 @@ def install(draft: Path, journal: Path) -> None:
 
 
 def _replace_identity(draft: Path, old_meta: dict[str, str]) -> None:
-    """Remove the source's identity from a copied database, and carry over what this node must remember."""
+    """Make a copied database, `draft`, this node's own, by replacing the entries that describe where it came from.
+
+    The name and address of the source journal, its in-sync set and the label of a backup are deleted. `old_meta` is the
+    table `meta` of the journal that the copy replaces, or {} if there is none. This node keeps its in-sync set from
+    there.
+    """
     with connected(draft, "rw") as connection:
         connection.execute("DELETE FROM meta WHERE name IN ('journal', 'address', 'in_sync', ?)", (LABEL,))
         if "in_sync" in old_meta:

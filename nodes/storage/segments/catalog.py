@@ -587,10 +587,12 @@ def add_hours(connection: sqlite3.Connection, name: str, sums: Sequence[Sums]) -
 
 
 def flag_urgent(connection: sqlite3.Connection, erased: Iterable[str]) -> None:
-    """Flag for an early rewrite each segment in which a hidden or expired row may have one of the `erased` ids.
+    """Mark segments for an early rewrite if their files may still hold the text of one of the `erased` ids.
 
-    Such a row is invisible already, but its bytes are still in the file.
+    This concerns messages that were invisible even before their erasure. So a segment is marked if its range of ids
+    includes such an id, and it has hidden rows (`messages < length`) or rows that are about to expire (`stale`).
     """
+    # `_AROUND` only lets the index narrow the search. Its parameters are the prefixes of the id, from `_stems`.
     update = f"""UPDATE segments INDEXED BY segments_by_stem SET urgent = 1
         WHERE {_AROUND} AND last_id >= ? AND first_id <= ? AND NOT urgent
         AND (messages < length OR name IN (SELECT name FROM segment_states WHERE stale))"""  # noqa: S608
@@ -598,8 +600,13 @@ def flag_urgent(connection: sqlite3.Connection, erased: Iterable[str]) -> None:
 
 
 def flag_stale(connection: sqlite3.Connection, cutoff: Cutoff) -> bool:
-    """Count a new cut-off as not yet applied in each sealed segment that it may cover. Return whether there was any."""
-    # `stale` counts the cut-offs that wait to be applied. A `+` keeps SQLite from choosing an index for a column.
+    """Mark the segments from which a new retention cut-off may remove messages, and return whether there are any.
+
+    The cut-off removes the messages of one `topic` and `origin`, up to the sequence number `upto` and the id `bound`.
+    These four fields are the parameters of the SQL. A segment's `stale` counts the cut-offs that have yet to be applied
+    to it.
+    """
+    # `AND messages` skips segments without visible rows. A `+` keeps SQLite from using an index for that column.
     update = f"""UPDATE segment_states SET stale = stale + 1 WHERE name IN (
         SELECT name FROM segments WHERE first_id <= :bound AND messages AND +{_in(SEALED)} AND topic = :topic
             AND EXISTS (SELECT 1 FROM spans WHERE segment = name AND +origin = :origin AND after < :upto))"""  # noqa: S608

@@ -96,9 +96,9 @@ def split(origin: int, records: Sequence[Record]) -> tuple[Packed, Header]:
 
 
 def _non_default_columns(columns: Mapping[str, Sequence[Any]]) -> dict[str, Sequence[Any]]:
-    """Return those of the header's columns in which at least one record differs from the default.
+    """Select the columns of some records that a block's header must store.
 
-    Others are not stored.
+    These are the columns in _HEADER_COLUMNS, except any in which all records have the default value.
     """
     return {
         name: values
@@ -183,7 +183,7 @@ def uncache(segments: Segments, name: str) -> None:
 
 
 def _compact_hashes(numbers: Iterable[int]) -> tuple[Sequence[int], int]:
-    """Return the hashes in a compact form for the cache, and its size."""
+    """Pack hashes into an array of 64-bit integers for the cache, and return it with its size in bytes."""
     hashes = array("q", list(numbers))
     return hashes, hashes.itemsize * len(hashes)
 

@@ -752,9 +752,9 @@ class FileReader(Reader):
                 yield stretch.take(pa.array([row - start for row in wanted], pa.int64()))
 
     def _rows_by_group(self, rows: Sequence[int]) -> Iterator[tuple[int, list[int]]]:
-        """Split ascending rows of the file by row group.
+        """Split ascending rows of the file by row group, and yield each group with its rows, counted from its start.
 
-        Yields (group, its rows counted from the start of the group).
+        With groups of 100 rows, [5, 7, 230] gives (0, [5, 7]) and (2, [30]).
         """
         for group in self.groups_of(range(rows[0], rows[-1] + 1)):
             start, stop = self.footer.starts[group : group + 2]
@@ -1022,9 +1022,10 @@ class FileReader(Reader):
     def _require_fetched(
         self, ranges: Collection[ByteRange], names: Sequence[str], group: int | None = None
     ) -> dict[ByteRange, bytes]:
-        """Return the fetched bytes for some byte ranges of an archived file, or the whole file if that is there.
+        """Return the downloaded bytes of an archived file for each of the `ranges`, without waiting for the bucket.
 
-        Raises NotFetchedError if a range is missing. `names` and `group` tell that error which columns and row group
+        If the whole file has been downloaded, the result has that as its only range instead. If a range is missing,
+        NotFetchedError asks the caller to download it. `names` and `group` tell that error which columns and row group
         were being read.
         """
         whole = self._fetched_range((0, self.segment.size_bytes))

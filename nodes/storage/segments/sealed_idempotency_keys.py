@@ -204,7 +204,11 @@ def check(connection: sqlite3.Connection) -> None:
 
 
 def _page_numbers(shard: bytes, tag: bytes) -> Iterator[int]:
-    """Yield the page number of each entry in a shard that begins with `tag`."""
+    """Yield the numbers of the pages that may contain a key, from one shard of the hash table of keys.
+
+    A shard is a series of entries of _ENTRY_BYTES each: a *tag*, which is a few bytes of a key's hash, and then the
+    number of the page with that key. This finds the entries that begin with `tag`.
+    """
     start = -1
     while (start := shard.find(tag, start + 1)) >= 0:
         if start % _ENTRY_BYTES == 0:  # Otherwise the bytes have matched in the middle of an entry.
@@ -216,7 +220,10 @@ def _encode(claims: Sequence[tuple[str, Claim]]) -> ClaimPage:
 
 
 def _encode_page(columns: Sequence[Sequence[Any]]) -> ClaimPage:
-    """Compress claims into a page. `columns` has the keys, followed by one column for each attribute of Claim."""
+    """Compress idempotency keys, and what is known of the messages that own them (their *claims*), into one page.
+
+    `columns` has the keys, and then one column for each attribute of Claim, from the message's id to the key's time.
+    """
     data = bytes(cramjam.zstd.compress(msgspec.msgpack.encode(columns), level=ZSTD_LEVEL))
     keys, message_ids, *_, times_ms = columns
     # Outside `default`, a key begins with its topic and a space. If the lowest and the highest key share that prefix,

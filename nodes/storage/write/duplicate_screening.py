@@ -97,7 +97,10 @@ def _ids_in_recent_segments(log: Log, message_ids: list[str]) -> set[str]:
 
 
 def _keys_in_segments(log: Log, new_keys: list[str], times_ms: list[int]) -> set[str]:
-    """Return those of the keys that a sealed segment has, or may have. `times_ms` spans their times of arrival."""
+    """Return those of the idempotency keys `new_keys` that a sealed segment has, or may have.
+
+    `times_ms` includes the earliest and the latest time at which one of them has arrived.
+    """
     if not new_keys:
         return set()
     # `claims` is an index in SQLite of the keys of sealed messages. Only the segments that it lacks are opened.

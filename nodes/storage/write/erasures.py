@@ -167,10 +167,11 @@ def store(log: LogWriter, change: Change, number: int, erasures: Sequence[Record
 
 
 def _erase_without_key(log: LogWriter, change: Change, message_id: str, *, has_local_records: bool) -> None:
-    """Erase a message with several records whose idempotency key is unknown, and hide it under all of its ids.
+    """Erase a message that was stored more than once, and for which no idempotency key is known.
 
-    A message with twins must have a key. Without records here, that key is in a segment, which a commit does not read.
-    Its aliases then stay until the compactor has read the key.
+    Its copies in segments are hidden under all of its ids. Its entries in SQLite are removed, with one exception. A
+    message with several ids (*twins*) must have a key. If SQLite has no record of it (`has_local_records` is False),
+    that key is in a segment, which a commit does not read. The entries then stay until the compactor has read the key.
     """
     all_ids = duplicate_records.ids_of(log, message_id)
     has_twins = len(all_ids) > 1
@@ -254,17 +255,21 @@ def _store_traces_and_remove(
     trace_and_topic: dict[str, tuple[Trace, str]],
     erased_keys: list[idempotency_keys.ErasedKey],
 ) -> None:
-    """Remove the messages whose ids `trace_and_topic` has, and store the trace of each id that has none yet."""
+    """Remove erased messages that have idempotency keys, and remember enough to erase copies that arrive later.
+
+    What is remembered is the *trace*: the key, its time of arrival, and a short hash of the text. `trace_and_topic` has
+    it for each id to erase, and `erased_keys` has the same ids grouped by key.
+    """
     erased_ids = list(trace_and_topic)
-    # An id has a trace already if its tombstone has a key. `new` lists (id, trace, topic) for the others.
+    # An id has a trace already if its tombstone has a key. `untraced` lists (id, trace, topic) for the others.
     traced_ids = {tombstone.id for tombstone in tombstones.find(log, erased_ids).values() if tombstone.key}
-    new = [(erased_id, *trace_and_topic[erased_id]) for erased_id in erased_ids if erased_id not in traced_ids]
-    insert_many(log.sql, "INSERT INTO erased_keys", [(erased_id, *trace) for erased_id, trace, _ in new])
+    untraced = [(erased_id, *trace_and_topic[erased_id]) for erased_id in erased_ids if erased_id not in traced_ids]
+    insert_many(log.sql, "INSERT INTO erased_keys", [(erased_id, *trace) for erased_id, trace, _ in untraced])
     idempotency_keys.blank(log, erased_keys)  # This deletes the hashes of the texts that are stored with the keys.
     duplicate_records.remove(log, change, erased_ids)
-    _note_topics(log, [(erased_id, topic) for erased_id, _, topic in new])
+    _note_topics(log, [(erased_id, topic) for erased_id, _, topic in untraced])
     change.erased.update(erased_ids)
-    hidden = [Unresolved(erased_id, trace.key, trace.made_ms, is_erased=True) for erased_id, trace, _ in new]
+    hidden = [Unresolved(erased_id, trace.key, trace.made_ms, is_erased=True) for erased_id, trace, _ in untraced]
     _hide_sealed(log, change, hidden)
 
 

@@ -256,9 +256,13 @@ def merge(log: LogWriter, change: Change, records: Sequence[Record]) -> None:
 
 
 def _merge_with_duplicates(log: LogWriter, change: Change, record: Record) -> None:
-    """Merge the messages in SQLite that have the key and the content of a stored record into one message."""
+    """Merge the messages in SQLite that have the same idempotency key and content as `record` into one message.
+
+    Such duplicates arise when replicas that were apart have each stored the same request under an id of their own.
+    """
     duplicate_ids: list[str] = []
     records_of_duplicates: list[Numbered] = []
+    # `uses` finds the messages with this key, each as a list of (origin, record) pairs.
     for message_records in uses(log, str(record.key), key_time_ms(record)):
         _, holder = message_records[0]  # A message can have several records. The first one has the content.
         if digest(holder) == digest(record):

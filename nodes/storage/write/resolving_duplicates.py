@@ -108,10 +108,10 @@ def look_up(log: Log, entries: Sequence[Unresolved]) -> Findings:
 def _copies_to_apply(
     copies: Iterable[SealedCopy], answered: Sequence[Unresolved], entries: Sequence[Unresolved]
 ) -> list[SealedCopy]:
-    """Select the sealed copies that can be dealt with now.
+    """Select those of the messages found in segments (`copies`) that can be erased or merged now.
 
-    `entries` are all unresolved ids and keys that were looked up, and `answered` are those that no unreadable segment
-    may have. A copy is selected if it belongs to an answered entry, or to an erased one.
+    `entries` are all the ids and keys that were looked up. `answered` are those for which the search was complete,
+    because no unreadable segment may have them. A copy is selected if its entry is answered, or stands for an erasure.
     """
     ready_keys = {entry.key for entry in answered if entry.key is not None}
     ready_ids = {entry.id for entry in answered}
@@ -153,7 +153,10 @@ def apply(log: LogWriter, cache: WriterCache, findings: Findings) -> Change:
 def _merge_equal_ids(
     log: LogWriter, copies: Sequence[SealedCopy], erased_ids: set[str]
 ) -> tuple[list[SealedCopy], list[SealedCopy]]:
-    """Turn each duplicate with the id of a sealed copy into an alias of that copy, unless the copy must change.
+    """Keep each id only once, where a message in a segment (one of `copies`) is also in SQLite or in another segment.
+
+    The sealed message normally stays, and its duplicate becomes an *alias* of it, a record without content. That is
+    impossible if the sealed message is erased or must get a key, because a file cannot be changed.
 
     Returns: the copies that must change, and therefore become rows again; and those that stay sealed.
     """
@@ -179,7 +182,11 @@ def _merge_equal_ids(
 
 
 def _erase_or_merge(log: LogWriter, change: Change, restored: Sequence[Stored], erased_ids: set[str]) -> None:
-    """Treat messages that have become rows again as a commit would: remove the erased ones, and merge duplicates."""
+    """Remove the erased ones among the `restored` messages, and merge those with the same key and content.
+
+    They have just been moved from segments back into SQLite for this purpose. `erased_ids` were known to be erased
+    before, and `change.erased` collects the ids that are erased during this transaction.
+    """
     # Those with keys are erased first, because that may erase further ones.
     erased_with_key = {record.id: record for record, *_ in restored if record.key and record.id in erased_ids}
     erasures.erase_by_key(log, change, list(erased_with_key.items()))
@@ -187,6 +194,7 @@ def _erase_or_merge(log: LogWriter, change: Change, restored: Sequence[Stored], 
         if erased_with_key.get(record.id) is record:  # `erase_by_key` has just removed it.
             continue
         is_erased = record.id in erased_ids or record.id in change.erased
+        # `absorbs` is also true for a copy of an erased message under another id.
         if erasures.absorbs(log, change, log.number(origin), record, is_erased=is_erased):
             duplicate_records.remove(log, change, [record.id])
     surviving_with_key = [record for record, *_ in restored if record.key and record.id not in change.erased]

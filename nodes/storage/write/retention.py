@@ -91,8 +91,12 @@ def plan(log: Log, until: str, topic: str = "") -> list[Record]:
 
 
 def _end_of_first_batch(log: Log, until: str, topic: str) -> str:
-    """Lower the id `until` so far that it covers only one batch of a topic's unsealed messages, and one of segments."""
-    # First limit it by the messages in SQLite, and then by the segments.
+    """Return the id up to which one step of retention removes a topic's messages. It is `until` at most.
+
+    To keep the step short, it ends after one batch of the messages in SQLite, or after EXPIRE_SEGMENTS segments,
+    whichever comes first.
+    """
+    # `until` may be a bound above all ids. `last_id(HIGHEST_MS)` is the highest real id, which a cut-off can store.
     oldest_ids, is_full_batch = _first_batch(messages_still_in_sqlite.oldest(log, until, topic))
     bound = oldest_ids[-1] if is_full_batch else min(until, last_id(HIGHEST_MS))
     # Ranges of ids are exclusive. An appended "~" gives a bound just above an id, and so includes it.
@@ -128,7 +132,12 @@ def plan_forgetting(log: Log, topic: str, position: Position) -> list[Record]:
 
 
 def _ends_to_reach(log: Log, topic: str, forgotten: Mapping[int, int]) -> dict[int, list[tuple[int, str]]]:
-    """Return by origin the (sequence number, id) pairs that a cut-off must reach to remove the `forgotten` records."""
+    """Find how far cut-offs must reach to remove a topic's records up to the numbers that `forgotten` has by origin.
+
+    A cut-off is limited by a sequence number and by an id. So for each origin, the result has one such pair for each
+    place that stores records to remove. If `forgotten` is {7: 50}, and a segment has the records 1 to 80 of origin 7,
+    that segment gives the pair (50, its last id).
+    """
     # An extent describes some stored records of the topic, whose sequence numbers lie in (after, upto].
     extents = messages_still_in_sqlite.extents(log, topic)
     for segment in log.within([topic]).overlapping("", ABOVE_ALL):
@@ -136,6 +145,7 @@ def _ends_to_reach(log: Log, topic: str, forgotten: Mapping[int, int]) -> dict[i
 
     ends_by_origin: dict[int, list[tuple[int, str]]] = {}
     for origin, after, upto, highest_id in extents:
+        # The origin 0 stands for an unknown one, which a cut-off cannot name.
         if origin and after < forgotten.get(origin, 0):
             last_sequence = min(upto, forgotten[origin])
             ends_by_origin.setdefault(origin, []).append((last_sequence, highest_id))

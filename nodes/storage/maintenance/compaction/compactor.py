@@ -204,16 +204,18 @@ class Compactor:
         await self._wait_until_space_is_free()
 
     async def _recheck_strays(self) -> None:
-        """Check the strays now, so that the next sweep deletes the redundant ones.
-
-        A stray is a file that the catalog does not list. Each has a time for its next check, which this makes due.
-        """
+        """Check the files that the catalog lacks (*strays*) now, so that the next sweep deletes the redundant ones."""
         next_checks_s = self._segments.strays
+        # Each known stray is skipped until the time of its next check. Move all those times into the past.
         next_checks_s.update(dict.fromkeys(next_checks_s, -math.inf))
-        await file_checks.compare_with_folder(self._journal, 0)
+        await file_checks.compare_with_folder(self._journal, 0)  # without pauses
 
     async def _wait_until_space_is_free(self) -> None:
-        """Sweep and scrub until no read keeps a dropped file or the write-ahead log in use, for up to RELEASE_S."""
+        """Give the disk space of removed messages back, and retry for up to RELEASE_S while a read still uses it.
+
+        `sweep` deletes the obsolete segment files, and `scrub` shrinks the SQLite file and empties its write-ahead log.
+        Each returns False while a read prevents that.
+        """
         pause_s = 0.1
         for _ in range(int(RELEASE_S / pause_s)):
             if await self.sweep() and await self._journal.scrub():

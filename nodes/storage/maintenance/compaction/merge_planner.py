@@ -102,7 +102,11 @@ class MergePlanner:
         return None
 
     def _add_changed(self) -> None:
-        """Queue the id ranges of the segments that have changed, or that were skipped and can be merged now."""
+        """Queue the ranges of ids in which a merge may have become possible since the last call.
+
+        These are the ranges of the segments that have changed, and of those that could not be merged earlier
+        (`_skipped`), but can now.
+        """
         for topic, changed in self._journal.segments.changed[self._tier].take().items():
             self._topics[topic].add(changed)
         for segment in list(filter(self._is_replaceable, self._skipped.values())):
@@ -110,12 +114,13 @@ class MergePlanner:
             del self._skipped[segment.name]
 
     async def _add_awaited(self) -> None:
-        """Queue again the id ranges whose merge was put off because of recent segments, once those may have aged.
+        """Queue again the ranges of ids whose merge was put off (`awaited`), if their segments may be old enough now.
 
-        A segment is recent while a client may still retry one of its messages. `recent_after` is the arrival number
-        above which that holds, so nothing is queued until it changes.
+        A merge can be put off for a *recent* segment, one with a message that a client may still retry. The journal
+        stores the arrival number above which messages are recent. As long as that is unchanged, no segment has aged.
         """
-        # This is read in the writer's thread, which waits for the commit: a change is announced before its commit ends.
+        # Read it in the writer's thread, and so after any running commit. A commit announces its change before it ends,
+        # so another thread might still see the old number.
         recent_after = await self._journal.in_writer(lambda log: meta_number(log.sql, RECENT_AFTER))
         if recent_after == self._recent_after:
             return
@@ -186,19 +191,21 @@ class MergePlanner:
             self._topics[topic].add([passed_ids])
 
     def _read_page(self, log: Log, ids: IdRange, topic: str | None) -> tuple[list[Segment], IdRange | None]:
-        """Read the first PAGE_SEGMENTS segments in a range of ids, and MARGIN neighbours on each side.
+        """Read the next segments among which to look for a merge: about PAGE_SEGMENTS from the start of `ids`.
 
-        Returns those segments and the rest of the range, which is None if the page reaches its end.
+        A merge may reach beyond them, so MARGIN neighbours on each side are added, and the other files of any large
+        segment among them. Returns those segments, and the range for the next call, or None if `ids` is done.
         """
         overlapping = partial(catalog.overlapping, log.sql, tiers=[self._tier], topic=topic)
         page: list[Segment] = []
         if ids.first:  # These are the neighbours before the range.
             page += itertools.islice(overlapping("", ids.first, newest_first=True), MARGIN)
 
-        # Read on until MARGIN segments beyond the end of the range or of the page have been taken.
+        # Read on until MARGIN segments beyond the end of the range or of the page have been taken. The lower bound is
+        # exclusive, and an id without its last character sorts just before that id.
         starts_in_range: list[str] = []
         later_neighbours = 0
-        for segment in overlapping(ids.first[:-1], ABOVE_ALL):  # The bound is exclusive, and just below `ids.first`.
+        for segment in overlapping(ids.first[:-1], ABOVE_ALL):
             page.append(segment)
             if segment.first_id > ids.last or len(starts_in_range) > PAGE_SEGMENTS:
                 later_neighbours += 1
@@ -214,7 +221,10 @@ class MergePlanner:
         return list(dict.fromkeys(page)), rest
 
     def _whole_sets(self, log: Log, page: list[Segment], topic: str | None) -> list[Segment]:
-        """Return the files (runs) of each large segment of which a page has at least one."""
+        """Return all files of each large segment of which `page` has one, because they are merged only together.
+
+        A large segment consists of several files, its *runs*, which cover the same time and have the same `run_set`.
+        """
         runs = [segment for segment in page if segment.run_set]
         if not runs:
             return []
@@ -251,9 +261,10 @@ class MergePlanner:
 
 
 def _segment_after(segments: Iterable[Segment], count: int, limits: SegmentLimits) -> Segment | None:
-    """Pass over as much content as `count` full segments hold, and return the next segment, or None at the end.
+    """Skip segments until their content adds up to `count` full segments, and return the next one, or None.
 
-    Each segment counts as at least an eighth of a full one, which limits how many tiny ones are read.
+    With a `count` of 2 and half-full segments, that is the fifth. A tiny segment counts as an eighth of a full one, so
+    that not too many are read.
     """
     passed = 0.0
     for segment in segments:

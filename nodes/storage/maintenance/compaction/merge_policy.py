@@ -236,11 +236,12 @@ def _duration(segments: Sequence[Segment]) -> int:
 def _choose_small(ordered: Sequence[Segment], limits: SegmentLimits, *, eager: bool) -> Sequence[Segment]:
     """Return the first series of neighbouring small segments that is worth merging into one, or an empty sequence.
 
-    Unless the merge is `eager`, the series must have SHORTEST_SERIES segments, and none may dominate it.
+    It must have at least SHORTEST_SERIES segments, and be *balanced*: none has more than half of its messages. In an
+    `eager` merge, which an operator has asked for, any two segments will do.
     """
     for neighbours in _small_neighbours(ordered, limits):
         for start in range(len(neighbours)):
-            # Take as many neighbours as fit into one full segment, but stop at a long pause in time.
+            # Take as many neighbours as fit into 1 full segment, but stop at a long pause in time.
             series = list(_fitting(neighbours[start : start + LONGEST_SERIES], limits, 1))
             series = series[: _count_before_gap(series)]
             is_due = len(series) >= SHORTEST_SERIES and _is_balanced(series)
@@ -252,10 +253,11 @@ def _choose_small(ordered: Sequence[Segment], limits: SegmentLimits, *, eager: b
 def _choose_large(
     ordered: Sequence[Segment], limits: SegmentLimits, history: IdRange, *, eager: bool
 ) -> Sequence[Segment]:
-    """Return the first series of neighbours within the ids `history` that should become a large segment, if any.
+    """Return the first series of neighbouring segments that should be merged into a large one, or an empty sequence.
 
-    Unless the merge is `eager`, the series must be balanced, and unable to grow any longer. To keep its range of ids
-    narrow, it begins and ends with full segments, and skips any segment that spans a full one.
+    The series must lie within the ids `history`. To keep its range of ids narrow, it begins and ends with full
+    segments, and skips any segment that spans a full one. Unless an operator has asked for the merge (`eager`), the
+    series must also be unable to grow, and no segment may have more than half of its messages.
     """
     narrow = _without_wide(ordered, limits)
 
@@ -296,8 +298,13 @@ def _without_wide(ordered: Sequence[Segment], limits: SegmentLimits) -> list[Seg
 
 
 def _longest_series(ordered: Sequence[Segment], limits: SegmentLimits) -> list[Segment]:
-    """Return the first segments that fit into a large one, by content and by file size, up to a long pause in time."""
+    """Return as many of the first segments as can be merged into one large segment.
+
+    Three things end the series: more content than `large_parts` full segments hold, more than `large_bytes` of files,
+    and a long pause in time.
+    """
     series = list(_fitting(ordered, limits, limits.large_parts))
+    # `share` counts only the part of a file's size that its visible rows take.
     running_bytes = list(itertools.accumulate(segment.share(segment.size_bytes) for segment in series))
     fitting_count = bisect.bisect(running_bytes, limits.large_bytes)
     series = series[:fitting_count]

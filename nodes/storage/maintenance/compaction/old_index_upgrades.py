@@ -90,7 +90,10 @@ class UnindexedSegments:
         return await self._journal.in_background(lacks_index)
 
     async def _flag_as_indexed(self, names: list[str]) -> None:
-        """Record in the catalog that these segments need no upgrade, so that `_tried` need not exclude them."""
+        """Record in the catalog that these segments need no new search index.
+
+        The catalog then stops offering them for an upgrade, so they can leave `_tried`, the set of segments to skip.
+        """
         if names:
             await self._journal.in_transaction(lambda log: log.flag_indexed(names))
             self._tried.difference_update(names)

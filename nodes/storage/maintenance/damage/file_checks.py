@@ -26,10 +26,11 @@ BURST_S = 30.0  # Files are verified in bursts, each with the bytes of this time
 
 
 async def compare_with_folder(journal: JobHost, pause_s: float) -> None:
-    """Compare the catalog and the folder once, with a pause after each full step; raises StoreError.
+    """Look once for files that the catalog lists but the folder lacks, and for *strays*, which only the folder has.
 
-    Missing and truncated files are noted in `Segments.damaged`. Strays are left to the next sweep if they are
-    redundant, and are noted in `Segments.strays` otherwise.
+    Missing and truncated files are noted in `Segments.damaged`. A stray is queued for deletion if all its messages are
+    stored elsewhere or were removed, and is noted in `Segments.strays` otherwise. The work is done in steps of
+    STEP_FILES files, with `pause_s` between them. Raises StoreError.
     """
     segments = journal.segments
     file_names = _names(segments.folder)  # an iterator, which the steps consume
@@ -126,7 +127,10 @@ async def _judge_stray(journal: JobHost, name: str, location: str) -> None:
 
 
 async def _local_segments_from(journal: JobHost, start: float) -> AsyncIterator[Segment]:
-    """Yield the local segments in reverse catalog order, beginning at the fraction `start` and wrapping around."""
+    """Yield each segment that has a file on this disk once, going backwards through the catalog.
+
+    `start` says where to begin, as a fraction of the catalog. With 0.5 the older half comes first, and then the newer.
+    """
 
     def step(log: Log, before: int | None, lowest: int) -> tuple[list[Segment], int | None]:
         """Read one page of the catalog with rowids from `lowest` to below `before`.
@@ -144,10 +148,10 @@ async def _local_segments_from(journal: JobHost, start: float) -> AsyncIterator[
         last_rowid, _ = entries[-1]
         return local, last_rowid
 
-    middle = await journal.in_background(lambda log: catalog.place_at(log.sql, start))
-    # The first leg goes from the middle down to rowid 0. The second goes from the end of the catalog (None) down to the
-    # middle.
-    for first, lowest in ((middle, 0), (None, middle)):
+    start_rowid = await journal.in_background(lambda log: catalog.place_at(log.sql, start))
+    # The first leg goes from the start down to rowid 0. The second goes from the end of the catalog (None) down to the
+    # start.
+    for first, lowest in ((start_rowid, 0), (None, start_rowid)):
         before = first
         while True:
             local, next_before = await journal.in_background(partial(step, before=before, lowest=lowest))

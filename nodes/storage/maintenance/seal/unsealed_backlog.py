@@ -143,24 +143,29 @@ class SealingSchedule:
         return min(deadlines)
 
     def _deadline_s(self, topic: str, waiting: _Waiting, written_s: float, *, has_topics: bool) -> float:
-        """Return when a topic's backlog is due if it does not fill a segment. See `next` for the arguments."""
+        """Return when a topic's messages in SQLite are due to be moved into a segment file, if they do not fill one.
+
+        `waiting` has their number, since when they wait, and when the last of them was written. `written_s` is the time
+        of the last write to any topic, and `has_topics` says that the journal has had other topics than `default`.
+        """
         # A large backlog is sealed in the next pause of all writes, or after BUSY_S without one.
         if waiting.messages >= MANY:
             return min(written_s + PAUSE_S, waiting.since_s + BUSY_S)
 
         # An internal topic is small and often rewritten, so a pause is no reason to load pyarrow for it.
-        lingered_s = waiting.since_s + LINGER_S
+        longest_wait_ends_s = waiting.since_s + LINGER_S
         if is_internal(topic):
-            return lingered_s
+            return longest_wait_ends_s
 
         # Any other small backlog normally waits until its topic has been quiet for QUIET_S.
-        quiet_s = waiting.written_s + QUIET_S
+        quiet_enough_s = waiting.written_s + QUIET_S
         if not has_topics:
-            return quiet_s
+            return quiet_enough_s
 
-        # Make at most one small file in LINGER_S, or each pause of each topic would leave one.
-        allowed_s = self._few_sealed_s.get(topic, -math.inf) + LINGER_S
-        return max(min(quiet_s, lingered_s), allowed_s)
+        # With several topics, it is also due after LINGER_S without such a pause. But each topic makes at most one
+        # small file in LINGER_S, or each of its pauses would leave one. `_few_sealed_s` has the time of its last.
+        next_small_file_s = self._few_sealed_s.get(topic, -math.inf) + LINGER_S
+        return max(min(quiet_enough_s, longest_wait_ends_s), next_small_file_s)
 
     def note_sealed(self, topic: str, now_s: float, limits: SegmentLimits) -> None:
         """Note that the topic which `next` returned was sealed."""

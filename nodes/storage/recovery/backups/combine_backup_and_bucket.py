@@ -150,18 +150,22 @@ async def _continue(saved: SqliteJournal, bucket: Bucket, path: Path) -> Head:
 
 
 async def _copy_records_beyond(head: Head, source: SqliteJournal, target: SqliteJournal) -> None:
-    """Copy each origin's records beyond the archive's vector, and seal whenever a segment's worth has gathered."""
-    unsealed = 0
+    """Copy the records that the archive lacks from the backup, `source`, into the restored journal, `target`.
+
+    `head.vector` has the last archived sequence number of each origin. Whenever the copied records fill a segment, they
+    are moved from SQLite into a file (sealed).
+    """
+    unsealed_count = 0
     for origin, upto in source.opened.vector.items():
         after = head.vector.get(origin, 0)
         while after < upto:
             page = await source.load(origin, after, upto)
             await target.commit([page], None)
             after = page.upto
-            unsealed += len(page.records)
-            if unsealed >= target.engine.sizes.segment_rows:
+            unsealed_count += len(page.records)
+            if unsealed_count >= target.engine.sizes.segment_rows:
                 await target.engine.sealer.seal_all()
-                unsealed = 0
+                unsealed_count = 0
 
 
 async def _unreadable(

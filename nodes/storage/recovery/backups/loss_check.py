@@ -147,9 +147,10 @@ class _Comparison:
         return redundant
 
     async def _compare_hours(self, lost: Collection[str]) -> set[int]:
-        """Return the hours whose sums have changed, or that the unreadable files `lost` touch.
+        """Return the hours in which updating the backup may lose messages, so that they must be compared id by id.
 
-        It also notes in `_missing` how many fewer messages the new state has in each hour.
+        These are the hours whose count or checksum differs in the new state, and those with messages in the unreadable
+        files that `lost` names. It also notes in `_missing` how many fewer messages the new state has in each hour.
         """
         old_sums = message_totals.stored_hours(self._old)
         new_sums = await self._new.in_background(message_totals.stored_hours)

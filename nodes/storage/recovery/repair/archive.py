@@ -116,10 +116,11 @@ class ArchiveRepair:
         return [old for old in leaving if _overlaps_any(old, gone)]
 
     async def _check_objects(self, backups: Sequence[Salvage], *, downloads: bool) -> list[Segment]:
-        """Report each missing or damaged object, and look for a copy. Return those of which there is none.
+        """Report each missing or damaged object of the archive, and return those with no copy here or in `backups`.
 
-        Without `downloads`, an object counts as intact if the bucket lists it. The names of the objects with a copy are
-        added to `_copied`, and the slots of the others to `emptied`.
+        With `downloads`, each object is downloaded and verified; otherwise it is enough that the bucket lists it. For
+        the later steps of the repair, `_copied` gets the names of the bad objects with a copy, and `emptied` the slot
+        numbers of those without one.
         """
         draft, bucket = self._draft, self._bucket
         present = set(bucket.names(HISTORY))
@@ -171,7 +172,10 @@ class ArchiveRepair:
                 await self._add_stray(name)
 
     async def _add_stray(self, name: str) -> None:
-        """Append to the draft those messages of one unlisted object that it lacks, and report them, or any damage."""
+        """Rescue the messages of an object that no manifest lists, by appending those that the repaired journal lacks.
+
+        The report gets their number, and says so if the object is damaged.
+        """
         draft, bucket = self._draft, self._bucket
         count = 0
         try:
@@ -221,19 +225,28 @@ class ArchiveRepair:
             self._remove_lost_objects()
 
     def _replace_lost_manifests(self, rebuilt: ArchiveManifest) -> None:
-        """Write one checkpoint in place of the lost manifests, and the first and the last one if they are lost."""
+        """Make the archive readable again after manifests were lost, from `rebuilt`, the state that this journal knows.
+
+        One *checkpoint*, which lists all objects at once, stands in for the lost manifests. Only the first and the last
+        manifest must also exist themselves, so those are written again if they are lost.
+        """
+        # Leave out the objects that are lost permanently (`emptied`).
         kept = [self._unmasked(slot) for slot in rebuilt.slots if slot.number not in self.emptied]
-        # The checkpoint lists all objects except those that are lost permanently (`emptied`).
-        whole = manifest_checkpoints.combined([replace(rebuilt, slots=kept)])
-        self._overwrite(whole, CHECKPOINTS)
-        if whole.head.number > 1 and self._is_lost(1):  # A new node reads it before it looks for a checkpoint.
-            first_head = replace(whole.head, number=1)
-            self._overwrite(replace(whole, head=first_head, slots=[], removals=[]))
-        if self._is_lost(whole.head.number):  # With the same head, all nodes recognise their archive.
-            self._overwrite(whole)
+        checkpoint = manifest_checkpoints.combined([replace(rebuilt, slots=kept)])
+        self._overwrite(checkpoint, CHECKPOINTS)
+        # A new node reads manifest 1 before it looks for a checkpoint. An empty one is enough.
+        if checkpoint.head.number > 1 and self._is_lost(1):
+            first_head = replace(checkpoint.head, number=1)
+            self._overwrite(replace(checkpoint, head=first_head, slots=[], removals=[]))
+        # Nodes recognise their archive by the head of the last manifest, and the checkpoint has the same head.
+        if self._is_lost(checkpoint.head.number):
+            self._overwrite(checkpoint)
 
     def _remove_lost_objects(self) -> None:
-        """Append a manifest that empties the slots of the lost objects."""
+        """Append a manifest that tells all nodes to drop the objects that could not be recovered.
+
+        `self.emptied` has the numbers of their slots. A manifest removes an object by listing its slot with no segment.
+        """
         head = replace(self._archive.head, number=self._archive.head.number + 1, token=secrets.token_hex(8))
         emptied = [Slot(number, None) for number in sorted(self.emptied)]
         removal = replace(self._archive, head=head, slots=emptied, removals=[], twins={})

@@ -82,12 +82,12 @@ class DatabaseRebuild:
         def peer_upto(origin: int) -> int:
             """Return the last sequence number that the peer has of an origin.
 
-            It is usually the same as this node's, so that is tried before a search. The origin 0 stands for an unknown
-            one, about which the peer is not asked.
+            `peer_has` answers only yes or no for one number. The result is usually this node's own last number, so that
+            is tried before a search. For the origin 0, which stands for an unknown one, the peer is not asked.
             """
-            upto = remains.vector.get(origin, 0)
-            if not origin or (upto and peer_has(origin, upto) and not peer_has(origin, upto + 1)):
-                return upto
+            own_upto = remains.vector.get(origin, 0)
+            if not origin or (own_upto and peer_has(origin, own_upto) and not peer_has(origin, own_upto + 1)):
+                return own_upto
 
             # Binary search over all possible numbers. The key is False (0) up to the peer's last number and True after
             # it, so `bisect` returns that number.
@@ -202,16 +202,16 @@ class DatabaseRebuild:
         )
 
     async def _absorb_remains(self, listed: Collection[str]) -> int:
-        """Store the messages of the old database and of the files that are not `listed`, and return how many were new.
+        """Add to the repaired journal whatever else can still be read, and return how many messages were new to it.
 
-        Of a damaged file, only the readable parts are taken.
+        That is the old database, and the segment files that are not among those which the new catalog has `listed`.
         """
         draft, remains = self._draft, self._remains
         added = await draft.absorb(remains.messages())
-        # Then take the unlisted files that are intact.
         intact_unlisted = sorted(set(self._intact).difference(listed))
         for entry, data in external_segment_files.intact_files(draft.original, intact_unlisted):
             added += await draft.absorb(read_without_catalog.messages_of(entry.segment, data))
+        # The other files that the old catalog names are damaged or missing. Take their readable parts.
         for segment, _, _ in remains.catalog() or ():
             if segment.name not in listed and segment.name not in self._intact:
                 data = external_segment_files.content_of(draft.original, segment.name)

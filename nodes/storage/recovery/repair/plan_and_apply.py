@@ -140,11 +140,14 @@ class RepairPlan:
     async def _keep_database(
         self, draft: DraftJournal, backups: Sequence[Salvage], names: Sequence[str], intact: set[str]
     ) -> None:
-        """Complete a draft that is a copy of the intact database.
+        """Repair a journal whose SQLite file is intact, so that only its segment files need work.
 
-        `names` are all segment files on the disk, and `intact` are those that are not damaged.
+        `draft` starts as a copy of that file. It gets replacements for damaged segments, the messages of files that its
+        catalog does not list, and the newer records of the backups that the operator has named. `names` are all segment
+        files on the disk, and `intact` are those that are not damaged.
         """
-        # If listed files are missing while unlisted ones exist, the database may be outdated.
+        # If listed files are missing while unlisted ones exist, the database may be outdated. Archived objects do not
+        # count, nor do their local copies, whose names begin with HISTORY.
         listed = await draft.listed()
         files = {name for name, segment in listed.items() if not segment.is_archived}
         has_missing_files = bool(files.difference(names))
@@ -158,11 +161,13 @@ class RepairPlan:
     async def _prepare_rejoining(
         self, draft: DraftJournal, backups: Sequence[Salvage], remains: Salvage, intact: set[str], peer_has: PeerHas
     ) -> None:
-        """Fill the draft with only what the serving peer lacks, and report the named backups that have more.
+        """Repair a node that will copy the log from a running peer, by keeping only the records that this peer lacks.
 
         `remains` is what can still be read in the old database, and `intact` names the undamaged segment files.
+        `peer_has(origin, number)` tells whether the peer has an origin's records up to that sequence number.
         """
         await DatabaseRebuild(draft, remains, intact, self.report).for_rejoining(peer_has)
+        # No backup is used here. Warn if one that the operator has named has more than the peer.
         for backup in backups:
             if backup.path.parent not in self._available.named:
                 continue

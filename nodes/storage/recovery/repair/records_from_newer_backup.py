@@ -100,7 +100,11 @@ class CatchUp:
             self._describe()
 
     async def _take_newer_records(self) -> None:
-        """Copy the backup's newer records and its removals into the draft. Damage in it is reported, not raised."""
+        """Copy the backup's newer records, its erasures and its retention cut-offs into the journal under repair.
+
+        Damage in the backup is reported, not raised. A full disk is raised.
+        """
+        # An earlier restore has brought these erased ids back on purpose, so they must not be erased again.
         undone = await self._undone_erasures()
         try:
             await self._replicate(undone)

@@ -144,7 +144,11 @@ def gathered(sources: Sequence[tuple[FieldArrays, Sequence[int]]], order: pa.Arr
 
 
 def _fields_of_rows(members: FieldArrays, rows: Sequence[int]) -> FieldArrays:
-    """Return only the fields of the messages in the ascending `rows`, which are numbered from 0 in the result."""
+    """Keep only the fields of the messages whose numbers are in the ascending `rows`, and renumber those from 0.
+
+    `members.rows` has the number of the message to which each field belongs. If that is [0, 0, 1, 2] and `rows` is [0,
+    2], the third field is dropped, and the result has [0, 0, 1].
+    """
     if not len(members.rows):
         return members
     highest_row = max(members.rows[-1].as_py(), rows[-1])

@@ -253,10 +253,14 @@ class FileBatch(Batch):
         return self._visible(pa.concat_arrays(arrays), reader.footer.starts[groups[0]])
 
     def _confirm_index_if_all_checked(self, index: PartIndex) -> None:
-        """Allow the use of the levels in a part's index if all its row groups were checked, and none was corrected."""
+        """Let queries trust the log levels in an index that was built under other rules, if they have proved right.
+
+        That is so once the levels of all its row groups have been derived again, and none has changed. A group's
+        `correction` is None until it has been checked, and empty if its stored levels are right.
+        """
         for group in self.reader.groups_of(index.rows):
             correction = self.reader.corrected_levels(group)
-            if correction is None or len(correction) > 0:  # None means that the group was not checked yet.
+            if correction is None or len(correction) > 0:
                 return
         index.confirm_levels()
 
@@ -356,7 +360,11 @@ class FileBatch(Batch):
         return array if self._mask is None else array.filter(self.reader.mask()[start:stop])
 
     def _file_rows_of(self, rows: Sequence[int]) -> list[int]:
-        """Convert indices of messages in this batch to row numbers of the file."""
+        """Convert indices of messages in this batch to row numbers of the file.
+
+        The batch covers the file's `_rows`, without those that `_mask` hides. If it covers the rows 100 to 103 and 101
+        is hidden, the indices [0, 1] give [100, 102].
+        """
         if self._mask is not None:
             rows = true_rows(self._mask).take(pa.array(rows, pa.int64())).to_pylist()
         return [self._rows[row] for row in rows]

@@ -357,16 +357,17 @@ def _has_arrays(chunks: Sequence[pa.Array]) -> bool:
 
 
 def _normalises_well(blanked: pa.Array) -> bool:
-    """Check whether the first values of a column have few enough distinct normalised texts. Random text has too many.
+    """Judge from a sample of a column whether its normalised texts repeat enough to be worth storing in the index.
 
-    `blanked` is the result of `normalised_texts.blanked` for those values.
+    Log lines such as "retry 12" and "retry 345" all become "retry 0", but random text stays distinct. `blanked` is the
+    sample halfway through normalising, as a dictionary array: numbers are blanked out, but still differ in length.
     """
     # A small sample gets the benefit of the doubt. Finishing the normalisation can only make more texts equal, so it is
     # skipped if few are distinct already.
-    most = DISTINCT_SHARE * len(blanked)
-    if len(blanked) < JUDGED_VALUES or len(blanked.dictionary) <= most:
+    max_distinct = DISTINCT_SHARE * len(blanked)
+    if len(blanked) < JUDGED_VALUES or len(blanked.dictionary) <= max_distinct:
         return True
-    return bool(len(normalised_texts.of_blanked(blanked).dictionary) <= most)
+    return bool(len(normalised_texts.of_blanked(blanked).dictionary) <= max_distinct)
 
 
 def _values(column: pa.Array) -> Values:

@@ -80,7 +80,11 @@ class NewPart(Batch):
         raise NotImplementedError
 
     def _known_kinds(self) -> pa.Array:
-        """Return the kinds that the rows have brought from their previous files, with null where there is none."""
+        """Return the kind (class of messages) that is already known for each row, or null.
+
+        When files are merged, the kinds from their indexes come along in the column KIND, and need not be derived
+        again.
+        """
         if KIND not in self._table.column_names:
             return pa.nulls(len(self), pa.string()).dictionary_encode()
         return self._table[KIND].unify_dictionaries().combine_chunks()

@@ -307,16 +307,24 @@ class PartIndex:
         return self.derived(b"shapes", lambda: normalised_texts.split(self._normalised_by_column()[TEXT_COLUMN]))
 
     def normalised_allowing(self, word: str) -> pa.Array:
-        """Flag each of `distinct_normalised` whose messages may contain `word`."""
+        """Return a mask over the part's distinct normalised texts: True where their messages may contain `word`.
+
+        Normalising replaces numbers and ids by "0". So "retry 0" allows the words "retry" and "12", but not "timeout".
+        """
         # A word may appear in several variants: "failed" also as "0iled", for example. Any of them is enough.
         first, *others = map(self._normalised_containing, _forms(word).variants)
         if self.may_have_colours(TEXT_COLUMN):
             others.append(self._coloured_texts_allowing(TEXT_COLUMN, word))
+        # Combine the masks with OR. Skipping those that are all false only saves time.
         return functools.reduce(pc.or_, (mask for mask in others if mask.true_count), first)
 
     def normalised_proving(self, word: str) -> pa.Array | None:
-        """Flag each of `distinct_normalised` whose messages all contain `word`. None if the index cannot prove that."""
-        if not _forms(word).is_literal:  # It has a digit, and normalised texts do not keep those.
+        """Return a mask over the part's distinct normalised texts: True where all their messages contain `word`.
+
+        The text "retry 0" proves that for "retry". The result is None for a word with a digit, such as "12", because
+        normalising replaces numbers and ids by "0".
+        """
+        if not _forms(word).is_literal:
             return None
         containing = self._normalised_containing(word.encode())
         # In a text with an escape character, the word may be only a part of a colour code, which proves nothing.
@@ -440,6 +448,7 @@ class PartIndex:
             coloured = pc.if_else(pc.match_substring(distinct, ESCAPE), distinct, None)
             return pc.match_substring_regex(coloured, normalised_texts.among_colours(word)).fill_null(fill_value=False)
 
+        # `derived` caches the result of `search` under this key.
         return self.derived(b"among colours " + msgspec.msgpack.encode((column, word)), search)
 
     def _may_be_in_ids(self, column: str, word: str) -> bool:
@@ -488,11 +497,12 @@ class PartIndex:
         return self._section(stored_format.NORMALISED_TEXTS, _NORMALISED_TEXTS)
 
     def _normalised_containing(self, word: bytes) -> pa.Array:
-        """Return whether each normalised text in the dictionary of `normalised_per_row` contains a word."""
+        """Return a mask over the part's distinct normalised texts: True where the text itself contains `word`."""
         distinct = self.distinct_normalised()
         # One search in the joined bytes of all texts is enough if none of them has the word.
         if word not in self._normalised_by_column()[TEXT_COLUMN]:
             return constant(len(distinct), value=False)
+        # `derived` caches the result under this key.
         return self.derived(b"containing " + word, lambda: pc.match_substring(distinct, word))
 
     def _ids(self, column: str) -> bytes | None:
