@@ -107,11 +107,11 @@ class Match(GroupingRequest, WireRequest, frozen=True, kw_only=True):
         return msgspec.json.encode([watch.by for watch in self.watches]).decode()
 
     def needs_record_values(self) -> bool:
-        """True if the whole request must be refused by nodes that do not know values such as `@record(release)`.
+        """Check whether this request needs a flag that makes logging nodes of release 0.8.0 refuse all of it.
 
-        A node of 0.8.0 would take such a value in a watch's `by` for a missing field. But if each of those watches also
-        names one in its search, as those of stored rules do, that node refuses just them, and can still answer the
-        others.
+        Those nodes do not know derived values such as `@record(release)`. If a watch groups by one, they would treat it
+        as a missing field and return wrong counts. The flag is unnecessary if every such watch also uses a derived
+        value in its search: an old node then refuses only these watches, and still answers the others.
         """
         grouped_by_value = (watch for watch in self.watches if any(name in RECORD_VALUES for name in watch.by))
         is_each_refused_anyway = all(uses_record_values(watch.search) for watch in grouped_by_value)

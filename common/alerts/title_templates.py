@@ -99,10 +99,10 @@ def built_in_names(rule: Rule) -> list[str]:
 
 
 def names_from_lines(rule: Rule) -> list[str]:
-    """Return the placeholders, such as `{@record(release)}`, that a rule's title can fill from its example lines.
+    """Return the names of the placeholders, such as `@record(release)`, that a title can fill from example lines.
 
-    A value by which the rule groups (`by`) is left out, because the group supplies it. Only some kinds of rules have
-    such lines.
+    Only some kinds of rules have example lines. A name by which the rule groups (`by`) is left out, because its value
+    comes from the alert's group instead.
     """
     has_lines = rule.kind in (RuleKind.ANY, RuleKind.NEW, RuleKind.ABOVE)
     return [name for name in RECORD_VALUES if name not in rule.by] if has_lines else []

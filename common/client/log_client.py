@@ -183,8 +183,8 @@ class LogClient:
         before it.
         """
         order = self.shuffled(addresses)
-        # Each sort is stable and has a boolean key, so it only moves the addresses for which that is True to the end.
-        # `_refused_ends_s` has the time until which each node counts as having refused.
+        # Each sort moves the addresses whose key is True to the end, and otherwise keeps the order.
+        # `_refused_ends_s` has the time until which each node's refusal is held against it.
         if self._refused_ends_s and isinstance(exchange.request, Append):
             now_s = self._clock()
             order = sorted(order, key=lambda address: self._refused_ends_s.get(address, 0.0) > now_s)

@@ -56,14 +56,17 @@ class RequestExchange(Struct, Generic[ReplyType]):
         return self.ends_s - self.clock()
 
     def may_continue(self, needs_s: float = 0.0) -> bool:
-        """True if another attempt is worthwhile, even after a pause of `needs_s`."""
+        """Check whether another attempt is worthwhile: the deadline is over `needs_s` away, and somebody still waits.
+
+        The first attempt is made even if nobody waits for the result.
+        """
         if self.left_s() <= needs_s:
             return False
         is_first_attempt = not self.failures
         return is_first_attempt or not self.is_unwanted()
 
     def is_unwanted(self) -> bool:
-        """True for a read whose result nobody waits for any more. A node cancels it once it is no longer resent."""
+        """Check whether this is a read whose caller has gone away. Once it is no longer resent, the node cancels it."""
         is_read = hasattr(self.request, "search")  # The requests that read messages are those with a search.
         return is_read and self.is_abandoned()
 

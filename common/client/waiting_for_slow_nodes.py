@@ -80,9 +80,10 @@ async def send_while_pending(
 
 
 def _fresh_unless_late(request: Request, exchange: RequestExchange[ReplyType]) -> Request:
-    """Return the request, but with `fresh` cleared if it is an Append that has been retried for over FRESH_S.
+    """Return the request to send next. An Append that began over FRESH_S ago loses its `fresh` flag.
 
-    `fresh` lets a node check only its recent messages for duplicates, and by now the first attempt may be older.
+    That flag lets a node look for duplicates only among its recent messages. After so long, a copy that an earlier
+    attempt has stored might no longer be among them.
     """
     is_late = exchange.clock() - exchange.began_s > FRESH_S
     if is_late and isinstance(request, Append) and request.fresh:
@@ -93,10 +94,10 @@ def _fresh_unless_late(request: Request, exchange: RequestExchange[ReplyType]) -
 def _error_after_work_began(
     error: PeerError, exchange: RequestExchange[ReplyType], quarantine: Quarantine
 ) -> PeerError:
-    """Return the error to report when a node fails after it has begun to work on the request.
+    """Return the error to report for a node that failed after it had begun to work on the request.
 
-    For an Append, the error says that the messages may be stored. If the node seems to have died, that is counted
-    against the request in the quarantine.
+    For an Append, that must be an error which means "the messages may have been stored". This also records in
+    `exchange` and `quarantine` if the node seems to have crashed, so that one query cannot crash every node in turn.
     """
     # A node that was working a moment ago and has now lost its connection has probably died.
     if isinstance(error, DisconnectedError | UnreachableError) and not isinstance(error, UnlistedError):

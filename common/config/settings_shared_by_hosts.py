@@ -68,14 +68,17 @@ def shared_values(settings: Config, sources: "SecretSources") -> dict[SettingKey
 
 
 def compared_values(settings: Config, sources: "SecretSources") -> dict[str, str]:
-    """Return what a logging node reports of each shared setting: a number or a switch as it is, else only a digest.
+    """Return the shared settings as texts that hosts can compare with each other without revealing secrets.
 
-    For example: {"[limits] queued": "256", "[notify.ops] url": "version 5d41402a", "[notify.ops] token": "not set"}.
+    Numbers and booleans are shown as they are, and other values only as a hash. For example:
+    {"[limits] queued": "256", "[notify.ops] url": "version 5d41402a", "[notify.ops] token": "not set"}.
     """
     compared = {}
     for key, value in shared_values(settings, sources).items():
-        may_leak = key.name in GUESSABLE and not settings.security.keys  # Without keys, anybody can ask a node.
-        # In a cluster that is configured by hand, only the machines of the messages nodes need the secrets.
+        # A password can be guessed from its hash, and without `[security] keys` anybody can ask a node for that.
+        may_leak = key.name in GUESSABLE and not settings.security.keys
+        # A cluster that is configured by hand has no `[serve] host`. There, only the machines of the messages nodes
+        # need the secrets, so the others may be unable to read them.
         is_secret_not_needed = value == UNREADABLE and not settings.serve.host
         is_local_path = key.name == "ca_file"
         if may_leak or is_secret_not_needed or is_local_path:

@@ -150,7 +150,7 @@ def _parse_text(text: str, value_type: inspect.Type) -> object:
 
 
 def _parse_verbatim_list(text: str) -> object:
-    """Convert a text to a list without splitting it at commas: parse it as a TOML array, or make it the only item."""
+    """Convert a text to a list whose items may contain commas: `["a", "b"]` gives two items, but `a,b` only one."""
     looks_like_array = re.match(r"""\s*\[\s*["'\]]""", text)  # `[` and then a quote or `]`
     if looks_like_array:
         with contextlib.suppress(ValueError, RecursionError):

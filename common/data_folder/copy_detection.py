@@ -177,7 +177,8 @@ def check_and_record_home(
     originals = [] if joins else originals_of(folder, others)
     earlier = read(folder)
     took_over_ms = earlier.took_over_ms if earlier else 0
-    # If no original can be seen, the configured archive may still be an unseen original's, so it is a candidate.
+    # Find the inherited archives. If no original was found, there may be one that is not visible here and uses the
+    # configured archive, so that URL is considered too.
     inherited = set() if joins else _inherited_archives(folder, "" if originals else settings.archive.url)
 
     # A takeover makes this folder the original. Its time is recorded only if there was something to take over.
@@ -229,9 +230,10 @@ def check_and_record_home(
 
 
 def _has_original_home_file(folder: Path, home: Home) -> bool:
-    """Check whether a folder's home.json is the very file that `home` was written to, and not a copy of it.
+    """Check whether a folder's home.json is still the file that was originally written, and not a copy of it.
 
-    The file's inode and creation time are compared with those recorded in `home`. In doubt, the result is False.
+    `home.identity` has the inode and creation time of the original file. A move keeps these, and a copy does not. If
+    they are unknown or cannot be read, the result is False.
     """
     with contextlib.suppress(OSError):
         return home.identity is not None and home.identity.matches(identity_of(folder / FILE))
@@ -289,15 +291,19 @@ def _is_source_of(folder: Path, home: Home, other: Path) -> bool:
 
 
 def _was_moved_from_home(folder: Path, home: Home) -> bool:
-    """Check whether a folder has probably been moved away from its recorded path, so that no original lies there."""
+    """Check whether a data folder was probably moved, rather than copied, from the path at which it last ran.
+
+    `home` is the content of its home.json, and `home.path` is that old path.
+    """
     path = Path(home.path)
-    # A move keeps the original home.json. So does a snapshot of a file system, so the old path is checked too.
+    # A move keeps the inode of home.json. So does a snapshot of a file system, so the old path is checked too.
     if _has_original_home_file(folder, home):
         is_old_path_readable = os.access(path, os.R_OK, effective_ids=True)
         # If something is still there, this folder was moved only if what lies there is a copy of it.
         return not is_old_path_readable or _is_source_of(folder, home, path)
-    # This home.json is a copy. If the old path cannot be inspected, assume a move only if the folder has no peers,
-    # because being in doubt protects the archive, but would not protect them. None stands for an unreadable roster.
+    # The files were copied, perhaps by a move to another file system. If the old path cannot be inspected, assume a
+    # move only if the folder lists no other hosts, which a copy could harm. `None` stands for the list of hosts at the
+    # old path, which cannot be read.
     return _is_inaccessible(path) and not _shares_peers(_roster(folder), None)
 
 

@@ -121,16 +121,20 @@ def _decode_special_line(line: bytes) -> str:
 
 
 def _decode_utf_16_line(line: bytes) -> str:
-    """Decode a line of UTF-16 whose leading NULs have been stripped, guessing its byte order."""
-    units = line.removeprefix(codecs.BOM_UTF16_LE).removeprefix(codecs.BOM_UTF16_BE + b"\0")
-    # The line was split at single bytes, so it may lack the NUL that completes its last character.
-    if len(units) % 2:
-        units += b"\0"
-    little_endian = units.decode("utf-16-le", "replace")
-    if not units.endswith(b"\0"):
+    r"""Decode one line of UTF-16 text whose byte order is unknown, and which may have lost a byte at either end.
+
+    The file was split at the single byte LF, and the caller has stripped leading NULs. So "hi" arrives as `h\0i\0` in
+    both byte orders: in big-endian, it has lost its first NUL and gained the NUL of its newline.
+    """
+    data = line.removeprefix(codecs.BOM_UTF16_LE).removeprefix(codecs.BOM_UTF16_BE + b"\0")
+    # Complete a last character that has only one of its two bytes.
+    if len(data) % 2:
+        data += b"\0"
+    little_endian = data.decode("utf-16-le", "replace")
+    if not data.endswith(b"\0"):
         return little_endian
 
-    # Big-endian text has lost its first NUL, and ends with the NUL of its newline. So try it shifted by one byte as
-    # well, and keep the reading with more ASCII characters.
-    big_endian = (b"\0" + units[:-1]).decode("utf-16-be", "replace")
+    # The final NUL may belong to a big-endian newline. So also try the line with that NUL moved to the front, and keep
+    # the reading with more ASCII characters.
+    big_endian = (b"\0" + data[:-1]).decode("utf-16-be", "replace")
     return max(little_endian, big_endian, key=lambda reading: len(reading.encode("ascii", "ignore")))

@@ -54,7 +54,10 @@ _REPORT = lazy_regex(rf"(?:{_HEADER})??(?:{'|'.join(_REPORTS.values())})", re.AS
 
 
 def has_marker(text: str) -> bool:
-    """Check quickly whether a text may contain a crash report. It is never False for one, even inside a longer line."""
+    """Check quickly whether a text may contain a crash report, by looking for phrases such as "panic: ".
+
+    False is certain. True only means that the text is worth the slower test in `is_report`.
+    """
     for marker in MARKERS:  # noqa: SIM110 (a generator takes twice as long)
         if marker in text:
             return True

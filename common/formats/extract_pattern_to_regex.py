@@ -87,9 +87,10 @@ def template_expression(
 
 
 def _value_and_end(following: str, blank: str, *, is_last: bool) -> tuple[str, str]:
-    """Return the expressions for a placeholder's value, and for the literal text `following` it in the template.
+    """Return two regular expressions: one for a placeholder's value, and one for the literal text that ends it.
 
-    `blank` is the expression that stands for a space in that text. `is_last` says that no further placeholder follows.
+    In the template `took <ms>ms`, `following` is "ms", and the result is (".*?", "ms"). `blank` is the expression to
+    use for a space in that text. `is_last` says that this is the template's last placeholder.
     """
     if is_last and not following:  # the rest of the line
         return r"[^\r\n]*", ""

@@ -339,15 +339,21 @@ class EntryJoiner:
         return entries + [LogEntry(text, self.time_ns) for text in texts]
 
     def _waiting_texts(self) -> list[str]:
-        """Join the waiting lines into the text of each entry that they form."""
+        """Divide the buffered lines into log entries, and return the text of each.
+
+        For example, an error with its stack trace, followed by an unrelated crash, gives two texts of several lines
+        each.
+        """
         lines = self._lines
-        # Lines that a format's `start` began are one entry, without trailing blank lines.
+        # If the first line matched a format's `start` pattern, all lines are one entry. Drop its trailing blank lines.
         if lines and self._first_line_type is _FirstLine.START:
             while not lines[-1].strip():
                 lines.pop()
             return ["\n".join(lines)]
         if not self._blocks:  # at most one line is waiting, apart from blank ones
             return lines[:1]
+        # A block is a range of lines that were printed together, such as a stack trace. Each group of blocks is an
+        # entry.
         groups = _grouped(self._blocks, self._level_of, is_dated=self._first_line_type is _FirstLine.DATED)
         return ["\n".join(lines[group[0].start : group[-1].stop]) for group in groups]
 
@@ -367,9 +373,10 @@ class EntryJoiner:
         ]
 
     def _continues_error(self, line: str) -> bool:
-        """Check whether a framework's rule says that a line continues an error among the waiting lines.
+        """Check whether a line is a further part of a buffered error that a framework, such as Rails, logs in pieces.
 
-        That error may start at the first waiting line, or at the last block.
+        The error may begin at the first buffered line, or at the last *block*, which is a run of lines printed
+        together.
         """
         if multiline_errors.continues(self._lines, line, _is_dated_or_record):
             chosen = self._format_of(line) if self._format_of else None
@@ -377,7 +384,6 @@ class EntryJoiner:
             # If the user's format has a `start` pattern, that alone decides where entries begin.
             has_start_pattern = configured and configured.start
             return not has_start_pattern
-        # A block is a run of lines that were printed together. Test the first line of the last one as an error's start.
         if len(self._blocks) > 1:
             return multiline_errors.continues([self._lines[self._blocks[-1].start]], line, _is_dated_or_record)
         return False
@@ -403,42 +409,49 @@ class EntryJoiner:
         return None
 
     def _add_by_chosen_format(self, line: str, size: int, chosen: CompiledFormat | None) -> list[LogEntry] | None:
-        """Try to add a line by the format that the user has chosen for it, and return the entries that it completes.
+        """Add a line by the rules of the line format that the user chose for it, and return the completed log entries.
 
-        A format may have a `start` pattern for the first line of each entry. All further lines of the same sender then
-        continue that entry. Without it, any line that the format can parse (a *fit*) begins an entry. None means that
-        the line was not added, and that the usual rules must decide.
+        If the format has a `start` pattern, a line that matches it begins an entry, and the following lines of the same
+        sender continue that entry. Without one, each line that the format can parse begins an entry.
+
+        `size` is the line's length in bytes. `chosen` is None if no format applies to this line, which may still
+        continue an entry. The result is None if the line was not added, so that the general rules must decide.
         """
         timestamps = self._timestamps or _ANY_ZONE
-        is_started = bool(self._lines) and self._first_line_type is _FirstLine.START
+        is_in_started_entry = bool(self._lines) and self._first_line_type is _FirstLine.START
 
         # `start` may span two lines, and its second line must not begin another entry.
-        only_line_above = self._lines[0] if is_started and len(self._lines) == 1 else ""
+        only_line_above = self._lines[0] if is_in_started_entry and len(self._lines) == 1 else ""
         if chosen and chosen.starts_record(line, only_line_above):
             return self._add_header(line, size, _FirstLine.START, chosen.fit(line, timestamps))
-        if is_started:
+        if is_in_started_entry:
             # A line whose prefix names another sender ends the entry. One without a prefix continues it.
             if _sender(line) not in ({}, _sender(self._lines[0])):
                 return self.flush() + self.add(line)
             self._append(line, size)
             return []
-        fit = chosen.fit(line, timestamps) if chosen and chosen.has_pattern else None
-        # A pattern without a time may be so loose that it fits the lines of a stack trace.
-        if not fit or (not fit.time_ns and self._may_be_in_trace(_matchable_part(line))):
+        parsed = chosen.fit(line, timestamps) if chosen and chosen.has_pattern else None
+        # Leave the line to the general rules if the format cannot parse it. Do so too if it has no time and may be part
+        # of a stack trace, because a loose pattern can match such lines by accident.
+        if not parsed or (not parsed.time_ns and self._may_be_in_trace(_matchable_part(line))):
             return None
-        return self._add_header(line, size, _FirstLine.DATED if shows_time(line) else _FirstLine.LEVELLED, fit)
+        # Note whether the line has a timestamp (DATED), because plain text below it may then continue its entry.
+        return self._add_header(line, size, _FirstLine.DATED if shows_time(line) else _FirstLine.LEVELLED, parsed)
 
     def _add_by_detected_formats(
         self, line: str, size: int, detected: tuple[CompiledFormat, ...]
     ) -> list[LogEntry] | None:
-        """Try to add a line by the formats detected for its source, and return the entries that it completes.
+        """Add a line by the rules of the formats guessed from its source's name, and return the completed log entries.
 
-        A line that matches a format's `start` or its pattern begins an entry, and one that matches its `continuation`
-        extends the current entry. None means that the line was not added, and that the usual rules must decide.
+        A line begins an entry if it matches a format's `start` pattern, or if a format without one can parse it. It
+        extends the current entry if it matches the `continuation` pattern of the format that began that entry.
+
+        `size` is the line's length in bytes. The result is None if the line was not added, so that the general rules
+        must decide.
         """
         if self._fits_confirmed_format(line):
-            # The user has opted in to this line's format, so `drop` rules rely on it. A mere guess must not attach
-            # further lines, which could be dropped with it.
+            # The user has enabled this line's format, and may drop records by its fields. Lines that a guessed format
+            # joined to it would be dropped too, so do not guess.
             return None
         timestamps = self._timestamps or _ANY_ZONE
         matchable = _matchable_part(line)
@@ -459,11 +472,12 @@ class EntryJoiner:
                 continue
             fit = line_format.fit(line, timestamps)
 
-            # A pattern without a time may be so loose that it also parses a line of a stack trace.
+            # A pattern without a time may match by accident. So it is not trusted for what may be a line of a stack
+            # trace, or a server's notice of a failed request.
             if fit and (fit.time_ns or not (self._may_be_in_trace(matchable) or _is_request_notice(matchable))):
                 return self._add_header(line, size, _FirstLine.DATED if shows_time(line) else _FirstLine.LEVELLED, fit)
         if started_by and started_by.continues_record(line) and _sender(line) == _sender(self._lines[0]):
-            # Extend the last block to this line's index, unless undecided lines lie in between.
+            # Count the line as part of the last block (run of related lines). Its index will be `len(self._lines)`.
             self._last_block().keep(len(self._lines))
             self._append(line, size)
             return []
@@ -650,7 +664,13 @@ class EntryJoiner:
         return []
 
     def _split_off_single_lines(self) -> list[LogEntry]:
-        """End the entry above the trailing blocks of one line each, and add those lines again on their own."""
+        """Take a long run of unrelated lines out of the current log entry, and return the entries that this completes.
+
+        Lines without a timestamp normally continue the timestamped line above them. But if very many follow, and none
+        is connected to its neighbours as in a stack trace, they are a log of their own. So the entry ends before them,
+        and they are added again as if they had just arrived.
+        """
+        # Each of these lines is a block by itself. `_single_line_blocks` is their number, at the end of `_blocks`.
         first_single_block = self._blocks[-self._single_line_blocks]
         single_lines = self._pop_lines(first_single_block.start)
         del self._blocks[-self._single_line_blocks :]
@@ -835,9 +855,9 @@ def shows_time(line: str) -> bool:
 
 
 def continues_logged_error(entry: Sequence[str], line: str) -> bool:
-    """Check whether `line` belongs to the error whose lines so far are `entry`.
+    """Check whether `line` continues a multi-line error that syslog has split up. `entry` has its lines so far.
 
-    The caller must know that the same process has passed `line` to syslog just after those lines.
+    Call this only if the same process sent `line` to syslog right after those lines.
     """
     is_part = multiline_errors.continues(entry, line, _is_dated_or_record)
     return is_part or multiline_errors.continues_message(entry, line, _is_dated_or_record)

@@ -277,15 +277,17 @@ def names_host(match: re.Match[str], hosts: Hosts) -> bool:
 
 
 def _looks_like_host(word: str, stamp: str, hosts: Hosts, *, has_priority: bool) -> bool:
-    """Check whether an unknown word after the timestamp `stamp` looks like a host name.
+    """Guess whether the word after a line's timestamp is a host name, as "web-1" is in `Nov 24 08:00:00 web-1 ...`.
 
-    The less the rest of the line looks like syslog, the more the word itself must look like a host. `has_priority` says
-    that the line begins with a syslog priority such as `<13>`. `hosts.is_syslog` says whether a syslog daemon has
-    written the source, and is None if that is unknown.
+    The less the line looks like syslog, the more the word itself must look like a host. `stamp` is the timestamp.
+    `has_priority` says that the line begins with a syslog priority such as `<13>`. `hosts.is_syslog` says whether a
+    syslog daemon wrote these lines, and is None if that is unknown.
     """
     if has_priority:  # RFC 3164 has the host here, but some devices leave it out
         is_ordinary_word = word.istitle() or _NOT_A_HOST.fullmatch(word) or _reads_like_sentence(f"{word} -")
         return bool(_USUAL_HOST.fullmatch(word)) or not is_ordinary_word
+    # Without a priority, the timestamp must be written as syslog daemons do it. A name such as `web-1` is then enough.
+    # Other usual names, such as `ubuntu`, count only if the lines are known to come from syslog.
     if hosts.is_syslog is False or not _DAEMON_TIME.fullmatch(stamp):
         return False
     if _NUMBERED_MACHINE.fullmatch(word):
@@ -375,6 +377,7 @@ def _is_compose_prefix(match: re.Match[str]) -> bool:
     if _REPLICA.fullmatch(container):  # such as api-1
         return True
     line = match.string
+    # `match[0]` is the whole prefix. A colon in it comes from a timestamp, as with `docker compose logs --timestamps`.
     has_time = ":" in match[0]
     # Compose pads the names to one width. So does a table, but that has further bars.
     is_padded = line.startswith("  ", len(container)) and " | " not in line[match.end() :].partition("\n")[0]

@@ -60,23 +60,22 @@ class _SyslogPrefix(NamedTuple):
 
 
 def may_be_continued(text: str) -> bool:
-    """Check whether a text has the marker of any rule. If it has none, `continues` would never extend it.
+    """Check quickly whether a text may begin a multi-line error, by looking for phrases such as Rails' "FATAL -- ".
 
-    This is quick enough to run on each line.
+    If not, the caller need not call `continues` for the lines after it.
     """
     return any(map(text.__contains__, _MARKERS))
 
 
 def continues(entry: Sequence[str], line: str, is_header: IsHeader) -> bool:
-    """Check whether a non-blank line certainly belongs to the error whose lines so far are `entry`.
+    """Check whether a non-blank line continues a framework's multi-line error. `entry` has the error's lines so far.
 
-    It does if a framework's rule accepts it and the same process wrote it. A rule applies only if the first line
-    contains its marker, such as "FATAL -- " for Rails. The line also belongs if syslog has split one message: both
-    lines then have the same sender, and nearly the same time. `is_header` recognises a line that begins a record of its
-    own.
+    A phrase in the first line, its *marker*, selects the framework's rule: "FATAL -- " selects that for Rails. The line
+    continues the error if that rule accepts it and the same process wrote both lines. It also does if syslog has split
+    one message into these lines. `is_header` tells whether a line begins a record of its own.
     """
     first_line = entry[0][:EXAMINED_CHARACTERS]
-    # This marker has no rule of its own. It only allows the test for a split syslog message at the end.
+    # PHP's "Fatal error: " has no rule of its own, but syslog may still have split its message.
     has_marker = _UNCAUGHT_MARKER in first_line
     for marker, rule in _RULES:
         if marker in first_line:
@@ -101,25 +100,25 @@ def _is_same_syslog_burst(previous_line: str, line: str) -> bool:
 
 
 def continues_message(entry: Sequence[str], line: str, is_header: IsHeader) -> bool:
-    """Check whether a line continues the multi-line message of the error in `entry`.
+    """Check whether `line` is more of an error's message that syslog has split up. `entry` has the lines so far.
 
-    The caller has verified that the same process logged it just after the entry. The first line decides whether the
-    message may go on (`is_open`). If so, the line must be indented, or be free text that starts no other record.
+    Call this only if the same process logged `line` right after them. Two things must hold: the first line is an error
+    whose message may have further lines (`is_open`), and `line` is indented or does not look like a new record.
     """
-    first = _program_text(entry[0])
+    first_text = _program_text(entry[0])
     text = _program_text(line)
 
     # Odoo and CodeIgniter allow further lines after a severe level. A PHP error goes on until "on line N".
-    if odoo := _ODOO.match(first):
+    if odoo := _ODOO.match(first_text):
         is_open = odoo["level"] in ("WARNING", "ERROR", "CRITICAL")
-    elif _CODEIGNITER.match(first):
-        is_open = ("CRITICAL " in first or "ERROR " in first) and not _CODEIGNITER.match(text)
-    elif _RAILS.match(first):
+    elif _CODEIGNITER.match(first_text):
+        is_open = ("CRITICAL " in first_text or "ERROR " in first_text) and not _CODEIGNITER.match(text)
+    elif _RAILS.match(first_text):
         is_open = not text.startswith("[")  # These are the tags of another request.
-    elif _DISPLAYED_ERROR.match(first) and _PHP_MESSAGE_END.search(first):
+    elif _DISPLAYED_ERROR.match(first_text) and _PHP_MESSAGE_END.search(first_text):
         return not text.strip()  # Xdebug prints blank lines above its table.
     else:
-        is_open = bool(_PHP_MESSAGE.search(first)) and not _PHP_MESSAGE.search(text) and _is_in_php_message(entry)
+        is_open = bool(_PHP_MESSAGE.search(first_text)) and not _PHP_MESSAGE.search(text) and _is_in_php_message(entry)
     return is_open and (text[:1].isspace() or _is_free_text(text, is_header))
 
 
@@ -184,32 +183,34 @@ def _continues_rails(entry: Sequence[str], line: str, _is_header: IsHeader) -> b
     first = _RAILS.match(_program_text(entry[0]))
     if not first:
         return False
-    logged = _RAILS.match(line)
-    if not logged:  # Only the first line of each call has the logger's prefix, but most have the request's tags.
+    prefixed_line = _RAILS.match(line)
+    if not prefixed_line:  # Only the first line of each call has the logger's prefix, but most have the request's tags.
         tags = first["tags"].strip()
         return line.startswith(tags) if tags else bool(_RAILS_FRAME.match(line) or _RAILS_SOURCE.match(line))
-    if logged.group("pid", "tags") != first.group("pid", "tags"):
+    if prefixed_line.group("pid", "tags") != first.group("pid", "tags"):
         return False
-    # Since Rails 6, one call logs the whole error, so the next call is another record.
+    # Since Rails 6, one call logs the whole error: a blank first line, and further lines without the prefix. After such
+    # an error, a line with the prefix is another record.
     is_one_call = len(entry) > 1 and not first["text"].strip() and not _RAILS.match(_program_text(entry[1]))
-    return not is_one_call and _is_next_rails_call(entry, logged["text"])
+    return not is_one_call and _is_next_rails_call(entry, prefixed_line["text"])
 
 
 def _is_next_rails_call(entry: Sequence[str], text: str) -> bool:
-    """Check whether `text` is the part of an error that Rails 5 would log right after the lines in `entry`.
+    """Check whether `text` is the part of an error that Rails 5 would log next, after the lines in `entry`.
 
-    The order is: a blank line, the exception, any template source, another blank line, and the frames.
+    Rails 5 logs these parts in order: a blank line, the exception, any source lines of a template, another blank line,
+    and the stack frames. `text` is a line without the logger's prefix.
     """
-    above = _rails_text(entry[-1])
+    previous_text = _rails_text(entry[-1])
 
     # The exception, such as `NoMethodError (...):`, comes right after the first blank line.
     if _RAILS_EXCEPTION.match(text):
-        return not above.strip() and len(entry) == 1
-    is_below_exception = entry[-1].rstrip().endswith("):") or bool(_RAILS_SOURCE.match(above))
-    # A blank line belongs below the exception or its source, but below the frames it starts the next error. An empty
-    # list of frames is logged as no text at all, below the second blank line.
+        return not previous_text.strip() and len(entry) == 1
+    is_below_exception = entry[-1].rstrip().endswith("):") or bool(_RAILS_SOURCE.match(previous_text))
+    # A blank line is expected below the exception or its source. Below the frames, it would start the next error. But
+    # if there are no frames, Rails logs an empty text in their place, right after the second blank line.
     if not text.strip():
-        is_empty_list_of_frames = not text and not above.strip()
+        is_empty_list_of_frames = not text and not previous_text.strip()
         return is_below_exception or is_empty_list_of_frames
     if is_below_exception and _RAILS_SOURCE.match(text):
         return True
@@ -217,7 +218,7 @@ def _is_next_rails_call(entry: Sequence[str], text: str) -> bool:
 
 
 def _rails_text(line: str) -> str:
-    """A line without the logger's prefix and the tags."""
+    """Return the message of a Rails log line, without the prefix `F, [time #pid] FATAL -- :` and the request's tags."""
     line = _program_text(line)
     if logged := _RAILS.match(line):
         return logged["text"]
@@ -238,12 +239,15 @@ def _program_text(line: str) -> str:
 
 
 def _writer(line: str) -> str:
-    """Return the part of a line's prefix that identifies the process or container which wrote it, or ""."""
+    """Return the part of a line's prefix that names the process or container which wrote it, or "" if it has none.
+
+    Examples are Apache's `[pid 7]` and Docker Compose's `web-1 | `.
+    """
     if prefix := _syslog_prefix(line):
         return prefix.sender
 
-    # Search only before "PHP ", or in a line that certainly has a prefix, so that the message itself is not taken for
-    # one.
+    # A message may contain something that looks like a prefix. So search only the text before "PHP ", or a line that
+    # certainly has a prefix.
     start, php_marker, _ = without_colours(line[:EXAMINED_CHARACTERS]).partition("PHP ")
     writer = _WRITER.search(start) if php_marker or is_unmistakable(start) else None
     return writer[0] if writer else ""

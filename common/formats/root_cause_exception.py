@@ -84,11 +84,11 @@ class RootCause(NamedTuple):
 
     @property
     def default_kind(self) -> str:
-        """The kind that follows from the exception, as in `KeyError at cart.py:total: vat`; "" without a type.
+        """The text by which occurrences of one bug are grouped, as in `KeyError at cart.py:total: vat`.
 
-        It has the type, the frame and a detail. The detail is the first of these that exists: the identifiers in the
-        message, a missing key that may be a user's value (only without a frame), or the gist of the message, such as
-        "not found".
+        It has the exception's type, its frame and one detail from its message, or is "" if there is no type. The detail
+        is the first of these that exists: the names from the code, such as `vat`; a missing key that may be user data,
+        but only if there is no frame; or a stock phrase such as "not found".
         """
         if not self.type:
             return ""
@@ -163,7 +163,11 @@ def root_cause(text: str, fields: Mapping[str, object], *, as_earlier: bool = Fa
 
 
 def _cause_of_event(text: str, fields: Mapping[str, object]) -> RootCause | None:
-    """Find the root cause of a Sentry event. One without an exception is read like a line with only that text."""
+    """Return the original exception of an event from a Sentry SDK, whose stack trace is in its `fields`.
+
+    If the trace names no exception, one is looked for in the event's `text`. The result is None if that has none
+    either.
+    """
     fingerprint = sentry_events.custom_fingerprint(fields)
     trace = without_colours(str(fields.get(sentry_fields.STACKTRACE, "")))
     root = sentry_events.raised_in(trace, str(fields.get(sentry_fields.PLATFORM, "")))
@@ -173,9 +177,9 @@ def _cause_of_event(text: str, fields: Mapping[str, object]) -> RootCause | None
 
     application_frame = str(fields.get(sentry_fields.FRAME, ""))  # It is missing if no frame is the application's.
     parts = root.type, root.message, root.line or root.type, application_frame or innermost_among([root])
-    name, message, line, frame = (as_unicode(part.strip()[:CAUSE_CHARACTERS]) for part in parts)
+    type_name, message, line, frame = (as_unicode(part.strip()[:CAUSE_CHARACTERS]) for part in parts)
     cause = RootCause(
-        name, message, line, frame, printed=line, trace=trace, language=root.language, is_minified=root.is_minified
+        type_name, message, line, frame, printed=line, trace=trace, language=root.language, is_minified=root.is_minified
     )
     return cause._replace(in_library=bool(frame) and not application_frame, fingerprint=fingerprint)
 

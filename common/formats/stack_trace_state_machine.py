@@ -340,10 +340,11 @@ class Block:
         return bool(_SQL_CLAUSE.match(line) and SQL.search(self.first_line))
 
     def _cannot_be_message(self, line: str) -> bool:
-        """Check whether a line cannot be part of an exception's message, because it starts another error or record.
+        """Check whether an unrecognised line inside a stack trace is certainly not more of the exception's message.
 
-        Other unknown lines are *held* in case frames follow them. Some states expect source code there, or only lines
-        with certain prefixes.
+        If it might be, the caller holds it back until a later frame shows that the trace goes on. Normally, a line is
+        ruled out if it starts another trace, looks like a log record or names an error. Some positions in a trace
+        differ: they expect source code, or only lines with certain prefixes.
         """
         if self.state.holds_source:  # source code may have any words
             return self._grammar.starts_trace(line)

@@ -86,7 +86,11 @@ def zone_in(written: str, default: times.Zone) -> times.Zone:
 
 
 def _may_name_zone(name: str, zone: times.Zone) -> bool:
-    """Check whether an ambiguous name, such as CST, can mean `zone`. If that cannot be told, the answer is True."""
+    """Check whether an ambiguous name in a log, such as CST, can mean `zone`, the time zone that the user gave.
+
+    CST can mean America/Chicago, but not Europe/Berlin. If the two cannot be compared, the answer is True: the zone has
+    no abbreviation, or the name is spelled out and the zone is not UTC.
+    """
     if zone == "local":
         winter_name, summer_name = time.tzname
     else:
@@ -97,6 +101,6 @@ def _may_name_zone(name: str, zone: times.Zone) -> bool:
     if abbreviation in (winter_name.upper(), summer_name.upper(), all_year_name.upper()):
         return True
 
-    zone_is_nameless = not winter_name.isalpha()  # an offset; the database also calls the time of Bangkok +07
+    zone_is_nameless = not winter_name.isalpha()  # It is only an offset, such as "+07" for Bangkok.
     is_spelled_out = " " in name  # such as Pacific Standard Time
     return zone_is_nameless or (is_spelled_out and winter_name != "UTC")

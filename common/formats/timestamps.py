@@ -366,7 +366,7 @@ def time_in(
 
 
 def _name_of_clock(members: Mapping[str, Any]) -> str | None:
-    """Return the name of the member that holds a time of day without a date, or None."""
+    """Return the key of the JSON member or CSV cell that holds only a time of day, such as "08:15:00", or None."""
     for name in CLOCK_NAMES:
         value = members.get(name)
         if isinstance(value, str) and _CLOCK_MEMBER.match(value):
@@ -394,6 +394,7 @@ def _time_in_object(value: Mapping[str, Any]) -> object:
 
     Examples are `{"$date": ...}` and `{"seconds": ..., "nanos": ...}`. The result is a text or a number.
     """
+    # An object with any key that these layouts do not have is something else.
     if not any(value.keys() <= names for names in _TIME_OBJECTS):
         return None
     match value:
@@ -401,6 +402,7 @@ def _time_in_object(value: Mapping[str, Any]) -> object:
             return written
         case {"date": str(written), "timezone": str()}:
             return written + _zone_among(value)
+    # The other layouts have seconds since 1970 and nanoseconds, under various names. They give nanoseconds.
     for seconds_name, nanoseconds_name in _SECONDS.items():
         seconds = value.get(seconds_name)
         nanoseconds = value.get(nanoseconds_name, 0)

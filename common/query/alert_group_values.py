@@ -6,10 +6,11 @@ from common.query import group_by_dimensions, masking_for_patterns
 
 
 def normalised(by: Iterable[str], values: Iterable[str | None]) -> tuple[str | None, ...]:
-    """Convert the values of an alert group to one form, so that those from a table and from single messages are equal.
+    """Bring the values that identify an alert's group into one form, so that equal groups compare equal.
 
-    `by` names the dimension of each value. A pattern gets its readable spelling, and each value is truncated to its
-    dimension's limit. None and "" stay as they are.
+    The values may come from a table or from single messages, which spell and truncate them differently. `by` has the
+    name of each value, such as `@service`. A text pattern is converted to the form that users see, and each value is
+    truncated to the limit for its name. None and "" stay as they are.
     """
     converted: list[str | None] = []
     for name, value in zip(by, values, strict=False):

@@ -34,8 +34,9 @@ def from_regexes(condition: Condition) -> Condition:
 
 
 def _is_regex_for(term: Condition, member: Member) -> bool:
-    """Check whether `term` is a Regex with the same subject and expression as an array or network term."""
+    """Check whether `term` is the regular expression that old alert rules use for `member`, such as `tags=red`."""
     match term:
+        # Dotted names in a pattern are compared, not assigned: both must equal those of `member`.
         case Regex(member.subject, member.expression):
             return True
     return False

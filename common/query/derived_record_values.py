@@ -83,7 +83,11 @@ def _plain(*fields: str, rejects: str = PLACEHOLDER) -> tuple[ValueSource, ...]:
 
 
 def _pod_label(label: str) -> tuple[str, ...]:
-    """The fields in which Fluent Bit, Fluentd, Beats, Vector, OpenTelemetry and Loki's agents put a pod's label."""
+    """Return the field names under which log shippers store a Kubernetes pod's label, such as `kubernetes.labels.env`.
+
+    They cover Fluent Bit, Fluentd, Beats, Vector and OpenTelemetry. The last one is the bare name that Loki's agents
+    use.
+    """
     names = (
         f"kubernetes.labels.{label}",
         f"kubernetes.labels.{label.replace('.', '_')}",
@@ -211,13 +215,14 @@ def sources_among(spelling: str, names: Iterable[str]) -> tuple[ValueSource, ...
 
 @functools.lru_cache(maxsize=1_024)
 def _sources_among(spelling: str, names: tuple[str, ...]) -> tuple[ValueSource, ...]:
-    """Return the fields from which a value such as `@record(release)` may come, in a record with these field names.
+    """Return the fields that may supply a value such as `@record(release)` to a record with these field `names`.
 
-    `spelling` names that value. Each source's `unless` lists other fields that would overrule it, and is reduced to
-    those that are present. The result is cached, because most records have the same fields as others.
+    `spelling` names that value, and the best source comes first. The result is cached, because most records have the
+    same field names as others.
     """
     if spelling == STATUS:
         return _status_sources(names)
+    # A source's `unless` lists other fields that overrule it. Absent ones never can, so they are dropped from it here.
     present = set(names)
     return tuple(
         source._replace(unless=tuple(other for other in source.unless if other.field in present))

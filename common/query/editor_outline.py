@@ -236,7 +236,11 @@ def _searchable(selection: list[Part]) -> list[Part]:
 
 
 def _prefix_for(parts: Sequence[Part], *, has_topics: bool) -> str:
-    """Return PIPELINE_PREFIX if these parts need it in order to be read as a pipeline in a search, or else ""."""
+    """Return "> " if a search for these query parts needs that prefix to keep its meaning, or else "".
+
+    Without the prefix, the API reads the `|` in `x | rename a as b` as an ordinary word, and not as the start of a
+    stage.
+    """
     text = joined(parts)
     # The prefix is unnecessary only if the text is valid both ways, and means the same.
     with contextlib.suppress(QueryError):
@@ -254,14 +258,15 @@ def _as_words(parts: Sequence[Part]) -> str:
 
 
 def _filter_place(prefix: str, selection: Sequence[Part], rest: Sequence[Part] = ()) -> FilterPlace:
-    """Split a query around the place at which an editor should insert a further filter term.
+    """Split a query into (before, filter, after), so that an editor can add a term to the filter in the middle.
 
-    That place is at the end of `selection`, the parts that work on messages. It is their last filter, or else a new `|
-    where`. `rest` has the parts that follow.
+    `selection` has the leading parts of the query, which select messages and add fields. `rest` has the parts after
+    them. For `error | stats count()`, the result is ("", "error", " | stats count()"). If `selection` does not end with
+    a filter, an empty `| where` is added for the term. `prefix` is "" or "> ", and starts the query.
     """
     after = "".join(f" | {part.written}" for part in rest)
     *earlier, last = selection
-    if not earlier:
+    if not earlier:  # The first part of a query is always a filter, and has no `where`.
         return FilterPlace(prefix, last.text, after)
     if last.is_filter:
         return FilterPlace(f"{prefix}{joined(earlier)} | where ".lstrip(), last.text, after)
@@ -293,8 +298,9 @@ def _outline_table(
         names = (_quoted(name) if isinstance(subject, str) else name for name, subject in last_stage.columns)
         query = f"{query} | fields {', '.join(names)}"
 
-    # A column's `source` is the field of the search's messages that its values come from. Fields that the search's own
-    # stages add count as sources too. The later stages then carry the sources along.
+    # Work out each column's `source`: the field of the searched messages that its values come from. A field that the
+    # search itself adds is its own source. `advance` then applies each later stage to the columns, and keeps track of
+    # their sources.
     schema = schema_after(_stages_of(selection))
     for name in made_fields(schema):
         schema.columns[name] = schema.columns[name]._replace(source=name)
@@ -348,9 +354,10 @@ def _outline_series(pipeline: SplitQuery, *, has_topics: bool) -> OutlinedSeries
 
 
 def _parts_for_series(pipeline: SplitQuery, stats_index: int) -> list[Part] | None:
-    """Return the parts of a table query that a chart needs: all up to `stats`, then those that compute columns.
+    """Rewrite the parts of a table query for a chart over time, by dropping the stages that sort or remove rows.
 
-    The result is None if leaving out a stage that drops rows would change the values of a later column.
+    For example, `| stats count() as n by host | sort n` loses its `sort`. `stats_index` is the position of `stats`. The
+    result is None if dropping a filter would change the values of a later column.
     """
     parts = pipeline.parts[: stats_index + 1]
     has_omitted_filter = False

@@ -71,12 +71,13 @@ def part_of(dimension: str, text: str, fields: Mapping[str, FieldValue]) -> str 
 def features_of(
     text: str, fields: Mapping[str, FieldValue], *, per_frame: bool, as_earlier: bool = False
 ) -> ErrorFeatures:
-    """Work out how the error in a message identifies its kind, by which an alert rule recognises new errors.
+    """Extract what tells one error from another in a message, so that an alert rule can recognise new errors.
 
-    The result has a *signature*, which must be equal for two errors of one kind, and the line of the root cause. The
-    signature is the exception's type with the identifiers in its message, such as a missing column. With the rule's
-    option `per_frame`, an exception is identified by where it was raised, and the message's text does not count.
-    `as_earlier` reproduces the result of release 0.7.0.
+    The main result is a *signature*: the exception's type and the identifiers in its message, such as the name of a
+    missing attribute. Errors with different signatures are never grouped together.
+
+    With `per_frame`, the signature also has the place where the exception was raised, and the log line's own text is
+    ignored. `as_earlier` reproduces the result of release 0.7.0.
     """
     cause = root_cause_exception.root_cause(text, fields, as_earlier=as_earlier)
     if fingerprint := sentry_events.custom_fingerprint(fields):
@@ -100,11 +101,11 @@ def fingerprint_features(fingerprint: str, default_kind: str) -> ErrorFeatures:
 def untyped_features(
     text: str, fields: Mapping[str, FieldValue], cause: root_cause_exception.RootCause | None, *, per_frame: bool
 ) -> ErrorFeatures:
-    """Like `features_of`, for a message whose error has no exception type, as in the log of a database.
+    """Like `features_of`, for an error without an exception type, such as a database's "no such column: price".
 
-    The signature, which must be equal for errors of one kind, has the identifiers that the first line of the text or of
-    an error field names, such as `price` in "no such column: price". A missing key is flagged as doubtful, because it
-    may be a user's value.
+    Its signature has the identifiers in the first line of the text and of its error field, here `price`. A missing
+    dictionary key is flagged as doubtful, because it may be user data. With `per_frame`, the signature begins with the
+    stack frame of `cause`, if there is one.
     """
     texts = filter(root_cause_exception.has_clue, (text, masking_for_patterns.error_of(fields)))
     line = " ".join(part[: masking_for_patterns.READ_CHARACTERS].partition("\n")[0] for part in texts)

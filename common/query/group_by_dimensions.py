@@ -42,7 +42,7 @@ ESCAPES = (("\x1e", "\x1e0"), (END, "\x1e1"))
 
 
 def shape_field(dimension: str) -> str:
-    """The NAME in `@shape(NAME)`, which groups by the shapes of that field; "" for any other dimension."""
+    """Return the field inside a dimension `@shape(FIELD)`: "path" for `@shape(path)`. Any other dimension gives ""."""
     match = re.fullmatch(r"(?s)@shape\((.+)\)", dimension)
     return match[1] if match else ""
 

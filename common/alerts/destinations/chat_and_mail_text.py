@@ -138,10 +138,11 @@ class NoticeLayout(Layout):
         )
 
     def _group(self, content: NotificationContent) -> list[str]:
-        """Return the `name=value` texts that name a group in a summary, except for values that its title shows.
+        """Return the `name=value` texts that label one alert in a list of several, such as ["host=web-1"].
 
-        The environment and the release (_DEPLOYMENT) get plain names: `@record(environment)=staging` becomes
-        `environment=staging`. They are left out if the group has no value for them, as in many logs.
+        They show the values by which the rule groups, except those that the alert's title already has. The environment
+        and the release (_DEPLOYMENT) get short names, so `@record(environment)=staging` becomes `environment=staging`.
+        These two are left out if they are empty, as they are in many logs.
         """
         in_title = _dimensions_in_title(content)
         texts = []
@@ -280,31 +281,36 @@ def _title(content: NotificationContent) -> str:
 
 
 def _title_values_from_lines(content: NotificationContent, template: str) -> dict[str, title_templates.Cell]:
-    """Return the values of the placeholders that only the example lines have, such as `{@record(release)}`.
+    """Fill in those placeholders of a title whose values come from the alert's example lines.
 
-    If the lines differ in a value, all their values are listed. None means that no line has it.
+    If `template` has `{@record(release)}`, and the lines are from two releases, the result is
+    `{"@record(release)": "1.4.0, 1.5.0"}`. The value is None if no line has one.
     """
     if not content.lines:
         return {}
     line_fields = [fields_of(line.fields) for line in content.lines[:LINES]]
     values: dict[str, title_templates.Cell] = {}
     for name in title_templates.placeholders(template).intersection(title_templates.names_from_lines(content.rule)):
-        distinct = dict.fromkeys(derived_record_values.value_of(name, fields) for fields in line_fields)
-        values[name] = ", ".join(value for value in distinct if value) or None
+        distinct_values = dict.fromkeys(derived_record_values.value_of(name, fields) for fields in line_fields)
+        values[name] = ", ".join(value for value in distinct_values if value) or None
     return values
 
 
 def _built_in_title_values(content: NotificationContent) -> dict[str, title_templates.Cell]:
-    """Return the values of a title's built-in placeholders, such as {count} and {duration}, without the empty ones."""
+    """Return the values for the built-in placeholders of a title, such as {"count": 12, "duration": "5 min"}.
+
+    Only the placeholders that this kind of rule supports are included. Those whose value is 0 or "" are left out.
+    """
     notification = content.notification
     rule = content.rule
     is_firing = notification.occasion.is_firing
 
-    # {duration} is the rule's window. Without one, it is the silence that the rule waits for, or how long the alert has
-    # lasted if that is longer.
+    # {duration} is normally the rule's time window. A rule without a window uses the longer of two times: the silence
+    # after which it fires, and how long the alert has lasted.
     duration_ms = rule.window_ms or max(rule.absent_ms, notification.lasted_ms)
     if is_firing and rule.kind is not RuleKind.COMPUTED:
-        duration_ms = max(duration_ms, notification.to_ms - notification.from_ms)  # a longer silence, or more windows
+        # The notification may cover more time than that, such as several windows in a row.
+        duration_ms = max(duration_ms, notification.to_ms - notification.from_ms)
     built_in: dict[str, title_templates.Cell] = {
         "count": notification.count if is_firing else 0,
         "error": _error(content),
@@ -321,21 +327,23 @@ def _built_in_title_values(content: NotificationContent) -> dict[str, title_temp
 
 
 def _entry_title(content: NotificationContent) -> str:
-    """Return the title of a firing notification in a summary, or "".
+    """Return the rule's title for one entry in a list of several alerts, or "" if that alert is not firing.
 
-    It is filled in without the example lines. The sender works out how many entries fit into a request before it reads
-    those lines, so they must not make an entry longer.
+    The title is filled in without the example lines. The sender decides how many entries fit into one message before it
+    reads those lines, so they must not make an entry longer.
     """
     return _title(content._replace(lines=())) if content.notification.occasion.is_firing else ""
 
 
 def _dimensions_in_title(content: NotificationContent) -> set[str]:
-    """Return the names of the group's dimensions whose values the title shows, so that they need not be repeated.
+    """Return the names of the grouping fields whose values an alert's title already shows, so nobody repeats them.
 
-    A dimension counts if the title's template has a placeholder for it, and its value survives the title's truncation.
+    For the group `{"@service": "shop", "@host": "web-1"}` and the title `{@service} is down`, that is `{"@service"}`. A
+    value does not count if truncating the title has cut it off.
     """
     title = plain(_entry_title(content), FACT_BYTES)
     placeholders = title_templates.placeholders(title_templates.template_of(content.rule))
+    # {in_environment} becomes a text such as " in production", so it shows the environment too.
     if title_templates.IN_ENVIRONMENT in placeholders:
         placeholders = {*placeholders, ENVIRONMENT}
     return {name for name, value in content.group.items() if name in placeholders and value and value in title}
@@ -344,8 +352,8 @@ def _dimensions_in_title(content: NotificationContent) -> set[str]:
 def _in_environment(content: NotificationContent) -> str:
     """Return a text such as " in production" for a heading, or "" if the environment is unknown.
 
-    The environment comes from the alert's group. Otherwise it comes from the example lines, but only if they represent
-    the whole notification: it reports a new kind of message, or all its matches are among the examples.
+    If the alert is not grouped by environment, the example lines may tell it. They are trusted in two cases: the alert
+    reports a new kind of message, or it reports single matches (`is_event`) and every match is among the examples.
     """
     environment = content.group.get(ENVIRONMENT)
     notification = content.notification
@@ -392,7 +400,7 @@ def _unit_error(unit: str, content: NotificationContent) -> str:
 def _new_request_kind(content: NotificationContent) -> str:
     """Return the failing HTTP request that a notification reports as new, such as `GET /cart 500`, or else ""."""
     kind = new_message_kinds_text.text_of(content.notification, RECORD_KIND)
-    # `exact` converts the text of a kind to its key, which `request_of` parses if it is that of a request.
+    # `request_of` expects the internal form of a kind, which `exact` builds. It gives None for other messages.
     request = classify_record.request_of(classify_record.exact(kind))
     return request.kind if request else ""
 
@@ -461,14 +469,15 @@ def _facts(content: NotificationContent) -> list[tuple[str, str]]:
 
 
 def _failed_unit_facts(content: NotificationContent) -> list[tuple[str, str]]:
-    """Return the (caption, text) pairs about a failed systemd unit.
+    """Return the (caption, text) pairs that an alert shows about a failed systemd unit, such as its restart counter.
 
-    The rule reports such a failure as a new kind of message, but `_new_kind_facts` would mislead here: the unit may
-    have failed before, and the number of its lines is not the number of its failures.
+    Unlike `_new_kind_facts`, this does not say "seen 3 times, and it is new". The unit may have failed before, and one
+    failure may log several lines.
     """
     crash = _crash(content)
     facts = list(crash.facts) if crash else []
-    # The rule does not report this unit again for a while. Say so, or readers would assume that it still runs.
+    # The rule reports this unit again only after `new_ms` without a failure. Say so, or readers would take the lack of
+    # further alerts for a recovery.
     if quiet_ms := content.rule.new_ms:
         facts.append(("Further failures", f"not reported until it has had none for {_duration(quiet_ms)}"))
     return facts
@@ -564,7 +573,7 @@ def _values_in_examples(content: NotificationContent, spelling: str) -> str:
 def _deployment_beyond_group(content: NotificationContent) -> str:
     """Describe the environment and the release of the example lines, as in "staging, release 1.5.0".
 
-    Either is left out if the alert is grouped by it, because the group's values are shown anyway.
+    If the alert is grouped by one of the two, that one is left out, because the alert shows its group's values anyway.
     """
     # _DEPLOYMENT has the names of these two dimensions, in this order.
     environment, release = ("" if name in content.group else _values_in_examples(content, name) for name in _DEPLOYMENT)
@@ -573,27 +582,28 @@ def _deployment_beyond_group(content: NotificationContent) -> str:
 
 
 def _useful_fields(message: Message, line: str, content: NotificationContent) -> str:
-    """Format the fields that add something to an example line, as `name=value` pairs.
+    """Return the fields worth showing after an example line in an alert, as `name=value` pairs.
 
-    It omits bookkeeping fields, those that loggers add to every record unless the rule's query names them, and those
-    that only repeat the start of the line, its service, its host, its environment or its release.
+    `line` is the text of `message` as the alert shows it. A field such as `order_id=17` is kept. Left out are routine
+    fields, such as a logger's `pid`, and those whose value the reader can already see in the line or above it.
     """
     notification = content.notification
+    # `failed_unit` names a failed systemd unit or container. If systemd logs no lines about it, it is a container.
     is_container = unit_failure_text.failed_unit(notification) and not unit_failure_text.has_unit_lines(notification)
     if is_container:
         return ""  # The heading has already put the fields of a failed container into words.
 
-    # Only the start of the line is sure to survive truncation. `named_above` has the fields from which the message's
-    # environment and release were taken, which are shown above the lines.
-    visible = line[: LINE_BYTES // 2]
+    # Collect what the reader sees anyway: the start of the line (its end may be truncated), the service and the host,
+    # and `fields_above`, which supplied the environment and the release that are shown above the lines.
+    start_of_line = line[: LINE_BYTES // 2]
     service_and_host = (_sources(content, "@service"), _sources(content, "@host"))
     line_fields = fields_of(message.fields)
-    named_above = {name for spelling in _DEPLOYMENT for name in derived_record_values.source_of(spelling, line_fields)}
+    fields_above = {name for spelling in _DEPLOYMENT for name in derived_record_values.source_of(spelling, line_fields)}
     fields = []
     for name, text in rendering.main_fields(message, content):
-        is_in_line = len(text) >= DISTINCT_CHARACTERS and text.removesuffix("…") in visible
+        is_in_line = len(text) >= DISTINCT_CHARACTERS and text.removesuffix("…") in start_of_line
         is_routine = is_bookkeeping(name, text) or (_LOGGER_FIELDS.fullmatch(name) and name not in content.rule.query)
-        is_shown_above = text in service_and_host or name in named_above
+        is_shown_above = text in service_and_host or name in fields_above
         if not (is_routine or is_in_line or is_shown_above):
             fields.append((name, text))
     return format_pairs(fields)

@@ -27,10 +27,10 @@ _ERROR_LINES = Matcher(encoded_search(parse(ERRORS)))
 
 
 def error_link(page_url: str, contents: Contents, limit: int = LINK_CHARACTERS) -> str:
-    """Return the URL of the page of a notification's error, or "" unless it is about exactly one.
+    """Return the link to the web page of the error that an alert is about, or "" if it is not about exactly one.
 
-    If the URL would have more than `limit` characters, it names only the occurrence, from which the page derives the
-    rest.
+    `contents` has the notifications that are sent together. If the full link has more than `limit` characters, a short
+    one is tried. That names only one message of the error, from which the page looks up the rest.
     """
     if len(contents) > 1:
         return ""
@@ -38,9 +38,9 @@ def error_link(page_url: str, contents: Contents, limit: int = LINK_CHARACTERS) 
     if not parameters:
         return ""
 
-    # The parameter `at` is the id of the occurrence.
-    short = {name: value for name, value in parameters.items() if name in ("at", "topic")}
-    for candidate in (parameters, short):
+    # The parameter `at` is that message's id.
+    short_parameters = {name: value for name, value in parameters.items() if name in ("at", "topic")}
+    for candidate in (parameters, short_parameters):
         link = f"{page_url}?{urlencode({'view': 'error', **candidate}, quote_via=quote)}"
         identifies_error = "kind" in candidate or "at" in candidate
         if len(link) <= limit and identifies_error:
@@ -61,13 +61,14 @@ def listed_error_links(page_url: str, contents: Contents) -> dict[str, str]:
 
 
 def _parameters(content: NotificationContent) -> dict[str, str]:
-    """Return the URL parameters of the error's page, or {} if the notification is not about an error.
+    """Return the URL parameters that open the page of a notification's error, or {} if it is not about one error.
 
-    The page is identified by the error's `kind` and `service`, and opens at the message whose id is `at`. These come
-    from the first example line that is an error. If the lines cannot be read, a notification of a new kind still has
-    its kind.
+    An example is `{"kind": "KeyError at cart.py:pay", "service": "shop", "at": MESSAGE_ID, "topic": "default"}`. They
+    come from the first example line that is an error. If there are no example lines, but the notification reports a new
+    kind of message, they come from the notification itself.
     """
     notification = content.notification
+    # A recovery, an alert about missing lines (ABSENT) and a digest (CHANGES) are about no particular error.
     if not notification.occasion.is_firing or notification.shown_kind in (RuleKind.ABSENT, RuleKind.CHANGES):
         return {}
     if notification.new_kinds > 1:  # It only counts several kinds, and names none.

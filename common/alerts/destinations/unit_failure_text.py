@@ -103,9 +103,10 @@ def _describe_container(failure: Message) -> UnitCrash:
 
 
 def _describe_aftermath(lines: Sequence[Message], cause: str, *, was_stopped: bool) -> UnitCrash:
-    """Summarise what happened after a failure, such as a restart or a crash loop. The first line is the failure.
+    """Describe a unit's failure and what followed, as in "failed (exit status 1); it is running again".
 
-    `cause` says why the unit failed, and `was_stopped` that it had been asked to stop shortly before.
+    `lines` are systemd's lines about the unit, starting with the failure. `cause` is a text such as "exit status 1".
+    `was_stopped` says that the unit had been asked to stop shortly before it failed.
     """
     # Replay the lines, counting the failures and tracking the unit's latest state. A line's action is systemd's verb,
     # such as "Started", and a line with a result, such as `exit-code`, reports a failure.
@@ -143,8 +144,8 @@ def _describe_aftermath(lines: Sequence[Message], cause: str, *, was_stopped: bo
         summary = f"failed ({cause}); one run or start did not complete, no retry seen within {AFTER_S} s"
     else:
         summary = f"failed ({cause}); {state}"
-    counters = [match[1] for line in lines if (match := _COUNTER.search(line.msg))]
-    return UnitCrash(summary, [("Restart counter", counters[-1])] if counters else [])
+    restart_counters = [match[1] for line in lines if (match := _COUNTER.search(line.msg))]
+    return UnitCrash(summary, [("Restart counter", restart_counters[-1])] if restart_counters else [])
 
 
 def _cause(earlier: Sequence[Message], result: str) -> str:
@@ -167,7 +168,10 @@ def _cause(earlier: Sequence[Message], result: str) -> str:
 
 
 def _failed_exit(line: Message) -> str:
-    """Describe a line such as "Main process exited, code=killed, status=9/KILL"; "" if it reports no failed exit."""
+    """Return how a process failed according to a line of systemd, or "" if the line reports no failed exit.
+
+    "Main process exited, code=killed, status=9/KILL" gives "killed by signal KILL".
+    """
     match = _EXIT.search(line.msg)
     if not match:
         return ""

@@ -73,15 +73,16 @@ def search_link(page_url: str, content: NotificationContent, *, like_example: bo
 
 
 def _new_kind_values(content: NotificationContent) -> dict[str, str]:
-    """Return the {dimension: value} that selects a notification's new kind of message, or {} if it names none.
+    """Return the filter that finds the new kind of message which a notification reports, or {} if it reports none.
 
-    That is its `@record(kind)` if the notification has it, else its exception, and else its pattern.
+    An example is `{"@record(kind)": "GET /cart 500"}`. If the notification lacks that value, the filter uses its
+    exception, or else its text pattern.
     """
     notification = content.notification
     if not notification.new_kinds:
         return {}
     template = new_message_kinds_text.text_of(notification, TEMPLATE)
-    if not template:
+    if not template:  # The notification only counts new kinds, or its texts were erased.
         return {}
     if record_kind := new_message_kinds_text.text_of(notification, RECORD_KIND):
         return {group_by_dimensions.RECORD_KIND: record_kind}
@@ -271,7 +272,8 @@ def _term(dimension: str, value: str | None) -> str:
 
 
 def _name_in_query(dimension: str) -> str:
-    """Return the name by which a query filters on a dimension. A stored field may need quotes."""
+    """Return how a query spells a name by which a rule groups: `@level` becomes `level`, and `user id` gets quotes."""
+    # FROM_FIELDS are built-in names such as `@service`. They count as fields, but are written without quotes.
     if group_by_dimensions.is_field(dimension) and dimension not in sources.FROM_FIELDS:
         return _field_name(dimension)
     return "level" if dimension == group_by_dimensions.LEVEL else dimension

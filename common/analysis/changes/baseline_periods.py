@@ -137,7 +137,10 @@ def timeline_of(since_ms: int, until_ms: int, *, oldest_ms: int, now_ms: int, zo
 
 
 def _step_ms_for(length_ms: int) -> int:
-    """Return the shortest step that divides a range into at most MAX_STEPS, or whole days for a very long range."""
+    """Choose the length of the time buckets (steps) for a range: one minute for a range of an hour, for example.
+
+    It is the shortest of _STEPS_MS that fits into the range at most MAX_STEPS times. A very long range gets whole days.
+    """
     for step_ms in _STEPS_MS:
         if length_ms // step_ms <= MAX_STEPS:
             return step_ms

@@ -117,22 +117,22 @@ def find_duration_sources(
 
 
 def _first_lines(reader: LogReader, series: LineSeries, period: SteppedPeriod) -> RequestGenerator[Sequence[Message]]:
-    """Read the first SAMPLE_LINES lines that a series has in a period."""
-    # Keep the read short, by ending it with the step (time bucket) in which the running total reaches SAMPLE_LINES.
-    # `active` has the steps with lines. The last one is not summed, so it is chosen if no earlier one is enough.
-    active = series.within(period)
-    running_totals = list(itertools.accumulate(active.lines[:-1]))
-    last_step = bisect.bisect_left(running_totals, SAMPLE_LINES)
-    start_ms = active.firsts_ms[0]
-    end_ms = active.lasts_ms[last_step] + 1
+    """Read a sample of one service's lines: its first SAMPLE_LINES in a period. `series` has its counts over time."""
+    # Read only as many time buckets as it takes. With 60, 70 and 50 lines in three buckets, a sample of 100 ends in the
+    # second. The final bucket is left out of the sums, so that the search ends there if the lines are too few.
+    buckets = series.within(period)
+    running_totals = list(itertools.accumulate(buckets.lines[:-1]))
+    last_bucket = bisect.bisect_left(running_totals, SAMPLE_LINES)
+    start_ms = buckets.firsts_ms[0]
+    end_ms = buckets.lasts_ms[last_bucket] + 1
     return (yield from reader.messages(start_ms, end_ms, query_of(series), SAMPLE_LINES))
 
 
 def _within_query_limits(services: dict[DurationSource, list[LineSeries]]) -> dict[DurationSource, list[LineSeries]]:
-    """Keep the first sources of durations, as many as one query can name.
+    """Drop entries from the end of `services` until one query can name all the remaining duration fields.
 
-    `services` maps each source to the services that log it, each given as the series of all its lines. A query is
-    limited in the number of sources, and in the total length of their field names.
+    Each key is a place where lines have a duration, such as the field `response_time_ms`. Its value lists the services
+    that use it. The limits are MAX_SOURCES keys, and MAX_NAME_CHARACTERS for all their names together.
     """
     kept = {}
     name_characters = 0

@@ -29,10 +29,10 @@ class IgnoredKinds:
         self._places_by_kind = defaultdict[tuple[str | None, str], set[_Place]](set)
 
     def read_topics(self, reader: LogReader, timeline: Timeline) -> RequestGenerator[None]:
-        """Query in which places the services with an "ignored" mark log, and remember them for `marks_of`.
+        """Find out in which topics and environments each service with an ignored error logs. `marks_of` needs this.
 
-        A *place* is a topic and service, perhaps with an environment. A mark covers one place, and a kind of message is
-        hidden only if it is ignored in all of its places.
+        People ignore an error in one *place*: a topic and service, perhaps with an environment. A report hides the
+        error only if it is ignored in every place where it occurs, so those places must be known.
         """
         if not self._services:
             return
@@ -51,10 +51,14 @@ class IgnoredKinds:
             yield from self._read_places_of_kinds(reader, timeline, by)
 
     def _read_places_of_kinds(self, reader: LogReader, timeline: Timeline, by: str) -> RequestGenerator[None]:
-        """Remember in which places each kind occurs in the report's range. `by` lists the columns of a place."""
+        """Find out in which topics and environments each kind of message occurs, and store that in `_places_by_kind`.
+
+        `by` lists the columns that identify such a place, as in "@topic, @service". It may end with the environment.
+        """
         table = f"| stats count() by {by}, {RECORD_KIND} | limit {MAX_GROUPS}"
         rows = list((yield from reader.rows(replace(timeline.range, step_ms=0), "", table)))
-        # A truncated table may lack a place. Remember nothing then, so that `marks_of` assumes all of the service's.
+        # A truncated table may lack a place, so store nothing. `marks_of` then assumes that a kind occurs wherever its
+        # service logs.
         if len(rows) >= MAX_GROUPS:
             return
         for topic, service, *optional_environment, key, _count in reader.paced(rows):

@@ -104,15 +104,15 @@ class LogReader:
         return messages[0] if messages else None
 
     def message_before(self, message_id: str, query: str) -> RequestGenerator[Message | None]:
-        """The newest match of `query` before a message."""
+        """Return the last message before the id `message_id` that matches `query`, or None if there is none."""
         request = Read(after="", before=message_id, limit=1, newest_first=True, search=self._narrowed(query))
         messages = yield from _read(request)
         return messages[0] if messages else None
 
     def totals(self, start_ms: int, end_ms: int, query: str, table: str) -> RequestGenerator[list[list[Any]]]:
-        """Run the pipeline `table`, which begins with `stats`, on the matches of `query` between two times.
+        """Compute a table, such as `| stats count() by @service`, from the matches of `query` in a time range.
 
-        Unlike `rows`, this does not divide the time into steps, and it returns a list, so the table should be small.
+        Unlike `rows`, this does not divide the range into time buckets, and it returns a list, so keep the table small.
         """
         after, before = _id_bounds(start_ms, end_ms)
         plan = _plan_of(table, step_ms=0)

@@ -93,10 +93,13 @@ def _is_active_near(spans: Sequence[tuple[int, int]], time_ms: int, tolerance_ms
 
 
 def _matching_runs(runs: dict[int, list[int]], time_ms: int, tolerance_ms: int, *, runs_per_day: int) -> dict[int, int]:
-    """Return {days ago: start of the run} for the earlier days that had a run at about `time_ms`.
+    """Find the earlier days on which a job ran at about the time of day of `time_ms`.
 
-    `runs` has the starts of each day's runs, shifted to today. A day is skipped if its number of runs differs from
-    `runs_per_day` by over a quarter, because a job, unlike a visitor, comes equally often each day.
+    `runs` maps a number of days ago to the start times of that day's runs, moved forward to today's date. The result
+    maps it to the one start that matches: for 03:00 it may be {1: 03:01, 7: 02:59}, with the times in milliseconds.
+
+    A real job runs equally often each day. So a day is skipped if its number of runs differs from `runs_per_day` by
+    more than a quarter.
     """
     matching = {}
     for days_ago, starts_ms in runs.items():

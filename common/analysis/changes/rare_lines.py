@@ -64,11 +64,13 @@ def rare_lines(kinds: Iterable[LineSeries], findings: Sequence[Deviation], timel
 
 
 def _strength(series: LineSeries, finding: Deviation, *, lead_ms: int, closeness: float, earlier: float) -> float:
-    """Score how likely a rare line is to have triggered the finding that began `lead_ms` after it.
+    """Score how likely it is that a rare line, such as a deployment, caused a finding. Higher means more likely.
 
-    `earlier` is how often such a line has occurred before. `closeness` is the lead as a share of the whole history. The
-    smaller either is, the higher the score. UNSEEN_STEPS keeps the score finite for a line that was never seen.
+    `series` is the line's kind. `lead_ms` is the time from the line to the finding, and `closeness` is that time as a
+    fraction of the whole history. `earlier` is how often the line occurred before. So a line that was never seen and
+    came seconds before the finding scores highest.
     """
+    # Adding UNSEEN_STEPS avoids log(0) for a line that was never seen.
     strength = -math.log(earlier + UNSEEN_STEPS) - CLOSENESS_WEIGHT * math.log(closeness)
     came_after_finding = lead_ms < -SKEW_MS
     if came_after_finding:

@@ -87,11 +87,10 @@ class _Sighting(NamedTuple):
 
 
 def find_releases(reader: LogReader, since_ms: int, until_ms: int) -> RequestGenerator[NewReleases]:
-    """Find the releases whose first line is in a range.
+    """Find the new releases of services, which are those that logged their very first line in a time range.
 
-    If the reader has a search, only the releases of the services and environments with a match are returned. The
-    releases themselves are found without that search. Otherwise a search for errors would date each release by its
-    first error.
+    If the user has searched for something, only services and environments with a match are returned. But the releases
+    are looked for in all lines. Otherwise a search for errors would date each release by its first error.
     """
     whole_log = reader.without_search()
     try:
@@ -121,11 +120,11 @@ class _Candidate(NamedTuple):
 
 
 def _new_releases(reader: LogReader, since_ms: int, until_ms: int) -> RequestGenerator[NewReleases]:
-    """Find the releases, of all services, whose very first line lies in the range and that replace another release.
+    """Find the releases that logged their very first line in a time range, and that replaced another release.
 
-    A *deployment* is a service in one environment. One table query gives the *sightings*: when each release of each
-    deployment first logged, in the range or the hour before it. Those first sighted in the range are candidates, and
-    are then verified against the whole log.
+    One query first finds the *sightings*: when each release first logged in the range or the hour before it, for each
+    *deployment* (a service in one environment). A release first sighted inside the range may still be an old one that
+    was silent, so it is then checked against the whole log.
     """
     rows = yield from reader.totals(max(since_ms - BEFORE_MS, 0), until_ms, f"{RELEASE} = *", _SIGHTINGS)
     sightings = defaultdict[Deployment, list[_Sighting]](list)
@@ -137,16 +136,16 @@ def _new_releases(reader: LogReader, since_ms: int, until_ms: int) -> RequestGen
 
     releases = []
     for deployment, (first_ms, name, lines), predecessor in candidates[:MAX_EXAMINED]:
-        # A candidate is new if its very first line is in the range, and an earlier line of its deployment has a
-        # release.
+        # Skip the release if the log has an even older line of it.
         first_lines = yield from reader.messages(0, first_ms + 1, f"{deployment.query} {_term(RELEASE, name)}", 1)
         if not first_lines or ids.time_ms(first_lines[0].id) < first_ms:
             continue
+        # Find the release that it replaced. The very first release of a deployment replaced none, and is not reported.
         previous: str | None = predecessor
         has_only_old_and_new = len(sightings[deployment]) == 2  # noqa: PLR2004
         if not (has_only_old_and_new and previous):
-            # The table does not show which release ran last: the service was silent, or it may have been rolled back.
-            # So read the preceding line.
+            # The sightings do not show which release ran just before this one: the service was silent, or may have been
+            # rolled back. So read the preceding line that names a release.
             earlier = yield from reader.message_before(first_lines[0].id, f"{deployment.query} {RELEASE} = *")
             previous = value_of(RELEASE, fields_of(earlier.fields)) if earlier else None
         if previous:
@@ -157,7 +156,10 @@ def _new_releases(reader: LogReader, since_ms: int, until_ms: int) -> RequestGen
 
 
 def _candidates(sightings: dict[Deployment, list[_Sighting]], since_ms: int) -> list[_Candidate]:
-    """Return the releases that were first sighted at or after `since_ms`, in the order in which to verify them."""
+    """Return the releases that may be new, because their first known line is at or after `since_ms`.
+
+    `sightings` has the releases seen for each service and environment, each with the time of its first known line.
+    """
     candidates = []
     for deployment, unordered in sightings.items():
         chronological = sorted(unordered)
@@ -166,6 +168,7 @@ def _candidates(sightings: dict[Deployment, list[_Sighting]], since_ms: int) -> 
         # The predecessor is the release that was sighted just before. The first one has none.
         predecessor = ""
         for sighting in chronological:
+            # A name over NAME_CHARACTERS may have been truncated, and no query would then find its lines.
             names = (deployment.service, deployment.environment, sighting.name)
             is_searchable = all(len(name or "") <= NAME_CHARACTERS for name in names)
             if sighting.first_ms >= since_ms and is_searchable:
@@ -179,9 +182,10 @@ def _candidates(sightings: dict[Deployment, list[_Sighting]], since_ms: int) -> 
 
 
 def _is_flood(seen: Sequence[_Sighting]) -> bool:
-    """Check whether a deployment has too many values for them to be releases. `seen` must be in chronological order.
+    """Check whether a service's "release" field changes too often to hold real releases, as a client's version would.
 
-    That is so with more than MAX_IN_RANGE values in all, or more than MAX_IN_HOUR new ones within an hour.
+    `seen` has the field's distinct values, the oldest first. Too often means more than MAX_IN_RANGE values in all, or
+    more than MAX_IN_HOUR new ones within an hour.
     """
     if len(seen) > MAX_IN_RANGE:
         return True

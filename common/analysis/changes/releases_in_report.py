@@ -65,9 +65,11 @@ def _release_to_blame(
     name: str | None,
     environment: str | None,
 ) -> NewRelease | None:
-    """Given a finding about an error, return the latest release of its service with which it began, if any.
+    """Return the release that probably introduced an error, or None if the error did not begin with one.
 
-    `name` and `environment` are the release and the environment in the error's example line, or None if it has none.
+    That is the latest release of the same service after which the error began within SOON_MS. A new error whose line
+    names the release may also begin later. `name` and `environment` are the release and the environment in the error's
+    example line. None means that the line has no such value, and fits any release.
     """
     uncertainty_ms = period.step_ms if finding.type == "rose" else 0  # The start of a rise is only an estimate.
     # `releases` is in chronological order, so this tries the latest first.
@@ -95,22 +97,23 @@ def with_releases(
     its first error. Releases without errors go to the end, but only the latest one of each deployment, which is a
     service in one environment.
     """
-    first_rows: dict[str, int] = {}  # by the id of a release's first line
+    first_error_rows: dict[str, int] = {}  # by the id of a release's first line
     for row, release in blamed:
-        first_rows.setdefault(release.first_line.id, row)
-    with_errors = [release for release in releases if release.first_line.id in first_rows]
-    with_errors.sort(key=lambda release: first_rows[release.first_line.id])
+        first_error_rows.setdefault(release.first_line.id, row)
+    with_errors = [release for release in releases if release.first_line.id in first_error_rows]
+    with_errors.sort(key=lambda release: first_error_rows[release.first_line.id])
 
     # `releases` is in chronological order, so later ones overwrite earlier ones here.
     latest = {release.deployment: release for release in releases}.values()
-    harmless = [release for release in latest if release not in with_errors]
-    harmless.sort(key=lambda release: release.began_ms, reverse=True)
+    without_errors = [release for release in latest if release not in with_errors]
+    without_errors.sort(key=lambda release: release.began_ms, reverse=True)
 
-    # Each entry is (position, is a release, row), so sorting puts a release right after the row at its position.
+    # Each entry is (position, is a release, row). False sorts before True, so a release lands right after the error at
+    # its position. A release without errors gets the position after the last row.
     placed = [(index, False, row) for index, row in enumerate(rows)]
-    for release in [*with_errors, *harmless][:MAX_RELEASE_ROWS]:
+    for release in [*with_errors, *without_errors][:MAX_RELEASE_ROWS]:
         error_count = sum(error.release is release for error in blamed)
-        position = first_rows.get(release.first_line.id, len(rows))
+        position = first_error_rows.get(release.first_line.id, len(rows))
         placed.append((position, True, _row_of(release, error_count, until_ms)))
     placed.sort(key=lambda entry: entry[:2])
     listed = [row for _index, _is_release, row in placed[:MAX_ROWS]]

@@ -152,14 +152,15 @@ def _title(finding: Deviation, example: Message | None, *, is_ranked: bool) -> s
 
 
 def _text_title(finding: Deviation, key: str, example: Message, *, is_ranked: bool) -> str:
-    """Return the title of a finding about ordinary text lines, from their kind's `key` and an example line.
+    """Return the title for a finding about ordinary text lines, such as "disk <*> is full".
 
-    The key is the text that all lines of the kind share, with the variable parts masked. `is_ranked` says that the
-    title is for a ranked report, which reduces it to a headline.
+    `key` is the pattern that all these lines share, and `example` is one of them. A line that occurred only once, or is
+    rare, is shown with its real values. With `is_ranked`, the title is shortened to a headline.
     """
     text, _wrapper_fields = unwrapped(example.msg)
 
-    # A ranked title omits PostgreSQL's DETAIL and STATEMENT, so its key must too.
+    # A ranked title leaves out the DETAIL and STATEMENT lines of a PostgreSQL error. If the text had any, replace the
+    # pattern by one for the error alone.
     error_alone = postgresql_error_details.without_details(text) if is_ranked else text
     if error_alone != text:
         text = error_alone
@@ -210,9 +211,9 @@ def _summary(finding: Deviation) -> str:
 
 
 def _rate_unit(lines: float, length_ms: int) -> str:
-    """Return the first unit of time, such as "a minute", in which `lines` per `length_ms` is about 1 or more.
+    """Choose the unit in which to state a rate: 120 lines in an hour are 2 "a minute", and not 0.03 "a second".
 
-    "About" means at least 0.95, which is rounded to 1. If the lines are too rare for every unit, it is "a day".
+    It is the shortest unit with at least 0.95 lines, which are shown as 1. If there is none, it is "a day".
     """
     for name, unit_ms in _RATE_UNITS.items():
         if lines * unit_ms >= 0.95 * length_ms:

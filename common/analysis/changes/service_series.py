@@ -89,6 +89,7 @@ def _failure_totals(
     `requests` has the series of each kind of HTTP request.
     """
     error_steps = [steps for by_level in by_key.values() for level, steps in by_level if level is Severity.ERROR]
+    # The key None means that the series is not limited to one kind of message.
     all_errors = LineSeries(
         service, sum_steps(error_steps), None, Severity.ERROR, condition=_LEVEL_TERMS[Severity.ERROR]
     )
@@ -96,6 +97,7 @@ def _failure_totals(
     totals = [all_errors]
     for status in sorted({request.status for request in requests if request.status.startswith("5")}):
         steps = sum_steps(series.steps for request, series in requests.items() if request.status == status)
+        # This key stands for all requests with the status, whatever their method and path.
         key = classify_record.exact(Request(ANY, ANY_PATH, status).kind)
         totals.append(LineSeries(service, steps, key, Severity.ERROR))
     return totals

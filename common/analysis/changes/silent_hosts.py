@@ -45,7 +45,11 @@ def falls_of_hosts(reader: LogReader, timeline: Timeline) -> RequestGenerator[li
 def _missing_lines_by_service(
     falls: list[Deviation], hosts: list[LineSeries], timeline: Timeline
 ) -> Counter[str | None]:
-    """Sum the lines that each service has lost in `falls`, minus those that its new hosts have added."""
+    """Count the lines that each service has lost on hosts that went quiet, less those that new hosts have taken over.
+
+    `falls` are the drops on single hosts, and `hosts` has the counts of each service on each host. A result of 0 or
+    less means that the traffic has only moved, as when a pod is replaced.
+    """
     missing_lines = Counter[str | None]()
     for fall in falls:
         missing_lines[fall.series.service] += int(fall.usual) - fall.lines

@@ -232,9 +232,13 @@ def _stats_of_all_sources(
 
 
 def _stats_of_steps(steps: list[_StepDurations]) -> _DurationStats:
-    """Combine the durations of several steps (time buckets) into their median, slowest mean and longest duration."""
-    # A step has its number of lines, and their mean and longest (`worst`) duration. For the slowest mean, the longest
-    # duration is taken out of each step, because one outlier does not make a slow step.
+    """Summarise the durations in several steps (time buckets) as three numbers.
+
+    `median` is the median of the steps' means, `high` is the mean of the slowest step, and `worst` is the longest
+    single duration. `high` is None if no step has MIN_LINES lines.
+    """
+    # Each step is [number of lines, time of the first line, mean duration, longest duration]. One outlier should not
+    # make a step slow, so `high` uses means without the longest duration: 1, 1 and 10 seconds give 1, not 4.
     trimmed_means = [(mean * lines - worst) / (lines - 1) for lines, _, mean, worst in steps if lines >= MIN_LINES]
     _, _, means, worsts = zip(*steps, strict=True)
     return _DurationStats(median=median_low(means), high=max(trimmed_means, default=None), worst=max(worsts))

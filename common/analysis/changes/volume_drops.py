@@ -222,9 +222,10 @@ def _refine_bounds(fall: Deviation, period: SteppedPeriod, counts: Sequence[int]
 
 
 def _narrow_to_silence(fall: Deviation, period: SteppedPeriod, *, silent_ms: int) -> None:
-    """Turn a fall into a `stopped` finding that lies between the last line before `silent_ms` and the next line.
+    """Change a finding in place from "fewer lines" to "stopped", and set its bounds to those of the silence.
 
-    The fall is changed in place. `silent_ms` is any time within the silence.
+    `silent_ms` is any time within the silence. The silence runs from the last line before that time to the next line
+    after it, but not beyond `period`.
     """
     usual_rate = fall.usual / (fall.end_ms - fall.start_ms)  # lines per millisecond
     last_line_ms = fall.series.last_ms_before(silent_ms)
@@ -237,13 +238,19 @@ def _narrow_to_silence(fall: Deviation, period: SteppedPeriod, *, silent_ms: int
     fall.end_ms = next(later_lines_ms, period.end_ms)
     fall.usual = usual_rate * (fall.end_ms - fall.start_ms)
 
-    # It began when the next line was due. `1 / usual_rate` is the usual pause, and three of those can be chance.
+    # The problem began when the next line was due, one usual pause (`1 / usual_rate`) after the last line. It may have
+    # been later, because a gap of three such pauses can still be chance.
     fall.began_ms = max(period.start_ms, last_line_ms + int(1 / usual_rate))
     fall.uncertainty_ms = max(int(3 / usual_rate), min(period.step_ms, 10 * SECOND_MS))
 
 
 def _interpolate_start(fall: Deviation, period: SteppedPeriod, counts: Sequence[int], *, first_step: int) -> None:
-    """Set the time at which a fall began, from the counts of its first step (time bucket) and the step before it."""
+    """Estimate when exactly a drop in lines began, and store that in `fall.began_ms` and `fall.uncertainty_ms`.
+
+    `counts` has the lines in each time bucket of `period`, and `first_step` is the first bucket of the drop. Suppose
+    that the rate fell from 100 lines a minute to 10, and that this one-minute bucket and the one before have 155 lines
+    together. Then the usual rate lasted for 1.5 of these 2 minutes.
+    """
     length_ms = fall.end_ms - fall.start_ms
     usual_rate = fall.usual / length_ms
     low_rate = fall.lines / length_ms

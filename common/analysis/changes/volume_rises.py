@@ -72,10 +72,11 @@ def find_rises(service: ServiceSeries, timeline: Timeline, paced: Paced) -> Iter
 def _unexplained_failure_totals(
     service: ServiceSeries, rises: Sequence[Deviation], timeline: Timeline
 ) -> Iterator[Deviation]:
-    """Yield the rises in a service's totals of failures, which may be spread over so many kinds that none stands out.
+    """Yield the rises in a service's "all errors", or in one 5xx status, that no single kind of message explains.
 
-    A total counts all errors, or all requests with one 5xx status. Its rise is yielded if the `rises` of single kinds
-    explain less than half of it. The rise of a status is also yielded if more than FEW_PATHS of its paths have risen.
+    For example, 50 different errors may each be too rare to report, while their sum stands out. `rises` are the
+    findings about single kinds. A total is yielded if they cover less than half of its lines. The total of a status is
+    also yielded if more than FEW_PATHS of its URL paths have risen.
     """
     for series in service.failures:
         total_rise = rise_of(series, timeline)
@@ -138,14 +139,16 @@ def rise_of(series: LineSeries, timeline: Timeline) -> Deviation | None:
 def _most_significant_peak(
     series: LineSeries, timeline: Timeline, counts: Sequence[int], earlier_parts: Sequence[Sequence[int]]
 ) -> tuple[float, float]:
-    """Return (log-likelihood ratio, lines per step) of the peak that stands out most, or zeros if none does.
+    """Find the burst of lines that stands out most from a series' history. Return (significance, lines per step).
 
-    `counts` has the lines of each step in the range. A peak is the highest sum of 1, 2, 4 or more consecutive steps,
-    and their number is its *width*. It must stand out against the usual peaks of that width. `earlier_parts` has the
-    counts of the preceding period, divided into parts.
+    `counts` has the lines in each step (time bucket) of the range. A burst may be short or long, so windows of 1, 2, 4
+    and more steps are tried. The fullest window of each width is its *peak*, and is compared with the usual peaks of
+    that width. `earlier_parts` has the counts of the preceding period, divided into parts.
+
+    The significance is a log-likelihood ratio. The result is (0, 0) if no peak stands out.
     """
-    # A sparse series often has no lines in most parts of the preceding period, so its usual peak would be 0. Its
-    # average rate, without bursts and with one line added for a short history, serves as a minimum.
+    # A sparse series would often have a usual peak of 0, against which anything stands out. So its average rate serves
+    # as a minimum. Bursts are capped for that average, and one line is added to keep it above 0.
     scattered_lines = sum(min(lines, SCATTERED_LINES) for lines in series.within(timeline.before).lines) + 1
     earlier_steps = sum(map(len, earlier_parts))
     all_lines = sum(counts)

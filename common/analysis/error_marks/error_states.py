@@ -43,20 +43,20 @@ class Occurrences(NamedTuple):
 
 
 def occurrences_plan(step_ms: int = 0, *, with_record_values: bool = True) -> Plan:
-    """Build the table query that counts lines by topic, service and kind, with their first and last times.
+    """Build the query that counts lines by topic, service and kind of error, with their first and last times.
 
-    `with_record_values` also groups them by environment and release, which nodes of 0.8.0 refuse. With `step_ms`, they
-    are also grouped by level and time bucket, and have their newest id, so that any part of a kind can be listed with
-    its own trend and example.
+    With `with_record_values`, it also groups by environment and release. Nodes of release 0.8.0 refuse that. A
+    `step_ms` above 0 also groups by level and by time buckets of that length, and adds each group's newest message id.
+    The caller can then show a trend and an example for each group.
     """
-    names = {"topic": TOPIC, "service": "@service", "key": RECORD_KEY}
+    group_by = {"topic": TOPIC, "service": "@service", "key": RECORD_KEY}
     if with_record_values:
-        names |= {"environment": ENVIRONMENT, "release": RELEASE}
+        group_by |= {"environment": ENVIRONMENT, "release": RELEASE}
     columns = [Aggregate("n", "count"), Aggregate("first", "min", Value(TIME)), Aggregate("last", "max", Value(TIME))]
     if step_ms:
-        names |= {"severity": LEVEL, TIME: TIME}
+        group_by |= {"severity": LEVEL, TIME: TIME}
         columns.append(Aggregate("newest", "last", Value(ID)))
-    stats = Stats(tuple(columns), tuple(Dimension(name, Value(source)) for name, source in names.items()))
+    stats = Stats(tuple(columns), tuple(Dimension(name, Value(source)) for name, source in group_by.items()))
 
     # `math first as first` converts a time to a number of milliseconds.
     as_numbers = (Math(name, Value(name)) for name in ("first", "last"))

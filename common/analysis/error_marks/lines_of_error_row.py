@@ -16,10 +16,11 @@ from common.query.reducers.message_templates import Paced
 def markable_rows(
     rows: Iterable[merging_similar_kinds.Row], paced: Paced = iter
 ) -> Iterator[merging_similar_kinds.Row]:
-    """Split the rows of a list of errors so that a mark (ignore or resolve) on a row covers all of its kinds.
+    """Split the rows of the error list where needed, so that ignoring or resolving a row affects all of its lines.
 
-    A row is a template with the keys of the kinds that were merged into it. A mark on `job <*>` does not cover `job
-    failed`, because an alarming word makes a different kind. Each such key gets a row of its own.
+    A row is a template, such as `job <*>`, and the kinds of messages (*keys*) that were merged into it. But ignoring
+    `job <*>` does not ignore `job failed`, because "failed" is an alarming word. So `job failed` is moved to a row of
+    its own.
     """
     for template, members in rows:
         kind = classify_record.spelled(template)
@@ -45,17 +46,19 @@ class FittingKeys:
         self._by_template: dict[tuple[str, Wildcards], dict[str, list[str]]] = {}
 
     def of(self, template: str) -> list[str]:
-        """Return the keys that the filter `@record(kind) = TEMPLATE` finds.
+        """Return the known kinds of messages (*keys*) that fit a template: "user ann left" fits "user <*> left".
 
-        For "user <*> left", one is "user ann left". They include all keys that a mark on the template covers.
+        These are the kinds that the filter `@record(kind) = TEMPLATE` finds. Ignoring or resolving the template affects
+        no others.
         """
         kind = classify_record.spelled(template)
         wildcards = wildcards_of(kind)
         if not wildcards:
             return [template]
 
-        # Only keys of the template's family can fit. Mask them all at these wildcard positions, group them by the
-        # result, and keep that for further templates with the same positions.
+        # A key fits if replacing its words at the wildcards' positions by `<*>` gives the template. Only keys of the
+        # same family (the same punctuation, or the same HTTP status) can. The result is cached for all templates that
+        # have their wildcards at these positions.
         family = merging_similar_kinds.family_of(template)
         if (family, wildcards) not in self._by_template:
             groups = self._by_template[family, wildcards] = defaultdict(list)
@@ -64,11 +67,12 @@ class FittingKeys:
         return self._by_template[family, wildcards].get(kind, [])
 
     def exceptions(self, members: Collection[str], others: Iterable[str], template_of: Mapping[str, str]) -> list[str]:
-        """Return a short list of templates and keys that excludes the kinds `others` from a row's query or mark.
+        """Return what a row of the error list must exclude, so that its template selects only the row's own lines.
 
-        The row has the keys `members`. `others` fit its template too, but belong to other rows, whose templates are in
-        `template_of`. Naming such a template is shorter than naming its keys, but is possible only if it would exclude
-        none of the members.
+        `members` are the row's own kinds of messages. `others` also fit its template, but belong to other rows, and
+        `template_of` gives their templates. For example, the row `GET /<*> 500` may have to exclude
+        `GET /cart/<*> 500`. One such template is shorter than all its kinds, so it is used unless it would also exclude
+        one of `members`.
         """
         member_keys = set(members)
         keys_by_template = defaultdict[str, list[str]](list)

@@ -98,10 +98,10 @@ class StoredMark(Struct, frozen=True, kw_only=True, omit_defaults=True, cache_ha
         return 0 < self.until_ms <= now_ms
 
     def is_ended_by(self, time_ms: int, release: str | None) -> bool:
-        """Check whether a line of the marked kind, with this time and release, brings a resolved kind back."""
+        """Check whether a new occurrence of the error, at this time and in this release, reopens a resolved error."""
         if self.state != "resolved" or time_ms <= self.at_ms:
             return False
-        # If it was resolved in the next release, the releases that already had the error do not bring it back.
+        # For "resolved in the next release", `releases` has those that already had the error. They do not reopen it.
         is_known_release = self.releases and release and release_hash_of(release) in self.releases
         return not is_known_release
 
@@ -135,12 +135,12 @@ def environment_key(environment: str | None) -> str:
 
 
 def marks_in_force(entries: Iterable[MarkEntry], topics: Topics, now_ms: int) -> list[StoredMark]:
-    """Return the marks that are neither removed nor expired, given the entries of all MARK_STORES.
+    """Return the current marks, which are people's decisions to ignore or resolve an error, from the stored entries.
 
-    Only the marks in `topics` are returned. None stands for all topics.
+    Removed and expired marks are left out, and so are those outside `topics`. If `topics` is None, all topics count.
     """
-    # An entry has no mark if that was removed. If both stores have a mark of the same name, sorting by version lets the
-    # later one overwrite the earlier one in the dictionary.
+    # `entry.mark` is None for a removed mark. The same mark may be in both MARK_STORES. Then the later version
+    # overwrites the earlier one in the dictionary.
     oldest_first = sorted(entries, key=lambda entry: entry.version)
     marks = {entry.name: entry.mark for entry in oldest_first if entry.mark and not entry.mark.has_expired(now_ms)}
     return [mark for mark in marks.values() if topics is None or stored_name(mark.scope.topic) in topics]

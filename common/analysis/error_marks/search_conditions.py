@@ -17,11 +17,12 @@ from common.query.syntax.quoting import quoted
 
 
 def value_term(name: str, value: str | None) -> str:
-    """The term for the lines in which a dimension has a value, or for those that lack it if the value is None.
+    """Build the query term that selects one value, such as `@service="shop"`. For None, it is `-@service=*`.
 
-    Counts and marks keep only the start of a long value, so a value of that length selects all that begin with it.
+    Counts and marks truncate values to VALUE_CHARACTERS. So a value of that length may be incomplete, and is searched
+    for as a prefix.
     """
-    equals = " = " if name in RECORD_VALUES else "="  # Without spaces, a test of a derived value would be a word.
+    equals = " = " if name in RECORD_VALUES else "="  # `@record(...)=x` without spaces would be a text search.
     if value is None:
         return f"-{name}{equals}*"
     may_be_truncated = len(value) >= VALUE_CHARACTERS
@@ -37,7 +38,10 @@ def in_services(services: Iterable[str | None]) -> Condition:
 
 
 def of_error(kind: str, service: str | None) -> Condition:
-    """Select the lines of a service whose kind fits `kind`. They include all lines that a mark on it can cover."""
+    """Build the condition for one error's lines: those of `service` whose kind fits `kind`, as in "user <*> left".
+
+    It selects at least the lines that are affected if somebody ignores or resolves that error.
+    """
     of_kind = staged_of(encoded_search(parse(f"{RECORD_KIND} = {quoted(kind)}"))).condition
     return And((in_services([service]), of_kind))
 

@@ -96,7 +96,11 @@ def in_array(text: str, in_trace: Callable[[str], Raised | None] = from_text.in_
 
 
 def _from_structlog(chain: list[dict[str, object]]) -> Raised:
-    """Read the objects that structlog writes for a chain of exceptions, of which the last is the root cause."""
+    """Return the root cause of a chain of exceptions that structlog has logged as JSON objects.
+
+    Each object is like `{"exc_type": "KeyError", "exc_value": "'vat'", "frames": [...]}`, and the last one is the root
+    cause. The result has the frames of the whole chain, starting with those of the root cause.
+    """
     frames: list[Frame] = []
     for exception in reversed(chain):
         frames += _frames(exception.get("frames"))

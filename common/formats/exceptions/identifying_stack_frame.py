@@ -80,6 +80,7 @@ def _stable_name(frame: Frame, language_name: str) -> str:
 
     Hashes and folders are removed. A very common file name keeps its folder, as in `shop/views.py:pay`.
     """
+    # `_language_of` uses the file extension if the name is unknown, and gives None if that does not help either.
     language = _language_of(frame, language_name)
     path = frame.path.replace("\\", "/")
     function = frame.function

@@ -33,10 +33,11 @@ def is_event(fields: Mapping[str, object]) -> bool:
 
 
 def raised_in(trace: str, platform: str) -> Raised:
-    """Return the root cause in the printed trace of an event.
+    """Return the original exception in the stack trace of a Sentry event. `platform` is the SDK's, such as "python".
 
-    A trace in its runtime's own layout is read exactly as if the program had logged it, so both get the same kind. Any
-    other trace has its root cause in the first line.
+    For some languages, the trace is laid out as their runtime would print it. It is then parsed like a logged trace, so
+    that the same bug is grouped together whichever way it arrives. Any other trace names the exception in its first
+    line, as in "TypeError: no fee".
     """
     language = LANGUAGE_OF_PLATFORM.get(platform, "")
     is_native = language in _PRINTED_NATIVELY or (language == "go" and trace.startswith(f"{PANIC}: "))
@@ -59,10 +60,11 @@ def custom_fingerprint(fields: Mapping[str, object]) -> str:
 
 
 def kind_with(fingerprint: str, default_kind: str) -> str:
-    """Return the kind of an event with a custom fingerprint.
+    """Return the text by which Sentry events are grouped (their *kind*) if the program has set a fingerprint.
 
-    The fingerprint "bank, timeout" gives `[bank, timeout]`, and "{{ default }}, eu" gives `KeyError at a.py:f [eu]`.
-    The brackets keep it apart from the kinds of all other records, such as requests and failed units.
+    The fingerprint "bank, timeout" gives `[bank, timeout]`. The part "{{ default }}" stands for `default_kind`, the
+    kind without a fingerprint, so "{{ default }}, eu" may give `KeyError at a.py:f [eu]`. The brackets keep the result
+    apart from the kinds of other records.
     """
     parts = fingerprint.split(", ")
     bracketed = f"[{', '.join(part for part in parts if part != DEFAULT)}]"[:KIND_CHARACTERS]

@@ -355,19 +355,20 @@ class CompiledFormat:
 
     def _translate_template(self, template: str) -> tuple[str, tuple[str, ...]]:
         """Translate a template such as `<time> <level> <msg>` to an RE2 expression and the names of its groups."""
-        time = self._layout.expression if self._layout else _ANY_TIME
+        time_expression = self._layout.expression if self._layout else _ANY_TIME
 
-        # `values` has the placeholders that match a specific expression. With a separate `<date>`, `<time>` is only the
-        # time of day, so the expression for a whole timestamp would not fit.
+        # Most placeholders match any text, but `<time>` must match a whole timestamp. That is not so if the template
+        # has a separate `<date>`, because `<time>` is then only the time of day.
         is_time_divided = "<date>" in template and self._time_name != "date"
-        values = {} if is_time_divided else {self._time_name: time}
+        special_expressions = {} if is_time_divided else {self._time_name: time_expression}
         # No expression can tell where a message ends and a final JSON object begins. So `<msg>` captures both, and
         # `_FieldPattern` splits them afterwards.
         if _ends_with_message_and_json(template):
             template = _MESSAGE_AND_JSON.sub(r"\1", template)
-        elif _MESSAGE_AND_JSON.search(template):
-            values |= dict.fromkeys(_MESSAGE_NAMES, ".*?") | {"json": r"\{.*\}"}
-        expression, names = template_expression(template, values, " +", optional=_MESSAGE_NAMES)
+        elif _MESSAGE_AND_JSON.search(template):  # More follows the JSON, so its braces can delimit it.
+            special_expressions |= dict.fromkeys(_MESSAGE_NAMES, ".*?") | {"json": r"\{.*\}"}
+        # A space in the template matches one or more spaces, and a final message may be missing from the line.
+        expression, names = template_expression(template, special_expressions, " +", optional=_MESSAGE_NAMES)
         return f"(?i){expression}", names
 
 

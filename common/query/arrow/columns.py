@@ -164,7 +164,10 @@ def sortable(table: pa.Table, keys: Sequence[SortKey]) -> tuple[pa.Table, list[t
 
 
 def _numeric_sort_column(table: pa.Table, name: str) -> pa.ChunkedArray | None:
-    """Return the numbers that the texts of a column spell, for sorting. None if it has no text that is a number."""
+    """Return a text column as numbers, so that "9" can be sorted before "10".
+
+    The result is None if the column is not text, or if none of its texts is a number.
+    """
     cells = table[name]
     if cells.type != pa.string() or not len(table):
         return None

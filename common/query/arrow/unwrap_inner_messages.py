@@ -34,7 +34,10 @@ def inner_texts(lines: pa.Array) -> pa.Array:
 
 
 def _has_wrapper_marker(lines: pa.Array) -> bool:
-    """Search the bytes of all lines at once for any of the texts that wrappers contain."""
+    """Check quickly whether any line may wrap another message, as `{"msg": "hi"}` does. False is certain.
+
+    It searches the bytes of all lines at once for WRAPPER_MARKERS, of which each such line contains one.
+    """
     content = bytes(strings.content(lines)) if lines.null_count < len(lines) else b""
     # Testing a marker's last byte first is much faster.
     return any(marker[-1:] in content and marker in content for marker in WRAPPER_MARKERS)

@@ -86,15 +86,15 @@ def _services_quoted_in(text: str, lines: Mapping[Deviation, str]) -> set[str]:
 
 
 def _services_named_in(text: str, writer: str, services: set[str]) -> set[str]:
-    """Return those `services` that are named in a line which the service `writer` has logged.
+    """Return those of `services` that the log line `text` mentions. `writer` is the service that logged the line.
 
-    Words that a name shares with the writer's are ignored, so in a line of `shop-web-1`, "stock:8080" names
-    `shop-stock-1`. A data store may also be named by one of its _ALIASES.
+    Words that a service's name shares with the writer's need not occur. So in a line of `shop-web-1`, "stock:8080"
+    mentions `shop-stock-1`. A database may also be mentioned by an alias, such as its port.
     """
     words = _words(text)
     writer_words = _words(writer)
 
-    # Treat an alias as the store's name: "5432" or "database" also means "postgres".
+    # "5432" or "database" also means "postgres", unless the writer is a data store itself.
     is_writer_a_store = not writer_words.isdisjoint(_ALIASES)
     if not is_writer_a_store:
         words |= {store for store, aliases in _ALIASES.items() if aliases & words}

@@ -61,14 +61,14 @@ _DAMAGE = lazy_regex(
 
 
 def is_harmless_warning(finding: Deviation, text: str, service: ServiceSeries, timeline: Timeline) -> bool:
-    """Check whether a finding about new or more frequent lines shows no damage, and so is only noise.
+    """Check whether a rise in some log lines is only noise, such as deprecation notices or clients that disconnect.
 
-    The wording decides. `text` is one of the finding's lines, or empty if none was fetched. Then the key stands in for
-    it, which is the text that all its lines share. The finding must not be about HTTP requests.
+    Mainly the wording decides. `text` is an example line of the finding, or "" if none was fetched. `key` is the
+    pattern that all its lines share, and is used if there is no example. Do not call this for HTTP requests.
     """
     key = finding.series.key
 
-    # A total of the service, such as "all errors", is noise if it disappears without the harmless kinds.
+    # Without a key, the finding is about a total such as "all errors". It is noise if harmless lines alone explain it.
     if key is None:
         return is_due_to(lambda kind: _is_harmless_part(kind, finding), finding, service, timeline)
 
@@ -149,15 +149,15 @@ def _accompanies_notice(finding: Deviation, service: ServiceSeries, timeline: Ti
 
     Python, for example, prints the offending line of code under each warning.
     """
-    steps = finding.series.within(timeline.range)
+    finding_buckets = finding.series.within(timeline.range)
 
     # Look for another kind of message with the same count in every time bucket, whose first line in each bucket comes
     # at most a second earlier.
     for kind in service.kinds:
-        other = kind.within(timeline.range)
-        if kind is finding.series or other.lines != steps.lines:
+        kind_buckets = kind.within(timeline.range)
+        if kind is finding.series or kind_buckets.lines != finding_buckets.lines:
             continue
-        pairs = zip(steps.firsts_ms, other.firsts_ms, strict=True)
+        pairs = zip(finding_buckets.firsts_ms, kind_buckets.firsts_ms, strict=True)
         always_follows = all(0 <= line_ms - notice_ms <= SECOND_MS for line_ms, notice_ms in pairs)
         if always_follows and _is_notice_or_deprecation(kind):
             return True

@@ -40,18 +40,19 @@ _NO_REASON = lazy_regex(r"(?i)(?:failed|could not|cannot|unable to|internal (?:s
 
 
 def seriousness(finding: Deviation, max_size_points: float = math.inf) -> float:
-    """Score how serious a finding is by itself, in points.
+    """Score how serious a finding is, in points. More points rank it higher in the report.
 
-    The number of unusual lines gives a point for each factor of ten, up to `max_size_points`. The rest depends on what
-    has happened. For example, 100 lines of a new error score 2 + 3, and 1.5 more if they say "out of memory".
+    Its size gives one point for each factor of ten in the number of extra or missing lines, up to `max_size_points`.
+    Further points depend on what happened. For example, 100 lines of a new error get 2 points for their size and 3 for
+    being errors, plus 1.5 if they say "out of memory".
     """
     series = finding.series
-    size = min(math.log10(max(1, abs(finding.lines - finding.usual))), max_size_points)
+    size_points = min(math.log10(max(1, abs(finding.lines - finding.usual))), max_size_points)
     if finding.is_fall:
         # A missed job, or the near silence of a whole service (a series without a key), is worse than other drops.
         is_silence = finding.is_missed_run or (finding.is_collapse and series.key is None)
-        return size + (SILENCE_POINTS if is_silence else FALL_POINTS)
-    points = size + SEVERITY_POINTS[series.severity]
+        return size_points + (SILENCE_POINTS if is_silence else FALL_POINTS)
+    points = size_points + SEVERITY_POINTS[series.severity]
     # Add up to one point, for a thousandfold slowdown. The service that causes a delay slows down by a higher factor
     # than its callers, whose durations include other work.
     if slowdown := finding.slowdown:

@@ -82,13 +82,14 @@ _LOCAL_NETWORKS = tuple(
 
 
 def is_about_refused_outsiders(finding: Deviation, text: str, service: ServiceSeries, timeline: Timeline) -> bool:
-    """Check whether a finding only shows that outsiders, such as scanners, are refused more or less often than usual.
+    """Check whether a finding is only internet noise: more or fewer scanners and password guessers were turned away.
 
-    `text` is one of the finding's lines, or empty if none was fetched. The key is the text that all its lines share.
+    `text` is an example line of the finding, or "" if none was fetched. `key` is the pattern that all its lines share,
+    or None if the finding is about a total such as "all errors".
     """
     key = finding.series.key
 
-    # A drop, or a total of the service (no key), is noise if it disappears without the refusals.
+    # A drop or a total is noise if the lines about refused clients alone explain it.
     if finding.is_fall or key is None:
         return is_due_to(is_refusal, finding, service, timeline)
     if request := classify_record.request_of(key):
@@ -102,8 +103,8 @@ def is_about_refused_outsiders(finding: Deviation, text: str, service: ServiceSe
         is_site_broken = finding.type == "new" and finding.lines >= MANY_BROKEN_LINKS and _LINKED_ASSET.search(text)
         return not is_site_broken
 
-    # What remains are failed logins. They matter if they come from this machine, or if the service itself was the
-    # client, because then an application probably has a wrong password.
+    # The only other noise is failed logins from outside. A login from this machine, or one that the service itself
+    # attempted, is not noise: an application probably has a wrong password.
     if not is_refusal(finding.series) or _LOOPBACK.search(text) or _AS_CLIENT.search(text):
         return False
     return _is_from_outside(text, service, timeline)
@@ -164,7 +165,8 @@ def _is_scanner_request(request: Request, finding: Deviation, service: ServiceSe
     if is_refusal(finding.series):
         return not _has_ceased_to_work(_successes_of(request, service), finding, timeline)
 
-    # Some servers answer a scanner with a 5xx. That needs a typical probe, which has not been seen to succeed.
+    # Some servers answer scanners with a 5xx. Assume that only if the path is a favourite of scanners, and no request
+    # for it has succeeded (an empty `steps` means no lines).
     return merging_url_paths.is_probe(request) and not _successes_of(request, service).steps
 
 

@@ -16,10 +16,10 @@ from common.analysis.changes.volume_rises import is_part, rise_of
 def is_due_to(
     is_excluded: Callable[[LineSeries], bool], finding: Deviation, service: ServiceSeries, timeline: Timeline
 ) -> bool:
-    """Check whether a finding would disappear without the kinds of messages for which `is_excluded` is true.
+    """Check whether a finding is caused only by the kinds of messages for which `is_excluded` is true.
 
-    For example, a rise in "all errors" may consist only of an error that people ignore. To find out, this sums the
-    other kinds that the finding covers, and runs the same detector on that sum again.
+    For example, a rise in "all errors" may consist only of one error that people have chosen to ignore. To find out,
+    this counts the finding's lines again without those kinds, and tests whether the rise or fall is still there.
     """
     series = finding.series
     kinds = _kinds_covered_by(series, service)
@@ -34,22 +34,22 @@ def is_due_to(
     if is_nothing_excluded:
         return False
 
-    # Judge the sum of the remaining kinds in the way that the finding was made.
-    rest = replace(series, steps=sum_steps(part.steps for part in remaining))
+    remaining_series = replace(series, steps=sum_steps(part.steps for part in remaining))
     # For a finding about one host, the detector cannot run again, because kinds are not counted per host. Instead,
     # check whether the excluded kinds usually make up most of the service's lines.
     if series.host is not None:
-        return 2 * rest.total(*timeline.history) < service.total.total(*timeline.history)
-    # Any finding disappears if no kind remains. For a missed run of a scheduled job, that is the only test.
+        return 2 * remaining_series.total(*timeline.history) < service.total.total(*timeline.history)
+    # If no kind remains, the excluded ones caused the finding. A missed run of a scheduled job is blamed on them in no
+    # other case.
     if finding.is_missed_run or not remaining:
         return not remaining
     if finding.is_fall:
-        return fall_of(rest, timeline) is None
+        return fall_of(remaining_series, timeline) is None
     if finding.type == "rose":
-        return rise_of(rest, timeline) is None
+        return rise_of(remaining_series, timeline) is None
 
     # A finding of any other type, such as `new`, disappears only if no lines are left in the range.
-    return not rest.total(timeline.range)
+    return not remaining_series.total(timeline.range)
 
 
 def _kinds_covered_by(series: LineSeries, service: ServiceSeries) -> Sequence[LineSeries]:

@@ -111,13 +111,17 @@ def _is_ordinary_lull(fall: Deviation, timeline: Timeline) -> bool:
 
 
 def _similarly_quiet_days(fall: Deviation, timeline: Timeline) -> list[int]:
-    """Return the earlier days, as days ago, on which the hours of a fall had at most MIN_FACTOR times as many lines."""
+    """Return the earlier days on which the same hours were about as quiet as during a drop in the number of lines.
+
+    [1, 7] means yesterday and a week ago. "About as quiet" allows up to MIN_FACTOR times as many lines as in the drop.
+    """
     series = fall.series
     is_service_total = series.key is None
     quiet_days = []
     for days_ago, day in timeline.days.items():
         if is_service_total and day.end_ms <= series.first_ms():
             continue  # The service did not exist yet.
+        # Subtracting `shift_ms` moves a time to the same hour of that earlier day.
         lines = series.lines_between(day, fall.start_ms - day.shift_ms, fall.end_ms - day.shift_ms)
         if lines <= MIN_FACTOR * fall.lines:
             quiet_days.append(days_ago)

@@ -16,10 +16,11 @@ MAX_CANDIDATES = 30
 
 
 def attach_rare_lines(rows: Sequence[Deviation], kinds: Sequence[LineSeries], timeline: Timeline, paced: Paced) -> None:
-    """Fill in `preceded_by` of each row with the rare lines that came shortly before it.
+    """Add to each row of a report the rare lines, such as a deployment, that came just before it and may explain it.
 
-    `kinds` has the series that have no finding of their own. For each rare line, this estimates the rate at which
-    similarly rare lines occur. The line goes to the first row that follows it more closely than that rate explains.
+    They are stored in the row's `preceded_by`. `kinds` has the counts of each kind of message that has no finding of
+    its own. A line is attached only if coincidence is unlikely: if similarly rare lines occur every few minutes, one of
+    them precedes any row.
     """
     candidates = sorted(rare_lines.rare_lines(paced(kinds), rows, timeline), key=lambda line: -line.strength)
     if not candidates:
@@ -29,30 +30,30 @@ def attach_rare_lines(rows: Sequence[Deviation], kinds: Sequence[LineSeries], ti
     periods_ms = sum(period.length_ms for period in (timeline.range, *timeline.history))
     observed_ms = min(periods_ms, timeline.range.end_ms - oldest_ms)
 
-    # A kind's rarity is measured by the number of steps (time buckets) in which it has lines.
+    # The fewer steps (time buckets) a kind has lines in, the rarer it is.
     step_counts = {kind: sum(len(active.lines) for active in kind.steps.values()) for kind in paced(kinds)}
     actions = list(filter(rare_lines.is_action, paced(kinds)))
 
     for line in candidates[:MAX_CANDIDATES]:
-        # The rivals are the kinds that could have stood here by chance. A line that sounds like an action, such as a
-        # deployment, is compared only with other actions, and not with every seldom visited page.
+        # Estimate how often some other line (a rival) could have come at this time by chance. A line that sounds like
+        # an action, such as a deployment, is compared only with other actions, and not with every seldom visited page.
         rivals = actions if rare_lines.is_action(line.series) else kinds
 
-        # A rival is similarly rare if it has lines in at most twice as many steps, or is rare by any standard.
+        # A rival is similarly rare if it has lines in at most twice as many steps, or in only a few.
         most_steps = max(2 * step_counts[line.series], rare_lines.MAX_RARE_STEPS)
         similarly_rare = (kind for kind in paced(rivals) if step_counts[kind] <= most_steps)
-        moments = _other_moments(similarly_rare, line.began_ms)
-        # The line counts too, or it would be surprising wherever it stood in a short log.
-        _attach_to_first_close_row(line, rows, rate_per_ms=(moments + 1) / observed_ms)
+        rival_occurrences = _other_moments(similarly_rare, line.began_ms)
+        # Add 1 for the line itself. Otherwise a short log without rivals would have a rate of 0.
+        _attach_to_first_close_row(line, rows, rate_per_ms=(rival_occurrences + 1) / observed_ms)
     for row in rows:
         row.preceded_by.sort(key=lambda line: line.began_ms)
 
 
 def _other_moments(kinds: Iterable[LineSeries], excluded_ms: int) -> int:
-    """Count the distinct moments at which any of `kinds` occurred, apart from those close to `excluded_ms`.
+    """Count how often any of `kinds` occurred, leaving out the lines within MIN_LEAD_MS of `excluded_ms`.
 
-    A *moment* is an interval of MIN_LEAD_MS, so a burst of lines counts once. Only the first line of each step (time
-    bucket) is considered.
+    A burst counts once: time is divided into *moments* of MIN_LEAD_MS, and the result is the number of moments with a
+    line. The counts keep no time for each line, so only the first line of each time bucket is used.
     """
     moments = set[int]()
     for kind in kinds:

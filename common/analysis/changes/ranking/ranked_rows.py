@@ -100,7 +100,10 @@ def rank(
     reported = {finding.series for finding in findings}
 
     def may_be_trigger(kind: LineSeries) -> bool:
-        """Check whether a kind of message may be shown as an event that preceded a finding."""
+        """Check whether a kind of message may be shown as the possible cause of a finding, as a deployment would be.
+
+        It must not have a finding of its own, come from Threefold itself, be ignored, or be about a refused client.
+        """
         if kind in reported or kind.service in threefold_services:
             return False
         return not is_ignored_kind(kind) and not internet_noise.is_refusal(kind)
@@ -117,13 +120,13 @@ def _demote_noise(
     postgresql_lines: Mapping[Deviation, int],
     paced: Paced,
 ) -> list[Deviation]:
-    """Set `is_minor` on the findings that are only noise, and return the findings that stay in the report.
+    """Flag the findings that are only noise by setting their `is_minor`, and return those that stay in the report.
 
-    Only one sort of finding is dropped: a missed run of something that turns out not to be a scheduled job.
+    Noise stays too. The only findings that are dropped are "missed runs" of something that is not a scheduled job.
 
-    `contexts` has each service's series and timeline, and `texts` an example line of some findings. For a finding about
-    a PostgreSQL error, `postgresql_lines` has the number of its unusual lines across all statements that caused it; 0
-    means that the error occurs at its usual rate.
+    `contexts` has the counts and the compared periods of each service. `texts` has an example line for some findings.
+    PostgreSQL logs one error with many different statements, so `postgresql_lines` has the number of unusual lines of
+    such an error across all of them. A 0 there means that it is no more frequent than usual.
     """
     kept = []
     examined = set(_select_across_services(findings, MAX_EXAMINED))
@@ -201,9 +204,10 @@ def _threefold_services(
 
 
 def _select_across_services(findings: Sequence[Deviation], limit: int) -> list[Deviation]:
-    """Select up to `limit` findings, so that no single service takes all places. Their order is preserved.
+    """Select up to `limit` findings, so that one noisy service cannot fill the list. They keep their order.
 
-    The first finding is always kept. Then important findings are preferred, taken from each service in turn.
+    For three findings of service A followed by one of B, a limit of 2 selects the first of A and that of B. Two rules
+    take precedence: the very first finding is always selected, and important findings come before the others.
     """
     count_by_service = Counter[str | None]()
     priorities = {}  # The lowest are chosen.
@@ -235,11 +239,11 @@ def _example_text(finding: Deviation, reader: LogReader) -> RequestGenerator[str
 
 
 def _group_into_rows(findings: Sequence[Deviation], step_ms: int, paced: Paced) -> list[Deviation]:
-    """Group ordered findings into rows, and merge the rows of falls that overlap in time into the first of them.
+    """Group findings into the rows of a report, and merge drops in traffic that happened together into one row.
 
-    Falls of one service are always merged. Falls of different services are merged only if at least LULL_SERVICES
-    services fell at about the same time, which suggests a general drop in traffic. A row is its first finding, with
-    the rest in `others`. `step_ms` is the length of the time buckets in which lines were counted.
+    A row is a finding with the related ones in its `others`. Overlapping drops (*falls*) of one service are always
+    merged. Those of different services are merged only if at least LULL_SERVICES services fell at about the same time,
+    which suggests that there were just fewer visitors. `step_ms` is the length of a time bucket.
     """
     grouped = rows.group_in_order(findings, step_ms, paced)
     falls = [row for row in grouped if row.is_fall and not row.is_missed_run]

@@ -81,21 +81,26 @@ def _read(lines: list[str]) -> Raised:
 
 
 def _template_error(raised: Raised, lines: list[str], template_path: str) -> Raised:
-    """Correct an error in an EJS or Pug template, which prints an excerpt of the template before the real message."""
+    """Correct the message and the frames of an error that was raised in an EJS or Pug template.
+
+    Such an error starts with the template's path and an excerpt, where the message would normally be. The real message
+    is the last line above the frames. The template is added as the innermost frame.
+    """
     lines_above_frames = list(itertools.takewhile(lambda line: not _frame_in(line), lines))
     message = lines_above_frames[-1] if lines_above_frames else ""
     frames = list(raised.frames)
-    is_file = "." in template_path
+    is_file = "." in template_path  # A template without a file is just called "ejs" or "Pug".
     if is_file:
         frames.insert(0, Frame(template_path, ""))
     return Raised(raised.type, message, f"{raised.type}: {message}", frames)
 
 
 def _without_minified_names(raised: Raised, bundles: set[str]) -> Raised:
-    """Replace the names that a minifier changes in each build. `bundles` are the paths of the minified files.
+    """Replace the names that a minifier has made up, so that an error looks the same after the next build.
 
-    A minifier renames functions and classes, but not methods. So a renamed frame takes the name of its nearest caller
-    in the same file that kept its name.
+    `bundles` are the paths of the minified files. A minifier renames functions and classes, but not methods. So if
+    `checkout` calls the minified `s` in the same file, both frames are called `checkout`. A minified class of the
+    exception becomes "Error".
     """
     frames = []
     nearest_caller_by_path: dict[str, str] = {}

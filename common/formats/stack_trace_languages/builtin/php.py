@@ -89,13 +89,16 @@ def _read(printed: list[str]) -> Raised:
 
 
 def _with_template_source(frames: list[Frame], lines: list[str]) -> list[Frame]:
-    """Replace the frames in compiled templates by the template's source file, if one of the lines names it."""
+    """Replace the frames in compiled Blade or Twig templates by the source file, if the error's `lines` name it.
+
+    For example, `/cache/196e092d992a55e5.php` becomes `cart.twig`. The name of a compiled file is only a hash.
+    """
     if not any(_COMPILED_TEMPLATE.search(frame.path) for frame in frames):
         return frames
     source = _TEMPLATE_SOURCE.search("\n".join(lines))
     if not source:
         return frames
-    template = Frame(source[1] or source[2], "")
+    template = Frame(source[1] or source[2], "")  # Group 1 is Blade's path, group 2 is Twig's.
     return [template if _COMPILED_TEMPLATE.search(frame.path) else frame for frame in frames]
 
 

@@ -40,13 +40,16 @@ def _read(lines: list[str]) -> Raised:
 
 
 def _from_panic(panic: re.Match[str], line_below: str, backtrace: list[Frame]) -> Raised:
-    """Build the exception for a match of _PANIC. The place of the panic becomes its last frame."""
+    """Build the exception for a Rust line such as `panicked at src/main.rs:2:38:`, which `panic` has matched.
+
+    Its frames are those of `backtrace`, followed by the file in which the panic happened.
+    """
     # The message is quoted before the place (until Rust 1.73), follows it, or is on the next line.
     message = panic["quoted"] or panic["message"] or ""
     if not message and not line_below.startswith("note: "):
         message = line_below
 
-    # A release build has no paths in its frames, but the panic has one.
+    # The frames of a release build have no paths. They get the panic's file, unless that belongs to a library.
     default_path = "" if _LIBRARY_PATH.search(panic["path"]) else panic["path"]
     frames = [Frame(frame.path or default_path, frame.function) for frame in backtrace]
     return Raised(PANIC, message, frames=[*frames, Frame(panic["path"], "")])
