@@ -106,12 +106,13 @@ class _Schemas:
         return dict(self._of_classes[value_type])
 
     def _generate(self, value_type: Any) -> dict[str, Any]:
-        """Generate the schema of a type, and add the named types that it refers to to `by_name`."""
+        """Return the JSON schema of a type. The named types that it refers to are added to `self.by_name`."""
         (schema,), named_schemas = msgspec.json.schema_components(
             (value_type,), ref_template="#/components/schemas/{name}"
         )
         self.by_name |= named_schemas
-        # msgspec cannot attach a description to the tag property of a union's members, so that is added here.
+        # The members of a union are told apart by a *tag* property, to which msgspec cannot attach a description. So
+        # remember each member's tag, and describe all tags again, because the update above may have replaced them.
         if tag := schema.get("discriminator", {}).get("propertyName"):
             for reference in schema["anyOf"]:
                 name = reference["$ref"].rpartition("/")[2]

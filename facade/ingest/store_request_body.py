@@ -179,7 +179,11 @@ class Sink:
                 self._repeats.preparing.discard(producer.peer)
 
     def _add_to_counters(self, upload: "Upload", options: FormatOptions) -> None:
-        """Add an upload's dropped records, and those that did not match their line format, to the totals."""
+        """Add an upload's dropped records, and its lines that did not match their format, to the server's totals.
+
+        The number of those lines is also set in `options.counts`, the counts of this one upload, if the caller keeps
+        them.
+        """
         self._filters.dropped.update(upload.dropped)
         unmatched = options.formats.unmatched
         if unmatched:
@@ -270,7 +274,11 @@ class Upload:
         return self._send(self._prepare(self.pipeline.messages(items)))
 
     def store_premasked(self, records: Iterable[LogRecord]) -> BatchOutcome:
-        """Store records that the caller has already masked. A record whose idempotency key is taken is a retry."""
+        """Store records that the caller has already masked.
+
+        If a record's idempotency key is already stored, it counts as a retry and not as a conflict, whatever its
+        content.
+        """
         batch = self._prepare(self.pipeline.premasked_messages(records))
         return UploadSender(self._client, self._producer.timing, idempotency_key_conflicts.same_key).send(batch)
 
@@ -368,9 +376,10 @@ class Upload:
 
 
 def _request_sized_groups(items: Iterable[ParsedBatch]) -> Iterator[Iterator[ParsedBatch]]:
-    """Group consecutive batches so that each group fills about one request to a node.
+    """Group consecutive batches so that each group fills about one request to a node, which is PAGE_MESSAGES records.
 
-    The caller must consume each group before it takes the next.
+    If that limit were 1,000, batches of 600, 300 and 400 records would give the groups (600, 300) and (400). The groups
+    are lazy, so the caller must consume each before it takes the next.
     """
     group_number = 0
     records_in_group = 0

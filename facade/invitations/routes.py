@@ -141,7 +141,10 @@ def _validate_code(
 
 
 def _roster_file(services: InvitationServices, request: falcon.Request) -> RosterFile:
-    """Return the file that lists the cluster's hosts. Raises MissingError without cluster HTTPS on this request."""
+    """Return the file that lists the cluster's hosts.
+
+    Raises MissingError unless the cluster has its own HTTPS, and the request came over HTTPS.
+    """
     if not services.cluster_https or request.scheme != "https":
         raise MissingError("a code is redeemed only over HTTPS, at the host on which `threefold invite` has made it")
     return services.cluster_https.hosts

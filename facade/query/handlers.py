@@ -165,7 +165,11 @@ def _read_from_position(
 def _create_feed(
     services: QueryServices, request: falcon.Request, position: str, params: dict[str, str], *, is_live: bool
 ) -> read_from_position.Feed:
-    """Create the Feed that reads this request's search from `position`. `is_live` is True for an event stream."""
+    """Create the Feed that reads the messages which match the request's search, from the log position `position` on.
+
+    `is_live` is True for an event stream. If its user has signed in by a cookie or a proxy, such a stream gets a time
+    limit, so that it does not outlast the session for long.
+    """
     must_end = request.context.must_end
     if is_live:
         must_end = services.access.limit_stream(request.context.principal, must_end)

@@ -519,7 +519,11 @@ class PatternSearch:
     def _services_by_template(
         self, query: search_params.Query, forms_by_template: dict[str, list[str]], dimension: str
     ) -> dict[str, list[str]]:
-        """Return the services that logged each template, the most frequent first, by running a table query."""
+        """Return the services that have logged each template, the most frequent first.
+
+        A *form* is a message's text with its variable parts masked, and a *template* such as "user <*> logged in"
+        stands for several similar forms. `dimension` is the name by which a table query groups messages by their form.
+        """
         # The table has a row for each form and service. This maps a form, as the table spells it, to its template.
         template_of = {
             classify_record.spelled(form): template
@@ -588,10 +592,11 @@ class PatternSearch:
         return term
 
     def _append_term(self, term: str, search: str | None) -> str:
-        """Return a query for the messages that match both the user's `search` and `term`.
+        """Return a query for the messages that match both the user's `search` and a pattern's `term`.
 
-        `search` comes from `as_one_query`. If it is None or the result would be too long, return only the term, and add
-        a note for the user.
+        `search` already ends with a separator, as in "level=error ". It is None if the user's parameters cannot be
+        written as one query. In that case, or if the result would be too long, return only the term, and add a note for
+        the user.
         """
         if search is not None and len(search) + len(term) <= QUERY_CHARACTERS:
             return search + term

@@ -160,7 +160,11 @@ class EventCursor:
 
 
 def _events_with_positions(batch: FeedDelivery, presenter: Presenter, *, truncated: bool = False) -> Iterator[bytes]:
-    """The events of a batch, each with its position as its id. If `truncated`, the first one marks a gap."""
+    """Encode a batch of messages as server-sent events, each with its log position as the id to resume from.
+
+    `presenter` makes the JSON of each message, and seals the positions for the client. If `truncated`, the first event
+    says that messages are missing before it.
+    """
     positions = map(presenter.seal.sealed, batch.positions)
     pairs = zip(positions, encoded(presenter.bodies(batch.entries), truncated=truncated), strict=True)
     return joined(b"id: %b\ndata: %b\n\n" % (position.encode(), data) for position, data in pairs)
@@ -169,7 +173,11 @@ def _events_with_positions(batch: FeedDelivery, presenter: Presenter, *, truncat
 def _events_with_ids(
     batch: FeedDelivery, presenter: Presenter, cursor: EventCursor, skipped: set[str]
 ) -> Iterator[bytes]:
-    """The events of a batch, each with the id of its message, except for the messages whose ids are `skipped`."""
+    """Encode a batch of messages as server-sent events, leaving out those whose ids are in `skipped`.
+
+    An event is an `id:` line with the message's id, and a `data:` line with its JSON. `cursor` omits the `id:` line if
+    the message is dated too far back or in the future, because a client must not resume from there.
+    """
     pairs = zip(batch.entries, batch.encoded(_data, presenter), strict=True)
     return joined(cursor.line(entry.id) + data for entry, data in pairs if entry.id not in skipped)
 

@@ -212,15 +212,18 @@ class Parser:
             self._slots.release()
 
     def _take_header_section(self, data: bytes) -> int:
-        """Feed llhttp the bytes up to the end of the header section, and check its limits. Return the bytes used."""
+        """Consume the part of `data` that belongs to the request line and headers, and return its length.
+
+        Those bytes are added to `_header_section` and passed to the parser llhttp. The request is rejected if its
+        headers or its URL are too long. Once the headers are complete, the body begins.
+        """
         # Find the blank line that ends the headers. It may be split between two reads, so search the last three bytes
-        # of the earlier ones too. `end` is the number of bytes of `data` that belong to the headers.
+        # of the earlier data too. If it has not come yet, all of `data` belongs to the headers.
         previous_tail = self._header_section[1 - len(_HEADERS_END) :]
         blank_line_at = (previous_tail + data).find(_HEADERS_END)
         end = len(data) if blank_line_at < 0 else blank_line_at + len(_HEADERS_END) - len(previous_tail)
 
-        # Take the bytes up to the blank line, or all of them if it has not come yet. Escape any letters such as é in
-        # the URL.
+        # Percent-encode any letters such as é in the URL.
         piece = data[:end]
         if not piece.isascii() and b"\n" not in self._header_section:  # The request line is not complete yet.
             piece = _with_escapes(piece, new=not self._header_section)

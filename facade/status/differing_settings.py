@@ -61,35 +61,44 @@ def setting_warnings(profiles: Mapping[str, Profile]) -> Iterator[str]:
 
 
 def _keys_behind(summary: str, values: Mapping[str, Mapping[str, str]]) -> list[str]:
-    """Return the single keys whose values differ between nodes, among those that the digest `summary` covers.
+    """Find out which settings have made a digest differ between nodes, and return their keys.
 
-    `values` has each node's settings by key. A key that a node lacks counts as not set, and so does the value `false`.
+    `summary` names a digest that covers many settings, such as all masks, and the result may then be `["[storage]
+    mask_keys"]`. It is empty if `summary` is no such digest. `values` has each node's settings by key. A missing key
+    and the value `false` count as the same.
     """
     pattern = SUMMARISED.get(summary, "")
-    keys = sorted({key for of_node in values.values() for key in of_node if fnmatchcase(key, pattern)})
+    keys = sorted({key for node_settings in values.values() for key in node_settings if fnmatchcase(key, pattern)})
     return [
         key
         for key in keys
-        if len({of_node.get(key, NOT_SET).replace("false", NOT_SET) for of_node in values.values()}) > 1
+        if len({node_settings.get(key, NOT_SET).replace("false", NOT_SET) for node_settings in values.values()}) > 1
     ]
 
 
 def _describe_summary(difference: Difference, keys: Sequence[str]) -> str:
-    """Such as "c differs in the key [storage] mask_keys from a and b: some hosts store values that others mask".
+    """Word the warning that the settings `keys` differ, naming the hosts that deviate from the majority.
 
-    The host that stands out and the keys come first, because the title of a notification has only the start.
+    For example: "c differs in the key [storage] mask_keys from a and b: some hosts store values that others mask".
+    Those hosts and the keys come first, because the title of a notification has only the start.
     """
-    *unusual, usual = sorted(difference.addresses.values(), key=len)
-    outliers = [address for addresses in unusual for address in addresses]
+    # `difference.addresses` has the hosts by their value. The largest of these groups is the majority.
+    *minorities, majority = sorted(difference.addresses.values(), key=len)
+    outliers = [address for addresses in minorities for address in addresses]
     verb = "differs" if len(outliers) == 1 else "differ"
+    # FILTERED has the consequence for users of some differences.
     effect = f": {FILTERED[difference.key]}" if difference.key in FILTERED else ""
-    text = f"{words(outliers)} {verb} in {some_names('key', keys)} from {words(usual)}{effect}"
+    text = f"{words(outliers)} {verb} in {some_names('key', keys)} from {words(majority)}{effect}"
     return Concern(text, subject=difference.key, remedy=SAME_SETTING)
 
 
 def _has_another_warning(key: str) -> bool:
-    """True if the summary covers this key, or `facade.status.topics` does."""
-    # A key is a heading and a name, such as "[notify.ops] url". The fields of UNDECLARED are a topic's settings.
+    """Check whether a difference in this setting is already reported elsewhere.
+
+    The settings of topics are reported by `facade.status.topics`. Those that match a pattern in SUMMARISED, such as
+    masks, are reported together in one warning.
+    """
+    # A key is a heading and a name, such as "[notify.ops] url". A topic has `kind`, and the fields of UNDECLARED.
     _heading, _, name = key.partition(" ")
     if name == "kind" or name in UNDECLARED.__struct_fields__:
         return True

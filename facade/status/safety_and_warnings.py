@@ -367,7 +367,10 @@ def archive_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
 
 
 def archive_concern(text: str) -> Concern:
-    """Attach a subject and a remedy to a warning about the archive. A host that is cut off is expected to have it."""
+    """Attach a subject and a remedy to a warning about the archive.
+
+    With the origin CUT_OFF, it starts no alert of its own at a host that reaches none of the other hosts.
+    """
     return Concern(
         text, "the archive", "Check the bucket, its keys, and that these hosts reach it.", ConcernOrigin.CUT_OFF
     )
@@ -429,7 +432,10 @@ def _node_status_change(previous: NodeStatus | None, node: NodeStatus) -> Iterat
 
 
 def _in_sync_changes(before: ClusterStatus, after: ClusterStatus) -> Iterator[Change]:
-    """Yield a change for each node that left or joined the in-sync set. Yield none if no node reports a set now."""
+    """Yield a change for each node that has left or joined the in-sync set, the nodes that must confirm each record.
+
+    If no node reports that set now, it is unknown and not empty, so nothing is yielded.
+    """
     previous, current = _in_sync(before), _in_sync(after)
     if not current:
         return
@@ -474,6 +480,9 @@ def _visible_members(view: ClusterStatus) -> Mapping[str, MemberStatus]:
 
 
 def _safety_changes(before: ClusterStatus, after: ClusterStatus) -> Iterator[Change]:
-    """Yield (kind, subject, text) if the cluster's safety has changed, or the reason for it. The subject is empty."""
+    """Yield a change if the cluster has become safe or unsafe, or if the reason is now a different one.
+
+    A change is (kind, address, text). This one concerns the whole cluster, so its address is empty.
+    """
     if (before.safe, before.reason) != (after.safe, after.reason):
         yield "safe" if after.safe else "not-safe", "", after.reason

@@ -22,10 +22,11 @@ def diagnose(
     roster: Roster | None,
     now_ms: int,
 ) -> Diagnosis:
-    """Build the diagnosis of the facade at `server`.
+    """Summarise the cluster's problems as the facade at `server` sees them, for the alert rules on the status.
 
-    `sentences` are all its reasons why the cluster is not safe, and its warnings. `reports` has the recent reports
-    of the `nodes`, including those that came too late for the status.
+    `sentences` are the status's warnings, and its reasons why the cluster is not safe. `reports` has the recent report
+    of each of the `nodes` by address, including those that came too late for the status. `roster` lists the cluster's
+    hosts, if it has such a list.
     """
     # A *late* node is down according to the status, but has a report after all.
     has_late_node = any(node.state == DOWN and node.address in reports for node in nodes)
@@ -33,8 +34,8 @@ def diagnose(
     faults = list(node_faults(nodes))
     down = [node.address for node in nodes if node.state == DOWN]
 
-    # A *side effect* is a concern that another problem explains, so it starts no alert of its own. Decide which origins
-    # of concerns count as that now.
+    # A *side effect* is a concern that another problem explains, so it starts no alert of its own. A concern's origin
+    # says when it is one: REPEAT always, OUTAGE while a node is in trouble, and CUT_OFF while this host is isolated.
     side_effect_origins = {ConcernOrigin.REPEAT}
     if faults or has_late_node:
         side_effect_origins.add(ConcernOrigin.OUTAGE)
@@ -70,7 +71,10 @@ def _with_late_report(node: NodeStatus, report: Report | None) -> NodeStatus:
 
 
 def _problem(concern: Concern, side_effect_origins: Container[ConcernOrigin]) -> StatusProblem:
-    """Convert a concern to the form that is sent to nodes. It is a side effect if its origin is among those given."""
+    """Convert a warning of the status to the form that is sent to the nodes, which evaluate the alert rules.
+
+    If its origin is among `side_effect_origins`, another problem explains it, and it starts no alert of its own.
+    """
     return StatusProblem(
         subject=str(concern.subject)[:SUBJECT_CHARACTERS],
         text=str(concern)[:REASON_CHARACTERS],

@@ -276,16 +276,17 @@ class Table:
         yield members
 
     def _add_cells(self, members: dict[str, object], values: dict[int, str]) -> None:
-        """Add a row's remaining cells to its record's `members`, in place, under the names of their columns.
+        """Add the cells of a CSV row to the record's `members`, in place, under the names of their columns.
 
-        `values` has those cells by column index. `self._level` is the index of the log level's column, if any.
+        `values` has the cells by column index. With the header `Time,Message,Port`, `{2: "80"}` adds `{"Port": 80}`.
         """
-        # The level's column may have an unusual name, so a valid level is repeated as `level`.
+        # `self._level` is the index of the column with the log level. That column may have an unusual name, so a known
+        # level name (one of NAMES) is also stored as `level`.
         level = "" if self._level is None else values.get(self._level, "")
         if len(level) > 1 and level.lower() in NAMES:
             members["level"] = level
 
-        # A cell without a name, or with a taken one, gets its column's number.
+        # A third column without a name becomes `column_3`. If its name is taken, it gets the suffix `_3`.
         width = len(self._names)
         for column, value in values.items():
             name = self._names[column] if column < width else ""

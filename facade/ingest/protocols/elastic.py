@@ -111,7 +111,10 @@ def _action_in(line: bytes, index: str, number: int) -> BulkAction:
 
 
 def _validated_name(value: object, member: str, limit_bytes: int) -> str:
-    """Convert the value of `_index` or `_id` to a string, or "" for null. Raises RequestError if it is invalid."""
+    """Return the value of `_index` or `_id` as a string, or "" for null. `member` says which of the two it is.
+
+    Raises RequestError for an object, an array, or a value that is longer than `limit_bytes`.
+    """
     if value is None:
         return ""
     if isinstance(value, dict | list) or len(encoded := str(value).encode(errors="backslashreplace")) > limit_bytes:

@@ -205,10 +205,11 @@ class Inference:
     def _in_original_order(
         self, batch: DecodedBatch, objects: list[dict[str, Any]], singles: set[int]
     ) -> Iterator[Inferred | DecodedBatch]:
-        """Yield the records of a batch in order, replacing the rows that need a conversion of their own.
+        """Yield the records for JSON `objects` in order, taking as many as possible from the ready-made `batch`.
 
-        `singles` are the indexes of those rows, and `objects` are the JSON objects that the batch was made from. The
-        rows between them are yielded as slices of the batch.
+        `batch` has one row for each object, but the rows in `singles` need a conversion of their own. With five objects
+        and `singles={2}`, this yields rows 0 and 1 as a batch, then the records for `objects[2]`, and then rows 3 and 4
+        as a batch.
         """
         count = len(objects)
         start = 0
@@ -337,10 +338,13 @@ class Inference:
         return record
 
     def _has_syslog_separator(self, text: object, members: Mapping[str, object]) -> bool:
-        """True if a text starts with the space after `program[pid]:`, which rsyslog leaves in its property `msg`.
+        """Check whether the text of a record from rsyslog starts with a space that the program did not log.
 
-        The program did not log that space, and it keeps line formats from matching. Several spaces are left alone,
-        because they are indentation, and the sender may already have removed the separator.
+        For the line `sshd[7]: Accepted`, rsyslog sends the text " Accepted", and that space keeps line formats from
+        matching. Several spaces do not count, because they are indentation.
+
+        The answer is False if the detection of formats is off, or if `members`, the record's JSON object, has none of
+        rsyslog's property names.
         """
         return (
             type(text) is str
@@ -413,18 +417,20 @@ class Inference:
         return ""
 
     def _find_time(self, members: dict[str, Any]) -> tuple[tuple[str, ...], object, object]:
-        """Find an object's time, and return the names of its members, the parsed time, and the original value.
+        """Find the time in a JSON object. Return (names of the members that hold it, parsed time, time as written).
 
-        A member that the user has named is always the time, whatever it holds.
+        There are two names if the date and the time of day are separate members. If the user has set `time_field`, that
+        member is the time, whatever it holds. Otherwise the usual names are tried, and an object without a time gives
+        `(), None, None`.
         """
         timestamps = self.timestamps
         names: tuple[str, ...] = unwrap_inner_message.TIME_NAMES
 
         # The line format of the object's service may name the member with the time, and say how to read it.
-        if self.formats.is_active and (chosen := self.formats.of_fields(members)):
-            timestamps = chosen.timestamps(timestamps)
-            if chosen.description.time_field:
-                names = (chosen.description.time_field, *names)
+        if self.formats.is_active and (line_format := self.formats.of_fields(members)):
+            timestamps = line_format.timestamps(timestamps)
+            if line_format.description.time_field:
+                names = (line_format.description.time_field, *names)
         if self.time_field:
             # Pop from a copy, to leave `members` unchanged. A value that cannot be parsed is returned as it is.
             given = pop_member(members.copy(), self.time_field)

@@ -161,41 +161,53 @@ class LogFile:
                 yield from self._read_by_syntax(group)
 
     def _records_of_titles(self, lines_above_header: list[str]) -> Iterator[Item]:
-        """Yield a record for each title above the header of a CSV file. Lines of only separators are skipped."""
+        """Yield a record for each line of text above the header of a CSV file, such as the title of a report.
+
+        Lines with only delimiters are skipped, and so are hints for programs, such as Excel's `sep=;`.
+        """
         titles = (line for line in lines_above_header if line.strip(' \t,;|"') and not _NOT_A_TITLE.match(line))
         yield from self._inference.of_entries(map(LogEntry, titles))
 
     def _read_by_syntax(self, lines: list[str]) -> Iterator[Item]:
-        """Yield the records for some lines, sending long runs of JSON or container lines to their fast paths."""
-        # Each line gets its syntax, or None if it is plain. The fast paths are only for a caller that accepts batches
-        # (`_gathers`).
+        """Yield the records for some lines, in order, choosing the fastest way to read each run of similar lines.
+
+        At least SHORTEST_BATCH consecutive JSON lines, or lines of containers, are decoded together. Everything between
+        such runs goes to `_read_plain_lines`.
+        """
+        # A plain line has the syntax None. If the caller accepts no batches (`_gathers`), no runs are looked for.
         syntaxes = self._classify(lines) if self._gathers else []
 
-        # Walk through the runs of lines with one syntax. Short runs and plain lines are left for the general path,
-        # which takes all of them up to the next long run.
-        next_line = 0  # the first one that has not been taken
+        first_unread = 0
         end = 0
-        for syntax, alike in groupby(syntaxes):
+        for syntax, run in groupby(syntaxes):
             start = end
-            end += len(list(alike))
+            end += len(list(run))
             if syntax and end - start >= SHORTEST_BATCH:
-                yield from self._read_plain_lines(lines[next_line:start])
-                read = self._read_json_run if syntax is _JSON else self._read_container_run
-                yield from read(lines[start:end])
-                next_line = end
-        yield from self._read_plain_lines(lines[next_line:])
+                yield from self._read_plain_lines(lines[first_unread:start])
+                read_run = self._read_json_run if syntax is _JSON else self._read_container_run
+                yield from read_run(lines[start:end])
+                first_unread = end
+        yield from self._read_plain_lines(lines[first_unread:])
 
     def _classify(self, lines: list[str]) -> list[str | None]:
-        """Classify each line by its first characters as _JSON, _WRAPPED (a container's line in JSON), _CRI or None."""
+        """Guess the syntax of each line from its start, without parsing it.
+
+        For example:
+
+            {"msg":"paid"}                          _JSON
+            {"log":"paid","stream":"stdout"}        _WRAPPED, a container's line in JSON
+            2026-11-24T08:00:00Z stdout F paid      _CRI, a container's line as Kubernetes stores it
+            paid                                    None
+        """
         syntaxes = list(map(_FORMAT_BY_START.get, map(_start, lines)))
 
-        # A container's line in JSON starts like any other object, so it needs a closer look.
+        # So far, every line that starts with `{"` is _JSON. Find those among them that are _WRAPPED.
         if _JSON in syntaxes and self._joins_containers:
             for row in rows_where(map(str.startswith, lines, repeat(_WRAPPERS))):
                 syntaxes[row] = _WRAPPED if _is_wrapped(lines[row]) else _JSON
 
-        # In a CRI line, `stdout` or `stderr` follows the time. One that may be an access line is not classified,
-        # because `in_batches` takes some lines with a prefix for access lines.
+        # So far, every line that starts like a year is _CRI. Keep those in which `stdout` or `stderr` follows the time.
+        # A line that may be from an access log gets None, so that the reader of access logs sees it.
         if _CRI in syntaxes:
             syntaxes = [
                 None if syntax is _CRI and (" std" not in line[20:40] or access.MARKER in line) else syntax
@@ -204,18 +216,16 @@ class LogFile:
         return syntaxes
 
     def _read_json_run(self, lines: list[str]) -> Iterator[Item]:
-        """Yield the records for a run of lines that start like JSON objects, decoding them all in one call.
-
-        The *joiner* merges lines into multi-line entries. It need only be told of the first line, which ends any open
-        entry, and of the last, whose time later undated lines inherit. An unfinished last line takes the general path,
-        because the next lines may complete it.
-        """
-        # The first line takes the general path if it has to end the entry of a container.
+        """Yield the records for a run of lines that start like JSON objects, decoding them all in one call."""
+        # If the previous line was a container's, its entry is still open. Reading one line the slow way ends it.
         if self._is_in_container:
             yield from self._read_one_by_one(lines[:1])
             lines = lines[1:]
 
+        # The last line may begin JSON that continues in later lines. It is then set aside, and read at the end.
         unfinished = [lines.pop()] if is_unfinished(lines[-1]) else []
+        # The joiner, which merges multi-line entries, needs to see only two lines: the first ends any open entry, and
+        # the last has the time that later undated lines inherit.
         for line in (lines[0], lines[-1]):
             yield from self._inference.of_entries(self._joiner.add_record(line))
 
@@ -230,7 +240,10 @@ class LogFile:
         yield from self._read_one_by_one(unfinished)
 
     def _read_container_run(self, lines: list[str]) -> Iterator[Item]:
-        """Yield the records for a run of container lines. If any fails to parse, all take the general path."""
+        """Yield the records for consecutive lines that a container runtime wrote, parsing them all at once.
+
+        If any of them fails to parse, all are read one by one instead.
+        """
         # A run is either all JSON or all in the CRI format. Both are parsed to one object for each line.
         values = DecodedLines(lines).objects if lines[0].startswith("{") else cri_lines(lines)
         if not all(values):
@@ -243,20 +256,21 @@ class LogFile:
 
     def _read_plain_lines(self, lines: list[str]) -> Iterator[Item]:
         """Yield the records for plain lines. Long runs of access log lines or logfmt come as parsed batches."""
-        # The code for batches knows no line formats.
+        # Batches ignore line formats, so they cannot be used if a format may apply to these lines.
         if self._inference.formats.may_apply({}, (), lines):
             yield from self._read_one_by_one(lines)
             return
 
-        # Each part is either a list of lines, or a batch that is already parsed. A batch is discarded if a guessed
-        # format or a crash report may be among its lines. Otherwise the open entry above it ends first.
+        # Each part is either a list of lines, or a batch that is already parsed.
         parts = self._reader.in_batches(lines) if lines else ()
         for part in parts:
             if not isinstance(part, DecodedBatch):
                 yield from self._read_one_by_one(part)
             elif self._inference.formats.detects and self._must_be_read_singly(part.texts):
+                # The batch may contain a crash report or a line in a detected format, so parse its lines again.
                 yield from self._read_one_by_one(part.texts)
             else:
+                # End the open multi-line entry first, to keep the order of the file.
                 yield from self._inference.of_entries(self._joiner.flush())
                 yield part
 
@@ -275,28 +289,33 @@ class LogFile:
         return bool(first_fit(self._inference.formats.detected_for(line), line, self._inference.timestamps))
 
     def _read_one_by_one(self, lines: list[str]) -> Iterator[Item]:
-        """Yield the records for any lines, taking them one by one. This is the general path."""
-        # One search in all lines for the telltale substrings of built-in formats saves a search in each line.
+        """Yield the records for lines of any kind, examining each line. This is the slow way, which always works."""
+        # A *marker* is a substring that gives away a built-in line format. If one search finds none in all these lines,
+        # the joiner need not search each line.
         self._joiner.may_have_markers = bool(self._inference.formats.catalog.marked("\n".join(lines)))
 
         # Cut the fields out of frequent lines by offset, so that they need not be parsed.
         if self._slicer and len(lines) >= SHORTEST_BATCH:
             self._slicer.slice(lines, may_have_markers=self._joiner.may_have_markers)
 
-        # Alternate between plain entries and those of containers, to keep the order of the file. `_entries` consumes
-        # lines until it has put a container's complete entries into `wrapped`, or no line is left.
+        # `_entries` takes lines from `remaining` and yields plain entries. It stops early when a container's entries
+        # are complete, and appends those to `container_entries`. Alternating between the two keeps the file's order.
         remaining = deque(lines)
         while True:
-            wrapped: list[object] = []
-            yield from self._records_of_entries(self._entries(remaining, wrapped))
-            if not wrapped:
+            container_entries: list[object] = []
+            yield from self._records_of_entries(self._entries(remaining, container_entries))
+            if not container_entries:
                 return
-            yield from self._records_of_values(wrapped)
+            yield from self._records_of_values(container_entries)
 
     def _records_of_entries(self, entries: Iterator[LogEntry]) -> Iterator[Item]:
-        """Yield the records for joined entries. A run of dated texts becomes one batch, if the caller accepts those."""
-        for is_dated, same in groupby(entries, _is_dated_text):
-            run = list(same)
+        """Yield the records for entries, each of which is a line with its continuation lines, such as a stack trace.
+
+        A long run of entries that have a time and are not JSON becomes one DecodedBatch, which is faster, if the caller
+        accepts batches (`_gathers`).
+        """
+        for is_dated, group in groupby(entries, _is_dated_text):
+            run = list(group)
             if is_dated and self._gathers and len(run) >= SHORTEST_BATCH:
                 texts, times_ns = map(list, zip(*run, strict=True))
                 count = len(run)
@@ -307,7 +326,7 @@ class LogFile:
                     times=times_ns,
                     time_fields=["time"] * count,  # the name of the field that each time came from
                     keys=[""] * count,  # no idempotency keys
-                    dated=[Dated.GUESSED] * count,
+                    dated=[Dated.GUESSED] * count,  # The times were found in plain text, and not in JSON.
                 )
             else:
                 yield from self._inference.of_entries(run)

@@ -123,18 +123,25 @@ def _usual_streams(body: bytes) -> list[_UsualStream]:
 
 
 def _split_stream(raw: json_decoding.Raw) -> tuple[Labels, list[json_decoding.Raw]]:
-    """Split a stream in the current or the early API into its labels and its undecoded lists of entries."""
-    # The current API has `stream` and `values`, and the early one `labels` and `entries`. If both are given, both
-    # count.
+    """Split the JSON of one stream into its labels and its arrays of entries, which stay undecoded.
+
+    Loki's current API and its early one name the two members differently:
+
+        {"stream": {"app": "web"}, "values": [...]}
+        {"labels": "{app=...}", "entries": [...]}
+
+    A stream that mixes the names gets the labels and the entries of both. Raises RequestError if it has neither
+    `values` nor `entries`.
+    """
     stream = json_decoding.members(raw, "stream", "labels", "values", "entries")
     labels: Labels = {}
     for name in filter(stream.get, ("stream", "labels")):
         given = _json_labels(bytes(stream[name]))
         labels = merged(labels, given) if labels else given
-    lists = [stream[name] for name in ("values", "entries") if name in stream]
-    if not lists:
+    entry_arrays = [stream[name] for name in ("values", "entries") if name in stream]
+    if not entry_arrays:
         raise RequestError(_INVALID_STREAM)
-    return labels, lists
+    return labels, entry_arrays
 
 
 def _json_labels(data: bytes) -> Labels:
@@ -158,8 +165,9 @@ def _protobuf_labels(data: bytes) -> Labels:
 
 
 def _decode_entries(entries: json_decoding.Raw, labels: Labels) -> Iterator[Item]:
-    """Yield the records for a stream's undecoded JSON array of entries, as batches if there are enough."""
-    # Usually each entry is just [time, line], and all are decoded in one call. Otherwise `pairs` is empty.
+    """Yield the records for a stream's JSON array of entries, such as `[["1795507200000000000", "paid"]]`."""
+    # Usually each entry is just [time, line], and all are decoded in one call. Many of them become batches, and a few
+    # become single records. If any entry has another form, `pairs` is empty.
     pairs = _plain_entries(entries)
     if len(pairs) >= SHORTEST_BATCH:
         for group in _slices(pairs, entries):
@@ -169,7 +177,7 @@ def _decode_entries(entries: json_decoding.Raw, labels: Labels) -> Iterator[Item
     elif pairs:
         for time, line in pairs:
             yield _record(time, line, {}, labels)
-    # `kind` returns the first character of the JSON value.
+    # `kind` returns the first character of the JSON value: `[` for an array, and `n` for null.
     elif json_decoding.kind(entries) == b"[":
         yield from _decode_any_entries(entries, labels)
     elif json_decoding.kind(entries) != b"n":  # Go writes null for an empty list
@@ -177,13 +185,17 @@ def _decode_entries(entries: json_decoding.Raw, labels: Labels) -> Iterator[Item
 
 
 def _decode_any_entries(entries: json_decoding.Raw, labels: Labels) -> Iterator[Item]:
-    """Yield the records for entries in any form, such as those with metadata. An undecodable one gives an error."""
+    """Yield the records for a JSON array of entries in any form, such as `[time, line, metadata]`.
+
+    For an entry that cannot be decoded, a RequestError is yielded in its place.
+    """
+    # The array is decoded a part at a time, and consecutive valid entries are converted together.
     for values in LENIENT.array_in_lists(entries):
-        for is_error, same in groupby(values, lambda value: isinstance(value, RequestError)):
+        for is_error, run in groupby(values, lambda value: isinstance(value, RequestError)):
             if is_error:
-                yield from same
+                yield from run
             else:
-                rows = map(_parts_of_entry, same)  # (time, line, metadata) for each entry
+                rows = map(_parts_of_entry, run)  # (time, line, metadata) for each entry
                 times, lines, metadata = map(list, zip(*rows, strict=True))
                 yield from _items(times, lines, metadata, labels)
 

@@ -265,8 +265,13 @@ class StreamJoiner(Generic[T]):
         return entries
 
     def _enqueue(self, source: T, characters: int) -> _QueuedLine[T]:
-        """Number a new line, and append it to the output queue, where it waits until its entry is complete."""
+        """Number a new line, and append it to the output queue, where it waits until its entry is complete.
+
+        `source` is the caller's object for the line. Its cost, which counts towards the limit on the queue's size, is
+        its length in `characters` plus a fixed overhead.
+        """
         self._count += 1
+        # The line has no joined text yet (None), and its number is both the first and the last of its entry.
         line = _QueuedLine([source], None, self._count, self._count, characters + LINE_COST)
         self._queue.append(line)
         self._queued_cost += line.cost
@@ -288,7 +293,11 @@ def is_json_line(text: str) -> bool:
 
 
 def _absorb(first: _QueuedLine[T], later: _QueuedLine[T]) -> None:
-    """Merge a later line into the entry that begins with `first`. The later line is left empty, and marked complete."""
+    """Record that the line `later` belongs to the multi-line entry that begins with the line `first`.
+
+    A line's `sources` are the caller's objects for it, and they move to `first`. `later` stays in the output queue, but
+    it is now empty and complete, so it holds up no other line.
+    """
     first.sources += later.sources
     first.last_number = later.last_number
     later.sources = []

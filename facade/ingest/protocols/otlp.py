@@ -69,13 +69,16 @@ def media_type_of(content_type: str | None) -> str:
 
 @contextlib.contextmanager
 def explaining_errors(signal: str) -> Iterator[None]:
-    """Reword the errors of the decoders in the `with` block, so that they name OTLP and a signal, such as "logs"."""
+    """Reword a RequestError from the `with` block as "the body is not an OTLP request for logs: <reason>".
+
+    `signal` is the kind of telemetry: "logs", "traces" or "metrics". A TooLargeError passes unchanged.
+    """
     try:
         yield
     except TooLargeError:
         raise
     except RequestError as error:
-        # The decoders' errors speak of "the body", and end with advice for other APIs after a semicolon. Adapt both.
+        # The new message already names "the body". What follows a semicolon is advice for other APIs.
         reason = str(error).partition(";")[0].replace("the body", "it")
         raise RequestError(f"the body is not an OTLP request for {signal}: {reason}") from error
 
@@ -127,20 +130,24 @@ def _resource(attributes: dict[str, Any]) -> dict[str, Any]:
 
 
 def _decode_protobuf(request: bytes) -> Iterator[Item]:
-    """Yield the records of a protobuf request, decoding only a few at a time.
+    """Yield the records of a protobuf request, decoding only a few at a time to limit memory.
 
-    Field 1 of the request is its list of ResourceLogs. Both ResourceLogs and ScopeLogs have their description in field
-    1, and their list in field 2.
+    The request is nested like this, with the field numbers in parentheses:
+
+        request         ResourceLogs (1, repeated)
+        ResourceLogs    the resource (1), ScopeLogs (2, repeated)
+        ScopeLogs       the scope (1), log records (2, repeated)
     """
     for resource_logs in protobuf.fields(request, 1):
         resource = protobuf_resource_fields(resource_logs)
         for scope_logs in protobuf.fields(resource_logs, 2):
-            encoded = b"".join(protobuf.fields(scope_logs, 1))
-            scope = protobuf.decode(_SCOPE, encoded, common_pb2.InstrumentationScope.DESCRIPTOR)
-            shared = _with_scope(resource, _text(scope.version), _attributes(scope))
+            # If the scope occurs several times, protobuf merges the occurrences. Joining their bytes does the same.
+            encoded_scope = b"".join(protobuf.fields(scope_logs, 1))
+            scope = protobuf.decode(_SCOPE, encoded_scope, common_pb2.InstrumentationScope.DESCRIPTOR)
+            shared_fields = _with_scope(resource, _text(scope.version), _attributes(scope))
             for piece in protobuf.pieces(scope_logs, json_decoding.chunk_bytes(request)):
                 records = protobuf.decode(_SCOPE_LOGS, piece, logs_pb2.ScopeLogs.DESCRIPTOR).log_records[:]
-                yield from _convert_log_records(records, _text(scope.name), shared)
+                yield from _convert_log_records(records, _text(scope.name), shared_fields)
 
 
 def protobuf_resource_fields(item: Raw) -> dict[str, Any]:
@@ -173,18 +180,19 @@ def _convert_log_records(records: list[Any], scope: str, resource: dict[str, Any
     times = [record.time_unix_nano or record.observed_time_unix_nano for record in records]
     all_attributes: list[Any] = list(map(_attributes, records))
 
-    # Try to make one batch. `used` has the column of each built-in field that any record has.
+    # Try to make one batch. Turn the rows into columns, and keep those in which any record has a value, such as
+    # `{"severity": ("INFO", "WARN", ...)}`.
     count = len(records)
     if count >= FEWEST_ROWS and all(map(str.strip, texts)):
         columns = zip(*built_in_rows, strict=True)
-        used = {name: column for name, column in zip(_BUILT_IN, columns, strict=True) if any(column)}
+        used_columns = {name: column for name, column in zip(_BUILT_IN, columns, strict=True) if any(column)}
         attribute_names = set().union(*all_attributes)
-        if attribute_names.isdisjoint([*used, *resource]):
+        if attribute_names.isdisjoint([*used_columns, *resource]):
             fields = all_attributes
-            if used:
+            if used_columns:
                 # Put the built-in fields before each record's attributes. `map` avoids a slow loop in Python.
-                used_rows = zip(*used.values(), strict=True)  # for each record: (value, ...)
-                named_rows = map(zip, repeat(used), used_rows)  # for each record: (name, value), ...
+                used_rows = zip(*used_columns.values(), strict=True)  # for each record: (value, ...)
+                named_rows = map(zip, repeat(used_columns), used_rows)  # for each record: (name, value), ...
                 built_in_dicts = map(dict, named_rows)  # for each record: {name: value, ...}
                 fields = list(map(ior, built_in_dicts, all_attributes))  # `ior(a, b)` is `a |= b`.
             time_fields = ["time"] * count  # the name of the field that each record's time came from
@@ -279,11 +287,12 @@ _RESOURCE, _SCOPE, _SCOPE_LOGS, _KEY_VALUE = _tolerant_types(
 
 
 def _decode_json(request: bytes) -> Iterator[Item]:
-    """The records of a request, which has resources, each with scopes, each with log records.
+    """Yield the records of a JSON request, or a RequestError in place of one that is invalid.
 
-    The lists stay undecoded until their turn, so that a large request takes bounded memory.
+    A request has resources, each with scopes, each with log records. Each list stays undecoded until its turn, so that
+    a large request takes bounded memory.
     """
-    # Each level gives its own description, decoded, and the list below it, still undecoded.
+    # `_json_level` returns two members of an object: the first one decoded, and the second, a list, still undecoded.
     for resource_logs in json_resources(request, "resourceLogs"):
         resource, scopes = _json_level(resource_logs, "resource", "scopeLogs")
         resource_fields = _json_resource(resource)
@@ -299,11 +308,14 @@ def _decode_json(request: bytes) -> Iterator[Item]:
 
 
 def json_resources(body: bytes, name: str) -> Iterator[Raw]:
-    """Split the list of a request, such as `resourceLogs`, into its undecoded items. Raises RequestError."""
+    """Return the undecoded items of the list `name` in a JSON request, such as `{"resourceLogs": [...]}`.
+
+    A missing list counts as empty. Raises RequestError if the body is not an object, or the member is not a list.
+    """
     request = json_decoding.as_utf8(body, "")
     if json_decoding.kind(request) != b"{":
         raise RequestError(f"it must be a JSON object, not {json_type(LENIENT.decode(request))}")
-    _, resources = _json_level(request, "", name)  # A request has no description of its own, only the list.
+    _, resources = _json_level(request, "", name)  # Only the list is wanted, so "" names no other member.
     if json_decoding.kind(resources) != b"[":
         value = LENIENT.decode(resources)
         if value not in (None, {}):  # for an empty list, Go writes null and Lua {}

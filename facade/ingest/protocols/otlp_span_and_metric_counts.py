@@ -46,9 +46,10 @@ METRICS = Signal(
 
 
 def count_by_service(signal: Signal, content_type: str | None, body: bytes) -> Counter[str]:
-    """Count the items of a request, as in `{"shop": 12}`. A resource that names no service counts under "".
+    """Count the spans or metric points of an OTLP request by service, as in `{"shop": 12}`.
 
-    Raises the same errors as `otlp.parse`.
+    `signal` says which of the two the request has. Those without a service count under "". Raises the same errors as
+    `otlp.parse`.
     """
     is_json = otlp.media_type_of(content_type) == JSON
     counter = _ItemCounter(is_json=is_json)
@@ -74,9 +75,12 @@ class _ItemCounter:
         self._visited = 0
 
     def count(self, message: Raw, levels: tuple[Level, ...]) -> int:
-        """Count the messages that are nested in `message` along the path `levels`. Raises RequestError.
+        """Count the innermost messages, such as spans, that are nested in an undecoded `message`.
 
-        Each level maps the JSON names of the members to descend into to their protobuf field numbers.
+        `levels` is the path to them. Each step has the JSON name and the protobuf number of the fields to descend into.
+        For example, `({"scopeSpans": 2}, {"spans": 2})` leads from a resource to its spans.
+
+        Raises RequestError if the message is malformed, or if the request has over MAX_NESTED messages.
         """
         self._visited += 1
         if self._visited > MAX_NESTED:
@@ -89,9 +93,10 @@ class _ItemCounter:
 
 
 def _json_children(message: Raw, level: Level) -> Iterator[Raw]:
-    """Yield the messages one level below a JSON message, from the members that `level` names.
+    """Yield the undecoded objects in those members of a JSON object that `level` names.
 
-    A name may be in camelCase or snake_case. The data of a metric is a single object, and all other members are lists.
+    With the level `{"spans": 2}`, the object `{"spans": [A, B]}` gives A and B. A name may be in camelCase or
+    snake_case. The data of a metric, as in `{"gauge": A}`, is not a list, and gives A itself.
     """
     spellings = dict.fromkeys([*level, *map(otlp.snake_case, level)])
     for member in json_decoding.members(message, *spellings).values():

@@ -88,7 +88,11 @@ def _records_with_lines(item: Item, is_line: IsLine) -> list[LogRecord]:
 
 
 def _take_complete(joiner: StreamJoiner[Any]) -> Iterator[Item]:
-    """Yield each finished entry as the record of its first line, which gets the joined text if there are more lines."""
+    """Yield one record for each entry that the joiner has finished, such as a whole stack trace.
+
+    `entry.sources` are the records of its lines, and the first one receives the joined text. An item that was not
+    joined with anything has no such text, and is yielded unchanged.
+    """
     for entry in joiner.take():
         first = entry.sources[0]
         if entry.text is not None:

@@ -13,13 +13,14 @@ from facade.ingest.protocols.multiline_joiner import PAUSE_NS
 
 
 def label_stops(entries: Sequence[Any], time_ns: Callable[[Any], int]) -> list[int]:
-    """Set STOP_REQUESTED, in place, on each failure that is promptly followed by its unit's "Stopped" entry.
+    """Mark the failures of systemd units that happened during a requested stop, so that they do not count as crashes.
 
-    Return the indexes of the entries whose follow-up may still come: the undecided failures, and the kernel's choice of
-    a process to kill, which must be in the same upload as the kill.
+    systemd logs "Failed with result" also for a unit that was told to stop and exited badly. Only a "Stopped" within
+    PAUSE_NS after it shows that this was no crash. The failure's journal entry then gets the field STOP_REQUESTED, in
+    place.
 
-    systemd logs "Failed with result" also for a unit that was told to stop and exited badly. Only the "Stopped" right
-    after it shows that this was no crash.
+    Returns the indexes of the entries that still wait for a later one. These are the failures that a "Stopped" may yet
+    follow, and the kernel's "oom-kill:" lines, which must be uploaded together with the report of the kill.
     """
     # For each subject (a unit of one systemd process in one boot), the index of the entry that awaits its follow-up.
     waiting: dict[str, int] = {}

@@ -46,10 +46,10 @@ def join_entries(
     )
     _add_to_streams(joiner, values, detects=formats.catalog.detects)
 
-    # Label crashes and stops. This returns the groups of entries whose labels a later entry may still change.
+    # Label crashes and stops. `undecided` has the groups of entries whose labels a later entry may still change.
     undecided = _label_failures(values) if formats.catalog.detects else []
 
-    # Hold back each unfinished group whose last line is recent.
+    # If more input may follow, hold back those groups, and the messages that may get more lines, if they are recent.
     held_back = _in_recent_groups(values, [*joiner.waiting(), *undecided]) if is_open else set[int]()
 
     # Finish all entries, and keep those that are not held back, each under the index of its first line.
@@ -71,8 +71,11 @@ def join_entries(
 
 
 def _in_recent_groups(values: Sequence[Any], groups: Sequence[Sequence[int]]) -> set[int]:
-    """Return the indexes in those groups of journal entries whose last entry is at most PAUSE_NS old."""
-    # The time of the last value stands for the present, so that the result depends only on the input.
+    """Return the indexes of all entries in the recent groups. Each group is a list of indexes into `values`.
+
+    A group is recent if its last journal entry is within PAUSE_NS of the last one in `values`. That entry's time stands
+    for the present, so that the result depends only on the input.
+    """
     times_from_end = map(_time_ns, reversed(values))  # A value that is not a journal entry has the time 0.
     now_ns = next(filter(None, times_from_end), 0)
     recent = set[int]()
@@ -84,20 +87,21 @@ def _in_recent_groups(values: Sequence[Any], groups: Sequence[Sequence[int]]) ->
 
 
 def _add_to_streams(joiner: StreamJoiner[int], values: Sequence[Any], *, detects: bool) -> None:
-    """Give the joiner the index of each value: as a line of its stream, or as an entry that stands alone.
+    """Pass the index of each journal entry to the joiner, together with the stream that its line belongs to.
 
-    `detects` is the setting `detect_formats`, with which the lines of an error from syslog are joined too.
+    A *stream* is the output of one process with one priority, and only lines of the same stream are joined. A value
+    without a stream stays as it is. `detects` is the setting `detect_formats`, with which the lines of an error from
+    syslog form a stream too.
     """
-    errors = _SyslogErrors()
+    syslog_errors = _SyslogErrors()
     for index, value in enumerate(values):
         checkpoint()
         if text := _printed_line(value):
-            # journald and Docker split a long line into pieces, and flag all but the last. A *stream* is the output of
-            # one process with one priority, and only its lines are joined.
+            # journald and Docker split a long line into pieces, and flag all but the last.
             is_piece = value.get("_LINE_BREAK") == "line-max" or value.get("CONTAINER_PARTIAL_MESSAGE") == "true"
             stream_name = repr([*map(value.get, _STREAM)])
             joiner.add(index, stream_name, text, is_piece=is_piece)
-        elif detects and (stream := errors.stream_of(index, value)):
+        elif detects and (stream := syslog_errors.stream_of(index, value)):
             # An entry from syslog is usually whole, but PHP sends each line of an error separately.
             joiner.add(index, stream, value["MESSAGE"], is_piece=False)
         else:
@@ -111,12 +115,11 @@ class _SyslogErrors:
         self._latest: dict[str, tuple[str, list[str]]] = {}  # by host and process, the stream and its lines so far
 
     def stream_of(self, index: int, value: Any) -> str:
-        """Return a stream name for the multi-line error that this journal entry may begin or continue, or "".
+        """Return a name for the multi-line error that the journal entry `value` is part of, or "" if there is none.
 
-        Only entries that came through syslog count. Each process has at most one open error.
-
-        PHP passes each line of an error to syslog separately. Giving those lines one stream name, such as "syslog 17"
-        after the index of the first, makes the joiner merge them.
+        PHP passes each line of an error to syslog separately, and the caller joins the lines that get the same name. If
+        the entry with `index` 17 begins an error, it gets the name "syslog 17", and so do the following entries of that
+        process for as long as they continue the error.
         """
         if not isinstance(value, dict) or value.get("_TRANSPORT") != "syslog":
             return ""
@@ -126,15 +129,15 @@ class _SyslogErrors:
 
         # A line matters only if it can begin an error, or if some error is open. `_latest` has the open errors
         # by process, each as its stream name and its lines so far.
-        may_begin = may_be_continued(text)
-        if not (may_begin or self._latest) or not _time_ns(value):
+        may_begin_error = may_be_continued(text)
+        if not (may_begin_error or self._latest) or not _time_ns(value):
             return ""
 
         # Continue the open error of this process if the line fits. Otherwise that error ends, and a new one may begin.
         process = repr([value.get("_HOSTNAME"), value.get("SYSLOG_PID") or value.get("_PID")])
         stream, lines = self._latest.pop(process, ("", []))
         if not lines or not continues_logged_error(lines, text):
-            if not may_begin:
+            if not may_begin_error:
                 return ""
             stream, lines = f"syslog {index}", []
         lines.append(text)

@@ -173,13 +173,14 @@ def _with_decoded_bytes(stored_fields: dict[str, Any], retry_fields: dict[str, A
 
 
 def _spell_numbers_differently(*messages: Message) -> bool:
-    """Check whether two messages spell a number differently, such as 19.90 and 19.900, which floats would hide.
+    """Check whether two messages were sent with different spellings of a number, such as 19.90 and 19.900.
 
-    The hidden field SPELLINGS lists a message's unusual spellings, separated by commas. Each message must have an entry
-    that the other lacks, because one of them may merely have lost entries or have been stored without any.
+    Their decoded fields would be equal, so this compares the hidden field SPELLINGS, which lists a message's unusual
+    spellings, separated by commas. They differ only if each list has an entry that the other lacks, because a list may
+    be incomplete or missing.
     """
-    notes = (json.loads(message.fields or "{}").get(SPELLINGS, "") for message in messages)
-    first, second = ({*str(note).split(",")} - {""} for note in notes)
+    spelling_lists = (json.loads(message.fields or "{}").get(SPELLINGS, "") for message in messages)
+    first, second = ({*str(spellings).split(",")} - {""} for spellings in spelling_lists)
     only_in_first = first - second
     only_in_second = second - first
     return bool(only_in_first and only_in_second)
@@ -219,30 +220,32 @@ def _lacks_prefix(message: Message, other: Message, encoder: FieldEncoder) -> bo
 
 
 def _differ_only_in_parsed_fields(retry: Message, stored: Message, encoder: FieldEncoder) -> bool:
-    """Check whether two messages differ only in fields parsed from their text, which releases may do differently.
+    """Check whether a retry and a stored message differ only in fields that were parsed from the text.
 
-    For example, the text `paid order=7` gives the field `order` today, but gave none in an earlier release. The fields
-    are compared as sets of (name, value), without times.
+    Releases parse differently. For example, the text `paid order=7` gives the field `order` today, but gave none in an
+    earlier release. The fields are compared as sets of (name, value), without times.
     """
     text = retry.msg
     retry_fields = _fields_without_times(retry.fields)
     stored_fields = _fields_without_times(stored.fields)
+    # Parse the text alone, to learn which fields it gives today.
     _, encoded = encoder.encode_one(text, LineReader().read(LogRecord(text, {})).fields)
-    fields_of_line = _fields_without_times(encoded)
+    fields_from_text = _fields_without_times(encoded)
 
     # What only the retry has must come from its text.
     only_in_retry = retry_fields - stored_fields
-    if not only_in_retry.issubset(fields_of_line):
+    if not only_in_retry.issubset(fields_from_text):
         return False
 
-    # What only the stored message has must have a name that the text can give.
-    names_of_line = {name for name, _ in fields_of_line}
+    # What only the stored message has must come from the text too. An earlier release may have parsed another value, so
+    # only the name is checked. If both messages agree on a field of that name, a second one is not from the text.
+    names_from_text = {name for name, _ in fields_from_text}
     if access.MARKER in text:  # an earlier release may have parsed it as a line of an access log
-        names_of_line |= {"method", "path", "status", "bytes"}
+        names_from_text |= {"method", "path", "status", "bytes"}
     agreed_names = {name for name, _ in retry_fields & stored_fields}
     for name, value in stored_fields - retry_fields:
-        is_from_text = name not in agreed_names and (name in names_of_line or f" {name}=" in text)
-        has_colours = ESCAPE in value and value in text  # 0.4.0 kept the colours of a pair
+        is_from_text = name not in agreed_names and (name in names_from_text or f" {name}=" in text)
+        has_colours = ESCAPE in value and value in text  # Release 0.4.0 kept colour codes in parsed values.
         if not is_from_text and not has_colours:
             return False
     return True
@@ -256,9 +259,9 @@ def _is_truncated_version(fields: str, stored_fields: dict[str, object]) -> bool
     retry_fields = _without_notes(fields)
 
     # Truncation leaves two fields: CUT lists the values that were shortened, and DROPPED counts those left out.
-    cut = retry_fields.pop(CUT, "")
-    dropped = retry_fields.pop(DROPPED, 0)
-    if not cut and not dropped:
+    shortened_names = retry_fields.pop(CUT, "")
+    dropped_count = retry_fields.pop(DROPPED, 0)
+    if not shortened_names and not dropped_count:
         return False
 
     # A stored field may be missing from the retry only if some were dropped, and differ only if some were shortened.
@@ -267,18 +270,19 @@ def _is_truncated_version(fields: str, stored_fields: dict[str, object]) -> bool
             continue
         if name in retry_fields:
             retry_value = retry_fields[name]
-            agrees = value == retry_value or (cut and _same_start(value, retry_value))
+            agrees = value == retry_value or (shortened_names and _same_start(value, retry_value))
         else:
-            agrees = dropped
+            agrees = dropped_count
         if not agrees:
             return False
     return True
 
 
 def _fields_without_times(fields: str) -> set[tuple[str, str]]:
-    """Return encoded fields as a set of (name, value as text), so that two messages can be compared.
+    """Convert a message's JSON-encoded fields to a set of (name, value as text), for comparing two messages.
 
-    Times and notes are left out. A name loses the suffix that tells it from an equal name.
+    Times and the hidden fields `threefold.*` are left out. The suffix `_extracted`, which a parsed field gets if its
+    name is taken, is removed: `{"user_extracted": 7}` gives `{("user", "7")}`.
     """
     named = ((_SUFFIX.sub("", name), value) for name, value in _without_notes(fields).items())
     return {(name, line_of(value)) for name, value in named if not _is_time(name, value)}

@@ -161,19 +161,22 @@ class PreparedBatch:
         return Packed.of(message_ids[rows], texts[rows], fields[rows], keys[rows] if keys[start] else (), topic=topic)
 
     def _chunk_end(self, start: int, most: int, most_bytes: int) -> int:
-        """Return the end index for a chunk that begins at `start` and stays within `most` messages and `most_bytes`."""
+        """Decide how many messages, from index `start` on, go into one request to a node. Return the end index.
+
+        The request has at most `most` messages and `most_bytes`, but always at least one message.
+        """
         stop = min(start + most, len(self.columns.ids))
 
-        # `_counts` and `_sizes` are running totals at the ends of the added pieces. Find the two ends that enclose the
-        # chunk.
+        # The messages were added in groups. `_counts` and `_sizes` have the total messages and bytes at each boundary
+        # between groups, such as [0, 100, 250] and [0, 8000, 21000]. Find the boundaries around `start` and `stop`.
         boundary_before = bisect_right(self._counts, start) - 1
         boundary_after = bisect_left(self._counts, stop)
 
-        # If even the whole pieces that the chunk overlaps would fit, no message needs to be measured.
+        # If everything between those boundaries fits, no single message needs to be measured.
         if self._sizes[boundary_after] - self._sizes[boundary_before] <= most_bytes:
             return stop
 
-        # Otherwise add up the messages' sizes, and count how many fit. The first is always taken.
+        # Otherwise count the messages for which the running total of sizes is at most `most_bytes`.
         contents = map(add, self.columns.texts[start:stop], self.columns.fields[start:stop])  # text + encoded fields
         sizes = map(text_bytes, contents)
         totals_that_fit = itertools.takewhile(most_bytes.__ge__, itertools.accumulate(sizes))

@@ -114,21 +114,30 @@ class Repeats:
             self._end_attempt(attempt, delivery)
 
     def _start_attempt(self, attempt: Attempt, delivery: _Delivery, sample: int) -> None:
-        """Add an attempt to a delivery. The delivery then counts as running, and no longer as remembered."""
-        self.preparing.discard(attempt.peer)
-        if delivery in self._by_age:  # It is among the remembered ones.
+        """Register that an HTTP request (`attempt`) begins to store its body.
+
+        `delivery` is the state that the request shares with its retries. It is filed in `_running` under `sample`, a
+        hash of the body, so that a retry can find it.
+        """
+        self.preparing.discard(attempt.peer)  # The request's body has been parsed by now.
+        if delivery in self._by_age:  # It had ended, and was remembered for a retry like this one.
             self._forget(delivery)
         if not delivery.attempts:
             self._running.setdefault(sample, []).append(delivery)
         delivery.attempts.append(attempt)
 
     def _end_attempt(self, attempt: Attempt, delivery: _Delivery) -> None:
-        """Remove an attempt from its delivery. After the last one, remember the delivery if it may be repeated."""
+        """Register that an HTTP request (`attempt`) has ended. `delivery` is the state shared with its retries.
+
+        After the last attempt, the delivery is remembered if the same body may come again, so that its messages then
+        get the same ids and are not stored twice.
+        """
         delivery.attempts.remove(attempt)
         if delivery.attempts:
             return
         _remove(self._running, delivery)
-        # A repeat may still come if this retry has overtaken its original, or if the client has no confirmation.
+        # The body may come again if no client was told of the success, or if the original request, which this retry has
+        # overtaken, is still being parsed. `item_ids` is empty if nothing can have been stored.
         may_be_repeated = delivery.overtaken or not delivery.is_confirmed
         if delivery.item_ids and may_be_repeated:
             self._remember(delivery, attempt.digest())
@@ -164,14 +173,16 @@ class Repeats:
         return self._joinable_delivery(attempt, sample)
 
     def _joinable_delivery(self, attempt: Attempt, sample: int) -> _Delivery | None:
-        """Return the earlier delivery that this attempt may be repeating, or None.
+        """Find an earlier request of which `attempt` is a retry, and return its delivery, or None.
 
-        It must have the same source and body. Also, at most one client may get a confirmation: either the delivery's
-        clients have all left without one, or this attempt's own client has left. This method must not wait, so that no
-        other request can take the same delivery.
+        A *delivery* is the state that a request shares with its retries. Deliveries are indexed by `sample`, a cheap
+        hash of the body.
 
-        A *delivery* is the storing of one body, and each *attempt* is an HTTP request that has sent it. `sample` is the
-        key under which the deliveries of this body are indexed.
+        The same source and body are not enough: if two clients both get a success response, their lines must be stored
+        twice. So either all earlier clients have disconnected without that confirmation, or this attempt's own client
+        has disconnected.
+
+        This method must not wait, or another request could take the same delivery meanwhile.
         """
         for delivery in self._running.get(sample, ()):
             first = delivery.attempts[0]
@@ -180,7 +191,7 @@ class Repeats:
             if may_join and first.source == attempt.source and first.body == attempt.body:
                 return delivery
 
-        # A remembered delivery has no body any more, so it is recognised by its digest.
+        # Then try the deliveries that have ended. Their bodies are not kept, so compare the digests.
         digest = attempt.digest()
         for delivery in self._remembered_for(attempt, sample):
             if delivery.digest == digest and (not delivery.is_confirmed or attempt.peer.is_gone()):
@@ -219,9 +230,13 @@ class Repeats:
             delivery.turn.release()
 
     def _confirm(self, delivery: _Delivery) -> None:
-        """Note that a client gets the confirmation of a delivery, and which requests it may have overtaken."""
+        """Record that a client is being told that its request is stored.
+
+        That request may be a retry that was faster than its original. The original would then still be among the
+        requests being parsed (`preparing`), with a closed connection. Those connections are saved in `overtaken`, so
+        that the original is recognised later, and is not stored again.
+        """
         delivery.is_confirmed = True
-        # A request that is still being parsed, and whose client has closed, may be the original of this one.
         closed = [other for other in self.preparing if other.has_closed()]
         if closed:
             delivery.overtaken = WeakSet(closed)
@@ -251,21 +266,25 @@ class Repeats:
 def _send_under_earlier_ids(
     delivery: _Delivery, batch: PreparedBatch, send: Callable[[PreparedBatch], BatchOutcome]
 ) -> BatchOutcome:
-    """Send a batch under the ids of an earlier attempt, if there was one, so that the nodes recognise its messages."""
+    """Send a batch. If the request is a retry, reuse the message ids of the earlier attempt, which nodes store once.
+
+    `delivery` has what earlier attempts have left: their `item_ids`, and the `node` that has acknowledged them if all
+    are stored. In that case nothing is sent, and the acknowledgements are made here.
+    """
     has_same_ids = False
     if delivery.item_ids:
         # This gives the batch the earlier ids in place, and returns whether that was possible.
         has_same_ids = batch.reuse_ids(delivery.item_ids)
-    if has_same_ids and delivery.node:  # an earlier attempt has stored all of it, so nothing is sent
+    if has_same_ids and delivery.node:
         stored = [Acknowledgement(message_id, delivery.node) for message_id in batch.columns.ids]
         return BatchOutcome(batch, [stored])
     return send(batch)
 
 
 def _keep_ids(delivery: _Delivery, batch: PreparedBatch, outcome: BatchOutcome) -> None:
-    """Save the ids of a sent batch in its delivery, so that a later attempt can reuse them.
+    """Save the message ids of a sent batch in `delivery`, so that a retry of the request can reuse them.
 
-    If the whole batch is stored under these ids, also set `delivery.node`, which tells that attempt to send nothing.
+    If all messages are stored under these ids, also save a node that has acknowledged them. A retry then sends nothing.
     """
     delivery.item_ids = batch.item_ids()
     # A message with an idempotency key may be stored under another id, from an unrelated request. Only the node knows

@@ -11,7 +11,10 @@ _VERB_OF_STATUS = {"in_progress": "started", "ok": "succeeded", "error": "failed
 
 
 def check_in_draft(payload: Payload) -> RecordDraft:
-    """Make the draft of a check-in. Raises RequestError if it lacks its monitor or a known status."""
+    """Describe a cron job's report to Sentry (a *check-in*) as a record, such as "cron job backup failed".
+
+    Raises RequestError if it lacks the job's name (`monitor_slug`) or a known status.
+    """
     check_in = payload.members
     monitor = as_text(check_in.get("monitor_slug"))
     status = as_text(check_in.get("status"))
@@ -34,6 +37,7 @@ def check_in_draft(payload: Payload) -> RecordDraft:
             names.ENVIRONMENT: as_text(check_in.get("environment")),
             names.TRACE_ID: as_text(trace.get("trace_id")),
         },
-        # The idempotency key includes the status, because the start and the end of one run have the same id.
+        # The idempotency key includes the status, because the start and the end of one run have the same id. A check-in
+        # without an id has no key.
         key=check_in_id and f"sentry-check-in-{check_in_id}-{status}",
     )

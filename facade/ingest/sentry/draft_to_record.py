@@ -73,15 +73,17 @@ class RecordMaker:
     sent_ns: int
 
     def record(self, draft: RecordDraft, stacktrace: str = "") -> LogRecord:
-        """Mask and shorten a draft, so that it fits into a message.
+        """Turn what a Sentry SDK has sent into a record: mask secrets, group errors, and shorten it to the limits.
 
-        `stacktrace` lets a log carry the trace of a related event, and is already masked. An event gets its own trace.
+        For a log, `stacktrace` may be the trace of the event that reported the same error, already masked. For an event
+        it is ignored, because the trace is printed from the event's own exceptions.
         """
         # The text is masked as one more field, and then taken out again.
         masked = self.mask(without_empty({_TEXT: draft.text, **draft.fields}))
         self._mask_sensitive_names(masked)
         whole_text = masked.pop(_TEXT)
         text = truncated(whole_text, self.limits.message_bytes)
+        # `shortened` names the parts that have lost something, which the record tells its readers.
         shortened = draft.shortened if text == whole_text else draft.shortened | {"message"}
 
         # The *trusted* fields are always kept, however many others the sender has added.
@@ -114,10 +116,10 @@ class RecordMaker:
                     frame["vars"] = masked_by_name(frame["vars"], "", self.is_exempt)
 
     def _host_fields(self, claimed_host: str, text: str) -> dict[str, str]:
-        """Return the field that decides the record's `@host`, if one is needed.
+        """Return the fields that decide the record's `@host`. `claimed_host` is the host that the sender names.
 
-        That is the host that the sender names, if it may name one. Otherwise, a `text` that looks like syslog could
-        claim any host, so it gets a hidden field that denies this.
+        That name is used if the sender is trusted. Otherwise `@host` could be derived from a `text` that looks like
+        syslog, with which anybody could claim any host. Such a record gets a hidden field that prevents this.
         """
         if self.trusts_host and claimed_host:
             return {names.HOST: claimed_host}

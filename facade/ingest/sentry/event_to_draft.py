@@ -120,7 +120,10 @@ def _user_of(event: Json) -> Json:
 
 
 def _request_of(event: Json) -> dict[str, Any]:
-    """Return the HTTP request, with its method and URL first, and with objects in place of lists of pairs."""
+    """Return the event's description of the HTTP request, with its method and URL first.
+
+    Headers, cookies and query parameters that were sent as pairs become objects: `[["a", "1"]]` gives `{"a": "1"}`.
+    """
     # The two None values only reserve the first places, because the last fields are dropped if there are too many.
     request = {"method": None, "url": None, **as_object(event.get("request"))}
     for name in ("headers", "cookies", "query_string"):

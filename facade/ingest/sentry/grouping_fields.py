@@ -39,14 +39,17 @@ class EventGrouping(NamedTuple):
 def grouping_of(
     text: str, level: str, fields: Json, exceptions: list[Json], fingerprint: Sequence[str]
 ) -> EventGrouping:
-    """Derive the trace, the frame and the fingerprint of an event, from its masked parts.
+    """Work out what is needed to group a Sentry event with other occurrences of the same error.
+
+    That is its stack trace as text, the place in the code that failed (its *frame*), and its *fingerprint*, by which a
+    program can override the grouping. All arguments are already masked.
 
     Args:
-        text: its message.
-        level: one of our own levels.
-        fields: by their stored names, before they are flattened.
-        exceptions: the validated ones, the root cause first.
-        fingerprint: the one that the SDK has sent.
+        text: the event's message.
+        level: the event's level, as one of our own.
+        fields: the event's fields by their stored names, still nested.
+        exceptions: the validated exceptions, the root cause first.
+        fingerprint: the parts that the SDK has sent, such as `["{{ default }}", "eu"]`.
     """
     platform = str(fields.get(names.PLATFORM, ""))
     language = LANGUAGE_OF_PLATFORM.get(platform, "")
@@ -54,25 +57,29 @@ def grouping_of(
     if language == "go" and level == FATAL and chain:  # Go's SDK reports a recovered panic as a fatal event.
         chain = [as_panic(chain[-1], text)]
 
-    has_raised = any("type" in exception for exception in chain)  # A message may have only a stack trace.
-    frame = _frame_of(chain, platform) if has_raised else ""
+    has_exception = any("type" in exception for exception in chain)  # A message may have only a stack trace.
+    frame = _frame_of(chain, platform) if has_exception else ""
     variables = _variables_of(text, level, fields, chain, language)
     # `{{ default }}` in a fingerprint means the usual grouping. For an exception it stays a placeholder, because nodes
     # work that out. For a plain message it is the text with its variable parts masked.
-    variables["default"] = DEFAULT if has_raised else masking_for_patterns.spelled(masking_for_patterns.form_of(text))
+    variables["default"] = (
+        DEFAULT if has_exception else masking_for_patterns.spelled(masking_for_patterns.form_of(text))
+    )
     derived = {names.FINGERPRINT: _fingerprint_of(fingerprint, variables), names.FRAME: frame}
-    stacktrace = printed(language, chain) if has_raised else ""
+    stacktrace = printed(language, chain) if has_exception else ""
     return EventGrouping({name: value for name, value in derived.items() if value}, stacktrace)
 
 
 def chain_of(exceptions: list[Json], language: str) -> list[Json]:
-    """Return the exception that was raised last and its causes, the root cause first.
+    """Select the exception that was raised last and its causes, the root cause first.
 
-    The exceptions form a tree if one of them is a group. Then the first member of a group stands for all, as in a log.
+    `exceptions` ends with the one that was raised last. If it includes an exception group, it is a tree, in which each
+    exception names its parent by `parent_id`. Only the first member of each group is then followed, as in a logged
+    trace.
     """
     related = [exception for exception in exceptions[:-1] if _may_be_cause(exception, language)]
     causes_by_parent: dict[int, Json] = {}
-    for exception in related:  # The first member of a group comes last, and so replaces the others.
+    for exception in related:  # SDKs list a group's members in reverse, so the first member wins here.
         if (parent := exception.get("mechanism", {}).get("parent_id")) is not None:
             causes_by_parent[parent] = exception
     if not causes_by_parent:  # The SDK has sent no tree, so the list already is the chain.
@@ -99,10 +106,12 @@ def _may_be_cause(exception: Json, language: str) -> bool:
 
 
 def as_panic(exception: Json, text: str) -> Json:
-    """Describe a recovered panic as Go prints it. Its SDK sends the panic's value as a fatal error or message.
+    """Rewrite the exception for a recovered Go panic, so that it looks like a panic that Go has printed.
 
-    The SDK takes the stack inside the deferred function that has recovered, so that function is removed. Otherwise all
-    panics of a program would have the same frame.
+    Its type becomes PANIC, and `text`, the event's message, stands in if it has no value.
+
+    The SDK takes the stack inside the deferred function that has called `recover`, so that frame is removed. Otherwise
+    all panics of a program would seem to come from the same place.
     """
     frames = frames_of(exception)
     if len(frames) > 1 and _has_recovered(frames[-1], callers=frames[:-1]):
@@ -120,33 +129,36 @@ def _has_recovered(frame: Json, callers: list[Json]) -> bool:
         return True
     if "context_line" in frame:
         return bool(_GO_RECOVERS.search(frame["context_line"]))
-    # A deferred closure seems to be called by the function that has panicked, and not by the one that has defined it.
-    definer = _GO_CLOSURE.sub("", function)
+    # A deferred closure such as `serve.func1` runs on top of the function that has panicked. So the function that has
+    # defined it, `serve`, is further out on the stack, and is not its direct caller.
+    defining_function = _GO_CLOSURE.sub("", function)
     *outer_functions, direct_caller = (caller.get("function") for caller in callers)
-    is_closure = definer != function  # `definer` is the name without the suffix of a closure, such as `.func1`.
-    return is_closure and definer in outer_functions and definer != direct_caller
+    is_closure = defining_function != function
+    return is_closure and defining_function in outer_functions and defining_function != direct_caller
 
 
 def _frame_of(chain: list[Json], platform: str) -> str:
-    """Name the innermost frame of the application, such as `cart.py:total`.
+    """Name the innermost stack frame that belongs to the application and not to a library, such as `cart.py:total`.
 
-    If the application has no frame, return "" so that nodes take a library's frame from the printed trace. Only if they
-    cannot parse that trace is a library's frame named here. A *place* is the path and function of a frame.
+    If there is none, the result is normally "", and the nodes then pick a library's frame from the printed trace. If
+    that trace cannot be parsed, they cannot do so, and the innermost library frame is named here.
     """
     language = LANGUAGE_OF_PLATFORM.get(platform, "")
     sent_frames = [frame for exception in chain for frame in reversed(frames_of(exception))]
-    # Print the trace and parse it again, because the parser finds the real cause, and replaces lambdas and minified
-    # names.
+    # A *place* is the path and the function of a frame. Prefer the places that our parser finds in the printed trace,
+    # because it finds the real cause, and replaces lambdas and minified names.
     parsed_places = raised_in(printed(language, chain, is_whole=True), platform).frames
     candidates = parsed_places or [place_of(language, frame) for frame in sent_frames]
 
-    # The parser may change a frame's function, but never its path. So a place that was not sent is judged by its path.
+    # Look up whether each candidate belongs to the application. If the parser has renamed its function, the lookup
+    # fails, and its path decides.
     in_app = {place_of(language, frame): is_in_app(frame, language) for frame in reversed(sent_frames)}
     application_paths = {place.path for place, is_application in in_app.items() if is_application}
     application_places = (place for place in candidates if in_app.get(place, place.path in application_paths))
     chosen: Frame | None = next(application_places, None)
     if chosen is None and not parsed_places:
         chosen = next(iter(candidates), None)
+    # With a single frame, `innermost_among` only formats its name.
     return innermost_among([Raised(frames=[chosen], language=language)]) if chosen else ""
 
 
@@ -188,9 +200,13 @@ def _variables_of(text: str, level: str, fields: Json, chain: list[Json], langua
 
 
 def _fingerprint_of(given: Sequence[str], variables: Mapping[str, str]) -> str:
-    """Join the parts of a fingerprint, with their variables replaced: ["{{default}}", "eu"] gives "{{ default }}, eu".
+    """Turn the fingerprint that an SDK has sent, a list of parts by which to group an event, into one line of text.
 
-    An unknown variable stays as it is. So does a repeated one, because its value may be long.
+    A part such as `{{ level }}` is replaced by its value in `variables`, so `["db", "{{ level }}"]` may give "db,
+    error". An unknown variable stays as it is. So does a repeated one, because its value may be long.
+
+    DEFAULT, the text `{{ default }}`, stands for the usual grouping. It is the whole result if there are no other
+    parts, and otherwise comes first if it is among the replaced parts.
     """
     unused = dict(variables)  # Each variable but `default` is removed from here when it is used.
     parts = []

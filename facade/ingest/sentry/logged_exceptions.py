@@ -36,7 +36,10 @@ class LoggedExceptions:
         self._events: deque[_RecentEvent] = deque(maxlen=REMEMBERED_EVENTS)
 
     def record(self, maker: RecordMaker, key_name: str, draft: RecordDraft) -> LogRecord:
-        """Make the record of a draft that was sent with the DSN key `key_name`. A log may get a stack trace."""
+        """Make the record for a Sentry event or log. A log gets the stack trace of the event for the same error.
+
+        `key_name` names the DSN key with which `draft` was sent. Only errors with a trace id are matched up.
+        """
         trace_id = draft.fields.get(names.TRACE_ID)
         if not trace_id or draft.level not in (ERROR, FATAL):
             return maker.record(draft)
@@ -54,7 +57,11 @@ class LoggedExceptions:
         return record
 
     def _stacktrace_of(self, identity: int, time_ns: int) -> str:
-        """Return the stack trace of a log's event, or "" if there is none, or if it could be one of several."""
+        """Return the stack trace of the recent event that reported the same error as a log at `time_ns`.
+
+        `identity` is the hash that the two have in common. The result is "" if no event matches, or if several match
+        and their traces differ.
+        """
         stacktraces = {
             event.stacktrace
             for event in tuple(self._events)  # Another thread may append meanwhile.
@@ -64,7 +71,11 @@ class LoggedExceptions:
 
 
 def _logged_text(draft: RecordDraft) -> str:
-    """Return the text of a draft. For the crash of a view, return the line that its framework logs about it."""
+    """Return the text that a log about the same error would have, by which an event and its log are matched up.
+
+    That is usually the draft's own text. But if Django or Flask has caught the exception, it logs a line of its own,
+    such as "Internal Server Error: /cart/7", which is reconstructed here.
+    """
     exceptions = draft.fields.get(names.EXCEPTION)
     mechanism = exceptions[-1].get("mechanism", {}).get("type") if exceptions else None
     # The mechanism names the integration that caught the exception. `_CRASH_LINES` has a template by framework.

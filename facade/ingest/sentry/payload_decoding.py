@@ -53,9 +53,10 @@ def decode_payload(raw: Raw, what: str) -> Payload:
 
 
 def refuse_unmatched_brackets(raw: Raw, what: str) -> None:
-    """Raise RequestError if `raw` has over MANY_CONTAINERS opening brackets, and is not valid JSON.
+    """Raise RequestError early for invalid JSON with a huge number of objects and arrays.
 
-    Input with fewer brackets is left to the lenient decoder. `what` names the input in the error message.
+    The lenient decoder would take seconds to find the mistake in it. Input with at most MANY_CONTAINERS opening
+    brackets is not checked here. `what` names the input in the error message.
     """
     if len(raw) <= MANY_CONTAINERS:
         return
@@ -93,13 +94,14 @@ class _PruningDecoder:
                 members = dict(islice(json_decoding.each_member(raw), most_values))
                 return self._decode_each(members, budget_bytes, path)
             case b"[":
-                # An item takes at least 2 bytes with its comma. The indexes serve as names for `_decode_each`.
+                # An item takes at least 2 bytes with its comma, which limits how many are worth scanning.
+                # `_decode_each` takes an object, so the indexes serve as names.
                 kept = _items_at_both_ends(raw, most_values, scanned=budget_bytes // 2)
                 items = {str(index): item for index, item in enumerate(kept)}
                 return list(self._decode_each(items, budget_bytes, path).values())
             case b'"':
                 return _start_of_string(raw, budget_bytes) + GAP
-            case _:
+            case _:  # such as a number with very many digits
                 return GAP
 
     def _decode_each(self, members: dict[str, Raw], budget_bytes: int, path: tuple[str, ...]) -> dict[str, Any]:
@@ -108,10 +110,15 @@ class _PruningDecoder:
         return {as_unicode(name): self.decode(raw, shares[name], (*path, name)) for name, raw in members.items()}
 
     def _normalised(self, value: Any, path: tuple[str, ...]) -> Any:
-        """Copy a decoded value, so that it has valid Unicode, ordinary finite numbers and a limited depth."""
+        """Copy a decoded value, so that it can be stored as JSON.
+
+        Strings get valid Unicode, and NaN and infinity become strings. An object or array at MAX_DEPTH is replaced by
+        the placeholder GAP, and its top-level member is noted in `self.pruned`. `path` has one name for each level
+        above the value.
+        """
         if isinstance(value, str):
             return as_unicode(value)
-        if isinstance(value, float):  # It may be a Numeral, which remembers its spelling.
+        if isinstance(value, float):  # It may be of a subclass, which `float` turns into a plain one.
             is_finite = abs(value) < float("inf")
             return float(value) if is_finite else str(float(value))
         if not isinstance(value, dict | list):
@@ -137,9 +144,10 @@ def _items_at_both_ends(raw: Raw, most: int, *, scanned: int) -> list[Raw]:
 
 
 def _start_of_string(raw: Raw, most_bytes: int) -> str:
-    """Decode the start of a JSON string.
+    """Decode the first `most_bytes` of a quoted JSON string, without the word in which the cut falls.
 
-    The last word is left out, because it may be the first half of a secret, which the masks would not recognise.
+    For example, `"token abc123"` cut after `abc` gives "token ". That word may be the first half of a secret, which the
+    masks would not recognise.
     """
     # Do not cut within an escape sequence. The closing quote is added back before decoding.
     start = _WHOLE_ESCAPES.match(bytes(raw[:most_bytes]).lstrip())

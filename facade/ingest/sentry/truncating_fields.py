@@ -59,13 +59,14 @@ _DETAILS = (
 
 
 def fitted_fields(trusted: Mapping[str, str], content: EventContent, shortened: frozenset[str], limits: Limits) -> Json:
-    """Return the flat fields of a record, within the limits.
+    """Flatten and shorten the fields of a Sentry record, so that their number and size fit into one message.
 
     Args:
         trusted: the fields that are always kept, such as the service.
-        content: all the others.
-        shortened: the parts that have already lost something.
-        limits: those of a message.
+        content: everything else: the plain fields, the printed stack trace, the exceptions and the breadcrumbs.
+        shortened: the parts that have already lost something, such as `request`. The field `sentry.shortened` of the
+            result lists them, together with those that lose something here.
+        limits: the limits of a message.
     """
     fields: Json = {name: truncated(value, TRUSTED_BYTES) for name, value in trusted.items()}
     plain = _flattened(content.fields)
@@ -79,7 +80,7 @@ def fitted_fields(trusted: Mapping[str, str], content: EventContent, shortened: 
     }
     shares = fair_shares(sizes, max(limits.fields_bytes - _size(fields) - RESERVED_BYTES, 0))
 
-    # The plain fields are limited in number too. The share of the stack trace is at least the size of an empty one.
+    # The plain fields are limited in number too. The stack trace always gets room for its two quotes, `_size("")`.
     most_plain = max(limits.fields - len(fields) - RESERVED_FIELDS, 0)
     kept_plain = _fitted_plain(plain, most_plain, shares["plain"])
     kept = EventContent(
@@ -101,7 +102,10 @@ def fitted_fields(trusted: Mapping[str, str], content: EventContent, shortened: 
 
 
 def fair_shares(sizes: Mapping[str, int], total: int) -> dict[str, int]:
-    """Divide `total` among things of the given sizes. Small ones get all they need, and large ones an equal share."""
+    """Divide `total` among things of the given sizes. Small ones get all they need, and large ones an equal share.
+
+    For example, the sizes 10, 80 and 500 with a total of 100 get 10, 45 and 45.
+    """
     shares = {}
     # The smallest come first, so that what they do not need goes to the larger ones.
     for index, name in enumerate(sorted(sizes, key=sizes.__getitem__)):
@@ -112,7 +116,10 @@ def fair_shares(sizes: Mapping[str, int], total: int) -> dict[str, int]:
 
 
 def _lost_parts(whole: EventContent, kept: EventContent) -> set[str]:
-    """Name the parts that differ. The field `sentry.tags.plan`, for example, belongs to the part `tags`."""
+    """Name the parts of an event that have lost something, by comparing it before and after shortening.
+
+    A field belongs to the part after its prefix: if `sentry.tags.plan` was cut or dropped, the result has `tags`.
+    """
     changed_fields = (name for name, value in whole.fields.items() if kept.fields.get(name) != value)
     lost = {name.removeprefix(names.PREFIX).partition(".")[0] for name in changed_fields}
     if kept.stacktrace != whole.stacktrace:
@@ -165,13 +172,14 @@ def _fair_selection(fields: Json, most: int) -> Json:
 
 
 def _fitted_exceptions(exceptions: list[Json], most_bytes: int) -> list[Json]:
-    """Return the exceptions in as much detail as fits."""
+    """Shorten a chain of exceptions until it fits into `most_bytes`. Return [] if even the shortest form does not."""
     if _size_as_string(exceptions) <= most_bytes:
         return exceptions
-    # Try ever lower levels of detail. `detail.exceptions` is how many exceptions a level keeps.
+    # Each of `_DETAILS` allows fewer exceptions, frames and variables than the one before.
     for detail in _DETAILS:
         checkpoint()
-        # Keep both ends of the chain: the root cause is the first, and the exception that the program saw is the last.
+        # Keep at most `detail.exceptions`, half from each end of the chain: the root cause is the first, and the
+        # exception that the program saw is the last.
         last_count = (detail.exceptions + 1) // 2
         first_count = detail.exceptions - last_count
         earlier = exceptions[:-last_count]
@@ -183,10 +191,11 @@ def _fitted_exceptions(exceptions: list[Json], most_bytes: int) -> list[Json]:
 
 
 def _reduced_exception(exception: Json, detail: _Detail) -> Json:
-    """Keep the most useful frames: those of the application before those of libraries, and inner before outer ones.
+    """Shorten an exception to the limits in `detail`, keeping its most useful stack frames.
 
-    Up to `detail.frames` are kept, in their original order. Of these, the `detail.detailed_frames` most useful also
-    keep their variables and surrounding source lines.
+    Frames of the application are more useful than those of libraries, and inner ones more than outer ones. Up to
+    `detail.frames` are kept, in their original order. Of these, the best `detail.detailed_frames` also keep their
+    variables and surrounding source lines.
     """
     frames = frames_of(exception)
     innermost_first = range(len(frames))[::-1]
@@ -212,7 +221,7 @@ def _reduced_frame(frame: Json, detail: _Detail, *, is_detailed: bool) -> Json:
     if is_detailed:
         # `detail.values` is how many variables or source lines are kept in each of these members.
         for name in filter(frame.__contains__, _FRAME_DETAILS):
-            # The lines before the failing one are numbered backwards from it, so their end must be kept.
+            # `pre_context` has the source lines above the failing one, so its last lines are the ones to keep.
             value = frame[name][-detail.values :] if name == "pre_context" else frame[name]
             reduced[name] = _with_short_values(value, detail.text_bytes, detail.values)
     return reduced

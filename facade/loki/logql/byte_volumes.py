@@ -95,7 +95,11 @@ def largest(
 def _largest_of_each_period(
     source: LogSource, sizes_by_time: dict[int, dict[Labels, float]], limit: int
 ) -> list[Series]:
-    """Keep the `limit` largest series of each period, and order them by their first size, then by their labels."""
+    """Turn the bytes per period and label set into time series, keeping the `limit` largest of each period.
+
+    A series has a point (time, bytes) for each period in which it is among the largest. The series are sorted by the
+    size of their first point, largest first. `source.paced` only lets other requests run during a long loop.
+    """
     points = defaultdict[Labels, list[tuple[int, float]]](list)
     for time_ms, sizes in source.paced(sorted(sizes_by_time.items())):
         # The largest come first, and their labels break a tie.
@@ -156,13 +160,18 @@ def _sizes(
 
 
 def _plan_of_sizes(names: Sequence[str], periods: Periods, origin: Origin) -> Plan:
-    """Build the table query that sums the lengths of lines by the given labels, and by period if there are steps."""
+    """Build the table query that sums the bytes of lines, grouped by the labels `names`.
+
+    A row has the value of each label, then the start of its period if `periods` has a step, and last the bytes.
+    `origin` says whether the collector's labels or a line's own fields win.
+    """
     keys = tuple(Dimension(f"key{index}", Value(selected_subject(name, origin))) for index, name in enumerate(names))
-    # This is the original line of a record that was pushed through Loki's API, and the stored line of others.
+    # `either` uses its second argument for records that were pushed through Loki's API, and its first for others.
     line = either(whole_line(origin), PushReading(Asked.LINE))
     total = (Aggregate("size", "sum", Value(line, "length")),)
     if not periods.step_ms:
         return Plan((Stats(total, keys),))
-    Grid.covering(*periods)  # refuses too many steps
+    Grid.covering(*periods)  # This is called only because it raises an error for too many steps.
     stats = Stats(total, (*keys, Dimension("start", Value(TIME))))
+    # With the phase 0, the periods start at the multiples of the step, in UTC.
     return Plan((stats, Math("start", Value("start"))), periods.step_ms, phases_ms=(0,))

@@ -102,8 +102,11 @@ class _FoundField(NamedTuple):
 
 
 def _fields_of_line(line: LabelledLine) -> list[_FoundField]:
-    """Return the fields of one line. It is parsed with `json` if it is valid JSON, and otherwise with `logfmt`."""
-    # Begin with the labels that the pipeline has parsed, and the structured metadata, which is not part of the stream.
+    """Return the fields that Grafana may offer as filters for one line: its labels, and those in its text.
+
+    The labels of its stream are left out, and so are those that report a parser's error.
+    """
+    # Take the labels that the query's parsers have added, and the structured metadata, which is not in the stream.
     line_fields = [
         _FoundField(name, value)
         for name, value in line.labels.items()
@@ -124,7 +127,8 @@ def _fields_in_text(line: LabelledLine) -> list[_FoundField]:
         json_paths = {}
     else:
         parser = FieldParser("json")
-        # In reverse, so that the first member wins if two paths give the same name.
+        # Map each label name to its JSON path, as in `{"user_id": ("user", "id")}`. The order is reversed, so that the
+        # first member wins if two paths give the same name.
         json_paths = {parsers.name_of_path(member.path): member.path for member in reversed(members)}
 
     # Run that parser on a copy of the line without its parsed labels, to see which ones it would add.

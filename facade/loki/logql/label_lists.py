@@ -97,9 +97,11 @@ def streams(source: LogSource, queries: Iterable[LogQuery], after: str, before: 
 
 
 def _record_classes(source: LogSource) -> list[tuple[Condition, Sequence[str]]]:
-    """The conditions for collected records and for all others, each with the names of its possible stream labels.
+    """Divide records into those from our collector and all others, because they can have different stream labels.
 
-    The names do not apply to pushed records, which bring their own labels.
+    Each of the two pairs has the condition that selects such records, and the names of their possible labels: the
+    configured ones, plus COLLECTED for the collector's. The names do not apply to records that were pushed through
+    Loki's API, which bring their own labels.
     """
     return [(IS_COLLECTED, sorted({*source.labels, *COLLECTED})), (Not(IS_COLLECTED), source.labels)]
 
@@ -110,7 +112,8 @@ def _search(*conditions: Condition | StagedQuery) -> Search:
 
 def _names_in_pushed_records(source: LogSource, search: Search, after: str, before: str) -> set[str]:
     """Return the names of the stream labels of the records that came through Loki's API and match a search."""
-    # The nodes list the distinct sets of label names, each as JSON. Records of other routes give NO_LABEL.
+    # This expression gives the label names of a record from Loki's API as a JSON array, such as `["app","env"]`, and
+    # nothing for other records. The nodes list its distinct values.
     names_of_stream = either(NO_LABEL, PushReading(Asked.STREAM_NAMES))
     in_use: set[str] = set()
     for (names_json,) in _distinct(source, [names_of_stream], [search], after, before):

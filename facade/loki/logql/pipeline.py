@@ -128,11 +128,16 @@ class StoredLine(LabelledLine):
         return self._message.label(label, origin) or None
 
     def _passes_line_filter(self, line_filter: LineFilter) -> bool:
-        """Test a line filter. Until the line is formatted, that also searches its fields, as on the nodes."""
+        """Check whether this line passes a filter such as `|= "timeout"`.
+
+        Parts of the original line may have been stored as fields, so those are searched too (ANY_TEXT), as on the
+        nodes. But after `line_format` has replaced the line, only the new text is searched.
+        """
         if self._is_formatted:
             return filters_to_conditions.holds(
                 filters_to_conditions.line_condition(line_filter, Builtin.TEXT), lambda _: (self.text,)
             )
+        # Use the current text if a stage has changed it. `_unsearched` names the stream labels, which are left out.
         message = self._message if self.text == self._first_text else self._message.with_text(self.text)
         return message.satisfies(filters_to_conditions.line_condition(line_filter, Builtin.ANY_TEXT, self._unsearched))
 

@@ -121,9 +121,10 @@ class HintFinder:
                 self._warn(NEEDS_PARSER.format(reading.label))
 
     def _selected_or_in_text(self, matcher: LabelMatcher) -> Condition:
-        """Return the condition of a selector's matcher, widened to lines that have the value only in their text.
+        """Return a condition for the lines that a matcher such as `{level="error"}` selects, or was meant to select.
 
-        The selector itself may be where the mistake is.
+        The latter were pushed through Loki's API without that label, but have a matching field in their text, as in
+        `{"level":"error"}`. They are included because the mistake to warn about may be in the selector itself.
         """
         only_in_line = _is_only_in_line(PushReading(Asked.STREAM_LABEL, matcher.label))
         by_field = filters_to_conditions.label_condition(matcher, lambda name: Label(name).subject)

@@ -146,7 +146,11 @@ class Translation:
             raise RequestError('the filters are too long in total; one like host=~"web-.*" can replace a long list')
 
     def _staged_query(self) -> StagedQuery:
-        """Assemble the search: the first conditions, and then each extraction with the conditions that follow it."""
+        """Assemble the search for the nodes from the conditions and the extractions that have been collected.
+
+        `_stages` has the `pattern` and `regexp` extractions. `_conditions` has one more list than that: the conditions
+        before the first extraction, and those after each. The result is like `A | extract … | where B`.
+        """
         first, *later = (And(tuple(conditions)) for conditions in self._conditions)
         stages: list[RowStage] = []
         for extraction, condition in zip(self._stages, later, strict=True):
@@ -279,7 +283,12 @@ class Translation:
             self._conditions[0].append(Or((Not(IS_PUSHED), passes)))
 
     def _applies_to_all_records(self, matcher: LabelMatcher, earlier: tuple[PipelineStage, ...]) -> bool:
-        """True if a filter tests a label as it is stored, and does so alike for pushed and other records."""
+        """Check whether a filter such as `| app="web"` can become one condition for all records.
+
+        Records that were *pushed* through Loki's API usually need another condition than the rest. One is enough if
+        none of the `earlier` stages affects the label in either type, and the filter is not an empty regular
+        expression.
+        """
         label = matcher.label
         if PushReading.after(earlier, Asked.LABEL, label).stages:  # An earlier stage may change it in pushed records.
             return False
@@ -288,7 +297,11 @@ class Translation:
         return not filters_to_conditions.has_empty_expression(matcher)
 
     def _filter_all_records(self, matcher: LabelMatcher) -> None:
-        """Add a label filter as one condition for pushed and other records, so that cubes can count its matches."""
+        """Add a filter such as `| app="web"` to the search, as one condition for all records.
+
+        `either` reads the label in one way from records that were pushed through Loki's API, and in another from the
+        rest. Unlike two conditions, a single one can be counted from the nodes' precomputed counts (*cubes*).
+        """
         subject = either(Label.named(matcher.label, self.origin).subject, PushReading(Asked.LABEL, matcher.label))
         self._conditions[-1].append(filters_to_conditions.label_condition(matcher, lambda _: subject))
 
@@ -324,11 +337,15 @@ class Translation:
             self._conditions[-1].append(Or((IS_PUSHED, condition)))
 
     def _line_filter_subject(self) -> Subject:
-        """Return what a line filter tests on the nodes. If only the facade can compute the line, the text stands in."""
+        """Return the value in which the nodes look for the text of a line filter such as `|= "timeout"`.
+
+        `self._line` says where the line comes from after the stages so far. It is a `Derived` if the nodes do not have
+        that value, as after a template in `line_format`. The stored text then stands in.
+        """
         if isinstance(self._line, Derived):
             return Builtin.TEXT
         if self._line is Builtin.TEXT:
-            return Builtin.ANY_TEXT  # The original line also had the values that are now fields.
+            return Builtin.ANY_TEXT  # Search the fields too, because they were part of the original line.
         return self._line
 
     def _transform(self, stage: PipelineStage) -> None:

@@ -103,13 +103,13 @@ def _find_example(
     *,
     limit_s: float,
 ) -> Findings:
-    """Find the newest message that matches the condition `omitted`, and report which omissions it demonstrates.
+    """Search for one message that the query misses although its author probably wants it, and return warnings for it.
 
-    An *omission* is a kind of message that the query excludes, although its author probably wants it. `must_end` tells
-    whether to stop early.
+    For example, `level>=error` misses an access log line with the status 500. Each of `omissions` describes one such
+    gap, and `omitted` is the condition for the messages in any of them.
 
-    The search covers the time range of `query`. It makes at least one request, and gives up without findings after
-    `limit_s`, or if no node answers.
+    The search covers the time range of `query`, newest first. It returns no warnings if the condition is too large, if
+    no node answers, or if `must_end` returns True. It also gives up after `limit_s`, but not before the first reply.
     """
     if isinstance(omitted, StagedQuery) and not omitted.stages:
         omitted = omitted.condition

@@ -222,7 +222,12 @@ def _terms_on_stored_messages(plan: Plan) -> Iterator[Condition]:
 def _find_mistakes(
     services: QueryServices, query: search_params.Query, outcome: SearchOutcome, must_end: Callable[[], bool]
 ) -> Findings:
-    """Check the query's text, then its names, then the values that it compares, and return the first findings."""
+    """Look for likely mistakes in a query, and return the findings of the first check that has any.
+
+    The checks are: ambiguous text, unknown topics or fields, and values that a comparison cannot parse. Names are
+    checked only on the first and the last page of a result. Values are not checked if the nodes have already found them
+    all readable (`outcome.is_readable`).
+    """
     findings = for_text(query)
     if not findings and not _is_middle_page(query.given, outcome):
         findings = for_names(services, query, must_end, has_matches=outcome.has_matches)
@@ -234,8 +239,13 @@ def _find_mistakes(
 def _find_omissions(
     services: QueryServices, query: search_params.Query, outcome: SearchOutcome, must_end: Callable[[], bool]
 ) -> Findings:
-    """Report messages that the query excludes but its author probably wants, unless that can be ruled out."""
-    is_ruled_out = outcome.omits_nothing and "after" not in query.given  # A cursor hides a part of the range.
+    """Warn if the query misses messages that its author probably wants, as `level>=error` misses a status of 500.
+
+    This takes an extra search. It is skipped if the nodes have ruled such messages out, on the pages between the first
+    and the last, and if the request has no `q`.
+    """
+    # With the cursor `after`, the nodes have seen only a part of the time range, so they cannot rule anything out.
+    is_ruled_out = outcome.omits_nothing and "after" not in query.given
     if is_ruled_out or _is_middle_page(query.given, outcome):
         return []
     has_query_text = any(query_string.as_list(query.given.get("q", [])))

@@ -66,7 +66,11 @@ def for_statistics(client: Client, query: Query, field: str, must_end: Callable[
 
 
 def _covered_range(query: Query, end: str | None) -> Query:
-    """Narrow a query's range to the part that a response ending at the cursor `end` has covered."""
+    """Narrow a query's time range to the part that one response has covered.
+
+    `end` is the message id at which the response stopped, or None if it has covered the whole range. A newest-first
+    response has covered the ids from that millisecond on, and any other the ids up to and including `end`.
+    """
     if not end:
         return query
     if query.newest_first:
@@ -93,13 +97,15 @@ def _suspects(staged: StagedQuery) -> Iterator[_Suspect]:
 
 
 def _find_example(client: Client, query: Query, suspects: Iterable[_Suspect], must_end: Callable[[], bool]) -> Findings:
-    """Search each suspect place for the newest message with an unreadable value, and report the first one found.
+    """Search for a message with a value that the query cannot parse, such as "fast" for `took_ms>100`, and report it.
 
-    If SEARCH_S runs out, the finding says instead how far back the values were checked. A failed search gives none.
+    Each suspect is a place in the query that parses values. They are searched in turn, newest messages first, until one
+    has an example. If SEARCH_S runs out, the finding says instead how far back the values were checked. A search that
+    fails is skipped.
     """
     ends_s = time.monotonic() + SEARCH_S
     for staged, depth, tests, use in suspects:
-        # After the first `depth` stages, select the messages that pass any of the tests for an unreadable value.
+        # The place is after the first `depth` stages. Each of `tests` matches a message with an unreadable value there.
         search = encoded_search(_with_condition_after(staged, depth, Or(tuple(tests.values()))))
         if len(search.tree) > TREE_CHARACTERS or must_end():
             break

@@ -282,11 +282,11 @@ class DividedScan(Generic[ReplyT]):
                 expected_results += split.work * self._total_results / self._work
 
     def _assign_to_node(self, split: _Split[ReplyT], node: str) -> "asyncio.Future[ReplyT]":
-        """Assign a split, which is one range of the scan, to a node. Return the future for its reply.
+        """Prepare the request for one range of the scan (a *split*) for `node`. Return the future for its reply.
 
-        This completes the split's request, but does not send it. Setting `scanners` to N asks the node, if it stops
-        early, to suggest *cuts*: ids at which the rest can be divided among N nodes. `brief` makes the request a
-        *probe*, which stops early on purpose, so that those cuts come soon.
+        The request is not sent yet. The main decision is whether the node should help to parallelise the scan. With
+        `scanners=3`, a node that stops early suggests *cuts*: ids at which to divide the rest of the range among three
+        nodes. With `brief`, the request is a *probe*, which stops early on purpose, so that the cuts come soon.
         """
         # Cuts are needed if the split may be long, or if the other nodes will soon have no split to work on.
         is_continuation = bool(split.node)  # Only the rest of a split that ended early has a node already.
@@ -329,7 +329,11 @@ class DividedScan(Generic[ReplyT]):
             self._start_ahead()
 
     def _send_split(self, split: _Split[ReplyT], timing: Timing) -> ReplyT:
-        """Send the request of a split, with failover. Insert new splits for the range that its reply did not cover."""
+        """Send the request for one range of the scan (a *split*), with failover, and return the reply.
+
+        If the node stopped before the end of the range, the rest is added to `_splits` as one or more new splits,
+        divided at the ids that the node suggests (its *cuts*).
+        """
         request = split.request
         try:
             reply = self._client.scan(request, self._expect, timing, first=split.node)
@@ -345,7 +349,8 @@ class DividedScan(Generic[ReplyT]):
         rest: list[_Split[ReplyT]] = [_Split(following) for following in rest_of(request, reply)]
         if rest:
             rest[0].node = reply.node  # That node may already have fetched the next part from the archive.
-            # If the node made as many cuts as it may, the last split is long. Probe it, so that its cuts come soon.
+            # A node makes at most CUT_ROUNDS cuts for each scanner. If it has made that many, the last split has all
+            # that is left, and may be long. `brief` makes its request stop early, so that it is soon divided too.
             if request.scanners > 0 and len(rest) > CUT_ROUNDS * request.scanners:
                 rest[-1].request = replace(rest[-1].request, brief=True)
 

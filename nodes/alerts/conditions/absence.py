@@ -295,10 +295,11 @@ class Absence(Condition):
     # Matches
 
     def _apply_arrivals(self, values: Group, arrivals: _Arrivals, arrival_span: ArrivalSpan) -> None:
-        """Apply the new matches of the group with these values, as far as they show that its sender is alive now.
+        """Update one group, such as the host `values=("web-1",)`, with the matches that have just arrived for it.
 
-        Old lines that are imported late do not show that. A group that has had only such matches is not watched yet. It
-        waits in `_unconfirmed`, so that its next matches can be compared with these.
+        Only matches that show that the sender is alive now count, and old lines that are imported late do not. A new
+        group with only such lines is not watched yet. It waits in `_unconfirmed`, so that its next matches can be
+        compared with these. A new group is also not watched if the rule has too many.
         """
         group = self.groups.get(values) or self._unconfirmed.pop(values, None) or GroupState(values)
         # A *streak* is a series of matches without a long gap. Keep only those that show a live sender.
@@ -314,52 +315,58 @@ class Absence(Condition):
             self._apply_signs_of_life(group, _Arrivals(streaks, arrivals.messages, arrivals.ids), arrival_span)
 
     def _remember_unconfirmed(self, group: GroupState) -> None:
-        """Remember a group that has shown no sign of life yet. Beyond the limit, forget the least recent such group."""
+        """Remember a group that has sent only old lines so far, which do not prove that its sender is alive.
+
+        `_unconfirmed` has such groups by their values (`group.group`). If there are too many, the first is forgotten.
+        That is the least recent one, because the caller removes a group before it adds it again.
+        """
         self._unconfirmed[group.group] = group
         if len(self._unconfirmed) > MAX_UNCONFIRMED_GROUPS:
             del self._unconfirmed[next(iter(self._unconfirmed))]
 
     def _apply_signs_of_life(self, group: GroupState, arrivals: _Arrivals, arrival_span: ArrivalSpan) -> None:
-        """End a group's silence with matches that show it is alive, and report any silence before or between them.
+        """Restart a group's silence timer, because matches have arrived that show that its sender is alive.
 
-        Each of `arrivals.streaks` is the first and last timestamp of a series of matches without a long gap. All have
-        arrived within `arrival_span`, by our clock. The group's *lag* is how far its sender's timestamps are behind our
-        clock: if a line dated 10:00 arrives at 10:05, it is 5 minutes. So timestamp plus lag estimates the arrival, and
-        `is_on_time` checks whether such an estimate lies within `arrival_span`.
+        If a gap before or between them was longer than the rule allows, it is still reported. Each of
+        `arrivals.streaks` is the first and last timestamp of a series of matches without a long gap.
+
+        Silence is measured by our clock, but we know only that the matches arrived within `arrival_span`. So an arrival
+        is estimated as the timestamp plus the group's *lag*: if lines dated 10:00 arrive at 10:05, the lag is 5
+        minutes. `is_on_time` checks whether such an estimate lies within the span.
         """
         # If the known lag no longer explains when the newest match arrived, estimate it anew.
         oldest_ms, _ = arrivals.streaks[0]
         _, newest_ms = arrivals.streaks[-1]
         earlier_lag_ms = group.lag_ms
         if not arrival_span.is_on_time(newest_ms + group.lag_ms):
-            # The log does not record lags. So store a group's first one, and one that is found just after a start, or
-            # each restart would put off the absence. Other changes wait for the next commit.
+            # A lag cannot be recovered from the log. So store the state at once for a group's first lag, and for one
+            # found in the first evaluation, or each restart would delay the alert. Other changes can wait.
             is_first_lag = not group.lag_ms
             if is_first_lag or not self._has_advanced:
                 self.must_store = True
             group.lag_ms = 0 if arrival_span.is_on_time(newest_ms) else arrival_span.to_ms - newest_ms
 
         for streak_from_ms, streak_to_ms in arrivals.streaks:
-            # A streak from before that change has arrived with the earlier lag.
+            # Estimate when this streak arrived, with the earlier lag if that still fits it.
             lag_ms = earlier_lag_ms if arrival_span.is_on_time(streak_to_ms + earlier_lag_ms) else group.lag_ms
-            # It has arrived after the last evaluation and no later than now, whatever its own times say.
-            first_ms = min(max(streak_from_ms + lag_ms, self.state.checked_ms), arrival_span.to_ms)
-            last_ms = min(max(streak_to_ms + lag_ms, self.state.checked_ms), arrival_span.to_ms)
-            is_after_gap = bool(group.since_ms) and first_ms > self._deadline_ms(group)
+            # Whatever its timestamps say, it arrived between the last evaluation and the end of the span.
+            first_arrival_ms = min(max(streak_from_ms + lag_ms, self.state.checked_ms), arrival_span.to_ms)
+            last_arrival_ms = min(max(streak_to_ms + lag_ms, self.state.checked_ms), arrival_span.to_ms)
+            is_after_gap = bool(group.since_ms) and first_arrival_ms > self._deadline_ms(group)
             if is_after_gap and not group.is_firing:  # a silence that has ended unnoticed is still reported
-                self._fire(group, first_ms)
+                self._fire(group, first_arrival_ms)
 
-            # If the group fires, these matches go into the notification that resolves it (`ending`). Otherwise the
-            # pause before them updates its usual time between matches, if it has had one before (`dated_ms`). That
-            # period shrinks by at most a quarter each time, because matches may come in clusters.
+            # If the group fires, these matches go into the notification that resolves it (`ending`). Otherwise, if it
+            # has had a match before (`dated_ms`), the gap updates its usual time between matches (`period_ms`). That
+            # shrinks by at most a quarter each time, because matches may come in clusters.
             if group.is_firing:
                 group.ending = MatchRange(arrivals.messages, arrivals.ids, oldest_ms, newest_ms + 1)
             elif group.dated_ms:
-                group.period_ms = max(first_ms - group.since_ms, group.period_ms * 3 // 4)
+                group.period_ms = max(first_arrival_ms - group.since_ms, group.period_ms * 3 // 4)
 
-            # The next silence begins at the end of this streak.
+            # The next silence begins at the end of this streak, but not before the grace time after an outage is over.
             group.is_firing = False
-            group.since_ms = max(last_ms, self._grace_ms)
+            group.since_ms = max(last_arrival_ms, self._grace_ms)
             group.dated_ms = streak_to_ms
             group.sighting = None
         group.add_sources(arrivals.ids)
@@ -397,29 +404,32 @@ class Absence(Condition):
                 self._apply_last_match(self._group(()), rows[()])
 
     def _apply_last_match(self, group: GroupState, row: Row) -> None:
-        """Count a group's silence from its last match in the log (`row`), unless it is known to have been alive later.
+        """Work out since when a group has been silent, from its last match in the log, which a query has found (`row`).
 
-        `group.dated_ms` is the timestamp of its last known match, and `group.lag_ms` is how much later than their
-        timestamps its matches arrive. `group.since_ms` is the start of its silence by our clock. All three are 0 in a
-        new group.
+        The silence (`group.since_ms`) begins when that match arrived, which is its timestamp plus the sender's usual
+        delay (`group.lag_ms`). A match dated 10:00 with a lag of 5 minutes gives 10:05. The start never moves back, and
+        it never moves forward beyond the last evaluation.
+
+        The times stay as they are unless the match is newer than the last known one (`group.dated_ms`). All three
+        attributes are 0 in a new group.
         """
         checked_ms = self.state.checked_ms
         # A sender whose clock was once ahead has left matches that are dated in the future. The query returns one of
         # them as the last match, although the known one arrived after it, so it is ignored.
-        is_ahead = bool(group.dated_ms) and row.last_ms + group.lag_ms > checked_ms + ids.AHEAD_MS
-        if row.last_ms > group.dated_ms and not is_ahead:
+        is_in_future = bool(group.dated_ms) and row.last_ms + group.lag_ms > checked_ms + ids.AHEAD_MS
+        if row.last_ms > group.dated_ms and not is_in_future:
             group.dated_ms = row.last_ms
             arrived_ms = row.last_ms + group.lag_ms
 
-            # `covered_ms` is since when the rule has watched this group: since now if an edit has added it, and else
-            # since the rule's entry was made.
-            is_newly_covered = self.state.is_edited and not group.since_ms
-            covered_ms = checked_ms if is_newly_covered else self.entry.made_ms
+            # The rule has watched this group since now if an edit has just added the group, and otherwise since the
+            # rule's entry was made.
+            is_added_by_edit = self.state.is_edited and not group.since_ms
+            watch_start_ms = checked_ms if is_added_by_edit else self.entry.made_ms
 
             # An old timestamp may only mean that the sender's clock is wrong. So start the silence late enough that the
             # group does not fire in the first minutes of being watched, in which it can show that it is alive.
-            if covered_ms <= checked_ms:
-                arrived_ms = max(arrived_ms, first_absence_ms(self.rule, covered_ms) - self.rule.absent_ms)
+            if watch_start_ms <= checked_ms:
+                arrived_ms = max(arrived_ms, first_absence_ms(self.rule, watch_start_ms) - self.rule.absent_ms)
             group.since_ms = max(group.since_ms, min(arrived_ms, checked_ms))
         group.add_sources(row.ids)
 

@@ -112,11 +112,15 @@ def add_window(group: GroupState, rule: Rule, window: FiringWindow, event: Burst
 
 
 def continues_alert(group: GroupState, rule: Rule, announced_ms: int) -> bool:
-    """Check whether the group's running burst belongs to an open alert, whose first window ended at `announced_ms`.
+    """Check whether the group's current burst is the one for which an alert is already open.
 
-    After a network split, this node may discover a burst that a node on the other side has already announced. It
-    evaluates the latest windows first, so that burst seems to begin later than it did. The running burst therefore
-    counts as new only if the announced window lies in one of the group's earlier bursts.
+    A *burst* is a series of consecutive windows in which the group fires. `announced_ms` is the end of the open alert's
+    first window.
+
+    After a network split, this node may discover a burst that another node has already announced. Their start times
+    need not agree, because this node evaluates the latest windows first. So the current burst counts as the announced
+    one, unless the announced window lies in one of the group's earlier bursts. The answer is False if the group is not
+    firing, or if the rule reports each window separately.
     """
     if phase_of(group) is not BurstPhase.FIRING or not group.bursts or _reports_each_window(rule):
         return False
@@ -160,7 +164,11 @@ def finish_burst(group: GroupState, size: MatchRange) -> None:
 
 
 def _transition(group: GroupState, event: BurstEvent) -> None:
-    """Apply a transition. The phase is stored in `is_firing` and `unfinished`, which earlier releases read too."""
+    """Move a group to the phase that the table TRANSITIONS gives for its current phase and `event`.
+
+    The phase has no attribute of its own. `phase_of` derives it from `is_firing` and `unfinished`, which earlier
+    releases read too, so those are set here.
+    """
     phase = TRANSITIONS[phase_of(group), event]
     group.is_firing = phase is BurstPhase.FIRING
     if phase is BurstPhase.QUIET:

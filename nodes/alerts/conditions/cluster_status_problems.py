@@ -47,9 +47,11 @@ class LastingProblems(Condition):
         """The search of such a rule matches nothing."""
 
     def observe_diagnosis(self, diagnosis: Diagnosis, now_ms: int, *, reports_down_hosts: bool) -> None:
-        """Apply one facade's diagnosis: fire the problems that have lasted, and resolve those that are gone.
+        """Process one facade's list of the cluster's current problems, which it sends every few seconds.
 
-        `reports_down_hosts` is False if another rule reports the hosts that are down, so that this one leaves them out.
+        A problem fires once it has lasted for the rule's duration, and is resolved once it has been gone for as long.
+        Hosts that have joined are announced too. `reports_down_hosts` is False if another rule reports the hosts that
+        are down, so that this one leaves them out.
         """
         # A _Streak is the first and the last time that something was seen. Restart all streaks after a gap in the
         # diagnoses, because such a gap shows neither that a problem has lasted, nor that it is gone.
@@ -68,7 +70,8 @@ class LastingProblems(Condition):
         # Resolve the firing problems that are gone, and forget the others once they have not been seen for a while.
         for key, streak in list(self._problems.items()):
             if self._is_firing(key):
-                if _is_out_of_sight(self.groups[key], diagnosis):  # That time does not count towards its end.
+                # While its host does not answer, the problem may still exist, so that time does not count as gone.
+                if _is_out_of_sight(self.groups[key], diagnosis):
                     streak.last_ms = min(streak.last_ms + since_last_diagnosis_ms, now_ms)
                 self._end_if_gone(self.groups[key], streak, now_ms)
             elif now_ms - streak.last_ms > GAP_MS:
@@ -118,7 +121,8 @@ class LastingProblems(Condition):
             event_id = digest(streak.first_ms)
             self.groups[key] = GroupState(key, is_firing=True, since_ms=streak.first_ms, event_id=event_id)
             self.must_store = True
-        # Update what notifications say: the latest wording, and the time range. A problem has no matching messages.
+        # Update what notifications say: the latest wording, and the time range. That range has 0 messages and no ids,
+        # and its end is exclusive.
         group = self.groups[key]
         group.values = (PROBLEM, problem.text), (REMEDY, problem.remedy), (SEEN_BY, diagnosis.server)
         group.latest = MatchRange(0, (), min(group.since_ms, now_ms), now_ms + 1)
@@ -140,13 +144,17 @@ class LastingProblems(Condition):
         """Resolve a firing group whose problem has been gone for the rule's duration."""
         if now_ms - streak.last_ms >= self.rule.status_ms:
             group.is_firing = False
-            # The notification shows from when to when the problem was seen. It has no matching messages.
+            # `ending` is for the notification that resolves the alert: 0 messages, no ids, and the time range in which
+            # the problem was seen, with an exclusive end.
             group.ending = MatchRange(0, (), min(group.since_ms, streak.last_ms), streak.last_ms + 1)
             del self._problems[group.group]
             self.must_store = True
 
     def _announce_joins(self, hosts: Sequence[HostEntry], now_ms: int) -> None:
-        """Queue a notification for each host that is new, or has joined again. The first list is only remembered."""
+        """Queue a notification for each of the cluster's `hosts` that is new, or has joined again.
+
+        The first list that the rule sees is only remembered, because all its hosts would look new.
+        """
         known = self.state.hosts
         # `known` has the `since` of each host by address. That number is at least 0, and rises when a host joins again.
         joined = [host for host in hosts if host.since > known.get(host.address, -1)]
@@ -177,9 +185,10 @@ class LastingProblems(Condition):
 
 
 def _is_out_of_sight(group: GroupState, diagnosis: Diagnosis) -> bool:
-    """Check whether a problem names a host that does not answer, so that nobody can tell whether it is gone.
+    """Check whether a firing problem is about a host that does not answer, so that nobody can tell whether it is gone.
 
-    For example, a full disk vanishes from the status when its host stops answering.
+    For example, a full disk vanishes from the status when its host stops answering. `group` is the state of the
+    problem's alert, and its subject and text are searched for the addresses in `diagnosis.silent`.
     """
     subject = group.group[0]
     wording = f"{subject} {dict(group.values).get(PROBLEM)}"

@@ -21,22 +21,26 @@ from nodes.alerts.conditions.state import MatchRange
 async def ignored_forms(
     tables: Tables, rule: Rule, matches: Mapping[GroupForm, MatchRange], now_ms: int
 ) -> set[GroupForm]:
-    """Return those keys of `matches` whose messages a user has chosen to ignore.
+    """Return those keys of `matches` that need no notification, because users have chosen to ignore that error.
 
-    Each key is a *form*: a masked message text within one of the rule's groups. A *mark* is a user's decision to ignore
-    a kind of error in one topic and service, and perhaps one environment. So a form that is ignored for the service
-    `cart`, but has also come from `billing`, is not returned.
+    Each key is a *form*: a kind of message within one of the rule's groups. A user ignores a kind by a *mark*, which
+    applies to one topic and service, and perhaps one environment. A form is returned only if marks cover all its
+    messages, so one that is ignored for the service `cart`, but has also come from `billing`, is not.
 
-    If the query is too large or too costly, none counts as ignored, because a lost error is worse than a needless
-    notification. Raises UnavailableError if the log cannot be read.
+    Finding out where the messages came from takes a query. If that is too large or too costly, nothing counts as
+    ignored, because a lost error is worse than a needless notification. Raises UnavailableError if the log cannot be
+    read.
     """
     marks = MarkIndex(mark for mark in await tables.marks(rule.topics, now_ms) if mark.state == "ignored")
-    marked = {form: found for form, found in matches.items() if marks.has_kind(_kind_of(form))}
+    marked = {form: match_range for form, match_range in matches.items() if marks.has_kind(_kind_of(form))}
     if not marked:
         return set()
 
     # Count the messages again over all these matches, now also by the topic, service and environment of a mark.
-    span = min(found.from_ms for found in marked.values()), max(found.to_ms for found in marked.values())
+    span = (
+        min(match_range.from_ms for match_range in marked.values()),
+        max(match_range.to_ms for match_range in marked.values()),
+    )
     by = (
         group_by_dimensions.TOPIC,
         "@service",

@@ -143,7 +143,9 @@ def _features_of(text: str, fields: Mapping[str, FieldValue], *, per_frame: bool
     the rule's option `per_frame`, it also has the place in the code.
     """
     cause = _root_cause(text, fields)
-    if not (cause and cause.type):  # as in the log of a database
+    # Without an exception type, as in the log of a database, the names come from the first line of the text and of the
+    # error field.
+    if not (cause and cause.type):
         texts = filter(_has_clue, (text, masking_for_patterns.error_of(fields)))
         line = " ".join(part[: masking_for_patterns.READ_CHARACTERS].partition("\n")[0] for part in texts)
         names = _doubtful(stable_message_parts.missing_key(line)) or _names_in(line)
@@ -217,13 +219,16 @@ def _root_cause(text: str, fields: Mapping[str, object]) -> RootCause | None:
 
 
 def _parse_any_trace(text: str) -> Raised | None:
-    """Parse a stack trace that is plain text, a JSON array, or JSON-escaped. Return None if there is none."""
+    """Parse a stack trace, or return None if the text has none.
+
+    The trace may be plain text, a JSON array, or part of a JSON string, in which its line breaks are escaped.
+    """
     is_array = text.startswith(('["', "[{"))
     raised_in_array = from_fields.in_array(text, _parse_trace) if is_array else None
     raised = raised_in_array or _parse_trace(text)
     if raised or "\\n" not in text:
         return raised
-    for escaped, character in _ESCAPES:  # a logger has appended JSON to its line
+    for escaped, character in _ESCAPES:  # Undo the escapes of JSON, and try again.
         text = text.replace(escaped, character)
     return _parse_trace(text)
 
@@ -250,18 +255,20 @@ def _frame_name(frame: Frame) -> str:
     """
     *folders, file = frame.path.replace("\\", "/").split("/")
     file = _HASH.sub("", file)
+    # A common file name gets its folder, as in `shop/views.py`.
     if folders and _COMMON_FILE.match(file) and _PACKAGE.match(folders[-1]):
         file = f"{folders[-1]}/{file}"
 
     function = frame.function
-    if file.endswith(".go"):  # its package tells files of the same name apart
+    if file.endswith(".go"):  # Go keeps the package, as in `cart.Total`, to tell equal file names apart.
         function = function.rpartition("/")[2].removeprefix("main.")
     elif not file:  # .NET without symbols, where the class stands for the file
         if outer := _LAMBDA.search(function):
             function = function.partition("<")[0] + (outer[2] or "")
-    elif _TEMPLATE_METHOD.search(function):  # each folder of views has files of the same names
+    elif _TEMPLATE_METHOD.search(function):  # A Rails view is named by its folder and file, as its method name varies.
         file, function = "/".join([*folders[-1:], file]), ""
     else:
+        # Replace a lambda with the method around it, and remove the class: `Cart#total` becomes `total`.
         if outer := _LAMBDA.search(function):
             function = next(filter(None, outer.groups()), "")
         function = function.replace("#", ".").replace("->", ".").replace("::", ".").rpartition(".")[2]
@@ -330,24 +337,26 @@ def _exception_above_frames(lines: list[str]) -> Raised:
 def _parse_python(lines: list[str]) -> Raised:
     """Parse a Python traceback, and return its root cause with all frames, the innermost first.
 
-    Python prints the cause first, each exception below its frames, and the innermost frame last.
+    Python prints the root cause first, each exception below its frames, and the innermost frame last. So frames are
+    collected in `pending` until an unindented line names their exception.
     """
     root = None
     frames: list[Frame] = []
-    group_frames: list[Frame] = []
-    pending: list[Frame] = []  # those whose exception has not come yet
+    group_frames: list[Frame] = []  # the frames of ExceptionGroups, which go last
+    pending: list[Frame] = []
     is_handling = False  # the next exception was raised while the previous one was handled
-    for printed in lines:
+    for raw_line in lines:
         # The lines inside an ExceptionGroup have a margin with `|`. Without it, a frame is indented as usual.
-        margin = _PYTHON_MARGIN.match(printed) if "|" in printed else None
-        line = printed[margin.end() :] if margin else printed
+        margin = _PYTHON_MARGIN.match(raw_line) if "|" in raw_line else None
+        line = raw_line[margin.end() :] if margin else raw_line
         if not (line[:1].isalpha() or line.startswith("_")):
             if frame := _python_frame(line):
                 pending.append(frame)
         elif line.startswith("During handling"):
             is_handling = True
         elif pending or (margin and group_frames and "Traceback (" not in line):
-            # This line names an exception. The first one is the root cause, unless that was a handled cache miss.
+            # This line names an exception. The first one is the root cause, unless it was only a KeyError that the
+            # program caught before something else failed, as after a cache miss.
             if line.partition(":")[0].endswith("ExceptionGroup"):  # its causes follow it
                 group_frames[:0] = reversed(pending)
             else:
@@ -372,22 +381,27 @@ def _python_frame(line: str) -> Frame | None:
 
 
 def _parse_java_node_or_dotnet(lines: list[str]) -> Raised:
-    """Parse a trace of Java, Node.js or .NET. These print the cause last, and each exception above its frames."""
+    """Parse a trace of Java, Node.js or .NET, and return its root cause with all frames, the root cause's first.
+
+    The root cause is on the last "Caused by" line. Without such a line, it is the exception above the first frame.
+    """
     header_lines: list[str] = []
-    cause = ""
+    last_cause = ""
     stacks: list[list[Frame]] = [[]]  # the frames of each exception; each "Caused by" begins a new list
     for line in lines:
         if "at " in line and (frame := _frame_after_at(line)):
             stacks[-1].append(frame)
-        elif caused := _CAUSED_BY.match(line):
-            cause = line[caused.end() :]
+        elif caused_by := _CAUSED_BY.match(line):
+            last_cause = line[caused_by.end() :]
             stacks.append([])
         elif not stacks[0]:  # The line is above the first frame.
             header_lines.append(line)
     frames = [frame for stack in reversed(stacks) for frame in stack]
     if not frames:
         return Raised()
-    return (_parse_exception_line(cause) if cause else _exception_above_frames(header_lines))._replace(frames=frames)
+    return (_parse_exception_line(last_cause) if last_cause else _exception_above_frames(header_lines))._replace(
+        frames=frames
+    )
 
 
 @functools.lru_cache(CACHED_FRAMES)
@@ -403,18 +417,19 @@ def _parse_go(lines: list[str]) -> Raised:
     """
     frames: list[Frame] = []
     raised = _panic_in(lines) or Raised()
-    for call, line in itertools.pairwise(lines):
-        if frames and call.startswith("goroutine "):  # the other ones have not failed
+    for call_line, file_line in itertools.pairwise(lines):
+        if frames and call_line.startswith("goroutine "):  # Only the first goroutine has failed.
             break
-        place = _GO_PLACE.match(line)
-        function = _GO_CALL.match(call) if place else None
-        if not (place and function):
+        file_match = _GO_PLACE.match(file_line)
+        call_match = _GO_CALL.match(call_line) if file_match else None
+        if not (file_match and call_match):
             continue
-        if function[1] in ("panic", "runtime.gopanic"):  # the frames above it have only recovered from it
+        if call_match[1] in ("panic", "runtime.gopanic"):
+            # The frames so far have only handled the panic. Those that caused it follow.
             raised = raised._replace(type=PANIC)
             frames = []
         else:
-            frames.append(Frame(place[1], function[1]))
+            frames.append(Frame(file_match[1], call_match[1]))
     return raised._replace(frames=frames)
 
 
@@ -437,8 +452,9 @@ def _parse_ruby(lines: list[str]) -> Raised:
     """
     header_lines: list[str] = []
     root = None
-    stacks: list[list[Frame]] = [[]]
+    stacks: list[list[Frame]] = [[]]  # the frames of each exception
     for line in lines:
+        # The groups are the path, the method, and any text after them: `cart.rb:7:in 'total': boom (RuntimeError)`.
         frame = _RUBY_FRAME.search(line)
         text = (frame[3] or "") if frame else line
         if exception_match := _RUBY_ERROR.match(text) or _RAILS_ERROR.search(text):
@@ -459,14 +475,16 @@ def _parse_ruby(lines: list[str]) -> Raised:
 def _parse_php(lines: list[str]) -> Raised:
     """Parse a PHP stack trace, and return its root cause with the frames.
 
-    PHP prints the cause first, and Monolog prints it last. Each line of the trace has a function and the file that
-    *called* it, so each function is paired with the file of the line before.
+    A line such as `#0 /app/shop.php(9): total()` has a function and the file that *called* it. The function's own file
+    is on the line before. So `paths` begins with the exception's file, and is one ahead of `functions`.
+
+    PHP prints the root cause first, and later exceptions after "Next ". The logger Monolog prints it last.
     """
     root = Raised()
     paths: list[str] = []
     functions: list[str] = []
-    for printed in lines:
-        line = printed.replace("\\\\", "\\")  # Monolog writes a part of JSON
+    for raw_line in lines:
+        line = raw_line.replace("\\\\", "\\")  # Monolog doubles backslashes, as in JSON.
         if frame := _PHP_FRAME.match(line):
             functions.append(frame[2])
             paths.append(frame[1] or "<internal>")
@@ -476,7 +494,7 @@ def _parse_php(lines: list[str]) -> Raised:
             root = _raised(exception_match)
             paths = [exception_match["path"]]
             functions = []
-    if not root.type:  # the file of the first function is unknown
+    if not root.type:  # Without the exception's line, the file of the first function is unknown.
         paths = ["", *paths] if paths else []
     return root._replace(frames=[Frame(*call) for call in itertools.zip_longest(paths, functions, fillvalue="")])
 

@@ -85,9 +85,10 @@ def _series(query: metric_syntax_tree.MetricQuery, evaluation: "_Evaluation") ->
 
 
 def _refuse_duplicate(labels: Labels) -> None:
-    """Raise RequestError if `label_replace` has given these labels to several series of the final result.
+    """Raise RequestError if a series of the final result has the same labels as another, because of `label_replace`.
 
-    A hidden label with a number keeps such series apart until an aggregation merges them, so it must be gone by now.
+    When `label_replace` makes the labels of two series equal, a hidden label with a *copy number* keeps them apart. An
+    aggregation removes that label. So if `labels` still have it, the duplicates were never merged.
     """
     visible = vectors.without_copy_number(labels)
     if visible != labels:

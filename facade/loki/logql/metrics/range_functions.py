@@ -206,9 +206,12 @@ class RangeFunction:
         return self._slide(self._samples_of_table(series, plan))
 
     def _grouping_subjects(self, identity: "_Identity") -> list[str | None]:
-        """Return the expression by which the nodes group for each label, or None where they cannot compute the label.
+        """Return the expressions by which the nodes group lines into series: one for each label in `identity.names`.
 
-        With `has_all_labels`, a line pushed through Loki's API has all its labels in one further expression instead.
+        An item is None if only the facade can compute that label.
+
+        Lines that were *pushed* through Loki's API may have any labels. With `identity.has_all_labels`, they are
+        therefore grouped by one extra expression at the end, which has all their labels, and not by the single labels.
         """
         subjects: list[str | None] = [
             self._translation.key(
@@ -268,10 +271,14 @@ class RangeFunction:
         self._source.caveats.approximate.add(f"{name}({self._label})" if self._label else name)
 
     def _copy_caveats(self, caveats: Caveats) -> None:
-        """Copy a table's caveats to the response, under the label and function names of the LogQL query."""
+        """Pass the warnings about the nodes' table on to the response: skipped values, and an approximate result.
+
+        Values are skipped if they are not numbers. The response reports them under the query's label, not the column.
+        """
         for column, values in caveats.skipped.items():
             self._source.caveats.skip(self._label, values, caveats.examples[column])
-        # What makes the partial sums of a mean approximate need not make the mean so. Its accumulator decides.
+        # "number" is the column with the function's result. For overlapping windows it may hold only partial results,
+        # such as the sums for a mean. The code that merges those then decides whether the result is approximate.
         is_partial = self._windows.overlap and self._aggregate.partial
         if "number" in caveats.approximate and not is_partial:
             self._note_approximate()

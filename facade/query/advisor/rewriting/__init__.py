@@ -170,10 +170,13 @@ def _with_groups(table: CorrectedQuery, columns: Mapping[str, str], *, has_topic
 
 
 def _to_suggestion(query: str, draft: Draft, *, has_topics: bool, reads_stages: bool) -> CorrectedQuery | None:
-    """Parse a rewritten query, and turn it into a suggestion. Return None if it is invalid or nothing was corrected.
+    """Turn a rewritten query into a suggestion. Return None if it is invalid, or if nothing was corrected.
 
-    This also adds the pipeline prefix `> ` if the query needs it, or explains that it is a table query.
+    `draft` has an explanation for each correction so far, and may get another here. `reads_stages` says whether the
+    request's route accepts stages such as `| stats` as they are. If it does not, the user is told that the query needs
+    the prefix `> `, or that it is a table query.
     """
+    # Look for `|` while quoted text is still masked, and then restore that text.
     has_pipes = bool(re.search(_PIPE, query))
     query = quote_masking.revealed(query)
     try:
@@ -184,8 +187,8 @@ def _to_suggestion(query: str, draft: Draft, *, has_topics: bool, reads_stages: 
     if has_pipes and not outlined.stages:  # Some stage was not understood.
         return None
 
-    # A route that accepts stages can show any table. On other routes, only a query that a rule would also compute as a
-    # table counts as one.
+    # Decide whether the result is a table. On a route without stages, it is one only if it is computed from all rows,
+    # as by `stats`.
     is_table = outlined.table is not None if reads_stages else outlined.is_computed
     if not draft.explanations:  # The query is in our own language, and lacks at most the pipeline prefix.
         draft.ambiguities.clear()

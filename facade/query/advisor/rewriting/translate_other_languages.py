@@ -49,7 +49,11 @@ def select(match: Match[str], draft: Draft) -> str | None:
         return name if expressions.get(name, name) == name else f"{expressions[name]} as {name}"
 
     def with_column_names(clause: str) -> str:
-        """Replace the selected expressions in a clause with their column names."""
+        """Replace the selected expressions in a clause with their column names.
+
+        After `SELECT count(*) AS n`, the clause `count(*) DESC` becomes `n DESC`.
+        """
+        # Time buckets are spelled `bin(…)` in `expressions`, so they must be here too.
         clause = re.sub(_TIME_BUCKET, _bin, clause)
         for name, expression in expressions.items():
             # Match the expression only as a whole, and not as a part of a longer name or after an opening parenthesis.
@@ -58,7 +62,10 @@ def select(match: Match[str], draft: Draft) -> str | None:
         return clause
 
     def clause_items(clause: str) -> list[str]:
-        """Split a GROUP BY or ORDER BY clause into items, resolving column numbers such as `1` to names."""
+        """Split a GROUP BY or ORDER BY clause into items, and replace column numbers with names.
+
+        After `SELECT path, count(*) AS n`, the clause `2 DESC, 1` gives `["n DESC", "path"]`.
+        """
         name_by_number = {str(number): name for number, name in enumerate(expressions, 1)}
         return [
             re.sub(r"^\d+\b", lambda number: name_by_number.get(number[0], ""), item)

@@ -143,9 +143,16 @@ def _in_text(words: str, draft: Draft) -> str:
 
 
 def _complex_value(name: str, value: str, draft: Draft) -> str | None:
-    """Translate `name:value` where the value is a comparison, a range, a list or a regular expression.
+    """Translate another tool's `name:value` into our syntax. Return None if the value is not understood.
 
-    For example, `status:>=500` becomes `status>=500`. Returns None if the value is not understood.
+    It may be a comparison, a range, a list or a regular expression:
+
+        n:>=500       becomes  n>=500
+        n:[1 TO 5]    becomes  (n>=1 n<=5)
+        n:(1 OR 2)    becomes  n=(1, 2)
+        n:/a.c/       becomes  n~"a.c"
+
+    If the translation may change the meaning, `draft` is flagged, so that it is only offered and not run.
     """
     if re.match(r"[<>=~]|![=~]", value):
         return name + value
