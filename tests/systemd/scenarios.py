@@ -4,6 +4,7 @@ The name of this file keeps it out of the other suites.
 """
 
 import json
+import re
 import shutil
 from pathlib import Path
 
@@ -118,6 +119,18 @@ def test_a_python_service_has_the_name_of_its_unit(host):
     host.run("systemd-run --unit=shop python3 -c 'print(6 * 7)'")
 
     wait_for(lambda: records(host, "@service=shop 42"), "the service's line")
+
+
+def test_one_command_lets_a_web_page_send_errors(host):
+    output = threefold(host, "dsn add storefront --web https://shop.example")
+    key, address, project = re.search(r"http://(\w+)@(\S+)/(\d+)", output).groups()
+
+    host.run(f"""
+        printf '%s\\n' '{{}}' '{{"type":"event"}}' '{{"message":"the cart is gone"}}' | curl --fail --silent \\
+            --header 'Origin: https://shop.example' --data-binary @- '{address}/api/{project}/envelope/?sentry_key={key}'
+    """)
+
+    assert ["browser"] == [record["topic"] for record in records(host, "@service=storefront cart")]
 
 
 def test_a_rotation_and_a_reboot_lose_and_double_no_line(host):
