@@ -46,7 +46,7 @@ def _groups(value: Any, path: str) -> Iterator[Group]:
             if not _is_scalar(member):
                 yield from _groups(member, prefix + name)
     elif _is_named_pair(value):  # In ["password", "x"], the first item is the name of the second.
-        yield {path: value[0]}
+        yield {path: unquoted(value[0])}
         yield {f"{path}.{unquoted(value[0])}": unquoted(value[1])}
     elif isinstance(value, list):
         for previous, item in pairwise([None, *value]):

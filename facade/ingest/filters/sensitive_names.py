@@ -22,13 +22,21 @@ from facade.ingest.filters.secret_detection.name_value_secrets import name_befor
 _AUTH = "auth(?!or(?!i[sz]))"  # `authorization`, but not `author`
 _WORDS = f"password|passwd|secret|api[_-]?key|{_AUTH}|credentials|mysql_pwd|private[_-]?key|token|bearer|[cx]srf"
 _SENSITIVE_NAME = lazy_regex(rf"(?i){_WORDS}|session\Z")
-# A text may have such names too: as a query string or a form, or as JSON or a Python dictionary.
+# A text may have such names too: as a query string or a form, or as JSON or the `repr` of a Python object.
 _NAMED_IN_TEXT = lazy_regex(
     rf"""(?:(?:{_WORDS})[\w-]{{0,40}}|session)
-    (?: \]?= | ["']:[ ]?\[?["'] )
-    (?P<value> (?<==)[^\s&;,"'=]+ | (?<=")[^"]+ | (?<=')[^']+ )""",
+    (?:
+        \]?= (?: b?["'](?![,)\]}}]) )?  # `token=`, `user[token]=` or `token='`, but no closing quote as in `?token=")`
+        | ["'][ ]?:[ ]?\[? (?: b?["'] )?  # `"token": `, `"token": "` or `"token": ["`
+    )
+    (?P<value>
+        (?<=")(?:[^"\\]|\\.)++ | (?<=')(?:[^'\\]|\\.)++  # up to the closing quote
+        | (?<==)[^\s&;,"'=]+  # up to the next parameter
+        | \d+
+    )""",
     re.VERBOSE | re.IGNORECASE,
 )
+_NAME = lazy_regex(r"[\w.-]{1,64}")
 # These reveal nothing, and help to understand an error. A mask may follow a scheme such as `Bearer`.
 _HARMLESS = lazy_regex(
     rf"(?i)|none|null|nil|undefined|true|false|\d{{1,3}}|\[filtered\]|\[masked\]|(?:\w+ )?{re.escape(BUILT_IN_MASK)}=*"
@@ -50,11 +58,21 @@ def masked_by_name(value: Any, name: str, is_exempt: Callable[[str], bool], *, i
         return value
     if isinstance(value, dict):
         return {key: masked_by_name(member, key, is_exempt, is_sensitive=is_sensitive) for key, member in value.items()}
+    if not is_sensitive and (pair_name := _name_of_pair(value)):
+        return [value[0], masked_by_name(value[1], pair_name, is_exempt)]
     if isinstance(value, list):
         return [masked_by_name(item, "", is_exempt, is_sensitive=is_sensitive) for item in value]
     if is_sensitive:
         return value if _HARMLESS.fullmatch(str(unquoted(value))) else requoted(value, BUILT_IN_MASK)
     return _masked_in_text(value, is_exempt) if isinstance(value, str) else value
+
+
+def _name_of_pair(value: object) -> str:
+    """Return "token" for a name and its value, such as `["token", "abc"]`, and "" for anything else."""
+    match value:
+        case [str(first), _] if _NAME.fullmatch(unquoted(first)):
+            return str(unquoted(first))
+    return ""
 
 
 def _masked_in_text(text: str, is_exempt: Callable[[str], bool]) -> str:

@@ -384,6 +384,9 @@ def test_secrets_are_masked_even_if_the_host_has_no_masks(http, dsn, item):
     [
         crash(frame(vars={"session": "'letmein'"})),
         crash(frame(vars={"credentials": {"a": "letmein", "b": [{"c": "letmein"}]}})),
+        crash(frame(vars={"form": "Login(token='letmein')", "raw": "Key(secret=b'letmein')"})),
+        crash(frame(vars={"form": [["'token'", "'letmein'"]]}), extra={"form": [["token", "letmein"]]}),
+        event(extra={"spaced": '{"token" : "letmein"}', "escaped": r'{"secret": "a\"letmein"}'}),
         event(extra={"password_of_ann": "letmein"}, tags={"token": "letmein"}, user={"authCode": "letmein"}),
         event(contexts={"bank": {"privateKeyPem": "letmein"}}, breadcrumbs=[{"data": {"bearer": "letmein"}}]),
         event(request={"url": "https://shop.example/?token=letmein&page=2", "data": '{"secret": "a letmein"}'}),
@@ -398,10 +401,19 @@ def test_a_name_that_sentry_scrubs_masks_even_an_ordinary_word(http, dsn, item):
     assert BUILT_IN_MASK in record
 
 
+def test_a_number_with_such_a_name_is_masked_in_a_text(http, dsn):
+    send(http, dsn, event(request={"data": '{"token": 48213977, "order": 4711}'}))
+
+    record = json.dumps(only_record(http))
+    assert "48213977" not in record
+    assert "4711" in record
+
+
 def test_harmless_and_exempt_values_stay_in_an_event_and_doubtful_ones_in_a_log_line(system):
     http = http_with(system, mask_secrets=True, mask_secrets_except=("share_token",))
     variables = {"author": "'ann'", "token": "None", "is_authenticated": True, "tokens": 512, "share_token": "abc"}
     variables |= {"link": "/?share_token=abc", "reason": "wrong password for ann"}
+    variables |= {"call": "get('/?token=', 2)", "pair": ["share_token", "abc"], "names": ["'ann'", "'bob'"]}
     line = 'session=letmein credentials={"a": "x"}'
 
     send(http, add_dsn(http), crash(frame(vars=variables, context_line="login(token=form)")))
