@@ -2,7 +2,7 @@
 
 Anybody can send such requests, because the DSN of a web page is public. Even a refusal takes a moment of the facade's
 only thread. If they all started on arrival, each step of an ordinary request would wait for one request from every
-connection of a flood. Here it waits for about one. Projects take turns, so a flood does not delay other keys either.
+connection of a flood. Here it waits for about one. Projects take turns, so a flooded one hardly delays the others.
 """
 
 from collections import deque

@@ -199,7 +199,7 @@ class HttpServer:
         Errors, health and status are answered at once under any load, unless the client is not reading its responses,
         because a further one would only fill its buffer.
         """
-        if not connection.requests:  # The connection was closed while its request waited.
+        if not connection.requests:  # A shutdown has dropped the request while it waited.
             return
         request = connection.requests[0]
         # `unread` means that the client does not read its responses. A `spare` connection is over the limit on

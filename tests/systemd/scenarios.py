@@ -124,10 +124,11 @@ def test_a_python_service_has_the_name_of_its_unit(host):
 def test_one_command_lets_a_web_page_send_errors(host):
     output = threefold(host, "dsn add storefront --web https://shop.example")
     key, address, project = re.search(r"http://(\w+)@(\S+)/(\d+)", output).groups()
+    url = f"{address}/api/{project}/envelope/?sentry_key={key}"
 
     host.run(f"""
         printf '%s\\n' '{{}}' '{{"type":"event"}}' '{{"message":"the cart is gone"}}' | curl --fail --silent \\
-            --header 'Origin: https://shop.example' --data-binary @- '{address}/api/{project}/envelope/?sentry_key={key}'
+            --header 'Origin: https://shop.example' --data-binary @- '{url}'
     """)
 
     assert ["browser"] == [record["topic"] for record in records(host, "@service=storefront cart")]

@@ -155,6 +155,8 @@ class SetupRules:
                     group=f"add rules that notify {', '.join(names)}",
                     item=rule,
                 )
+        if is_joining and has_backup:
+            self._plan.add("make sure that a rule watches this host's backups", self._watch_backups_of_each_host)
         self._plan.add("check whether the rules are up to date; none is changed", self._offer_updates)
 
     def plan_test(self) -> None:
@@ -194,6 +196,15 @@ class SetupRules:
                 self._host.threefold(*_add_command(name, *PREVIOUS_RULES[name], self._notified))
                 say(f"  the rule {name} is added in its earlier form, because not all hosts are upgraded")
         self._machine.append(ADDED_RULES, f"{name}\n")
+
+    def _watch_backups_of_each_host(self) -> None:
+        """Add OLD_BACKUP_RULE if `log-backup` still has its earlier form, which any host's backup satisfies."""
+        with self._host.client() as client:
+            alerts = {alert["name"]: alert for alert in client.alerts()}
+        has_earlier_form = "log-backup" in alerts and not alerts["log-backup"].get("by")
+        if has_earlier_form and OLD_BACKUP_RULE not in alerts:
+            arguments, title = RULES["log-backup"], TITLES["log-backup"]
+            self._host.threefold(*_add_command(OLD_BACKUP_RULE, arguments, title, self._notified))
 
     def _needs_previous_form(self, rule: str) -> bool:
         """A cron job for backups does not name its host in the log, so today's `log-backup` would not see it."""
@@ -243,7 +254,7 @@ class SetupRules:
         existing = self._rule_names()
         if "failed-units" in existing:
             return
-        say("  Your rules are kept. To be told of each failure of a unit, run:")
+        say("  Your rules are kept. To get notified whenever a unit fails, run:")
         self._show_command("failed-units")
         if "new-errors" in existing:
             say(f"  The query of new-errors then needs -{FAILED_UNIT}=*, or both rules report a first crash.")
@@ -255,7 +266,7 @@ class SetupRules:
             if any(alert["name"] == "health" or alert.get("status") for alert in client.alerts()):
                 return
         when = "" if self._are_all_hosts_upgraded() else " when all hosts are upgraded"
-        say(f"  To be told of a full disk, a host that joins, and other problems of the status, run this{when}:")
+        say(f"  To get notified about a full disk, a host that joins, and other status problems, run this{when}:")
         self._show_command("health")
 
     def _show_command(self, rule: str) -> None:

@@ -22,7 +22,7 @@ from scripts.light_cli.program import main as light_main
 from scripts.machine import service_installation
 from scripts.machine.files_programs_systemd import UNITS, Machine, SetupError
 from scripts.machine.service_installation import PROGRAM, Installation
-from scripts.machine.setup_plan import LOCK
+from scripts.machine.setup_plan import LOCK, SetupPlan
 from scripts.shared import local_systemd_service
 
 HOOK = "https://chat.example/SECRET-hook"
@@ -278,6 +278,19 @@ def test_a_cluster_with_two_rules_on_backups_is_shown_how_to_keep_one(machine):
 
     assert "--absent 26h --by @host" in output
     assert "alerts remove host-backups" in output
+
+
+@pytest.mark.parametrize(("by", "is_added"), [([], True), (["@host"], False)])
+def test_a_joining_host_gets_a_rule_for_its_backups_if_the_stored_one_has_no_groups(machine, by, is_added):
+    machine.client.alerts = lambda: [{"name": "log-backup", "notify": ["ops"], "by": by}]
+    host = MagicMock(local_systemd_service.LocalHost, client=lambda: machine.client)
+    plan = SetupPlan(machine, is_dry_run=False)
+    rules = default_alert_rules.SetupRules(plan, host, {"ops": "slack"})
+
+    rules.plan_additions(has_backup=True, is_joining=True, added=[*default_alert_rules.RULES, "hosts"])
+    plan.carry_out(is_confirmed=True)
+
+    assert is_added == any("host-backups" in call.args for call in host.threefold.call_args_list)
 
 
 def test_while_other_hosts_run_the_previous_release_the_rules_are_added_in_its_form(machine):
