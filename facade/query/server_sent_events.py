@@ -23,7 +23,6 @@ from facade.query.search_params import Query
 
 RETRY = b"retry: 1000\n\n"
 TRUNCATED = b"event: truncated\n\n"  # This event has no data, because existing clients would take that for a message.
-TIMER_S = 0.01  # A timer may fire this much too early.
 OVERLAP_MS = 60_000  # A message of up to this age may both be in the history and arrive as a new one.
 
 
@@ -85,11 +84,12 @@ def by_id(
         reconnected: the client was connected before. A message that took long to store may have a lower id than the
             last one that the client received, so those of `Subscriptions.max_store_ms` before `after` are repeated.
         check_interval_s: seconds between two checks of the client's token.
-        keep_alive_s: seconds without a message after which a comment is sent.
+        keep_alive_s: the longest time without any output.
     """
     late_ms = feed.subscriptions.max_store_ms
+    interval_s = min(check_interval_s, keep_alive_s / 2)
     # The position of the new messages is fixed before the history is read, so that nothing falls between the two.
-    with closing(feed.batches(check_interval_s)) as batches:
+    with closing(feed.batches(interval_s)) as batches:
         cursor = EventCursor(after or ids.first_id(ids.now_ms()), late_ms, ids.now_ms)
         yield RETRY
 
@@ -116,7 +116,7 @@ def by_id(
             if batch.entries:
                 yield from _events_with_ids(batch, feed.presenter, cursor, sent)
                 sent_s = time.monotonic()
-            elif time.monotonic() - sent_s > keep_alive_s - TIMER_S:
+            elif time.monotonic() - sent_s >= keep_alive_s - interval_s:  # The next batch might come too late.
                 yield b": still here\n\n"
                 sent_s = time.monotonic()
 

@@ -134,11 +134,10 @@ def test_an_idle_stream_of_positions_sends_keep_alives_in_time_but_not_more_ofte
 
 
 def test_an_idle_stream_of_ids_sends_keep_alives_in_time_but_not_more_often(monkeypatch):
-    assert idle_stream(monkeypatch, server_sent_events.by_id, check_interval_s=2, after=None, reconnected=False) == [
-        0,
-        10,
-        20,
-    ]
+    options = {"after": None, "reconnected": False}
+
+    assert idle_stream(monkeypatch, server_sent_events.by_id, check_interval_s=2, **options) == [0, 8, 16]
+    assert idle_stream(monkeypatch, server_sent_events.by_id, check_interval_s=7, **options) == [0, 5, 10, 15, 20]
 
 
 def test_a_stream_that_breaks_for_an_outage_does_not_claim_to_be_refused():
