@@ -17,6 +17,7 @@ from common.formats.ansi_colours import without_colours
 from common.protocol.log_message import UUID
 from scripts.client import Client, RefusedError
 from scripts.client.printing import Format
+from scripts.client.rows import TRACEBACK
 from scripts.client.search import Json, Parameters
 from scripts.command_line.commands import message_kind_tables
 from scripts.command_line.commands.display_time_zone import note_zone
@@ -185,7 +186,9 @@ def _occurrence_lines(page: Json, occurrence: Json, *, is_full: bool) -> Iterato
     # first line here.
     if has_frames and not stack["field"]:
         text = text.partition("\n")[0]
-    yield from _indented(text, 0)
+    # Python's heading says "most recent call last", but the frames below begin with the most recent one.
+    if not (has_frames and text.startswith(TRACEBACK) and "\n" not in text):
+        yield from _indented(text, 0)
     if is_full:
         yield from (_visible(f"  {name}={value}") for name, value in message.get("fields", {}).items())
 

@@ -117,6 +117,15 @@ def test_a_huge_page_still_fits_into_a_result(client):
     assert "step0" == json.loads(result)["data"]["occurrence"]["exceptions"][0]["frames"][0]["function"]
 
 
+def test_the_heading_of_a_python_trace_is_left_out_because_the_frames_are_in_another_order(client, threefold):
+    trace = 'Traceback (most recent call last):\n  File "cart.py", line 2, in total\nKeyError: 1'
+    printed = threefold("error", client.send(trace, service="cart", level="info")).stdout
+    occurrence, _, _related_lines = printed.partition("Lines before it")
+
+    assert "cart.py" in occurrence
+    assert "most recent call last" not in occurrence
+
+
 def test_a_trace_with_only_frames_of_libraries_is_folded_and_flagged(client, threefold):
     trace = "Error: failed" + "\n    at done (/app/node_modules/pino-http/logger.js:115:39)" * 3
     at = client.send(trace, service="web", level="info")
