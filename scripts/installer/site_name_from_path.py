@@ -43,7 +43,8 @@ def site_of(path: str) -> Site | None:
         return None
     site = named.pop()
 
-    # A generic name such as `api` needs the folder above it: /srv/shop/api gives `shop-api`.
+    # A generic name such as `api` needs the folder above it: /srv/shop/api gives `shop-api`. Until the end, the folders
+    # are joined by "/", so that the first one can be tested even if it contains a hyphen.
     while named and re.fullmatch(_PART_OF_SITE, site.name.partition("/")[0]):
         site = site._replace(name=f"{named.pop().name}/{site.name}")
     return site._replace(name=site.name.replace("/", "-"))
