@@ -119,9 +119,10 @@ class MessageFormatter:
 
 
 def _leading_columns(shown: ShownMessage, styled: Callable[[str, str], str]) -> str:
-    """Return the columns that precede the text of a row: the level and the service, coloured by `styled`.
+    """Return the level and the service that precede the text of a row, as in "ERROR shop      ".
 
-    A failed request also shows its HTTP status, unless its level is already highlighted.
+    `styled(text, style)` adds the colour. A failed request also shows its HTTP status, unless its level is already
+    coloured as a warning or an error.
     """
     columns = ""
     status_style = _LEVEL_STYLES["error" if shown.failed_status.startswith("5") else "warn"]

@@ -103,7 +103,8 @@ def _first_match(lines: list[str], stored: ShownMessage) -> str:
 def _hidden_field_names(message: dict[str, Any], fields: dict[str, Any]) -> set[str]:
     """Return the names of the fields to hide because they are only bookkeeping, such as a process id.
 
-    Such a field stays visible if nothing else shows why the message matches. The web UI does the same in
+    Such a field stays visible if nothing else shows why the message matches. For example, a search for 4711 shows the
+    field `pid=4711`, unless the text or another visible field has that match too. The web UI does the same in
     `folded-fields.js`.
     """
     stored = as_stored(message)
@@ -165,16 +166,16 @@ def _choose_fields(fields: dict[str, Any], matches: dict[str, list[list[int]]], 
 
 
 def _rank_fields(fields: dict[str, Any], matches: dict[str, list[list[int]]]) -> dict[str, FieldRank]:
-    """Rank each field, the lowest first: key fields, then those that match the search, and then all others.
+    """Give each field a rank that decides its place in the row. The lowest rank is printed first.
 
-    A key field, such as a path or a status, has a rank below MATCHED. `matches` is keyed by the names of the fields
-    that the search has matched.
+    First come the key fields: a path, a status, a duration and an error. Then come the fields that the search has
+    matched, whose names are the keys of `matches`, and then all others.
     """
     ranks: dict[str, FieldRank] = {}
     for name, value in fields.items():
         rank = rank_of(name, str(value))
         is_key_field = rank < FieldRank.MATCHED
-        if is_key_field and rank in ranks.values():  # A row has only one key field of each rank.
+        if is_key_field and rank in ranks.values():  # A second path or status is not a key field.
             rank = FieldRank.ORDINARY
         if name in matches:
             rank = min(rank, FieldRank.MATCHED)
@@ -183,9 +184,10 @@ def _rank_fields(fields: dict[str, Any], matches: dict[str, list[list[int]]]) ->
 
 
 def _shortened_value(value: object, spans: list[list[int]] | None) -> object:
-    """Cut a long value down to the text around the first of its matching `spans`, or else to its start.
+    """Shorten a field's value to about VALUE_CHARACTERS, keeping its first search match visible.
 
-    A value that is not a string stays as it is if it is short, and is otherwise cut as JSON.
+    `spans` has the [start, end] of each match. Without any, the start of the value is kept. A short value that is not a
+    string, such as a number, is returned unchanged; a long one is shortened as JSON text.
     """
     if isinstance(value, str):
         text = value

@@ -237,7 +237,11 @@ def read_counts(connection: Connection, parameters: Parameters, on_progress: OnP
 
 
 def _add_unused_counts(totals: dict[str, Any], part: dict[str, Any]) -> None:
-    """Add to `totals` the numbers of messages (`unmatched`) and values (`skipped`) that a part could not use."""
+    """Add to `totals` how much one part of a count's response had to leave out.
+
+    "unmatched" is the number of messages that did not fit an `extract` or `regexp` stage. "skipped" counts the values
+    that are not numbers, by field, as in {"duration": 3}.
+    """
     if "unmatched" in part:
         totals["unmatched"] = totals.get("unmatched", 0) + part["unmatched"]
     if "skipped" in part:
@@ -246,9 +250,11 @@ def _add_unused_counts(totals: dict[str, Any], part: dict[str, Any]) -> None:
 
 
 def _merge_step_parts(first: dict[str, Any], second: dict[str, Any], top: int) -> dict[str, Any]:
-    """Add up the counts of one time step from two parts of a response, and keep the `top` largest groups.
+    """Add up two partial counts for the same step (interval of time), and keep the `top` largest groups.
 
-    Statistics need no merging, because a server never splits a step that has any.
+    A server answers a long count in several responses, which may split a step. For example, {"messages": 3, "by":
+    {"web": 3}} and {"messages": 2, "by": {"web": 1, "db": 1}} add up to 5 messages, 4 of web and 1 of db. Statistics
+    need no merging, because a server never splits a step that has any.
     """
     step = first | {"messages": first["messages"] + second["messages"]}
 

@@ -110,9 +110,9 @@ def _load_zone(name: str) -> ZoneInfo | None:
         zone = ZoneInfo(name)
     except (LookupError, OSError, ValueError):
         return None
-    # In an image, /etc/localtime may be a link to the file of UTC. `docker run -v /etc/localtime:/etc/localtime`
-    # follows that link, and so replaces the file of UTC with the host's zone.
-    # That shows as a non-zero UTC offset in recent weeks.
+    # A zone named UTC may have a non-zero offset. In a container image, /etc/localtime may be a link to the file of
+    # UTC. `docker run -v /etc/localtime:/etc/localtime` follows that link, and so replaces that file with the host's
+    # zone.
     if _UTC_NAME.fullmatch(name) and any(_recent_offsets(zone)):
         return None
     return zone

@@ -89,9 +89,11 @@ class ContainerFacts:
         return entry
 
     def _facts_from_system(self, fields: dict[str, Any]) -> Facts:
-        """Return the container's name if an entry of the kernel or of systemd may report its failure; else no facts.
+        """Return {"name": NAME} if a journal entry of the kernel or systemd may report a container's failure, else {}.
 
-        This also tracks which containers systemd is stopping, so that their exits do not count as crashes.
+        Such an entry mentions an OOM kill or a failed unit. As a side effect, systemd's "Stopping" and "Started"
+        entries update `_stopping`, so that the exit of a container that is stopped on purpose does not count as a
+        crash.
         """
         text = fields["MESSAGE"]
 
@@ -121,9 +123,11 @@ class ContainerFacts:
         return _container_name(self._settings(container_id))
 
     def _facts_from_docker(self, fields: dict[str, Any]) -> Facts:
-        """Return the facts for an entry in which dockerd logs the exit or restart of a container; else no facts.
+        """Describe the container whose exit or restart dockerd reports in a journal entry. Other entries give {}.
 
-        Docker logs an exit before it saves the details, so this may wait up to SAVE_S for its state file.
+        An example is {"name": "web", "stopped": False, "restarted": True, "exit_status": 137, "oom_killed": True}.
+        Facts that cannot be determined are left out. Docker logs an exit before it saves the details, so this may wait
+        up to SAVE_S for the container's state file.
         """
         text = fields["MESSAGE"]
 
@@ -158,8 +162,8 @@ class ContainerFacts:
             self._sleep(POLL_S)
             settings = self._settings(container_id)
         exit_facts = _docker_exit(settings, logged_s)
-        # The container has already restarted, so its saved status is gone. Docker 29.3 and later, which use this
-        # wording, log the status in their line about the restart, so the exit is left to that line.
+        # Without a status, the container may already be running again. Docker 29.3 and later, which use this wording,
+        # log the status in a separate entry about the restart. The exit is then reported by that entry.
         if "exit_status" not in exit_facts and "received task-delete event" in text:
             return facts
         return facts | exit_facts
@@ -173,9 +177,10 @@ class ContainerFacts:
         return settings
 
     def _facts_from_podman(self, fields: dict[str, Any]) -> Facts:
-        """Return whether the container was stopped on purpose, for an entry in which Podman logs a non-zero exit.
+        """For a journal entry in which Podman logs a non-zero exit, say whether the container was stopped on purpose.
 
-        Returns no facts for any other entry, or if Podman's database already describes a later run.
+        The result is {"stopped": True} or {"stopped": False}. It is {} for any other entry, or if Podman's database
+        already describes a later run of the container.
         """
         if fields.get("PODMAN_EVENT") != "died" or fields.get("PODMAN_EXIT_CODE", "0") == "0":
             return {}
@@ -218,10 +223,11 @@ def _docker_exit(settings: dict[str, Any], logged_s: float) -> Facts:
     if abs(logged_s - _epoch_seconds(state["FinishedAt"])) > LOGGED_WITHIN_S:
         return {}
     if state["Running"] and not state["Restarting"]:
-        # It runs again, and its status is lost. Only the restart policy counts restarts; any other start resets that.
+        # The new run has overwritten the exit status. A RestartCount above 0 still shows that Docker's restart policy
+        # has started the container, because any other start resets that count.
         return {"stopped": False, "restarted": True} if settings["RestartCount"] else {}
 
-    # It was started again after this line was logged, so the saved status belongs to a later exit.
+    # The container was started again after the logged exit, so the saved status belongs to a later exit.
     if _epoch_seconds(state["StartedAt"]) > logged_s:
         return {}
     return {

@@ -124,22 +124,24 @@ def is_proven(file: OpenFile, stream: Stream, *, is_compared: bool = False) -> b
 def _length_and_time_fit(file: OpenFile, stream: Stream, *, is_compared: bool) -> bool:
     """Check whether a file has the length and the modification time that a rotated copy of a stream would have.
 
-    A rotated name is not enough: the next generation of a log may begin with the same banner, and a job may print the
-    same each day. `is_compared` says that all common bytes are known to be equal, and not just the samples.
+    The stream is the known content of a log, such as `app.log`, and the file is a possible copy, such as `app.log.1`.
+    That name is not enough: the next generation of a log may begin with the same banner, and a job may print the same
+    text each day. `is_compared` says that all their common bytes are known to be equal, and not just a few samples.
     """
-    # A copy cannot be longer than the stream. A complete one must be compared, and not be older than the last write.
+    # A file that is not shorter must be a complete copy: fully compared, of the same length, and not older than the
+    # last write to the log.
     if file.length() >= stream.length:
         return is_compared and file.length() == stream.length and not _is_older(file, stream.mtime_ns)
 
-    # It is shorter, so it may be a copy that was made before the last lines were written. But it cannot be older than
-    # the stream was when the collector first saw it.
+    # A shorter file may have been copied before the last lines were written. But a copy is not older than the
+    # modification time that the log had when the collector first saw it.
     if _is_older(file, stream.first_mtime_ns):
         return False
     if is_compared:
         return True
 
-    # With only samples to go by, it must date from about the stream's last write, and the samples must reach its end or
-    # go beyond any likely banner.
+    # Only samples were compared, so two more signs are needed: the file was written at most SLOW_ROTATION_S after the
+    # log's last write, and the samples reach the file's end or go beyond any likely banner.
     is_from_rotation = file.mtime_ns <= stream.mtime_ns + SLOW_ROTATION_S * SECOND_NS
     return is_from_rotation and _is_well_sampled(file, stream)
 
@@ -269,7 +271,10 @@ def _may_be_copy(file: OpenFile, stream: Stream, labels: Container[str]) -> bool
 
 
 def _has_preserved_time(file: OpenFile, stream: Stream) -> bool:
-    """Check whether a file has taken over a stream's modification time, as compressors and `cp -p` make it do."""
+    """Check whether a file is a copy that has kept the modification time of its log, as after gzip or `cp -p`.
+
+    The file must also have the length of `stream`, which is the known content of that log.
+    """
     # A file that was modified before its creation (`birth_ns`, or 0 if unknown) has had its time set explicitly.
     may_be_backdated = not file.birth_ns or file.mtime_ns < file.birth_ns
     if file.compression or may_be_backdated:
@@ -278,8 +283,12 @@ def _has_preserved_time(file: OpenFile, stream: Stream) -> bool:
 
 
 def _has_replaced_log(file: OpenFile, stream: Stream) -> bool:
-    """Check whether a file has taken a stream's place: it has the log's name, or the stream's last known path."""
-    # A live log matches a pattern and is not compressed. A label is the path of the log before any rotation.
+    """Check whether a file now stands where the stream's own file stood, as a new `app.log` does after a rotation.
+
+    The file either is a live log with the stream's original path (`label`), or is at the path where the stream was last
+    seen (`path`), such as `app.log.1`.
+    """
+    # A live log is one that a program may be writing: a pattern matches its path, and it is not compressed.
     is_live = file.name.is_matched and not file.compression
     has_name_of_log = is_live and file.name.label == stream.label
     return has_name_of_log or file.name.path == stream.path
@@ -367,17 +376,20 @@ def _was_just_emptied(stream: Stream) -> bool:
 def _was_just_rotated_into(file: OpenFile, stream: Stream) -> bool:
     """Check whether the timing and the name suggest that a rotation has just copied the stream into this file.
 
-    This is the only evidence for a log whose content has no timestamps.
+    For example, `copytruncate` copies `app.log` to `app.log.1`, and then empties `app.log`. If the lines have no
+    timestamps, these circumstances are the only evidence that the file is a copy.
     """
-    # It is not recent if the search for the stream was already given up, or if the file predates its last write.
+    # There was no recent rotation if the collector has already given up searching for the stream's file (`gone_at`), or
+    # if this file is clearly older than the last write to the log.
     if stream.gone_at or file.mtime_ns < stream.mtime_ns - ROTATION_S * SECOND_NS:
         return False
 
-    # The name looks like that of a copy. Accept it, unless it is another worker's log and nothing was truncated.
+    # The file looks like a rotated copy: it is compressed, no pattern matches it, or it has a name such as `app.log.1`.
+    # If the log was not truncated, the file could still be another worker's log with the same lines.
     if file.compression or not file.name.is_matched or _has_rotated_name_of(file, stream):
         return stream.was_truncated or not _is_written_alongside(file, stream)
-    # The name is that of an ordinary log. If the original was deleted, this is more likely the next run of a daily job.
-    # After a truncation it counts, unless it stayed empty for a while, as an error log does and a copy does not.
+    # The file is named like an ordinary log, such as the next run of a daily job. It counts as a copy only if the log
+    # was truncated, and the file was filled at once, as copies are.
     return stream.was_truncated and not was_empty_for_long(file)
 
 

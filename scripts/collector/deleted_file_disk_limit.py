@@ -45,10 +45,10 @@ class DeletedFiles:
         return surplus
 
     def _surplus_among(self, files: list[OpenFile]) -> list[OpenFile]:
-        """Choose which of the deleted files of one file system to give up, so that the others fit its budget.
+        """Choose the deleted files to close, so that those that stay open fit the disk budget of their file system.
 
-        Files that exceed the budget on their own go first, and then the oldest. A file is spared for now if its reading
-        has advanced within the last STALLED_S.
+        All `files` are on the same file system. Those that exceed the budget on their own are chosen first, and then
+        the oldest. A chosen file is left out for now if its reading has advanced within the last STALLED_S.
         """
         budget = self._budget_of(files[0])
         sizes = {file: file.disk_bytes() for file in files}
@@ -61,7 +61,8 @@ class DeletedFiles:
         for file in too_large + others:
             if held_bytes <= budget:
                 break
-            held_bytes -= sizes[file]  # also if it is spared for now, so that no newer file goes in its place
+            # Subtract even a file that stays open for now, or a newer file would be closed in its place.
+            held_bytes -= sizes[file]
             is_stalled = self._clock() - self._progress[file].reached_s >= STALLED_S
             if is_stalled:
                 surplus.append(file)

@@ -119,10 +119,11 @@ class Delivery:
         return True
 
     def _make_way_after_refusal(self) -> None:
-        """Let another request that is ready go ahead of a refused one, so that a refusal does not block all sources.
+        """Replace a refused request by another one that is ready, so that one refusal does not block all sources.
 
-        `_may_withdraw` says that the pending request was refused, and is certainly not stored. Its batch goes back to
-        its source, which offers it again later.
+        This happens only if the pending request was refused and is certainly not stored (`_may_withdraw`). The refused
+        lines go back to their source, which offers them again later. If nothing else is ready, the request stays
+        pending.
         """
         if self._pending and self._may_withdraw:
             other = self._next_request()
@@ -132,9 +133,10 @@ class Delivery:
         self._may_withdraw = False
 
     def _acknowledge(self, pending: dict[str, Any], answer: dict[str, Any]) -> None:
-        """Apply a server's answer to the pending request: advance its source's position, and delete the request.
+        """Finish a request that a server has accepted: advance its source's read position, and delete the request.
 
-        Raises UnavailableError if the answer lacks a result for each chunk.
+        A request consists of chunks, which are pieces of logs. Raises UnavailableError unless `answer` has one result
+        for each chunk.
         """
         if len(answer.get("chunks", ())) != len(pending["chunks"]):
             raise UnavailableError("the response is not that of a Threefold server")
@@ -146,8 +148,9 @@ class Delivery:
 
         self.stored += answer["stored"]
         self.dropped += answer.get("dropped", 0)
+        # Status 413 halves the size limit of requests. Double it again after every GROW_AFTER successful ones.
         self._requests += 1
-        if self._requests % GROW_AFTER == 0:  # a refusal may have lowered the size of requests, so it grows again
+        if self._requests % GROW_AFTER == 0:
             self._most_bytes = min(2 * self._most_bytes, REQUEST_BYTES)
         self._state.commit()  # moves the position and deletes the request, together
 
@@ -178,8 +181,9 @@ class Delivery:
     def _fix_refused_request(self, pending: dict[str, Any], status: int) -> bool:
         """Try to fix a request that was refused with this HTTP status. Return whether it is worth trying again.
 
-        A request that is too large is withdrawn, and later ones are half as large. One that the previous run saved with
-        other options gets the current query string.
+        Two causes can be fixed. After status 413 (too large), the lines go back to their source, and the size limit of
+        requests is halved. After 400 or 403, a request that the previous run saved with other options, such as a wrong
+        topic, gets the current options.
         """
         if status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE and self._most_bytes > FEWEST_BYTES:
             self._most_bytes //= 2
@@ -191,10 +195,10 @@ class Delivery:
             self._clear_pending()
             return True
 
-        # A query string has the topic and the options. A 400 or 403 may be due to one that the user has since fixed.
+        # The options are in the URL's query string. Compare the saved one with what these lines would get now.
         query = self._sources[pending["source"]].query_for(_batch_of(pending)) or self._query
         if status in REFUSALS and pending["query"] != query:
-            pending["query"] = query  # the options of the previous run were wrong
+            pending["query"] = query
             self._state.set("pending", pending)
             self._reports.doubt("the last run's open request is sent with the new options, so it may be stored twice")
             return True

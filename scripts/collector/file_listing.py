@@ -130,16 +130,18 @@ class Listing:
         return names
 
     def _files_of_pattern(self, pattern: str, scanned: dict[str, _Entries]) -> list[Name]:
-        """Return the files that match a pattern and their rotated copies, before any exclusions are applied.
+        """Return the files that match a glob pattern, and their rotated copies. No exclusions are applied yet.
 
-        `scanned` caches the entries of each folder, and gains those of the folders that are listed here.
+        For example, `/srv/*/app.log` may give /srv/shop/app.log and /srv/shop/app.log.1. `scanned` caches the entries
+        of each folder, and gains those of the folders that are listed here.
         """
-        # If several sources have the same pattern, REPEAT characters at its end tell them apart. They are not matched.
+        # Remove the REPEAT suffix, which only tells apart equal patterns of different sources.
         glob_text = pattern.rstrip(REPEAT)
         file_glob = f"{glob_text}/*" if glob_text.endswith("/**") else glob_text  # A final `**` means all files below.
         folder_pattern, name_pattern = os.path.split(file_glob)
 
-        # The last folder before any wildcard is scanned, too, so that `has_changed` notices new folders in it.
+        # `base` is the last folder before any wildcard, /srv in the example. Scanning it records its modification time,
+        # so that `has_changed` notices a new folder in it.
         before_wildcard = re.split(r"[*?[]", glob_text)[0]
         base = os.path.dirname(before_wildcard)
         self._scan(base, scanned)
@@ -260,10 +262,11 @@ class Listing:
     ) -> Iterator[Name]:
         """Yield the files in a folder whose name matches the glob `name_pattern`, and the rotated copies of such files.
 
-        This follows symbolic links, and looks into subfolders such as `old`. `scanned` caches the entries of each
-        folder.
+        With `*.log`, these are `app.log`, and also `app.log.1` and `old/app.log.2.gz`. Symbolic links are followed.
+        `pattern` is the whole glob that ends with `name_pattern`, and `scanned` caches the entries of each folder.
         """
-        # A file's path has its links resolved, and its label does not. Joining with "" adds a final slash.
+        # Each Name gets two paths: the real one, with links resolved, and the label that its records will show, with
+        # links kept. Joining with "" adds a final slash.
         real_folder = os.path.join(os.path.realpath(folder), "")
         label_folder = os.path.join(folder, "")
         matches = _name_expression(name_pattern).match
@@ -374,10 +377,10 @@ def _subfolders(folder: str, wanted: str) -> list[str]:
 
 
 def _names_for_exclusion(path: str, label: str) -> tuple[str, ...]:
-    """Return the names of a file with which the patterns for excluded files are compared.
+    """Return all spellings of a file's name that an `--exclude` pattern may match.
 
-    These are its path, its base name and its label. The base name and the path are also given without a suffix of
-    rotation, so that excluding app.log also excludes app.log.1.
+    For /logs/app.log.1, these are that path, app.log.1, the `label` (the path that its records show, if known), app.log
+    and /logs/app.log. Because of the last two, excluding a log also excludes its rotated copies.
     """
     folder, _, name = path.rpartition("/")
     return path, name, label or path, unrotated(name), f"{folder}/{unrotated(name)}"

@@ -115,10 +115,11 @@ class Files(Source):
     def _longest_waiting_first(self, unread: Mapping[OpenFile, Stream]) -> list[OpenFile]:
         """Return the files with unread bytes in the order in which they are to be read.
 
-        The log whose last turn is longest ago comes first, so that a busy log cannot starve another. Within a log, the
-        oldest file comes first. This also updates `_turns`: a log that has not had a turn gets 0, and one with nothing
-        unread is forgotten.
+        The log that has waited longest comes first, so that a busy log cannot starve another. Within a log, the oldest
+        file comes first, so `app.log.1` precedes `app.log`.
         """
+        # `_turns` maps the path of each log (its label) to the number of the last batch that it was in. Add new logs
+        # with 0, which puts them first, and drop the logs that have nothing to read.
         self._turns = {stream.label: self._turns.get(stream.label, 0) for stream in unread.values()}
         return sorted(unread, key=lambda file: (self._turns[unread[file].label], file.mtime_ns))
 
@@ -180,13 +181,14 @@ class Files(Source):
         }
 
     def _read_chunk(self, file: OpenFile, stream: Stream, most_bytes: int) -> tuple[bytes, Chunk]:
-        """Read the next unsent bytes of a stream, and return them with the chunk that carries them to a server.
+        """Read the next unsent bytes of a log file. Return them raw, and wrapped in a chunk for the server.
 
-        Returns (b"", {}) if the server would take none of them, or if the file was truncated meanwhile.
+        `stream` has the file's read position. A chunk is the JSON object in which a request carries the bytes of one
+        file. Returns (b"", {}) if there is nothing new to send, or if the file was truncated meanwhile.
         """
         end = self._end_state(file, stream)
-        # `_offered` has the end offset and the end state of the last chunk. If both are unchanged, the unsent bytes are
-        # an incomplete entry that a server has already declined.
+        # A server does not store an incomplete last entry, so those bytes stay unsent. Offer them again only once the
+        # file's length or its end state ("open", "pause" or "close") differs from that of the last chunk.
         if self._offered.get(stream) == [stream.length, end]:
             return b"", {}
 
@@ -202,8 +204,9 @@ class Files(Source):
         if "container_id" in stream.fields:  # The container may have been renamed, so look up its name again.
             stream.fields |= fields_of(stream.label)
 
-        # "limit" says that the file has more than fits. "backlog" counts the bytes that were already there when the
-        # file was first seen, and "is_history" says that no recent record has been found in these yet.
+        # The end "limit" says that the file has more bytes than fit into this chunk. "backlog" counts the unsent bytes
+        # that the file already had when it was first seen, and "is_history" says that the server has found no recent
+        # record among those yet.
         chunk: Chunk = {
             "data": encoded(data),
             "head": encoded(b"".join(header.splitlines(keepends=True)[:HEADER_LINES])),
@@ -216,8 +219,9 @@ class Files(Source):
         self._add_file_time(chunk, file, stream)
         if self._advice and self._advice.wants(stream.label):
             chunk["wants_reading"] = True
-        # If the server has split a long record, return its note about that ("cut") with the rest. The note is void if
-        # the offset has moved since, by a run of release 0.4.0 or a switch to an incomplete copy.
+        # If the server has split a long record, it needs its own note about that (`cut`) back with the rest. The note
+        # is valid only at the offset of the split, and release 0.4.0 or a switch to an incomplete copy may have moved
+        # the offset.
         if stream.cut and stream.cut_offset == stream.offset:
             chunk["cut"] = stream.cut
         return data, chunk
@@ -225,8 +229,9 @@ class Files(Source):
     def _header_of(self, file: OpenFile, stream: Stream, most_bytes: int) -> bytes:
         """Return a file's first bytes, from which the server learns its encoding and any column names.
 
-        They are cached for a compressed file, which cannot seek back. That file also becomes the only one that keeps
-        its decompressor, which bounds the memory.
+        For a compressed file they are cached, because going back to its start would restart the decompression. To bound
+        the memory, only one compressed file at a time (`_decompressing`) keeps its decompressor and its header, so this
+        call frees those of the previous one.
         """
         header = self._headers.get(file) or file.read(stream.start, min(HEADER_BYTES, most_bytes))
         if file.compression:
@@ -254,15 +259,16 @@ class Files(Source):
             chunk["written_ns"] = file.mtime_ns
 
     def _end_state(self, file: OpenFile, stream: Stream) -> str:
-        """Tell the server whether the last entry of a file is complete, judging by how long the file has been idle.
+        """Return the value of a chunk's "end", which tells the server whether the file's last entry may still grow.
 
-        "open" means that it may continue, "pause" that it is complete if its line is, and "close" that nothing more is
-        expected. See `FileChunk.end` in the server.
+        The longer the file has been idle, the surer the end is. "open" means that the entry may continue, as a stack
+        trace does. "pause" means that it is complete if its last line has a line break. "close" means that nothing more
+        is expected, so even an unfinished line is stored.
         """
         quiet_s = self._last_scan_s - file.written_s
 
-        # More lines are unlikely if the file was deleted or rotated away, or if this is a run with `--once`. So an
-        # unfinished entry is given less time then.
+        # An unfinished line normally gets 5 minutes. It gets only 5 seconds if the file was deleted or rotated away, or
+        # if this is a run with `--once`.
         expects_more = self._follows and file.is_listed and file.name.is_matched
         close_after_s = UNFINISHED_S if expects_more else DELETED_S
         if file.compression or quiet_s >= close_after_s:

@@ -249,9 +249,10 @@ class Stream:
 
 
 def _new_sample_ends(old_length: int, new_length: int) -> list[int]:
-    """Return the offsets at which the new samples of a grown file end: each power of two that it passed, and its end.
+    """Choose where to take new samples of a file that has grown, and return the offset at which each sample ends.
 
-    For example, growth from 3,000 to 10,000 bytes gives [4096, 8192, 10000].
+    A sample is a short range of bytes whose checksum helps to recognise the file later. One ends at each power of two
+    that the file has passed, and one at its new end. So growth from 3,000 to 10,000 bytes gives [4096, 8192, 10000].
     """
     if new_length <= old_length:
         return []
@@ -262,14 +263,20 @@ def _new_sample_ends(old_length: int, new_length: int) -> list[int]:
 
 
 def _thinned_samples(samples: list[RangeChecksum]) -> list[RangeChecksum]:
-    """Keep the latest samples, and of the older ones only those that end at a power of two, which has one bit set."""
+    """Drop most of a file's older samples, so that their number stays small while the file grows.
+
+    This keeps the last RECENT_SAMPLES, and those that end at a power of two (a number with one bit set), such as 4096.
+    """
     older = samples[:-RECENT_SAMPLES]
     latest = samples[-RECENT_SAMPLES:]
     return [sample for sample in older if sample.end.bit_count() == 1] + latest
 
 
 def _extend_checksum(covered: RangeChecksum, file: OpenFile, end: int) -> RangeChecksum:
-    """Extend a checksum over the file's further bytes up to the offset `end`, or up to its end if that comes first."""
+    """Continue a CRC-32 over more of a file, such as from bytes 0 to 100 (`covered`) to bytes 0 to 250 (`end`).
+
+    If the file ends before `end`, the returned range ends there too.
+    """
     while covered.end < end and (block := file.read(covered.end, min(BLOCK_BYTES, end - covered.end))):
         covered = RangeChecksum(covered.start, covered.end + len(block), zlib.crc32(block, covered.checksum))
     return covered

@@ -233,27 +233,29 @@ class MissingStreams:
         suspects: dict[Stream, str] = {}  # for each stream, the path of a file to warn about
 
         def accept_or_note_suspect(file: OpenFile) -> bool:
-            """Decide whether to collect a file. If so, give it the label of its log and return True.
+            """Return True if a file's name shows that it is a further rotated copy of one of these logs.
 
-            Otherwise return False, and add the file to `suspects` if it may be a rotated copy nevertheless.
+            Such a file also gets that log's label and pattern, so that it is collected as part of the log. A file that
+            only might be a copy gives False, and is added to `suspects` for a warning.
             """
             path = file.name.path
             # Skip a file that is empty, or was last written before the collector last saw these logs.
             if file.mtime_ns < after_ns or not file.first_sample().sample:
                 return False
-            # Accept app.old1 if the stream of app.log is now in app.old2: it has the stem, and only numbers differ.
+            # If app.log was rotated to app.old2, accept app.old1: it begins with "app", and only a number differs.
             named_alike = [stream for stream in rotated if has_stem_of(path, stream.label)]
             for stream in named_alike:
                 if series_of(path, stream.label) == series_of(stream.path, stream.label):
                     file.name = Name(path, stream.label, stream.pattern)
                     return True
 
-            # A file that existed before, or that has the content of a known stream, is no unseen rotation.
+            # A file needs no warning if it was created before these rotations, or if its content is already known.
             if file.birth_ns and file.birth_ns < after_ns:
                 return False
             if any(stream.agrees_with(file) for stream in assignments.streams.starting_like(file)):
                 return False
-            # If a rotation has given a stream an unrelated name, the next copy may have any name, too.
+            # Suspect the file if it lies beside a log's rotated file, and is named like that log. If the rotation has
+            # given the log an unrelated name, the next copy may have any name, too.
             renamed = [stream for stream in rotated if not has_stem_of(stream.path, stream.label)]
             for stream in named_alike + renamed:
                 if os.path.dirname(stream.path) == os.path.dirname(path):

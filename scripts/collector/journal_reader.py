@@ -202,14 +202,15 @@ class BootReader:
         return headers
 
     def _convert_start(self, start: Start, boots: set[str], latest: str) -> None:
-        """Turn one starting point for the whole journal into a position in each boot, and have the sink save these.
+        """Turn one starting point for the whole journal into a read position in each boot, and save these positions.
 
-        `start` is either the time of `--since`, or the single cursor that release 0.4.0 saved. `latest` is the newest
-        boot, or "" if the boots belong to several machines and so have no order.
+        `start` is either the time of `--since`, or the single cursor that release 0.4.0 saved. `latest` is the id of
+        the newest boot, or "" if the boots belong to several machines and so have no order. `_start` is then cleared,
+        so that this happens only once.
         """
         if start.cursor:
-            # Unless the cursor is in the latest boot, that boot gets no position and is read from its start. Its clock
-            # may be behind the cursor's, and entries would then be skipped.
+            # Leave out the latest boot, so that it is read from its start: its clock may be behind the cursor's, and
+            # entries would then be skipped. The boot that contains the cursor gets a position in any case.
             positions = list(self._positions_at_cursor(start.cursor, boots - {latest}))
         else:
             # A boot that already has a position keeps it.
@@ -243,21 +244,21 @@ class BootReader:
     def _boots_with_new_entries(self, survey: _Survey) -> set[str]:
         """Return the ids of the boots that may have unread entries, so that the others need no run of journalctl.
 
-        A boot is finished if it is over and was read to its end. `_headers` has the headers of the journal files as of
-        the previous pass, or None in the first pass.
+        `survey` describes the journal as it is now. Its file headers are compared with `_headers`, which are those from
+        the last time that the journal was read to its end. A boot is finished if it is over and was read completely.
         """
-        headers, listed, boots, _latest = survey
+        headers, listed_by_journalctl, boots, _latest = survey
         unfinished = {boot for boot in boots if not self._is_finished(boot)}
-        # There is nothing to compare with yet. A finished boot of this machine cannot grow, but a `--journal-dir` may
-        # still receive entries for any boot.
+        # The first time, there are no headers to compare with. A finished boot of this machine cannot grow, but a
+        # folder given by `--journal-dir` may still receive entries for any boot.
         if self._headers is None:
             return boots if self._journal.folder else unfinished
 
         # A header changes when its file gains an entry, and names the boot of that entry.
         grown = {header.last_boot for header in headers - self._headers}
-        # A header names a boot that journalctl does not list: old releases of systemd-journal-remote write the
-        # receiver's boot there. Then any boot may have grown.
-        if grown - listed:
+        # If a header names a boot that journalctl does not list, any boot may have grown. Old releases of
+        # systemd-journal-remote cause that, because they write the receiver's boot into the header.
+        if grown - listed_by_journalctl:
             return boots
         return unfinished | grown
 
@@ -285,9 +286,10 @@ class BootReader:
         return True
 
     def _end_vacuumed_boots(self, survey: _Survey, first_entries: dict[str, Cursor | None]) -> None:
-        """End each earlier boot whose entries journald has deleted, and report any that were deleted unread.
+        """Mark as finished each earlier boot whose entries journald has deleted (vacuumed), and report unread ones.
 
-        `first_entries` maps each examined boot to its first entry from its position on, or to None if it has none.
+        `first_entries` maps each examined boot to the first entry that still exists at or after its read position, or
+        to None. The sequence numbers of these entries can show how many entries of a deleted boot are lost.
         """
         remaining = [first for first in first_entries.values() if first]
         for boot in self._positions.keys() - {survey.latest}:
@@ -371,34 +373,35 @@ class BootReader:
                     return True
 
     def _skip_read_entries(self, position: Position, entries: Iterator[Entry]) -> list[Entry]:
-        """Skip the entries up to and including the one at `position`, which have been read before.
+        """Advance journalctl's `entries` past those that were read before, the last of which is at `position`.
 
-        Returns [] if that entry was found. If it no longer exists, this reports the gap and returns the entries that it
-        has taken from the iterator, because they are still unread.
+        Normally the very first entry is the one at `position`, and the result is []. If journald has deleted that
+        entry, this reports the gap, and returns the entries that it took from the iterator while searching. The caller
+        must process those, because they are unread.
 
-        Early in a boot, journald moves entries from /run to /var, which gives them a new sequence id and new cursors.
-        Such an entry is recognised by its times and its content. `position.rank` says how many entries with those same
-        times were read.
+        Early in a boot, journald moves entries from /run to /var, which gives them a new sequence id and new cursors. A
+        moved entry is therefore recognised by its timestamps and its content. Several entries may share their
+        timestamps, and `position.rank` says how many of those were read.
         """
-        last = Cursor.parse(position.cursor)
+        last_read = Cursor.parse(position.cursor)
         consumed = []
         for entry, cursor in entries:
             # Note the last entry that journalctl has printed, for `_has_unprinted_entries`.
             self._numbers[position.boot, cursor.sequence] = cursor.number
-            is_moved = cursor.sequence != last.sequence
+            is_moved = cursor.sequence != last_read.sequence
             # Newer releases of journalctl seek by the wall clock too, and may then start before the position.
-            if is_moved and cursor.monotonic_us < last.monotonic_us:
+            if is_moved and cursor.monotonic_us < last_read.monotonic_us:
                 continue
             consumed.append((entry, cursor))
-            if cursor.text == last.text:
+            if cursor.text == last_read.text:
                 return []
-            if not (is_moved and cursor.has_same_times(last)):
+            if not (is_moved and cursor.has_same_times(last_read)):
                 break  # this is already a later entry
-            if cursor.content_hash == last.content_hash and len(consumed) >= position.rank:
+            if cursor.content_hash == last_read.content_hash and len(consumed) >= position.rank:
                 return []
         if consumed:
             _entry, first_unread = consumed[0]
-            self._report_gap(last, first_unread)
+            self._report_gap(last_read, first_unread)
         return consumed
 
     def _is_vacuumed(self, cursor: Cursor) -> bool:

@@ -218,13 +218,15 @@ class Journal(QueuedSource[Position]):
         self._apply_changes()
 
     def _start_reader(self) -> None:
-        """Create the reader at the saved positions, and run it in a thread."""
+        """Start the thread that reads the journal, from the saved position in each boot."""
+        # `start` is a starting point for the whole journal, such as the time of `--since`. It is saved only until the
+        # reader has converted it into a position in each boot.
         start = Start(*self._progress.start) if self._progress.start else None
         self._reader = BootReader(
             self._journalctl, self, self._reports, positions=self._positions, ends=self._ends, start=start
         )
-        # Convert `--since` to positions right away. After a kill, the saved time would select other entries if the
-        # clock had been set back.
+        # Do that conversion right away for `--since`. If the collector were killed first and the clock set back, the
+        # saved time would select other entries in the next run.
         if start and start.since_us:
             self._reader.place()
         self._active_s = time.monotonic()
@@ -253,21 +255,24 @@ class Journal(QueuedSource[Position]):
         return super().read(most_bytes - leftover_bytes)
 
     def _leftover_batch(self, most_bytes: int) -> Batch:
-        """Build a batch of only the leftover entries. It takes nothing from the queue, and advances no position.
+        """Build a batch that sends the leftover entries again, without any new ones.
 
-        Leftover entries are those of an earlier batch that the server has not stored yet. The batch has as many as fit
-        into `most_bytes`, but at least one.
+        A server leaves over the last entries of a batch if their stack trace may continue. The new batch has as many of
+        them as fit into `most_bytes`, but at least one. They were already read from the journal, so it advances no
+        position.
         """
         # They may not all fit, because a response with status 413 may have lowered the limit.
         entry_sizes = (len(entry) * 3 // 4 for entry in self._leftover)  # 4 characters of Base64 encode 3 bytes.
         running_bytes = accumulate(entry_sizes)
-        fitting = len([size for size in running_bytes if size <= most_bytes])
-        entries = self._leftover[: max(1, fitting)]
+        fitting_count = len([size for size in running_bytes if size <= most_bytes])
+        entries = self._leftover[: max(1, fitting_count)]
         self._sent = 0  # So the acknowledgement removes no entry from the queue.
 
-        # `backlog_end_us` is non-zero while entries from before the collector's first start are being sent.
+        # The backlog is the entries from before the collector's first start. `backlog_end_us` is 0 once all of those
+        # are stored. Until then, the leftover entries count as backlog too.
         backlog = len(entries) if self._progress.backlog_end_us else 0
         chunk = {"entries": entries, "fields": _FIELDS, "backlog": backlog, "is_history": self._progress.is_history}
+        # The batch's position is an empty list: it reaches no further in any boot of this journal.
         return Batch([chunk], {_BOOTS: {self._folder: []}}, self._query)
 
     def acknowledge(self, batch: Batch, results: list[dict[str, Any]]) -> None:

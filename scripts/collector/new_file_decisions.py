@@ -73,13 +73,15 @@ class NewFiles:
             self._begin_stream(file)
 
     def _leave_unread(self, file: OpenFile, similar: list[Stream]) -> None:
-        """Leave an unwanted file unread. `similar` are the streams of which it may be a copy.
+        """Skip a file that no pattern asks for, or that is too old to collect.
 
-        An old rotated file still gets a stream, which starts at its end. Its later archive is then not taken for a new
-        log.
+        An old uncompressed file, such as an `app.log.1` from before the collector's first start, is recorded as a
+        stream (a known log) that is already read to its end. If it is later compressed to `app.log.2.gz`, that archive
+        is then recognised, and not collected as a new log. `similar` are the known streams of which the file may be a
+        copy.
         """
-        # Of the unwanted files, only those that are too old have a pattern. Such a file needs no stream of its own if
-        # it repeats one of the `similar` streams.
+        # If a pattern asks for the file, it can only be here because it is too old. It needs no stream of its own if it
+        # is a copy of a known one.
         is_old_plain_file = file.name.pattern and not file.compression
         if is_old_plain_file and not self._longest_repeated(file, similar):
             self._begin_stream(file, offset=file.length(), is_passed_over=True)
@@ -151,9 +153,11 @@ class NewFiles:
             self._begin_stream(file)  # No rotation came in time, so the file is stored.
 
     def _doubt_if_likely_copy(self, file: OpenFile, stream: Stream) -> None:
-        """Warn that the lines of a file may be stored twice, if it looks like a copy of `stream` but proof is lacking.
+        """Warn that a file's lines may be stored twice, because it repeats a known log (`stream`) but is stored anyway.
 
-        It looks like one if it repeats too much for a coincidence. Proof would be timestamps that no other log has.
+        There is no warning for short or monotonous content, which may be equal by coincidence. Nor is there one if the
+        lines have unique timestamps, because then it was not a lack of timestamps that kept the file from counting as a
+        copy.
         """
         is_substantial = file.length() >= SAMPLE_BYTES and has_distinctive_content(file)
         if is_substantial and not is_unique(file, file.length()):
@@ -194,16 +198,16 @@ class NewFiles:
         return self._assignments.clock() - wait.since_s
 
     def _begin_stream(self, file: OpenFile, offset: int = 0, *, is_passed_over: bool = False) -> None:
-        """Start to read a file as a new log, from `offset` or from where `--since` says, whichever is later.
+        """Start to collect a file as a new log, by giving it a Stream, which holds its read position.
 
-        The bytes before `offset` are not wanted, or another stream has them. `is_passed_over` is for an old rotated
-        file that is not read at all, and gets a stream only so that its later archive is recognised.
+        Reading starts at `offset`, or later if `--since` requires that. `is_passed_over` marks an old rotated file that
+        is not read at all, and gets a stream only so that its later archive is recognised.
         """
-        start, first_bytes = file.first_sample()
+        text_start, first_bytes = file.first_sample()
         offset = max(offset, self._first_use.first_offset(file))
 
         # Latin-1 maps each byte to one character, so the first bytes can be saved as JSON.
-        stream = Stream(file.name.label, start, first_bytes.decode("latin-1"), offset)
+        stream = Stream(file.name.label, text_start, first_bytes.decode("latin-1"), offset)
         stream.set_label(file.name.label)
         stream.first_mtime_ns = file.mtime_ns
         stream.is_passed_over = is_passed_over
@@ -211,8 +215,8 @@ class NewFiles:
         # If no pattern matches its present name, it has already been rotated.
         stream.is_moved = not file.name.is_matched
 
-        # A file from before its pattern's first use has a backlog of old lines. None makes `assign` fill in where that
-        # ends, and 0 means that there is none.
+        # If the file existed before its pattern was first collected, its present lines are old ones, the backlog.
+        # `backlog_end` is the offset at which they end: None makes `assign` fill it in, and 0 means no backlog.
         stream.is_history = self._first_use.is_backlog(file)
         stream.backlog_end = None if stream.is_history else 0
         self._waits.pop(file, None)

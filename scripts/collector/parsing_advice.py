@@ -81,7 +81,10 @@ class Advice:
                 self._evaluate_sample(label)
 
     def _evaluate_sample(self, label: str) -> None:
-        """Finish the sample of a log, and print a note if it shows a problem. At most MAX_NAMED logs are named."""
+        """Stop sampling the log with the path `label`, and print a note if its records were parsed badly.
+
+        A run prints at most MAX_NAMED such notes, followed by one that says that there are more.
+        """
         self._judged.add(label)
         problem = _describe_problem(self._samples.pop(label))
         if not problem:
@@ -89,7 +92,7 @@ class Advice:
         self._problem_count += 1
         if self._problem_count <= MAX_NAMED:
             self._reports.say(f"note: {label}: {problem}")
-            # Save which logs were named, so that the next run knows them too.
+            # Save which logs have had a note, so that the next run does not repeat it.
             self._named = [*self._named, label][-MAX_REMEMBERED:]
             self._state.set("advised", self._named)
         elif self._problem_count == MAX_NAMED + 1:
@@ -97,25 +100,26 @@ class Advice:
 
 
 def _describe_problem(sample: _Sample) -> str:
-    """Describe the problem that at least half of the sampled records have, and its remedy.
+    """Return advice for a log if at least half of its sampled records were parsed badly, and else "".
 
-    Return "" if there is none.
+    An example is "18 of 20 sampled records would fit the built-in format nginx; collect it with --format nginx". The
+    other problems are records without a readable time, and times in the future.
     """
-    of_all = f"of {sample.records} sampled records"
+    of_all_text = f"of {sample.records} sampled records"
     half = sample.records / 2
     is_mostly_undated = sample.undated >= half
-    undated = f"{sample.undated} {of_all} have no readable time"
+    undated_text = f"{sample.undated} {of_all_text} have no readable time"
 
     # The best remedy is the built-in format that most records would fit.
     if sample.remedies:
         best_format, count = sample.remedies.most_common(1)[0]
         name, is_detectable = best_format
         if count >= half:
-            fit = f"{undated}, and {count}" if is_mostly_undated else f"{count} {of_all}"
-            setting = ", or set detect_formats = true in the server's [storage]" if is_detectable else ""
-            return f"{fit} would fit the built-in format {name}; collect it with --format {name}{setting}"
+            subject = f"{undated_text}, and {count}" if is_mostly_undated else f"{count} {of_all_text}"
+            alternative = ", or set detect_formats = true in the server's [storage]" if is_detectable else ""
+            return f"{subject} would fit the built-in format {name}; collect it with --format {name}{alternative}"
     if is_mostly_undated:
-        return f"{undated}; if they show one, describe their format in the server's [formats]"
+        return f"{undated_text}; if they show one, describe their format in the server's [formats]"
     if sample.future >= half:
-        return f"{sample.future} {of_all} show a time in the future, which is not used; give their zone with --tz"
+        return f"{sample.future} {of_all_text} show a time in the future, which is not used; give their zone with --tz"
     return ""

@@ -196,18 +196,21 @@ class OpenFile:
         return self._length
 
     def first_sample(self) -> FirstSample:
-        """Return the offset at which the text starts, and a sample from there. This is cached until the file changes.
+        """Return the first SAMPLE_BYTES of the file's text, with the offset at which they start.
 
-        The text may start after a hole of NULs, which a writer without O_APPEND leaves when its file is truncated.
+        The offset is normally 0. But if a file is truncated while a program writes to it without O_APPEND, the next
+        text follows a run of NUL bytes (a hole), which is skipped. The result is cached until the file changes.
         """
         if self._first_sample is None:
             start = self._text_start()
 
-            # Read the prefix of the text, up to the next hole. `size` is no limit for a compressed file's content.
+            # Read up to PREFIX_BYTES, and stop at any further hole. `size` counts the bytes on disk, so it limits only
+            # the text of a plain file.
             count = PREFIX_BYTES if self.compression else max(0, min(PREFIX_BYTES, self.size - start))
             prefix = self.read(start, count).partition(HOLE)[0]
             self._first_sample = FirstSample(start, prefix[:SAMPLE_BYTES])
-            self._pieces = _checksums_of_pieces(prefix)  # The method `prefix` appends these to the sample.
+            # Also cache checksums of the bytes after the sample, for the fingerprint that `self.prefix()` returns.
+            self._pieces = _checksums_of_pieces(prefix)
             self.free_decompressor()
         return self._first_sample
 

@@ -78,10 +78,10 @@ class Reports(Source):
             self.say(f"warning: {text}")
 
     def outage(self, error: UnavailableError, text: str) -> None:
-        """Warn with `text` that no server takes requests, unless that was printed lately.
+        """Print `text` as a warning that no server takes requests, at most once in PRINT_AGAIN_S.
 
-        A rejected certificate has a subject of its own. It often follows a restart of the hosts, whose warning would
-        otherwise hide it.
+        A rejected certificate is throttled separately ("trust") from other outages ("delivery"). It often follows a
+        restart of the hosts, and the warning about that restart would otherwise suppress it.
         """
         if isinstance(error, UntrustedError):
             self.warn(f"{DISTRUST}. The error is: {text}", "trust")

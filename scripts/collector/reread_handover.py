@@ -99,13 +99,19 @@ class Handover:
             self._reports.doubt(f"cannot read {path}, so lines that --again has stored may be stored twice: {error}")
 
     def _further_offsets(self) -> Iterator[tuple[Stream, int]]:
-        """Yield each stream that a run with `--again` has stored further than this run, with the offset it reached."""
+        """Yield (stream, new offset) for each log in which this collector can skip lines that `--again` has stored.
+
+        For example, if this collector is at byte 100 of a file, and the run with `--again` reached byte 500, the new
+        offset is 500.
+        """
         for file, stream in self._tracker.stream_of.items():
+            # Leave out a log that is fully stored, or whose offset may still be corrected for lost bytes (`gap`).
             if not stream.unsent_bytes or stream.gap:
                 continue
 
-            # `_stored` has that run's streams by topic and log name. A rotation may have renamed the file since, so the
-            # name is taken without a suffix such as `.1`, and the content decides which stream is the same.
+            # `_stored` has the streams of the `--again` run by topic and path. A rotation may have renamed the file
+            # since, so the path is taken without a suffix such as `.1`, and the content decides which stream is the
+            # same.
             topic = self._topics.get(stream.pattern, "")
             stored_streams = self._stored.get((topic, unrotated(stream.label)), ())
             further = [stored for stored in stored_streams if stream.offset < stored.offset <= stream.length]
@@ -124,8 +130,9 @@ def _has_stored_lines(stored: Stream, stream: Stream, file: OpenFile) -> bool:
     if not stored.is_all_in(file):
         return False
 
-    # Any of these rules out a later run: the stream existed before the second reading's last line was written, it is
-    # the same file and was only appended to, or its timestamps could not be repeated.
+    # Each of these rules out a later run of the job: this collector's stream existed by the time the stored lines were
+    # written; the file is the same one, and was only appended to; or the lines have timestamps that no later run would
+    # repeat.
     began_before = stream.first_mtime_ns <= stored.mtime_ns
     has_only_grown = file.identity == stored.identity and not stored.is_rewritten_in(file)
     return began_before or has_only_grown or is_unique(file, stored.length)

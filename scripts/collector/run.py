@@ -117,7 +117,9 @@ def _warn_of_unknown_zone(plan: Plan, reports: Reports) -> None:
 def _finish(plan: Plan, inputs: Inputs, delivery: Delivery, reports: Reports) -> int:
     """Print the final advice and the totals of a run, and return its exit code."""
     general = plan.general
+    # The run is ending, so advise on badly parsed logs now, without waiting for more of their records.
     inputs.advice.judge_short_logs(wait_s=0)
+    # POINTER is a tip to run `threefold sources`. A collector without `--once` prints it at its first start instead.
     if general.once:
         reports.say(POINTER)
     totals = f"{delivery.stored} records stored"
@@ -185,10 +187,11 @@ class _Loop:
             self._reports.outage(error, f"{error}{RETRYING}")
 
     def _check_source(self, name: str, query: str, general: str) -> None:
-        """Send an empty request with a source's `query` string, and raise RefusedError if the server refuses it.
+        """Check that the server accepts the options of one source, by sending an empty request with them.
 
-        The error includes the source's `name`. `general` is the collector's own query string, which serves to find out
-        whether the server is merely too old for an option.
+        `query` is the source's URL query string, such as "topic=web&drop=debug". If it is refused, this raises
+        RefusedError with the source's `name`. `general` is a query string that the server has accepted, and serves to
+        find out whether the server is merely too old for an option.
         """
         error = self._refusal(query)
         if not error:

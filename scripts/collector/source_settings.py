@@ -153,9 +153,11 @@ def _with_known_spellings(table: dict[str, Any]) -> dict[str, Any]:
 
 
 def _parse_table(table: dict[str, Any], folder: str, *, misplaced: tuple[str, ...], place: str) -> Values:
-    """Validate a table of the file, and return its values as a command line would give them.
+    """Validate one table of the TOML file, and return its values in the form that command-line options have.
 
-    Relative paths start at `folder`. `misplaced` are the keys that belong in another table, and `place` says where.
+    For example, {"exclude": "*.gz", "field": {"env": "prod"}} gives {"exclude": ["*.gz"], "field": ["env=prod"]}.
+    Relative paths are resolved against `folder`. `misplaced` are the keys that belong in another table, and `place`
+    tells the user where, as in "below a line [[source]]".
     """
     values: Values = {}
     for key, value in table.items():

@@ -61,7 +61,11 @@ class Framer:
             self._remaining = max(0, self._remaining - size)
 
     def _terminated_size(self) -> int:
-        """Return the size of the first message including its terminator, or over MESSAGE_BYTES if it has none yet."""
+        """Return the size of the first message in the buffer, including the line break or NUL that ends it.
+
+        If no such end is found within MESSAGE_BYTES, the result is MESSAGE_BYTES + 1. The caller then waits for more
+        data, or splits the message.
+        """
         # A message that starts with a priority, such as <13>, may span several lines. Any other ends with its line.
         terminator = _MESSAGE_END if _PRIORITY.match(self._buffer) else _LINE_END
         match = terminator.search(self._buffer, 0, MESSAGE_BYTES)

@@ -177,13 +177,14 @@ class Discovery:
 
 
 def _patterns_in_turn(logs: Sequence[LogFile]) -> list[LogFile]:
-    """Sort logs so that the newest of each pattern comes first, then the second newest of each, and so on.
+    """Interleave the logs of different glob patterns: the newest of each pattern, then the second newest, and so on.
 
-    If the list is then truncated, a program with many files hides no other.
+    For example, a1, a2, a3, b1 becomes a1, b1, a2, a3. If the list is then truncated, a program with many files hides
+    no other.
     """
-    seen = Counter[str]()
+    count_by_pattern = Counter[str]()
     rank_in_pattern = {}
     for log in sorted(logs, key=lambda log: -log.modified_s):
-        rank_in_pattern[log] = seen[log.pattern]
-        seen[log.pattern] += 1
+        rank_in_pattern[log] = count_by_pattern[log.pattern]
+        count_by_pattern[log.pattern] += 1
     return sorted(rank_in_pattern, key=rank_in_pattern.__getitem__)

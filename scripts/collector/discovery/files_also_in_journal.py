@@ -92,7 +92,8 @@ def find_copies(machine: Machine, logs: Sequence[LogFile], known: Collection[str
 def _share_in_journal(journal: _Journal, lines: Sequence[str], modified_s: float, *, default: float) -> float:
     """Return the share of a syslog file's last lines whose messages are in the journal, from 0 to 1.
 
-    Lines from before the journal's start do not count. If no others remain, the result is `default`.
+    Lines that are older than the journal's first entry are ignored, and if all are, the result is `default`.
+    `modified_s` is the file's modification time, which helps to date the lines.
     """
     comparable = _lines_since(journal.start_s, lines, modified_s)
     if not comparable:

@@ -67,6 +67,7 @@ def _our_processes(machine: Machine, processes: list[str]) -> set[str]:
 
 def _written_files(machine: Machine, process: str) -> Iterator[tuple[str, str, int]]:
     """Yield (path, descriptor number, open flags) for each regular file that the process with this id is writing."""
+    # Each open descriptor is a link such as /proc/42/fd/3 -> /srv/app.log. `root` is where `machine` has its "/".
     root = machine.path("/")
     for link in machine.glob(f"/proc/{process}/fd/*"):
         with suppress(OSError, ValueError):  # It may have been closed meanwhile, or be a socket or a pipe.
@@ -79,7 +80,8 @@ def _written_files(machine: Machine, process: str) -> Iterator[tuple[str, str, i
             is_only_read = (flags & os.O_ACCMODE) == os.O_RDONLY
             if is_only_read:
                 continue
-            # The path leads elsewhere if the file has been deleted, or if the process runs in a container.
+            # Require that the path still leads to the open file. It does not if the file has been deleted, or if the
+            # process runs in a container.
             status = machine.path(link).stat()
             if stat.S_ISREG(status.st_mode) and os.path.samestat(status, target.stat()):
                 yield path, number, flags

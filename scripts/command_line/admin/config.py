@@ -77,11 +77,13 @@ def show(context: click.Context, path: Path, form: Format | None, data: Path | N
 def _setting_rows(path: Path, data: Path | None) -> list[dict[str, Any]]:
     """Return each effective setting with its table, key and value, and the source that has set it.
 
-    `path` is the configuration file, and `data` is `--data`. The values of secrets are hidden.
+    A row is, for example, {"table": "storage", "key": "engine", "value": "embedded", "source": "file:PATH"}. `path` is
+    the configuration file, and `data` is `--data`. The values of secrets are hidden.
     """
     host_path = data_folder_selection.host_config(path, data)
 
-    # Collect what each possible source sets: the file's text, the environment, and the two merged with the defaults.
+    # To find the source of a value, `source_of` needs the values that the file sets (`in_file`), the names of the
+    # overriding environment variables (`variables`), and the result of both with the defaults (`configured`).
     file = config.readable(path, os.environ)
     settings = config.load(path, os.environ)
     in_file = config.by_heading(config.tables_in(file))

@@ -135,10 +135,10 @@ def import_command(path: Path, name: str = DEFAULT, *, mask: bool = False) -> No
         connected(settings, path.parent) as client,
         output.copy_progress(sys.stdin, visible=sys.stderr.isatty() and not sys.stdin.isatty()) as progress,
     ):
-        # `oldest` maps each topic to the lowest id that retention keeps. Lines are imported as they arrive.
-        oldest = _lowest_retained_ids(client, settings)
+        # The import warns about messages that are so old that retention will remove them.
+        lowest_id_by_topic = _lowest_retained_ids(client, settings)
         lines = itertools.chain.from_iterable(arriving_lines(progress.chunks(sys.stdin.buffer), longest=LINE_BYTES))
-        count = import_lines(client, lines, progress.count, topic=topic, declared=oldest, masked=masked)
+        count = import_lines(client, lines, progress.count, topic=topic, declared=lowest_id_by_topic, masked=masked)
     click.echo(f"imported {count} messages", err=True)
 
 
@@ -260,9 +260,11 @@ class _DamageTolerantReader:
         self.skipped: dict[str, None] = {}
 
     def page(self, after: str) -> Page:
-        """Return the page after the id `after`. If the preferred way to read fails, switch to the other one.
+        """Return the page of messages after the id `after`, and note in `skipped` any damaged segments that it lacks.
 
-        The switch also holds for later pages. If the other way is refused too, the first error is raised.
+        `_readers` has one or two ways to read, the preferred one first: asking all nodes for the whole page, and
+        reading only what is intact. If the first fails, the two swap places, also for later pages. If the second is
+        refused too, the first error is raised.
         """
         try:
             page = self._readers[0](after)
@@ -335,7 +337,7 @@ def import_lines(
         FatalError: a line is invalid or has an undeclared topic, messages were rejected, or no node answered.
             Earlier messages may have been stored.
     """
-    # The default topic, whose stored name is "", always exists. Its lowest id is "" (no limit) unless declared.
+    # Add the default topic, which always exists. Its stored name is "", and the lowest id "" means no age limit.
     messages = _parse_messages(lines, topic, {"": "", **(declared or {})})
     if masked:
         messages = map(masked, messages)
@@ -394,10 +396,10 @@ def _decode_line(line: str | bytes) -> list[tuple[Line, str]]:
 
 
 def _fields_to_store(fields: Mapping[str, object]) -> str:
-    """Return the JSON text in which these fields are stored.
+    """Return the JSON text in which the fields of an imported message are stored.
 
-    They are kept as given if they fit the size limit and contain no note on the spelling of numbers. Otherwise they are
-    converted to the canonical form.
+    `fields_json` may add the field SPELLINGS, which records how numbers were written, such as 19.90. The plain
+    `canonical` encoding is used instead if that field already exists, or if the text would exceed FIELDS_BYTES.
     """
     if SPELLINGS not in fields and len((text := fields_json(fields)).encode()) <= FIELDS_BYTES:
         return text

@@ -194,7 +194,11 @@ def _fact_lines(alert: dict[str, Any]) -> list[str]:
 
 
 def _group_lines(alert: dict[str, Any]) -> list[str]:
-    """Return a line for each firing, stopped, muted and retired group of a rule."""
+    """Return a line for each firing, stopped, muted and retired group of a rule.
+
+    A group is one combination of the rule's `--by` fields, so a line reads like "firing since TIME  host=web-1". A
+    stopped group went silent before the rule was created, and a retired one is no longer watched at a user's request.
+    """
     groups = alert.get("groups", [])
     lines = [f"firing since {row['since'] or '-'}  {_pairs_text(row['group'] | row['values'])}" for row in groups]
     if groups and alert["firing"] != len(groups):  # The server lists only some of the firing groups.
@@ -334,10 +338,10 @@ def _ago(moment: str | None) -> str:
 
 
 def _add_stopped_group_warnings(client: Client, rules: list[dict[str, Any]]) -> None:
-    """Set the `warning` of each absence rule that has groups which had gone silent before the rule was created.
+    """Add a `warning` to each `--absent` rule that fails to watch some groups, such as host=web-1.
 
-    The rule does not watch such groups. Finding them takes one request per rule, so the check ends after CHECK_S, and a
-    note says how many rules were not checked.
+    A group is *stopped*, and not watched, if it had already gone silent when the rule was created. Finding such groups
+    takes one request per rule, so the check ends after CHECK_S, and a note says how many rules were not checked.
     """
     deadline_s = time.monotonic() + CHECK_S
     unchecked = 0
@@ -518,9 +522,10 @@ def _sender_lines(senders: dict[str, Any], *, has_groups: bool) -> list[str]:
 
 
 def _last_seen_lines(title: str, senders: dict[str, Any], limit: int) -> list[str]:
-    """Return a title with the number of senders, and a line with the last match of each of the first `limit`.
+    """Return the lines that list up to `limit` senders (the groups of an `--absent` rule) under a title.
 
-    `senders` has the total `count`, and the senders as `groups`. If the count is 0, there are no lines.
+    For example: "watched: 12", "  host=web-1  last seen TIME" and "  and 11 more". `senders` has their total `count`,
+    and the senders themselves as `groups`. If the count is 0, there are no lines.
     """
     if not senders["count"]:
         return []
@@ -536,8 +541,8 @@ def _last_seen_lines(title: str, senders: dict[str, Any], limit: int) -> list[st
 def _is_same_group(stored: dict[str, str | None], given: dict[str, str | None]) -> bool:
     """Check whether a group from the server, such as {"host": "web-1"}, is the one that the user has given.
 
-    The server keeps only the start of a long value, so the given value is cut likewise: to the stored length, but to no
-    fewer than VALUE_CHARACTERS. None stands for messages without that field, and equals only None.
+    The server stores only the start of a long value, at least VALUE_CHARACTERS of it, so only that much of the given
+    value is compared. None stands for messages without that field, and equals only None.
     """
     if stored.keys() != given.keys():
         return False

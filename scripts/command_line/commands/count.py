@@ -292,9 +292,10 @@ def _print_table(
 def _count_around(
     terminal: Terminal, parameters: Parameters, step: str, zone: tzinfo, time: datetime
 ) -> Sequence[Step]:
-    """Repeat the count in much shorter steps, over the step that begins at `time` and the step before it.
+    """Count again in much shorter steps of time around `time`, to find more exactly when a statistic jumped.
 
-    This locates the start of a shift more precisely. `step` is the value of `--step`.
+    The new count covers the step that begins at `time`, and the step before it. For example, if `step` (the value of
+    `--step`) is "1h" and `time` is 14:00, it counts each minute from 13:00 to 15:00.
     """
     length = parse_step(step)  # the server has accepted it
     begin_ms, end_ms = step_at(round(time.timestamp() * 1_000), length, zone)
@@ -363,7 +364,7 @@ def _group_rows(step: Step, dimensions: int) -> Iterator[tuple[list[str], int, M
         yield list(map(_label, group.values)), group.messages, group.stats
     rest = step.messages - sum(group.messages for group in groups)
     if rest > 0:
-        # The remaining messages have no value, unless groups were cut off, in which case they may have others.
+        # If the list of groups is incomplete, the remaining messages may have other values. Otherwise they have none.
         label = "(other)" if step.more_values or step.approximate else "(none)"
         rest_stats = step.rest.stats if step.rest else {}
         yield [label] * dimensions, rest, rest_stats

@@ -134,10 +134,11 @@ def _changes(points: Sequence[_Point]) -> Iterator[_LevelChange]:
 
 
 def _end_of_streak(points: Sequence[_Point], start: int, usual_value: float) -> int:
-    """Return the index of the first point after the streak that begins at `start`, or len(points).
+    """Return the index at which a run of unusually high, or unusually low, points that begins at `start` ends.
 
-    The streak consists of consecutive points that are all at least FACTOR times above `usual_value`, or all that far
-    below it. The first point decides the direction.
+    Unusual means at least FACTOR times above or below `usual_value`, and the first point decides the direction. With
+    the values 20, 95, 90, 21, a `start` of 1 and a usual value of 20, the result is 3. It is `start` itself if that
+    point is not unusual, and len(points) if the run lasts to the end.
     """
     is_rise = points[start].value > usual_value
     for index in range(start, len(points)):

@@ -113,10 +113,11 @@ def _print(page: Json, form: Format, *, as_markdown: bool, is_full: bool) -> Non
 
 
 def _only_kind(client: Client, query: str, further_terms: str) -> Json:
-    """Return the row of the one kind that the user's query matches. Raises ApiError if there is none, or several.
+    """Find the one kind of error that the user's query matches, and return its row from `GET /v1/patterns`.
 
-    `further_terms` narrow the search, such as to one service. Open errors are searched first, then ignored and resolved
-    ones, and finally the messages of lower levels.
+    A kind is a class of similar messages, such as one exception raised at one place. Raises ApiError if none matches,
+    or several. `further_terms` narrow the search, such as to one service. Open errors are searched first, then ignored
+    and resolved ones, and finally the messages of lower levels.
     """
     parameters: Parameters = {**message_kind_tables.BY_KIND, "with": "services", "top": str(RANKED_KINDS)}
 
@@ -171,22 +172,27 @@ def _overview(page: Json) -> dict[str, str | None]:
 
 
 def _occurrence_lines(page: Json, occurrence: Json, *, is_full: bool) -> Iterator[str]:
-    """Yield the values of one message, the commands for its neighbours, and its text with its stack trace."""
+    """Yield the section of an error's page that shows one of its messages (the occurrence) in full.
+
+    It has the message's id and values, the commands that show the next older and newer occurrence, the text, the stack
+    trace, and any breadcrumbs. `is_full` is the option `--full`.
+    """
     message = occurrence["message"]
     stack = occurrence["stack"]
     yield _heading(f"Occurrence at {_time(message['time'])}")
-    neighbours = {name: _command_for(page, occurrence[name]) for name in ("older", "newer") if occurrence[name]}
-    yield from _facts({"id": message["id"], **occurrence["values"], **neighbours})
+    commands = {name: _command_for(page, occurrence[name]) for name in ("older", "newer") if occurrence[name]}
+    yield from _facts({"id": message["id"], **occurrence["values"], **commands})
     yield ""
 
     # The message's text, and with --full its fields.
     text = message.get("text", message["msg"])
     has_frames = stack and any(exception["frames"] for exception in stack["exceptions"])
-    # The stack trace is in the text itself and not in a field. It is printed frame by frame below, so keep only the
-    # first line here.
+    # `stack["field"]` names the field that contains the stack trace. Without one, the trace is part of the text. Keep
+    # only the first line then, because the frames are printed below.
     if has_frames and not stack["field"]:
         text = text.partition("\n")[0]
-    # Python's heading says "most recent call last", but the frames below begin with the most recent one.
+    # Print the text, unless it is only Python's heading "Traceback (most recent call last)". That would mislead,
+    # because the frames below begin with the most recent one.
     if not (has_frames and text.startswith(TRACEBACK) and "\n" not in text):
         yield from _indented(text, 0)
     if is_full:
@@ -246,7 +252,11 @@ def _exception_lines(exceptions: Sequence[Json], *, has_frames: bool, is_full: b
 
 
 def _frame_lines(frames: Sequence[Json], *, is_full: bool) -> Iterator[str]:
-    """Yield frames as they were printed. Those of libraries are folded, unless `is_full` is set."""
+    """Yield the lines of a stack trace's frames, with those from libraries dimmed.
+
+    Consecutive library frames are replaced by one line such as "… 5 frames of libraries". With `is_full`, all frames
+    are shown, each with its local variables.
+    """
     # Each run has consecutive frames that are all the application's, or all from libraries.
     for in_app, group in groupby(frames, key=lambda frame: frame["in_app"]):
         run = list(group)

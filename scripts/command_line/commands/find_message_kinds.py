@@ -11,32 +11,37 @@ from scripts.client.search import Json, Parameters
 
 
 def find_kinds(client: Client, search: Parameters, query: str = "") -> Json:
-    """Search for the open kinds, or for the ignored and resolved ones if no open kind matches.
+    """Return the server's list of the kinds (classes of similar messages) that match `search`, one row for each.
 
-    If the user's `query` names the kind of exactly one row, only that row is returned, even if it is hidden. For
-    example, `@record(kind) = "GET /<*> 500"` means that row, although it also matches the row `GET /checkout 500`.
+    Open kinds are preferred. Hidden ones, which a user has ignored or resolved, are returned only if no open kind
+    matches.
+
+    There is one exception. If the user's `query` spells out the kind of exactly one row, only that row is returned,
+    even if it is hidden. For example, `@record(kind) = "GET /<*> 500"` selects that row, although it also matches the
+    row `GET /checkout 500`.
     """
-    terms = _terms_about_kinds(query)
+    kind_terms = _terms_about_kinds(query)
     open_kinds = client.find_patterns({**search, "marks": "open"})
-    if named := _only_named_row(open_kinds, terms):
+    if named := _only_named_row(open_kinds, kind_terms):
         return named
 
-    # "hidden" counts the matching kinds that are ignored or resolved.
     has_open_match = bool(open_kinds["patterns"])
-    # The user may mean one of those if the query names a kind, or if no open kind matches.
-    may_mean_hidden = open_kinds["hidden"] and (terms or not has_open_match)
+    # "hidden" is the number of hidden kinds that match. The user may mean one of those if the query names a kind, or if
+    # no open kind matches.
+    may_mean_hidden = open_kinds["hidden"] and (kind_terms or not has_open_match)
     if not may_mean_hidden:
         return open_kinds
     hidden_kinds = client.find_patterns({**search, "marks": "hidden"})
-    if named := _only_named_row(hidden_kinds, terms):
+    if named := _only_named_row(hidden_kinds, kind_terms):
         return named
     return open_kinds if has_open_match else hidden_kinds
 
 
 def _only_named_row(document: Json, terms: list[Condition]) -> Json | None:
-    """Return the response `document` reduced to the one row whose kind is named exactly by one of the `terms`.
+    """Reduce a response of `GET /v1/patterns` to the one row whose kind the user has spelled out in the query.
 
-    Return None if no row is named, or several.
+    `terms` are the query's conditions on the kind, such as `@record(kind) = "GET /<*> 500"`. Returns None if they name
+    no row, or several.
     """
     rows = [row for row in document["patterns"] if terms and _term_for(row["kind"]) in terms]
     return {**document, "patterns": rows, "more_patterns": 0} if len(rows) == 1 else None

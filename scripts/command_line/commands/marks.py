@@ -162,7 +162,10 @@ def _mark(
 
 
 def _report(terminal: Terminal, title: str, stored: MadeMarks) -> None:
-    """Print the marks of one kind if the output is a table. The server's warning goes to stderr in any case."""
+    """Tell the user which marks (decisions to ignore or resolve) were just stored for the error named `title`.
+
+    They are printed only if the output is a table. Any note from the server goes to stderr in every format.
+    """
     if terminal.form == "table":
         for mark in stored:
             click.echo(printable(f"{title}: {message_kind_tables.mark_text(mark)}", sys.stdout))

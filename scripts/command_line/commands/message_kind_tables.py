@@ -68,9 +68,9 @@ def _short_name(service: str) -> str:
 def page_command(row: Json, environment: str | None = None) -> str:
     """Return the `threefold error` command that shows the details of a row of `GET /v1/patterns`, or "".
 
-    For most rows, the id of the example message is enough. A row that merges several kinds has the wildcard ANY in its
-    kind, as in `GET /<*> 500`, and must be named by that kind. Only a list that respects marks includes the kinds, so a
-    row without a kind and without an example gets no command.
+    For most rows, the id of the example message is enough: `threefold error ID`. A row that merges several kinds has
+    the wildcard ANY in its kind, and gives a command such as `threefold error --kind 'GET /<*> 500'`. A row has a
+    "kind" only if the request had the parameter `marks`. With neither a kind nor an example, the result is "".
     """
     example = row["example"]
     if "kind" not in row:
@@ -85,9 +85,11 @@ def error_command(
 ) -> str:
     """Return a `threefold error` command for a shell, such as `threefold error ID` or `threefold error --kind K`.
 
-    `at` is the id of a message, or "". It implies that message's own kind and service. So these are named only if there
-    is no id, if the kind has a wildcard (ANY), or if `service` is None, which means all services. A `service` of ""
-    means lines without one. `excepted` are kinds to leave out.
+    `at` is the id of a message, or "". An id is normally enough, because the server takes the kind and the service from
+    that message. They are spelled out if there is no id, if the kind has a wildcard (ANY), or if all services are
+    meant.
+
+    `service` is a name, "" for lines without a service, or None for all services. `excepted` are kinds to leave out.
     """
     words = ["threefold", "error"]
     if at:
