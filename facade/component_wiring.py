@@ -231,9 +231,13 @@ def _origins(settings: config.Config, own: str | None) -> Origins:
 
 
 def _follow_cluster_tokens(client: Client, tokens: Tokens, folder: Path | None, stop: Event) -> ClusterTokens:
-    """Apply the cluster's additions and revocations to `tokens` until `stop` is set. `folder` keeps a copy of them."""
+    """Start polling for the tokens that are added or revoked for the whole cluster, and apply them to `tokens`.
+
+    Polling ends when `stop` is set. A file in `folder` keeps these changes across restarts.
+    """
     cluster_tokens = ClusterTokens(client, tokens, folder / token_cache_file.FILE if folder else None)
     client.scheduler.repeat(POLL_S, cluster_tokens.poll, stop)
+    # Saved searches from release 0.4.0 have only the name of their token. OwnerBinder adds its fingerprint, once.
     client.scheduler.repeat(POLL_S, OwnerBinder(client, cluster_tokens).poll, stop)
     return cluster_tokens
 

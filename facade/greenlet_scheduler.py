@@ -347,7 +347,11 @@ class Scheduler:
         due_s = clock() + at_most_s
 
         def check_if_idle(switches_a_turn_ago: int | None, idle_turns: int) -> None:
-            """Count the loop's consecutive turns without a greenlet switch. After enough, or when due, call back."""
+            """Run once per iteration (turn) of the loop, until it has been idle for `turns` turns or time is up.
+
+            A turn was idle if `_switches`, which counts the runs of greenlets, has not changed. `idle_turns` is the
+            number of consecutive idle turns so far. The first call has no earlier count, and gets None.
+            """
             idle_turns = idle_turns + 1 if switches_a_turn_ago == self._switches else 0
             if idle_turns == turns or clock() >= due_s:
                 callback()

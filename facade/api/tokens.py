@@ -134,9 +134,9 @@ def _new_token(services: Services, request: falcon.Request, name: str) -> Token:
 
 
 def _respond_when_effective(services: Services, cluster: ClusterTokens, response: falcon.Response, name: str) -> None:
-    """Wait until a token change is in effect on every facade, then respond with the tokens called `name`.
+    """Wait until an added or revoked token is in effect on every facade, then list the tokens called `name`.
 
-    A facade whose copy of the tokens is MAX_AGE_S old refreshes it before it admits a request, so this waits as long.
+    A facade refreshes its cached tokens before it admits a request if they are MAX_AGE_S old. So this sleeps that long.
     """
     cluster.refresh()
     services.client.scheduler.sleep(MAX_AGE_S)
@@ -179,7 +179,8 @@ def _token_listing(cluster: ClusterTokens, name: str | None = None) -> list[List
         valid = [token for token in valid if token.name == name]
         entries = [entry for entry in entries if entry.token.name == name]
 
-    # A valid token is from the file unless the cluster has an entry for it. Revocations come last, so that they win.
+    # Start by listing every valid token as coming from the token file. An entry of the cluster with the same hash then
+    # overwrites that. Revocations are sorted last, so they overwrite additions.
     by_hash = {token.sha256: ListedToken(token.name, token.scopes, token.topics, "file") for token in valid}
     for entry in sorted(entries, key=lambda entry: entry.is_revoked):
         token = entry.token

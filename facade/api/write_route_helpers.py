@@ -58,6 +58,9 @@ def acknowledge(response: falcon.Response, stored: Acknowledgement | Dropped, bo
 
 
 def set_dropped_header(response: falcon.Response, dropped: int) -> None:
-    """Count dropped records in a header, because the bodies of other protocols could count them only as failures."""
+    """Report in a header how many records the drop queries have discarded, if any.
+
+    The response bodies of protocols such as OTLP could report these records only as failures, which they are not.
+    """
     if dropped:
         response.set_header(DROPPED_HEADER, str(dropped))

@@ -186,7 +186,10 @@ class Access:
         return self._tokens.find(secret)
 
     def _enforce_rate_limit(self, client_type: str, client: str) -> None:
-        """Count a request of a client; raises RateError if it exceeds the rate."""
+        """Count one request against a client's rate limit, if there is a limit. Raises RateError if it is exceeded.
+
+        The two arguments together identify the client, as in ("address", "10.0.0.7").
+        """
         if self._rate and self._limiter and not self._limiter.hit(self._rate, client_type, client):
             reset_s, _ = self._limiter.get_window_stats(self._rate, client_type, client)
             raise RateError(
@@ -206,7 +209,9 @@ def _parse_authorization(authorization: str) -> str:
         with suppress(ValueError):
             _user, _, password = base64.b64decode(credentials).decode().partition(":")
             return password.strip()
-    if scheme.lower() == "apikey":  # Beats encode `ID:KEY`; Elasticsearch's clients send a single text as it is
+    if scheme.lower() == "apikey":
+        # Shippers such as Filebeat send `ID:KEY` in Base64. Elasticsearch's clients may send the key unencoded, so the
+        # text is used as it is if decoding fails.
         with suppress(ValueError):
             credentials = base64.b64decode(credentials.strip(), validate=True).decode("ascii")
         _id, _, key = credentials.rpartition(":")

@@ -36,7 +36,11 @@ class DsnKeys:
         self.log = CredentialLog(client, DSN_KEYS, copy, noun="DSN key", on_change=self._index, clock=clock)
 
     def poll(self) -> None:
-        """Read new entries in the background, unless this facade knows no key and has never tried to read any."""
+        """Read added and revoked keys in the background. This is called periodically.
+
+        It does nothing until this facade knows a key or has tried to read one, so a cluster that does not use DSNs is
+        spared these reads.
+        """
         if self.log.entries or self.log.has_tried_reading:
             self.log.poll()
 

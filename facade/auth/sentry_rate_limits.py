@@ -56,7 +56,10 @@ class _Allowance:
         self._clock = clock
 
     def wait_s(self, tokens: int = 1) -> float:
-        """Return the seconds until the bucket has that many tokens, or is full. The result is 0 if it is so now."""
+        """Return the seconds until `tokens` can be taken, or 0 if they can be taken now.
+
+        A request for more tokens than the bucket can hold waits only until the bucket is full.
+        """
         ready_s = self._bucket.ready_s(self._limit, min(tokens, self.per_minute))
         return max(0.0, round(ready_s - self._clock(), 6))  # Rounding errors must not cost the last token.
 
@@ -82,26 +85,26 @@ class KeyQuota:
             DataCategory.LOG: _Allowance(key.rate * LOGS_PER_EVENT, clock),
             DataCategory.CHECK_IN: _Allowance(key.rate, clock),
         }
-        # `key.rate` is per minute. The next two budgets count the requests that are still read once the errors are used
-        # up, and those that were refused for their size.
-        self._requests_over_limit = _Allowance(key.rate, clock)
-        self._oversized = _Allowance(OVERSIZED_PER_MINUTE, clock)
+        # `key.rate` is the number of events per minute. The next two budgets count requests instead of records.
+        self._requests_over_limit = _Allowance(key.rate, clock)  # those still read after the ERROR budget is empty
+        self._oversized = _Allowance(OVERSIZED_PER_MINUTE, clock)  # those refused for their size
         self._cpu_limit_s = WEB_CPU_S if key.is_for_web else SERVER_CPU_S
         self._cpu_microseconds = _Allowance(round(self._cpu_limit_s * _MICROSECONDS), clock)
 
     def admit_request(self) -> None:
         """Raise QuotaError if a request should be refused without reading its body.
 
-        Once a key has used up its errors, an SDK pauses them, but still sends logs and check-ins. Only the body shows
-        what a request contains, so a limited number of requests is still read. A flood soon exceeds that number.
+        That is so if the key has used up its CPU time, has sent too many oversized requests, or keeps sending after its
+        budget for error events is empty. In the last case a limited number of requests is still admitted, because they
+        may contain logs or check-ins, which have budgets of their own. Only the body can show that.
         """
         self.require_cpu()
         # `wait_s()` is 0 while a budget has room. `take()` uses up one unit, and returns False if none is left.
         if wait_s := self._oversized.wait_s():
             reason = f"the DSN key {self._name} has sent too many requests that exceed the size limit"
             raise QuotaError(reason, math.ceil(wait_s), DataCategory.ERROR)
-        is_over_limit = self._budgets[DataCategory.ERROR].wait_s() > 0
-        if is_over_limit and not self._requests_over_limit.take():
+        is_error_budget_empty = self._budgets[DataCategory.ERROR].wait_s() > 0
+        if is_error_budget_empty and not self._requests_over_limit.take():
             raise self.refusal(DataCategory.ERROR)
 
     def charge_cpu(self, seconds: float) -> None:

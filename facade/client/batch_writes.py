@@ -69,7 +69,10 @@ class Batches:
         return topic in self._flood_ends_s and self._clock() < self._flood_ends_s[topic]
 
     def append_all_urgent(self, topic: str, texts: Sequence[str]) -> None:
-        """Like `Posts.append_urgent`, for up to PAGE_MESSAGES short texts in one request."""
+        """Store up to PAGE_MESSAGES short texts in one request, and raise the first error if any is not stored.
+
+        `topic` must be one of the URGENT_TOPICS, whose messages may use the reserved space of a full disk.
+        """
         entries = [Message(ids.new_id(), text, topic=topic) for text in texts]
         for outcome in self.outcomes_of(entries, Timing(), fresh=True):
             acknowledged(outcome)
@@ -84,14 +87,15 @@ class Batches:
         return list(self.outcomes_of(entries, timing or Timing(), fresh=False))
 
     def outcomes_of(self, entries: Sequence[Message], timing: Timing, *, fresh: bool) -> Iterable[Outcome]:
-        """Store messages in one request, and return the outcome of each.
+        """Store messages in one request, and return an acknowledgement or an error for each.
 
-        `fresh` says that this process has just generated all the ids, so none can be stored already. A packed batch of
-        fewer than WORTH_PACKING messages is sent as a list, and must fit the limits of one. If one node has stored
-        everything, the result is a compact `Acknowledgements` object.
+        `fresh` says that this process has just generated all the ids, so none can be stored already. If one node has
+        stored everything, the result is a compact `Acknowledgements` object.
+
+        A `Packed` batch is sent column by column if it has at least WORTH_PACKING messages. Anything else is sent as a
+        list, and must be within the limits that `append_all` states.
         """
-        # Only messages with an idempotency key need `arrived_ms`: for a backdated one, the key counts from its arrival
-        # and not from the time in its id.
+        # `arrived_ms` tells the node from when to remember idempotency keys, so it depends only on messages with a key.
         if type(entries) is Packed and len(entries) >= WORTH_PACKING:
             arrived_ms = self._posts.arrived_ms(entries.columns.ids if entries.keys else ())
             request = Append(entries=(), arrived_ms=arrived_ms, fresh=fresh, **wire_fields(entries))
@@ -108,10 +112,10 @@ class Batches:
         """
         if self._posts.clock_skew.may_be_refused(max(batch.columns.ids)):  # Ids sort by time.
             return self.outcomes_of(batch, timing, fresh=True)
-        # Two kinds of batch may be slow: one with idempotency keys, which a particular node must check, and one for a
-        # topic that is written faster than retention frees space. They get queues of their own, to delay no others.
+        # Most batches share the queue with the key None. Two kinds may be slow, and get queues of their own so that
+        # they delay no others: batches with idempotency keys, which a particular node must check, and batches for a
+        # *flooded* topic, which is written faster than retention frees space.
         queue_key = (batch.topic, bool(batch.keys)) if batch.keys or self.is_flooded(batch.topic) else None
-        # All other batches share the queue with the key None.
         if queue_key not in self._small_batches:
             limits = KEYED_BATCHES if batch.keys else SMALL_BATCHES
             self._small_batches[queue_key] = Batcher(self._scheduler, self._store_small_batches, limits, self._clock)
@@ -162,9 +166,13 @@ class Batches:
 
 
 def _slice_outcomes(start: int, batch: Packed, outcomes: Iterable[Outcome]) -> Iterable[Outcome]:
-    """Slice the outcomes of `batch` out of those of a merged request, in which it begins at index `start`."""
-    # If all messages were stored, keep the compact form. `stored_as` has the id under which each was stored, and is
-    # empty if those are their own ids.
+    """Return the outcomes that belong to `batch`, which was stored as part of a larger, merged request.
+
+    `outcomes` has an acknowledgement or an error for each message of that request, and the batch begins at index
+    `start`. For example, a batch of 3 messages at index 10 gets the outcomes 10, 11 and 12.
+    """
+    # `Acknowledgements` is a compact form that says "all were stored", and the result keeps that form. Its `stored_as`
+    # lists the id under which each message was stored, or is empty if every message kept its own id.
     if isinstance(outcomes, Acknowledgements):
         stored_as = outcomes.appended.stored_as[start : start + len(batch)]
         return Acknowledgements(batch, structs.replace(outcomes.appended, stored_as=stored_as))

@@ -36,9 +36,10 @@ class ClockSkew:
 
     @property
     def refusal(self) -> str:
-        """Why all nodes refuse the messages of this facade: its clock is wrong. Empty if they do not.
+        """The reason why the nodes refuse this facade's messages, if its clock is ahead of theirs. Otherwise "".
 
-        It is forgotten after REFUSAL_S, because a facade that says that it is not ready may get no more messages.
+        While there is a reason, the facade reports that it is not ready. A load balancer may then send it no more
+        messages, so no successful write could clear the reason. That is why it expires after REFUSAL_S.
         """
         return self._refusal if self._clock() < self._refusal_ends_s else ""
 
@@ -92,21 +93,25 @@ class ClockSkew:
     def _error_for_future_message(
         self, entry: Message, failures: Sequence[PeerError], error: AheadError
     ) -> RequestError | ServiceError:
-        """Return the error for a message whose time is ahead of the clocks of all nodes.
+        """Return the error for a message that the nodes have refused because its time is ahead of their clocks.
 
-        If this facade's clock agrees with the nodes, the client sent a record from the future, and gets a RequestError.
-        Otherwise the facade's clock is wrong: that is a ServiceError, and is remembered in `refusal`.
+        The cause depends on how far the message is ahead of this facade's own clock:
+
+        - Hardly at all: this facade's clock is wrong. That is a ServiceError, and is remembered in `refusal`.
+        - About as far as the nodes allow, or further: the client sent a future time, and gets a RequestError.
+        - In between: the cause is unclear, so it is a ServiceError.
+
+        If an attempt in `failures` got no answer, the message may be stored, and the result is OutcomeUnknownError.
         """
         time = ids.time_text(entry.id)
         nodes = ", ".join(error.nodes)
         reason = f"the time of the message, {time}, is over {AHEAD_S} s ahead of the clocks of {nodes}"
         ahead_ms = ids.time_ms(entry.id) - self._now_ms()
-        # CLOCKS_MS is the margin for normal differences between clocks.
-        if ahead_ms < CLOCKS_MS:  # By this facade's clock the message is not ahead, so the clocks disagree.
+        if ahead_ms < CLOCKS_MS:  # CLOCKS_MS is the margin for normal differences between clocks.
             self._refusal = reason
             self._refusal_ends_s = self._clock() + REFUSAL_S
         outcome = write_error(entry.id, failures, UnavailableError(error.service, reason))
-        # Blame the client only if this facade also finds the time too far ahead, and the message is surely not stored.
+        # UnavailableError means that the message is certainly not stored.
         if ahead_ms > ids.AHEAD_MS - CLOCKS_MS and isinstance(outcome, UnavailableError):
             return RequestError(reason)
         return outcome

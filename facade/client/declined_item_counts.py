@@ -88,7 +88,7 @@ class _DailyTotals:
         self.is_saved = False
 
     def entry(self) -> DeclinedEntry:
-        """Return the totals with a version above all that were returned before."""
+        """Return the current totals as an entry to store. Each call gives a higher version, so the latest one wins."""
         version = new_version(self._last_entry)
         self._last_entry = DeclinedEntry(self._name, version, self._topic, list(self._rows.values()))
         return self._last_entry
@@ -132,13 +132,17 @@ class DeclinedCounts:
                 del self._totals[topic_and_day]
 
     def entries(self, timing: Timing) -> list[DeclinedEntry]:
-        """Return the totals of all processes and topics that have not expired. Raises ServiceError."""
+        """Return the recent counts of declined items from all facade processes. Raises ServiceError if reading fails.
+
+        Each entry has one process's totals for one topic and day. Entries with no count in the last KEEP_MS are left
+        out.
+        """
         entries = replicated_objects.read(self._client, DECLINED, timing)
         for totals in self._totals.values():  # This process knows its own totals before they are saved.
             entry = totals.entry()
             entries[entry.name] = entry
-        expired_ms = self._now_ms() - KEEP_MS
-        return [entry for entry in entries.values() if any(row.last_ms >= expired_ms for row in entry.rows)]
+        oldest_kept_ms = self._now_ms() - KEEP_MS
+        return [entry for entry in entries.values() if any(row.last_ms >= oldest_kept_ms for row in entry.rows)]
 
 
 def _storable(name: str) -> str:

@@ -152,16 +152,18 @@ class Batcher(Generic[Item, Result]):
     def _wait_for_results(
         self, batch: _SharedBatch[Item, Result], began_s: float, timeout_s: float | None
     ) -> dict[Submission[Item], Result]:
-        """Wait for the batch's results. Raises TimeoutError once no batch has made progress for `timeout_s`.
+        """Wait until a batch has been stored, and return the result of each of its submissions.
 
-        Time before `began_s`, when the caller started to wait, does not count.
+        The timeout restarts whenever any batch makes progress, so a long queue that keeps moving causes no error.
+        TimeoutError is raised after `timeout_s` without progress, counted at the earliest from `began_s`, when the
+        caller began to wait. None means no timeout.
         """
         remaining_s = timeout_s
         while True:
             try:
                 return self._scheduler.wait(batch.results, remaining_s)
             except TimeoutError:
-                # Keep waiting if any batch has made progress. If this batch is done, it has raised the error itself.
+                # If the batch is done, this TimeoutError came from sending it and not from our wait, so pass it on.
                 remaining_s = (timeout_s or 0.0) - self._progress.stalled_s(began_s)
                 if remaining_s <= 0 or batch.results.done():
                     raise
@@ -202,7 +204,7 @@ class Batcher(Generic[Item, Result]):
         self._scheduler.spawn(self._send_batch, self._start_flight())
 
     def _start_flight(self) -> _SharedBatch[Item, Result]:
-        """Move the oldest batch from the queue into flight."""
+        """Take the oldest batch from the queue, count it as in flight (sent but unanswered), and return it."""
         batch = self._queue[0]
         self._dequeue(batch)
         self._in_flight.append(batch)

@@ -105,7 +105,8 @@ class Posts:
         entries = tuple([post.item for post in posts])
         contexts = tuple([post.context for post in posts])
         request = Append(entries=entries, contexts=contexts, fresh=True)
-        return self.store(request, posts[-1].began_s, timing, self.send)  # the youngest post has the last deadline
+        # The deadline counts from the start of the newest post, so that no post gets less than its full time.
+        return self.store(request, posts[-1].began_s, timing, self.send)
 
     def _store_alone(self, entry: Message, timing: Timing) -> Outcome:
         """Store one message with a request of its own, without waiting for other posts."""
@@ -141,11 +142,12 @@ class Posts:
     ) -> Appended:
         """Send messages to any logging node, failing over to the next one, and return the node's reply.
 
-        `began_s` is when the write began, and `progress` tells for how much of the time since then writes have stalled.
-        Each failed attempt is appended to `failures`. `LogClient.ask` describes the other arguments and the errors.
+        The write began at `began_s`, and may have waited in a queue since. `progress` tracks when a write last made
+        progress; only the wait since then counts against the deadline. `policy` replaces the default time limits. Each
+        failed attempt is appended to `failures`. `LogClient.ask` describes the errors.
         """
         progress = progress or self._progress
-        # Time spent in a queue counts against the deadline, but never so much that no attempt is left.
+        # However long the wait was, leave time for one full attempt.
         waited_s = min(progress.stalled_s(began_s), self._policy.deadline_s - self._policy.attempt_timeout_s)
         appended = self._ask(
             request,
@@ -157,15 +159,16 @@ class Posts:
             timing=timing,
         )
         self.clock_skew.note_stored(request)
-        if request.contexts and logs.shows_writes():  # it has the messages of several clients
+        if request.contexts and logs.shows_writes():  # Only requests from `_store_together` have contexts.
             log.info("stored", node=appended.node, ids=ids_of(request.entries), **log_fields(request.contexts))
         return appended
 
     def arrived_ms(self, keyed_ids: Sequence[str]) -> int:
-        """Return the `arrived_ms` for a request, given the ids of its messages that have an idempotency key.
+        """Return the time from which nodes should remember a request's idempotency keys, or 0 for the default.
 
-        Nodes remember a key for a period that normally begins at the time in its message's id, which 0 stands for. If a
-        message is backdated by over CLOCKS_MS, the period must begin now instead, so this returns the current time.
+        `keyed_ids` are the ids of the messages that have a key. By default a key is remembered for a fixed period from
+        the time in its message's id. For a message dated last week, that period might be over already. So if any id is
+        more than CLOCKS_MS in the past, the result is the current time.
         """
         now_ms = self._now_ms()
         is_backdated = bool(keyed_ids) and now_ms - ids.time_ms(min(keyed_ids)) > CLOCKS_MS
@@ -173,7 +176,7 @@ class Posts:
 
 
 def log_fields(contexts: Sequence[RequestContext]) -> dict[str, list[str]]:
-    """The fields by which a line in the facade's own log names the requests that it is about."""
+    """Return the request ids and trace contexts of several requests, as fields for a line in the facade's own log."""
     return {
         "request_ids": [context.request_id for context in contexts],
         "traceparents": [context.traceparent for context in contexts],

@@ -91,7 +91,11 @@ def outcomes_in(entries: Sequence[Message], appended: Appended) -> Iterable[Outc
 
 
 def write_error(message_id: str, failures: Sequence[PeerError], error: UnavailableError) -> ServiceError:
-    """The error for a message that no node confirmed; the outcome is unknown if an attempt got no answer."""
+    """Return the error for a message that no node has confirmed, given the failed attempts to store it.
+
+    If an attempt got no answer, the message may be stored, and the result is OutcomeUnknownError. Otherwise it is
+    certainly not stored, and the result is a copy of `error`.
+    """
     if any(isinstance(failure, AttemptUnknownError) for failure in failures):
         return OutcomeUnknownError(message_id, str(failures[-1]))
     return UnavailableError(error.service, error.reason)

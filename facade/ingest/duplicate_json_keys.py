@@ -37,9 +37,10 @@ def object_of(pairs: Sequence[tuple[str, Any]]) -> dict[str, Any]:
 
 
 def _owners_of_names(pairs: Sequence[tuple[str, Any]]) -> dict[str, int]:
-    """Decide which of an object's (name, value) pairs keeps each name. Return that pair's index by name.
+    """Return for each name in a JSON object the index of the (name, value) pair that keeps this name.
 
-    If a name is repeated, the value with the highest `_rank` keeps it. Of equal ranks, the last one does.
+    If a name is repeated, the value that suits it best (by `_rank`) keeps it, and in a tie the last one does. For
+    example, a=1, a=2, level="error", level="gold" gives {"a": 1, "level": 2}, because "gold" is not a log level.
     """
     owners: dict[str, int] = {}
     owner_ranks: dict[str, int] = {}  # computed only for repeated names

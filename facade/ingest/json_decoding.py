@@ -54,7 +54,10 @@ _SKIPPED_DEPTH = 8
 
 
 def _balanced(depth: int) -> bytes:
-    """Build an expression for a run of JSON in which all strings and brackets are closed, and nest `depth` deep."""
+    """Build a regular expression that matches JSON text in which every string and every bracket is closed.
+
+    Brackets may nest at most `depth` deep. With depth 1, it matches `1, [2], ` at the start of `1, [2], [[3]]`.
+    """
     container = rb"|[\[{]%b[\]}]" % _balanced(depth - 1) if depth else b""
     # Repeat any of: characters other than quotes and brackets, a whole string, or a whole container.
     return rb'(?>(?:[^"\[\]{}]++|"(?>[^"\\]*(?:\\.[^"\\]*)*)"%b)*)' % container
@@ -184,7 +187,8 @@ class JsonDialect:
         try:
             text = self._as_text(_check_value_count(data))
             end = 0
-            # Decode each value that follows `end`. The loop runs at least once, so that a blank text gives an error.
+            # `end` is where the previous value ended, or 0 before the first. So `not end` forces one attempt even for a
+            # blank text, which then gives an error.
             while (start := _VISIBLE_TEXT.search(text, end)) or not end:
                 value, end = self._decoder.raw_decode(text, start.start() if start else 0)
                 yield value
@@ -379,7 +383,7 @@ def each_member(raw: Raw) -> Iterator[tuple[str, Raw]]:
 
 
 def each_item(raw: Raw) -> Iterator[Raw]:
-    """Like `each_member`, for the items of an array."""
+    """Iterate over the undecoded items of a JSON array. Raises RequestError if its brackets do not match."""
     view = memoryview(raw)
     return (view[start:end] for start, end in _split(raw, b"[]"))
 
@@ -445,7 +449,10 @@ def _chunks_of_items(undecoded: Iterator[Raw], least_bytes: int) -> Iterator[lis
 
 
 def _has_over_lines(body: bytes, most: int) -> bool:
-    """Check whether a body has over `most` lines that are not blank. A body within COUNTED_BYTES gives False."""
+    """Check whether a large body has more than `most` non-blank lines, so that it can be refused before decoding.
+
+    A body of at most COUNTED_BYTES is not counted, and gives False.
+    """
     # The cheap tests come first. Line breaks overestimate the number of lines, because blank lines do not count.
     if len(body) <= COUNTED_BYTES or body.count(b"\n") < most:
         return False
@@ -521,9 +528,11 @@ def _split(raw: Raw, brackets: bytes) -> Iterator[tuple[int, int]]:
 
 
 def _next_nested_token(raw: Raw, position: int) -> re.Match[bytes] | None:
-    """Find the next token from `position` on inside a nested value, or return None.
+    """Advance from `position` towards the next bracket that changes the nesting depth. Return None at the end.
 
-    Whole small values are skipped first, because a step for each bracket would take seconds for a million of them.
+    The match has the group `open` or `close` if it ends at a bracket, and otherwise covers only skipped text. Complete
+    small values such as `{"a": [1]}` are skipped in one step, because a step for each bracket would take seconds for a
+    million of them.
     """
     skipped = _BALANCED.match(raw, position, position + _SKIPPED_BYTES)
     return _NESTED_TOKEN.search(raw, skipped.end() if skipped else position)

@@ -163,7 +163,7 @@ class IngestPipeline:
         return self._filter.sifted(self._encoded(parts), keeps_parts=True)
 
     def masked_nested(self, members: Mapping[str, Any]) -> dict[str, Any]:
-        """Mask the nested values of one record, and keep their structure. See `premasked_messages`."""
+        """Return a copy of a record's nested values with this topic's masks applied, keeping their structure."""
         masked = dict(members)
         for masker in self._filter.maskers:
             masked = masked_nested(masked, masker.masked_groups)
@@ -174,9 +174,10 @@ class IngestPipeline:
         return any(masker.is_exempt(name) for masker in self._filter.maskers if isinstance(masker, BuiltInMasker))
 
     def premasked_messages(self, records: Iterable[LogRecord]) -> Iterator[Encoded]:
-        """Encode and drop records that a protocol has built from the results of `masked_nested`.
+        """Encode records whose secrets are masked already, and then apply the drop queries.
 
-        Such a record has JSON in its fields, which a second masking could make invalid.
+        The caller has built the records from the results of `masked_nested`. They are not masked again, because their
+        fields contain JSON, which that could make invalid.
         """
         return self._filter.sifted(self._encoded(records))
 

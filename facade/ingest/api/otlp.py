@@ -52,7 +52,11 @@ def _decline(
     signal: otlp_span_and_metric_counts.Signal,
     count_name: str,
 ) -> None:
-    """Count the items of a request, and answer that all are rejected. `count_name` names their number in JSON."""
+    """Answer a request with traces or metrics: store nothing, and report all of its items as rejected.
+
+    The items are counted by service, so that the page Sources can show who sends them. `count_name` is the JSON member
+    for their number in the response, such as `rejectedSpans`.
+    """
     topic = topic_of_write(services, request)
     # Read the body like any upload, but with a parser that only counts the items of each service.
     body_format = body_formats.Format(
@@ -62,7 +66,7 @@ def _decline(
         for service, count in services.client.scheduler.paced(counts.items()):
             services.declined.add(topic, service, signal.item, count)
 
-    # Some SDKs print this text, so it has no word from which a level could be guessed.
+    # An SDK may log this text, and send that log to us. So it avoids words such as "error", which would set a level.
     advice = f"Threefold stores logs, not {signal.name}; set OTEL_{signal.name.upper()}_EXPORTER=none to turn them off"
     response.content_type, response.data = _response(request.content_type, count_name, counts.total(), advice)
 
@@ -77,9 +81,11 @@ def _success(content_type: str | None, errors: Mapping[int, str]) -> tuple[str, 
 
 
 def _response(content_type: str | None, count_name: str, rejected: int, reason: str) -> tuple[str, bytes]:
-    """Return the media type and the body of a response with status 200. It is empty if nothing was rejected.
+    """Return the media type and the body of an OTLP response with status 200, in the encoding of the request.
 
-    The responses of all signals are the same in protobuf. In JSON, they differ in `count_name`.
+    If items were rejected, the body has their number and the `reason`, as in
+    `{"partialSuccess": {"rejectedSpans": "3", "errorMessage": "..."}}`. There, `count_name` is `rejectedSpans`.
+    Protobuf has no names on the wire, so the response type for logs serves for traces and metrics too.
     """
     if type_and_charset(content_type)[0] == PROTOBUF:
         answer = logs_service_pb2.ExportLogsServiceResponse()

@@ -59,7 +59,11 @@ def _receive(
     body: Body,
     parse: Callable[[bytes], SentryEnvelope],
 ) -> None:
-    """Read a body, store its records, and answer once they are on disk."""
+    """Store the records in a request from a Sentry SDK, and respond once they are on disk.
+
+    `parse` turns the decompressed body into an *envelope*, which is Sentry's list of items such as an event or logs.
+    The CPU time that this takes is charged to the sender's quota.
+    """
     received_ns = time.time_ns()
     if sender.is_for_web:
         body = replace(body, limit_bytes=WEB_BODY_BYTES)
@@ -70,12 +74,15 @@ def _receive(
         if len(data) > COSTLY_BYTES:
             upload.reserve(SMALL_BYTES)
         envelope = parse(data)
+        # The receipt decides which items are stored, which are declined, and which exceed the rate limit.
         receipt = EnvelopeReceipt(envelope, sender)
         maker = _record_maker(services, sender, upload, received_ns, ns_of(envelope.headers.get("sent_at")))
         # `logged_exceptions` remembers events, to give their stack traces to the logs that follow. Web pages bypass
         # it, because a flood of their events would displace those of servers.
-        make = maker.record if sender.is_for_web else partial(services.logged_exceptions.record, maker, sender.name)
-        batch = upload.store_premasked(map(make, receipt.drafts()))
+        draft_to_record = (
+            maker.record if sender.is_for_web else partial(services.logged_exceptions.record, maker, sender.name)
+        )
+        batch = upload.store_premasked(map(draft_to_record, receipt.drafts()))
         _require_stored(batch, has_event=bool(receipt.event))
 
     for kind, count in receipt.declined.items():
@@ -88,10 +95,11 @@ def _receive(
 
 
 def _producer(sender: EventSender, request: falcon.Request) -> Producer:
-    """Describe a sender to the sink.
+    """Describe a sender to the sink, which stores uploads: its scope for duplicates, its topic and its CPU limit.
 
-    Event ids are scoped by service and not by key, so an event that is resent with a new key is still stored once. Web
-    pages have a scope of their own, so that the public cannot suppress a server's event by sending its id first.
+    An event whose id is already stored in the same scope, such as `sentry/shop`, is a duplicate. The scope names the
+    service and not the DSN key, so an event that is resent with a new key is still stored once. Web pages have a
+    separate scope, so that the public cannot suppress a server's event by sending its id first.
     """
     scope = "sentry-web" if sender.is_for_web else "sentry"
     return Producer(
@@ -125,11 +133,12 @@ def _require_stored(batch: BatchOutcome, *, has_event: bool) -> None:
     """
     if isinstance(batch.error, ServiceError):
         raise batch.error
-    # A taken idempotency key is not an error: its record was stored once, and may have been erased since.
-    invalid = [index for index in batch.refused if not isinstance(batch.outcomes[index], KeyTakenError)]
-    is_event_invalid = has_event and 0 in invalid  # The event is the first record.
-    if invalid and (is_event_invalid or len(invalid) == batch.count):
-        raise RequestError(batch.refused[invalid[0]])
+    # `batch.refused` maps the index of each refused record to the reason. KeyTakenError does not count as invalid: it
+    # means that a record with this idempotency key was stored earlier, even if it has been erased since.
+    invalid_indexes = [index for index in batch.refused if not isinstance(batch.outcomes[index], KeyTakenError)]
+    is_event_invalid = has_event and 0 in invalid_indexes  # The event is the first record.
+    if invalid_indexes and (is_event_invalid or len(invalid_indexes) == batch.count):
+        raise RequestError(batch.refused[invalid_indexes[0]])
 
 
 def _peek_at_dsn(body: Body) -> tuple[str, Body]:

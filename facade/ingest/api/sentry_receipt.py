@@ -101,7 +101,10 @@ class EnvelopeReceipt:
         return ",".join(limits)
 
     def _add_event(self, item: EnvelopeItem, envelope_id: str) -> None:
-        """Charge the event to the sender's rate limit, and decode it. `envelope_id` is its id in the headers, or ""."""
+        """Charge the event to the sender's rate limit, and decode it. Raises QuotaError if it is over the limit.
+
+        `envelope_id` is the `event_id` from the envelope's headers, or "" if they have none.
+        """
         if self.event:
             raise RequestError("an envelope may have only one event; send each event in an envelope of its own")
         if not self._sender.take(1):

@@ -711,13 +711,17 @@ def _add_columns(
 
 
 def _scalar_column(values: Sequence[Any], value_types: set[type]) -> Sequence[Any]:
-    """Return the values of one member with any lists as JSON text. `value_types` are the types among them.
+    """Prepare one field's values, one from each record, for the fast JSON encoder: each list becomes JSON text.
 
-    Raises ValueError for an object, or for a value that the fast encoder would spell differently than `canonical`.
+    For example, [7, [1, 2], None] gives [7, "[1,2]", None]. `value_types` are the types that occur in `values`.
+
+    Raises ValueError for a nested object, or for a float that the fast encoder would spell differently than the
+    standard one (`canonical`). Such records need the slower code.
     """
     if list in value_types:
         values = [json_of(value) if type(value) is list else value for value in values]
     if float in value_types:
+        # `filter` quickly skips None and zero, which need no check.
         floats = (value for value in filter(None, values) if type(value) is float)
         if not all(map(is_plain_float, floats)):
             raise ValueError("unusual number")
@@ -736,7 +740,8 @@ def _columns_by_name(objects: Sequence[Any], name_orders: set[tuple[str, ...]]) 
     For example, [{"a": 1, "c": 2}, {"a": 3, "b": 4, "c": 5}] gives a: [1, 3], b: [None, 4] and c: [2, 5].
     """
     longest = max(name_orders, key=len)
-    if all(names == longest[: len(names)] for names in name_orders):  # the objects lack members only at their ends
+    # If the objects lack members only at their ends, their values can simply be transposed, with None as padding.
+    if all(names == longest[: len(names)] for names in name_orders):
         return zip(longest, zip_longest(*map(dict.values, objects)), strict=True)
 
     # Otherwise sort the names so that each comes after its predecessor in every object. A contradiction raises

@@ -265,9 +265,9 @@ class MessageMaker:
     def _convert_list(self, records: list[LogRecord], upload: _UploadContext) -> Iterator[EncodedBatch | RequestError]:
         """Convert individual records to messages, and yield them in batches, with an error for each expired record.
 
-        *Shared fields* are those that many records have in common, such as the labels of a Loki stream. Normally each
-        run of records with the same shared fields is converted as one batch. That is slow if the runs are short, so the
-        ids of all records are then made in one step, provided that all their times can be stored.
+        A *stream* is a set of records with the same shared fields, such as Loki labels. Normally the consecutive
+        records of a stream are converted as one batch. But a batch has a fixed cost. So if the streams average fewer
+        than FEWEST_ROWS records, and all times can be stored, the records are encoded one by one instead.
         """
         # The records of a stream have the same object as shared fields, so the distinct objects count the streams.
         stream_count = len(set(map(id, map(_shared, records))))
@@ -302,13 +302,14 @@ class MessageMaker:
         times_ns = records.ns()
         storable_ns = self._storable_ns(now_ms, topic)
         earliest_ns = min(times_ns)
-        # `storable_ns` is the range of times that can be stored, and its `days` is the retention, if there is one.
+        # Times from `storable_ns.start` to before `storable_ns.stop` can be stored. `days` is 0 if nothing expires.
         may_be_too_old = storable_ns.days and earliest_ns < storable_ns.start
         if may_be_too_old and any(0 < time_ns < storable_ns.start for time_ns in times_ns):
             storable_ns.verify()  # the cluster may keep messages for longer than this server's configuration says
 
-        # Consecutive records whose times fall into the same range are converted together. Usually these are all.
-        # `range_of` numbers the ranges: unreadable (negative), absent (0), expired, valid, and in the future.
+        # Consecutive records whose times fall into the same range are converted together; usually that is all of them.
+        # `range_of` returns 0 to 4, which are the constants _UNREADABLE (a negative time), _MISSING (0), _EXPIRED,
+        # _VALID and _FUTURE.
         range_of = partial(bisect, (0, 1, storable_ns.start, storable_ns.stop))
         lowest_range = range_of(earliest_ns)
         is_uniform = lowest_range == range_of(max(times_ns))
@@ -329,19 +330,22 @@ class MessageMaker:
     def _encode_in_range(
         self, batch: ParsedBatch, times_ns: list[int], time_range: int, upload: _UploadContext, now_ms: int
     ) -> EncodedBatch:
-        """Encode records whose times are all of one sort, and give each message its id.
+        """Encode a batch of records as messages, and give each an id, which contains the message's time.
 
-        `time_range` says which sort: valid (_VALID), unreadable (_UNREADABLE), in the future (_FUTURE), or else absent.
+        `time_range` classifies the timestamps of all these records, and decides which time the ids get:
+
+        - _VALID: the record's own time, from `times_ns`.
+        - _MISSING: the time of arrival.
+        - _UNREADABLE or _FUTURE: the time of arrival. The timestamp is kept as a field, and the result is an
+          UndatedBatch.
         """
-        # A time that cannot go into the id is kept as a field.
-        members = batch.fields
+        unencoded_fields = batch.fields
         batch_type = EncodedBatch
         if time_range in (_UNREADABLE, _FUTURE):
-            given = zip(batch.time_fields, batch.times, members, strict=True)
-            members = [with_time(fields, name or "time", time) for name, time, fields in given]
+            given = zip(batch.time_fields, batch.times, unencoded_fields, strict=True)
+            unencoded_fields = [with_time(fields, name or "time", time) for name, time, fields in given]
             batch_type = UndatedBatch
 
-        # Make the ids: from the records' own times if those are valid, and otherwise from the time of arrival.
         topic = upload.topic
         if time_range == _VALID:
             message_ids = self._record_ids[topic].ids_at(times_ns, now_ms)
@@ -351,10 +355,10 @@ class MessageMaker:
             times_of_ids = None
 
         # Encode the fields, and add the protocol's hidden fields.
-        if batch.encoded and members is batch.fields:  # an earlier step has encoded these same fields
+        if batch.encoded and unencoded_fields is batch.fields:  # an earlier step has encoded these same fields
             texts, fields = batch.texts, batch.encoded
         else:
-            texts, fields = upload.encoder(batch.shared).encode(batch.texts, members)
+            texts, fields = upload.encoder(batch.shared).encode(batch.texts, unencoded_fields)
         texts, fields = upload.notes.of_batch(batch, texts, fields, times_of_ids)
         return batch_type(message_ids, texts, fields, _scoped_keys(batch.keys, upload.client, topic), topic=topic)
 
@@ -422,7 +426,11 @@ def _size(texts: list[str]) -> int:
 
 
 def _scoped_keys(keys: list[str], client: str, topic: str) -> list[str]:
-    """Scope idempotency keys by client and topic, so that different senders' keys never collide. "" stays ""."""
+    """Make idempotency keys specific to a client and a topic, so that different senders' keys never collide.
+
+    Each key is hashed together with `client`, and then gets the topic's prefix. A step is skipped if its argument is
+    "". An empty key means that the record has none, and stays empty.
+    """
     if client and any(keys):
         keys = [key and hashlib.sha256(f"{client}\0{key}".encode()).hexdigest() for key in keys]
     if topic and any(keys):

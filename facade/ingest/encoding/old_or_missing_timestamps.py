@@ -122,7 +122,8 @@ class ChunkDater:
                 elif time_ns <= 0 or not _has_own_time(record):
                     undated.append(record)
                 else:
-                    # Too old: leave it out with the undated ones before it. Later steps then see less backlog.
+                    # Too old: leave it out, with the undated ones before it. `self._backlog` is a separate count, of
+                    # the backlog records that `dated` still expects, so it must not include these.
                     self._backlog -= len(undated) + 1
                     undated = []
         yield from undated
@@ -196,13 +197,13 @@ def _has_own_time(record: LogRecord) -> bool:
 
 def _with_arrival_time(record: LogRecord) -> LogRecord:
     """Clear a record's time, so that it gets the time of its arrival. Its own timestamp is kept as a field."""
-    if _has_own_time(record):
-        written = record.time
+    if _has_own_time(record):  # A time that was only guessed from a neighbouring line is not worth keeping.
+        timestamp = record.time
         # A parser may have converted the timestamp to nanoseconds. Spell that as RFC 3339, without trailing zeros.
-        if type(written) is int and written >= EARLIEST_NS:
-            seconds, nanoseconds = divmod(written, 10**9)
+        if type(timestamp) is int and timestamp >= EARLIEST_NS:
+            seconds, nanoseconds = divmod(timestamp, 10**9)
             fraction = f".{nanoseconds:09}".rstrip("0").rstrip(".")
-            written = f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%dT%H:%M:%S}{fraction}Z"
-        record.fields = with_time(record.fields, record.time_field or "time", written)
+            timestamp = f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%dT%H:%M:%S}{fraction}Z"
+        record.fields = with_time(record.fields, record.time_field or "time", timestamp)
     record.time = None
     return record

@@ -148,7 +148,12 @@ class Divider:
         return CutRecord(parts, max(ns_of(record.time), 0), as_unicode(fields), is_in_line)
 
     def _repeated_fields(self, text: str, fields: Mapping[str, Any], leaves: list[Leaf]) -> dict[str, Any]:
-        """Choose the small fields that every part after the first repeats, including the record's level."""
+        """Choose the fields that are repeated in each later message when an oversized record is split into several.
+
+        These are its level, and as many fields as fit into an eighth of a message's size limit, so that a search by
+        level or service finds every part. `text` and `fields` are the record's, and `leaves` are its fields as (dotted
+        name, value).
+        """
         repeated, _ = self._choose_fitting_fields(leaves, min(self._free_bytes, self._limits.message_bytes // 8))
 
         # The level may be stated only at the start of the text, which later parts lack. They then get it as a field.
@@ -176,9 +181,10 @@ class Divider:
         return DROPPED not in stored or REST in stored
 
     def _choose_fitting_fields(self, leaves: list[Leaf], free_bytes: int) -> tuple[dict[str, Any], list[Leaf]]:
-        """Choose the fields that fit into so many bytes. Returns them and the others, both in their order.
+        """Divide (name, value) pairs into those that fit into `free_bytes` of JSON and the others. Return both.
 
-        The small fields come first, and among them the important ones. The larger ones follow from the smallest on.
+        Fields of up to SMALL_BYTES are chosen first, beginning with the IMPORTANT ones such as the level. Larger fields
+        follow, smallest first. Both results keep the original order.
         """
         # Measure each field as it would be encoded. A field whose name is too long is never kept.
         candidates = []

@@ -155,21 +155,22 @@ class Dropper:
         return self._matches(first, fields) and all(self._matches(part, fields_of_source) for part in others)
 
     def _matches(self, text: str, fields: str) -> bool:
-        """Check whether the queries match a text with its encoded fields.
+        """Check whether any drop query matches a message, given as its text and its fields in JSON.
 
-        Some lines, such as Celery's, state only a minimum level. They must match both with and without that level.
+        Some lines, such as Celery's, state only a minimum level, and may really be more severe. Dropping cannot be
+        undone, so such a message must match both with that level and with the one that it would have without it.
         """
         message = DecodedMessage(text, fields, self._topic)
         if not self._satisfies(message):
             return False
         if not self._tests_level:  # No query looks at the level.
             return True
-        level = level_of(text, message.fields, uses_minimum=False)
-        if level == message.level:
+        level_without_minimum = level_of(text, message.fields, uses_minimum=False)
+        if level_without_minimum == message.level:
             return True
-        without_minimum = DecodedMessage(text, fields, self._topic)
-        without_minimum.level = level
-        return self._satisfies(without_minimum)
+        message_without_minimum = DecodedMessage(text, fields, self._topic)
+        message_without_minimum.level = level_without_minimum
+        return self._satisfies(message_without_minimum)
 
     def _satisfies(self, message: DecodedMessage) -> bool:
         """Evaluate the queries on a message.
@@ -209,12 +210,12 @@ def _without_fields_from_line(line: str, fields: str) -> str:
     """
     decoded = fields_of(fields)
     names_from_line = set(LineReader().read(LogRecord(line, {})).fields)
-    if "PRIORITY" in decoded:  # an entry of the journal gets the level in its text as a field
+    if "PRIORITY" in decoded:  # This is a systemd journal entry, whose field `level` was derived from its text.
         names_from_line.add("level")
 
-    # FORMAT_FIELD names the line format that parsed the line. That format's fields follow it, and then those of the
-    # source, with no marker between them. So a later field is attributed to the line if it is a level, or if its value
-    # occurs in the line.
+    # If a line format has parsed the line, the order is: FORMAT_FIELD, the fields from that format, and the fields of
+    # the source. Nothing marks the boundary between the last two. So a field from FORMAT_FIELD on counts as parsed from
+    # the line if it is a level, or if its value occurs in the line.
     if FORMAT_FIELD in decoded:
         later_names = dropwhile(lambda name: name != FORMAT_FIELD, decoded)
         names_from_line.update(

@@ -242,7 +242,10 @@ def _nested(parent: str, member: str) -> tuple[re.Pattern[str], Names]:
 
 
 def value_after(name: re.Match[str], text: str) -> tuple[int, int]:
-    """Return the start and end of the value that follows a match of `name_in_text`. They are equal for none."""
+    """Return the start and end of the value that follows a name, such as `x` in `password=x` or `password="x"`.
+
+    `name` is a match of the expression from `name_in_text`. The range is empty if there is no value.
+    """
     start = name.end()
 
     # The named groups tell the syntax: XML's `<password>x</password>`, or a part of a multipart form.
@@ -257,7 +260,8 @@ def value_after(name: re.Match[str], text: str) -> tuple[int, int]:
     start = end_of(LEAD_IN, text, start)
     if quoted := QUOTED.match(text, start):
         return quoted.span("value")
-    if _ESCAPED_QUOTE.match(text, start):  # the value is found after this layer of escapes is decoded
+    # A value such as `\"x\"` is left for a later search, which runs after the backslash escapes have been decoded.
+    if _ESCAPED_QUOTE.match(text, start):
         return start, start
     return start, _end_of_unquoted(name, text, start)
 
@@ -287,7 +291,10 @@ def dumped_value(text: str, start: int) -> tuple[int, int]:
 
 
 def has_no_value(name: re.Match[str], text: str) -> bool:
-    """Check whether a matched name has no value, so that what follows is just the rest of the line."""
+    """Check whether the text after a name and its `=` or `:` is something other than the name's value.
+
+    For example, in `password= user=ada` the password is empty, and `user=ada` must not be masked.
+    """
     start, sign = name.end(), name["sign"] or ""
 
     # A quoted name, as in `"password": x`, always has a value. `sign` is the `=` or `:` with its surrounding spaces.
@@ -341,7 +348,7 @@ def _end_of_phrase(name: re.Match[str], text: str, start: int, before: str) -> i
 
 
 def end_of(pattern: re.Pattern[str], text: str, start: int) -> int:
-    """The end of a match at `start`; without one, `start`."""
+    """Return the position at which a match of `pattern` at `start` ends, or `start` if it does not match there."""
     match = pattern.match(text, start)
     return match.end() if match else start
 

@@ -180,12 +180,15 @@ class Masker:
         return self._masked_shared
 
     def masked_groups(self, groups: Sequence[Mapping[str, Any]]) -> list[list[tuple[str, Any]]]:
-        """Mask the values of one record that is given as groups of flat fields, in which the same names may recur.
+        """Mask the secrets in one nested record, which `nested_masking` has split into flat dicts (*groups*).
 
-        The result has a (name, value) for each field of each group, in the same order. See `nested_masking`.
+        Return each group as a list of (name, value), in the same order. For example, with a mask for `pin`:
+
+            [{"user": "ann"}, {"vars.pin": "1234"}]  ->  [[("user", "ann")], [("vars.pin", "[masked]")]]
         """
-        # Each line of a private key may be a value of its own, as in the source lines of a frame. Add such lines to
-        # the secrets that are already known, which are masked wherever they appear.
+        # A private key may be spread over several values, one line in each, as in the source lines of a stack frame.
+        # `_known_secrets` recognises such lines. They join the secrets from the default fields in a `Copies`, which
+        # finds every occurrence of its values.
         texts = (value for group in groups for name, value in group.items() if name and isinstance(value, str))
         known_secrets = self._copies_of_defaults
         if key_lines := [line for text in _paced(texts) for line in self._known_secrets(text)]:
@@ -219,7 +222,10 @@ class Masker:
 
 
 def _with_shared(record: LogRecord, shared: Mapping[str, Any]) -> LogRecord:
-    """Return the record with other shared fields, which also replace the labels of a Loki push."""
+    """Return the record with `shared` as its shared fields; it is copied only if they are a different object.
+
+    A record from Loki also carries the original push, whose labels are those same fields, so they are replaced too.
+    """
     if shared is record.shared:
         return record
     if isinstance(record, PushedRecord) and record.push:
@@ -228,7 +234,10 @@ def _with_shared(record: LogRecord, shared: Mapping[str, Any]) -> LogRecord:
 
 
 def pushed_columns(batch: DecodedBatch) -> Iterator[list[str]]:
-    """For a batch that came through Loki's API, the pushed lines and their metadata, which may hold secrets too."""
+    """Yield two lists for a batch from Loki's API: each record's original line, and its metadata as JSON or "".
+
+    Both may contain secrets. Any other batch yields nothing.
+    """
     if isinstance(batch, DecodedStream | ParsedStream):
         yield [push.line for push in batch.pushes]
         yield [json_of(dict(push.metadata)) if push.metadata else "" for push in batch.pushes]

@@ -23,7 +23,11 @@ GroupMask = Callable[[Sequence[Group]], list[list[Leaf]]]  # `Masker.masked_grou
 
 
 def masked_nested(members: Mapping[str, Any], mask: GroupMask) -> dict[str, Any]:
-    """Return a copy of a JSON object in which secrets are masked, as are their copies anywhere else in it."""
+    """Return a copy of a JSON object in which each secret is masked, wherever in the object it occurs.
+
+    `mask` works only on flat fields. So the object is taken apart into flat dicts, and is then rebuilt from their
+    masked values, which come back in the same order.
+    """
     masked_groups = mask(list(_groups(members, "")))
     masked_values = (value for group in masked_groups for _, value in group)
     masked: dict[str, Any] = _rebuilt(members, masked_values)
@@ -31,9 +35,14 @@ def masked_nested(members: Mapping[str, Any], mask: GroupMask) -> dict[str, Any]
 
 
 def _groups(value: Any, path: str) -> Iterator[Group]:
-    """Yield the scalars and names in a JSON value as *groups* of flat fields, which the masks can examine.
+    """Take a JSON value apart into flat dicts (*groups*), because masks can examine only flat fields.
 
-    `path` is the dotted name of the value. The order must be that in which `_rebuilt` takes the masked values.
+    `path` is the dotted name of the value, or "" for the top object. The names in nested objects may be secrets too, so
+    each is also yielded as a value. For example, {"id": 7, "vars": {"pin": 1234}} gives:
+
+        {"id": 7}, {"vars.pin": 1234}, {"": "pin"}
+
+    `_rebuilt` relies on this order to put the masked values back.
     """
     checkpoint()
     path = path[-_PATH_CHARACTERS:]
@@ -56,9 +65,10 @@ def _groups(value: Any, path: str) -> Iterator[Group]:
 
 
 def _rebuilt(value: Any, masked_values: Iterator[Any], *, is_top: bool = True) -> Any:
-    """Copy a value, with the next of `masked_values` in place of each of its scalars and names.
+    """Copy a JSON value, replacing each scalar and each member name with the next item of `masked_values`.
 
-    The names of the top object are our own, and are not masked.
+    Those items must be in the order in which `_groups` has yielded the originals. The names in the top object
+    (`is_top`) were chosen by Threefold and not by the sender, so they have no items, and stay as they are.
     """
     checkpoint()
     if isinstance(value, Mapping):
@@ -76,7 +86,11 @@ def _rebuilt(value: Any, masked_values: Iterator[Any], *, is_top: bool = True) -
 
 
 def _path_of_item(path: str, previous: object) -> str:
-    """Name an item of an array. In a command line such as ["sync", "--password", "x"], an option names its value."""
+    """Return the dotted name for an array item, given the array's `path` and the item before it.
+
+    That is normally the array's own name. But in a command line such as ["sync", "--password", "x"] at `argv`, the item
+    after the option is named `argv.password`, so that it is recognised as a secret.
+    """
     option = _LONG_OPTION.fullmatch(unquoted(previous)) if isinstance(previous, str) else None
     return f"{path}.{option['name']}" if option else path
 
@@ -94,7 +108,10 @@ def _is_named_pair(value: object) -> bool:
 
 
 def unquoted(value: Any) -> Any:
-    """Remove the quotes that Python's `repr` puts around a string, because with them a token does not look like one."""
+    """Remove the quotes that Python's `repr` puts around a string: `'abc'` and `b'abc'` both give `abc`.
+
+    With the quotes, a token would not be recognised. Any other value is returned unchanged.
+    """
     quoted = _REPR_OF_STRING.fullmatch(value) if isinstance(value, str) else None
     return quoted["text"] if quoted else value
 

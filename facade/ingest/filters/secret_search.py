@@ -206,7 +206,11 @@ class Masks:
         return edits
 
     def _found_in(self, text: str, path: str) -> tuple[list[Edit], list[Edit]]:  # noqa: ARG002 (as in `may_match`)
-        """The edits for the values of the names, and those for the matches of the patterns, without decoding."""
+        """Search a text as it is, without decoding its escapes, and return two lists of ranges to mask (*edits*).
+
+        The first has the values that follow a configured name, and the second the matches of the configured patterns.
+        `path`, the name of the text's field, is used only by the subclass for built-in masks.
+        """
         named = [Edit(start, end, origin) for origin, start, end in self.names.values_in(text)]
         return named, list(_matches(self._patterns, text))
 

@@ -171,20 +171,22 @@ def template_of(line: str) -> tuple[LineTemplate | None, list[str]]:
 
 
 def _cache_template(line: str, key: str, values: list[str]) -> None:
-    """Build a template from a line, and cache it under `key`, which is the line without its `values`.
+    """Build and cache the template by which later JSON lines like this one are encoded without being decoded.
 
-    False is cached if such lines cannot have a template. Nothing is cached for a long key, or one with an array.
+    `key` is the line without its `values`, so `{"id":7}` and `{"id":8}` have the same key. If such lines cannot have a
+    template, False is cached, to avoid trying again. Nothing is cached for a long key, or one with an array.
     """
-    characters = 4 * len(key)  # a template has each name several times
-    if characters > ENTRY_CHARACTERS or "[" in key:
+    template_size = 4 * len(key)  # This estimates the size of the template, which has each name several times.
+    if template_size > ENTRY_CHARACTERS or "[" in key:
         return
     structure, all_values = split_line(line)
 
-    # If the general splitter finds further values, those are part of the key, which will therefore hardly come again.
+    # `split_line` accepts more kinds of values than the caller does. If it finds further ones, they are still part of
+    # `key`, so another line is unlikely to have this key.
     if not structure or all_values != values:
         return
     try:
         template: LineTemplate | bool = LineTemplate(structure, regular_object(line_of(line)))
     except ValueError:
         template = False
-    _templates.put(key, template, characters)
+    _templates.put(key, template, template_size)

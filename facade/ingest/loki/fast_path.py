@@ -162,22 +162,22 @@ class PushShortcut(PushReader):
             yield from self._convert_general(record, stream)
 
     def _convert_general(self, record: PushedRecord, stream: _KnownStream) -> Iterator[Item]:
-        """Parse and encode a record that is not simple, using the general code for one record.
+        """Parse and encode a record that the fast path cannot handle, and add it to the buffer `_finished`.
 
-        If its time cannot be stored, or it may contain a secret, it is yielded unencoded for the later steps.
+        Usually nothing is yielded. But if the record's time cannot be stored, or it may contain a secret, later steps
+        must deal with it. Then the buffer is yielded, followed by the parsed but unencoded record.
         """
         time_ns = ns_of(self.read(record).time)
         if time_ns in self._storable_ns:
             text, fields = stream.encoder.encode_one(record.text, record.fields)
             if not self._may_have_secret(record, text, fields):
-                # `noted` adds the hidden fields that restore the pushed line. The message waits in a buffer, which
-                # `_flush_then` yields before any later item.
+                # `noted` returns the text and the fields, plus hidden fields from which the pushed line is restored.
                 self._finished.add(time_ns, *stream.labels.noted(record.push, text, fields, time_ns))
                 return
         yield from self._flush_then(record)
 
     def _may_have_secret(self, record: PushedRecord, text: str, fields: str) -> bool:
-        """Check whether a record may need masks, by its pushed line and by its encoded `text` and `fields`."""
+        """Check whether a record's original line, `text` or encoded `fields` may contain something to mask."""
         if not self.may_need_masks:
             return False
         line = record.push.line
@@ -325,10 +325,11 @@ class PushShortcut(PushReader):
         return encoded_metadata + members
 
     def _parse_line_time(self, written: Any) -> tuple[int, Clock | None]:
-        """Parse the timestamp that a line contains. Return (nanoseconds since 1970, its clock or None).
+        """Parse the timestamp in a line. Return its nanoseconds since 1970, and its format (a `Clock`) or None.
 
-        A *clock* says how to spell this timestamp again from the record's time. It is returned only for the common form
-        `2026-11-24T08:00:07.250Z`. The time is 0 or less unless the value is RFC 3339 or a plausible Unix time.
+        With the format, the original timestamp can be written again from the stored time. It is determined only for the
+        common form `2026-11-24T08:00:07.250Z`. The time is 0 or less unless `written` is RFC 3339 or a plausible Unix
+        time.
         """
         if type(written) is not str:
             time_ns = ns_of(written)

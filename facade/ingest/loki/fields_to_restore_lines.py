@@ -221,31 +221,36 @@ class _Filling:
         self._members_template = _format_string_of_fields(structure, in_fields)
 
     def applies_to(self, structure: "LineStructure", values: list[str], time_ns: int, text: str, encoded: str) -> bool:
-        """Check whether a new line has its values stored in the same places as the line of this filling.
+        """Check whether another JSON line has each value stored in the same place as the line that this describes.
 
-        That is faster than searching for each value. `values` are those of the new line, and `text`, `encoded` and
-        `time_ns` are its record's stored text, fields and time. The line must have no rare escapes, such as those for
-        Unicode.
+        A value is stored in a field, in the record's text, or (for a timestamp) as the record's time. Checking the
+        known places is faster than searching for each value.
 
-        On success, the timestamp in `values` is replaced by the digits that cannot be restored from `time_ns`.
+        `values` are those of the other line, which must have no rare escapes, such as those for Unicode. `time_ns`,
+        `text` and `encoded` are its record's time, text and JSON fields.
+
+        On success this changes `values`: the timestamp is replaced by those digits that `time_ns` cannot give back.
         """
-        # All fields are checked at once: with these values, the template must give a part of the encoded fields.
+        # Check all fields at once: the template gives a text such as `,"id":7,"path":"/",`, which the stored fields
+        # must contain.
         if not self._is_verifiable or self._members_template.format(*values) not in encoded:
             return False
+        # `structure.hole` says where a value is stored. Hole.REMAINDER means neither in the text nor in a field.
         for index in self._in_text:
             if structure.hole(index, values[index], text, encoded) is not Hole.TEXT:
                 return False
 
-        # A clock spells the timestamp from the record's time. It is used only if the timestamp is stored nowhere else.
+        # `clock` is the format of the timestamp. The other line's must have the same format, and must likewise be
+        # stored only as the record's time. `rest_of` returns None if the format does not fit.
         if self._clock:
             index, clock = self._clock
-            is_stored = structure.hole(index, values[index], text, encoded) is not Hole.REMAINDER
-            if is_stored:
+            is_in_text_or_field = structure.hole(index, values[index], text, encoded) is not Hole.REMAINDER
+            if is_in_text_or_field:
                 return False
-            rest = clock.rest_of(values[index], time_ns)
-            if rest is None:
+            extra_digits = clock.rest_of(values[index], time_ns)
+            if extra_digits is None:
                 return False
-            values[index] = rest
+            values[index] = extra_digits
         return True
 
     def remainder(self, values: list[str]) -> str | None:
@@ -326,9 +331,10 @@ class LineStructure:
 
 
 def _format_string_of_fields(structure: LineStructure, indexes: list[int]) -> str:
-    """Return a template such as `,"id":{1},"path":"{2}",` for the values of a line at the given indexes.
+    """Build a format string that writes some of a JSON line's values as they appear in the stored fields.
 
-    `str.format` with the values of a line turns it into a part of the encoded fields.
+    `indexes` selects the values. For the line `{"msg":"paid","id":7,"path":"/"}` and the indexes [1, 2], the result is
+    `,"id":{1},"path":"{2}",`. Formatting it with the line's values gives `,"id":7,"path":"/",`.
     """
     marker = "\1"  # It stands for the value while braces are escaped. JSON never has it unescaped in a name.
     members = []
@@ -385,7 +391,11 @@ def _noted_by_signature(batch: ParsedStream, stream: StreamLabels) -> list[str]:
 
 
 def _labels_part_of_each(batch: ParsedStream, stream: StreamLabels) -> list[str]:
-    """Return for each record the first half of its layout, which lists its labels. Usually all have the same."""
+    """Return for each record the list of its Loki labels and metadata, such as `app pod;trace_id;`.
+
+    This list begins the hidden field from which the pushed line is restored. It is the same for all records if none has
+    metadata, and all have the stream's labels unchanged at the end of their fields.
+    """
     has_metadata = any(map(attrgetter("metadata"), batch.pushes))
     if not has_metadata and stream.ends_each(batch.encoded):
         return [stream.usual_part] * len(batch.encoded)
@@ -393,16 +403,19 @@ def _labels_part_of_each(batch: ParsedStream, stream: StreamLabels) -> list[str]
 
 
 def _time_holes_and_rests(batch: ParsedStream) -> tuple[list[Hole | Clock], Sequence[str]]:
-    """Find how each line's timestamp can be restored from its record's time. Return two lists with an item per line.
+    """Work out how to restore each line's original timestamp from its record's time.
 
-    The first has a `Clock`, which is a way to spell a time, or Hole.REMAINDER if no clock gives this timestamp. The
-    second has the text that must be stored in addition: any digits that the clock lacks, or else the whole timestamp.
+    Return two lists with an item per line:
+
+    - The timestamp's format (a `Clock`), or Hole.REMAINDER if no format reproduces it.
+    - The text that must be stored as well: any digits that the format cannot reproduce, or the whole timestamp if
+      there is no format.
     """
     times = batch.line_times
-    if set(map(type, times)) != {str}:  # a Numeral has its original spelling in `text`
+    if set(map(type, times)) != {str}:  # Convert numbers to text. A Numeral has its original spelling in `text`.
         times = [time if type(time) is str else getattr(time, "text", None) or repr(time) for time in times]
 
-    # Start without any clock. Then search one for each group of timestamps that are written alike.
+    # Start with no format for any line. Then look for one in each group of timestamps that are written alike.
     all_holes: list[Hole | Clock] = [Hole.REMAINDER] * len(times)
     all_rests = list(times)
     for rows in rows_by_notation(times):
@@ -418,17 +431,21 @@ def _time_holes_and_rests(batch: ParsedStream) -> tuple[list[Hole | Clock], Sequ
 
 
 def _cached_line_part(batch: ParsedStream, row: int, time_hole: Hole | Clock, labels_part: str) -> str:
-    """Return the line with placeholders for its values that all lines with this row's signature share, or "".
+    """Return the template of the JSON line at `row`: the line with a placeholder in place of each value.
 
-    Lines with the same *signature* differ only in their values. The result is cached across requests. `time_hole` is
-    the placeholder for the timestamp, and `labels_part` is the half of the layout that lists the labels.
+    For example, `{"msg":"paid","id":7}` gives an abbreviated form of `{"msg":"$t","id":$f}`, where `$t` stands for the
+    stored text and `$f` for a field. Lines that differ only in their values have the same *signature*, and share a
+    template, which is cached across requests. Return "" if this line cannot share one.
+
+    `time_hole` is the placeholder for the timestamp. `labels_part`, the list of the line's labels, is only part of the
+    cache's key.
     """
-    items = batch.signatures[row]
-    if not items:
+    signature_items = batch.signatures[row]
+    if not signature_items:
         return ""
-    # The remaining items of a signature describe the fields, but can be compared only within one batch. So the cache's
-    # key has `signature_of` the fields in their place.
-    signature = LineSignature._make(items[: len(LineSignature._fields)])
+    # The first items of the signature describe the line. The others describe its fields, but can be compared only
+    # within one batch, so the key has `signature_of(fields)` instead.
+    signature = LineSignature._make(signature_items[: len(LineSignature._fields)])
     key = signature, signature_of(batch.fields[row]), time_hole, labels_part
     line_part = _line_parts.get(key)
     if line_part is not None:
@@ -540,16 +557,17 @@ def _plain_note(line: str, text: str) -> tuple[str, str | None]:
 
 
 def _structure(parts: tuple[str, ...]) -> LineStructure | None:
-    """Build a line's structure from the pieces around its values. Return None unless they form regular JSON.
+    """Describe a JSON line, given the pieces of text around its values. Return None unless they form regular JSON.
 
-    `parts` alternate between a text and the end of a key, such as `":"`.
+    `parts` alternate between the text up to the end of a name, and the punctuation between that name and its value. For
+    `{"id":7,"msg":"paid"}`, they are `{"id`, `":`, `,"msg`, `":"` and `"}`.
     """
     checkpoint()
 
-    # A *literal* is all that stands between two values: a text and its key end. The last text has no key end.
+    # Join each text with its punctuation, which gives all that stands between two values. The last text has none.
     texts = parts[::2]
-    key_ends = (*parts[1::2], "")
-    literals = [text + key_end for text, key_end in zip(texts, key_ends, strict=True)]
+    separators = (*parts[1::2], "")
+    literals = [text + separator for text, separator in zip(texts, separators, strict=True)]
     if (members := restoring_pushed_lines.sample_members(literals)) is None:
         return None
     return LineStructure(literals, members)
@@ -660,12 +678,14 @@ def _keep_order(label: tuple[str, str]) -> tuple[bool, int]:
 
 
 def _line_part_with_truncated_values(line: str, text: str, fields: str) -> tuple[str, str | None] | None:
-    """Return the line with a placeholder (a *hole*) for each value, and the values that are stored nowhere else.
+    """Work out how to restore a pushed JSON line approximately, when its stored `text` or `fields` were truncated.
 
-    This is `_line_part` for a record that was truncated. A hole may point at a truncated copy of a long value, in the
-    stored `text` or `fields`, so the line will be restored with that value truncated.
+    Return the line with a placeholder (a `Hole`) for each value, and the values that are stored nowhere else (the
+    *remainder*), if any. The placeholder of a long value may refer to its truncated copy, so the line is restored with
+    that value truncated.
 
-    Return None if the line is not JSON, or if the result would still be too large.
+    Return None if the line is not JSON, if a long value that is stored nowhere is not a string, or if the result would
+    exceed LINE_PART_BYTES.
     """
     structure, values = split_line(line)
     if not structure:
@@ -673,7 +693,8 @@ def _line_part_with_truncated_values(line: str, text: str, fields: str) -> tuple
     encoded, decoded = with_commas(fields), fields_of(fields)
     holes = [structure.hole(index, value, text, encoded) for index, value in enumerate(values)]
 
-    # A long value would make the remainder too large. Point its hole at a truncated copy, if one is stored.
+    # A long value that was not found unchanged would make the remainder too large. Look for a truncated copy of it: in
+    # its field, in the text, or in the text with a final line break.
     for index, value in enumerate(values):
         if holes[index] is not Hole.REMAINDER or len(value) <= SHORT_CHARACTERS:
             continue

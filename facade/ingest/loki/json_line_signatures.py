@@ -52,9 +52,11 @@ def _add_signatures(batch: ParsedStream, columns: JsonColumns) -> None:
 def _rows_without_signature(
     batch: ParsedStream, inner_texts: list[Any], separators: list[str], parsed_individually: Iterable[int]
 ) -> list[int]:
-    """Return the rows whose lines cannot be rebuilt from their stored values.
+    """Return the indexes of the JSON lines that cannot be rebuilt exactly from their stored values alone.
 
-    `inner_texts` has the text inside each JSON line, or None. A separator is "" for unusual spacing or escapes.
+    These are the lines in `parsed_individually`, those with unusual spacing or escapes (their item in `separators` is
+    ""), and those whose message was changed for storing. `inner_texts` has each line's message as it was sent, such as
+    `paid` for `{"msg":"paid"}`, or None.
     """
     rows = list(parsed_individually)
     if not all(separators):

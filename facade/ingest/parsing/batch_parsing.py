@@ -351,10 +351,11 @@ class BatchReader(LineReader):
         return replaced
 
     def _may_replace_times(self, written: list[Any], times_ns: list[int], dated: list[Dated]) -> list[bool]:
-        """Return for each timestamp from a JSON line whether it may replace the time of its record.
+        """Return for each timestamp from a JSON line whether it may replace the time that its record has so far.
 
-        It may if the record's time is only a shipper's, and if the timestamp is exact (it needs no time zone) and can
-        be stored. `written` are the timestamps as the lines have them, and `times_ns` are their parsed values.
+        It may if that time was only set by a log shipper (Dated.SHIPPED), and the timestamp needs no time zone (it is
+        *exact*) and is neither expired nor in the future. The three lists have an item for each line: its timestamp as
+        written, the same in nanoseconds, and the origin of the record's time.
         """
         are_shipped = list(map(is_, dated, repeat(Dated.SHIPPED)))
         if not any(are_shipped):
@@ -514,10 +515,11 @@ def _are_all_exact(timestamps: list[Any]) -> bool:
 
 
 def _resolve_label_conflicts(fields: list[Members], name: str, label: object, renamed: str) -> Iterator[int]:
-    """Resolve, in place, each row's field that has the same `name` as a label, whose value is `label`.
+    """Remove or rename, in place, the field `name` in each record's `fields`, because a label has that name too.
 
-    A field that repeats the label's value is removed. One that contradicts it gets the name `renamed`, if that is not
-    empty. Yield the rows for which neither applies, because they must be parsed one by one.
+    `label` is the label's value. With the label app=web, the field app=web is removed, and app=db gets the name
+    `renamed`, such as `app_extracted`. Yield the index of each record that must be parsed individually instead, because
+    its value is unusual, or because `renamed` is "", which means that no name is free.
     """
     for row in rows_with(fields, name):
         value = fields[row][name]
@@ -616,11 +618,14 @@ def _unfinished_rows(batch: ParsedBatch, texts: list[str], names: set[str], spec
 def _complete_serilog_rows(
     batch: ParsedBatch, texts: list[str], names: set[str], special: SpecialRows, *, unfinished: set[int]
 ) -> set[int]:
-    """Give level=info to Serilog's lines without a level. Return `unfinished` plus those that need a closer look.
+    """Give level=info, in place, to those of Serilog's records that state no level anywhere.
 
-    `unfinished` has the indexes of the rows that must still be parsed one by one. `batch.fields` is changed in place.
-    Serilog's lines have their time in `@t`, and their level in `@l` unless it is Information. `texts` are the
-    innermost texts, and `names` are the field names of all records.
+    Serilog's lines have their time in `@t` and their level in `@l`, which is left out for Information. A record is not
+    changed if its text or another field may state a level.
+
+    Return the indexes of the records that must be finished one by one: those in `unfinished`, plus these doubtful ones.
+    `texts` has each record's message, `names` are the field names of all records, and `special.logfmt` has the indexes
+    of the records whose message is logfmt.
     """
     fields = cast("list[Members]", batch.fields)
     unfinished_rows = set(unfinished)
@@ -635,7 +640,7 @@ def _complete_serilog_rows(
     unfinished_rows.update(
         without_level[index] for index in log_levels.texts_that_may_name_level(picked(texts, without_level))
     )
-    unfinished_rows.update(special.logfmt.intersection(without_level))  # the level must follow the fields of logfmt
+    unfinished_rows.update(special.logfmt.intersection(without_level))  # Their level is added after their pairs.
     for row in set(without_level) - unfinished_rows:
         fields[row] = {**fields[row], "level": log_levels.INFO}
     return unfinished_rows

@@ -52,17 +52,17 @@ def failure_fields(
 
 
 def unit_of(container_id: str, known: Mapping[str, Any]) -> str:
-    """Return the name under which a container's failure is reported in FAILED_UNIT, such as `container web`.
+    """Return the name under which a container's failure is reported, such as `container web`.
 
-    `known` are the fields of a record about it. A suffix that is new for each run becomes `*`, so all runs share a
-    name.
+    The name comes from the record's fields, `known`, or else is the short id. A suffix that is new for each run becomes
+    `*`, so that all runs share a name: `app-run-1a2b3c4d5e6f` gives `container app-run-*`.
     """
     name = str(known.get(COLLECTED_NAME) or known.get("PODMAN_NAME") or container_id[:SHORT_ID_CHARACTERS])
     return CONTAINER_UNIT + _GENERATED.sub("*", name[:NAME_CHARACTERS])
 
 
 def id_in(cgroup: str) -> str:
-    """The id of the container to which a control group or a scope belongs; "" for none."""
+    """Return the container id in a control group or a scope, such as `docker-ID.scope`, or "" if it has none."""
     match = _CGROUP.search(cgroup)
     return match[1] if match else ""
 

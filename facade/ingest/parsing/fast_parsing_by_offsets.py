@@ -125,14 +125,14 @@ class LineSlicer:
         return Planner(self._timestamps, self._most_fields, self._defaults, self._formats, self._shared)
 
     def _make_plan(self, line: str, normalised: bytes, key: Hashable) -> LinePlan | None:
-        """Parse a line in full, and cache the *plan* by which the fields of similar lines are cut out.
+        """Parse a line in full, and cache its *plan*: the offsets at which similar lines have their fields.
 
-        Return the plan, or None if the line cannot have one. `normalised` is the line with digits and ids made
-        uniform, and `key` is what similar lines have in common.
+        Return the plan, or None if the line cannot have one. `normalised` is the line with digits and ids made uniform,
+        and `key` is equal for similar lines, such as `web-1 took=12ms` and `web-2 took=47ms`.
 
-        There are two caches. The first maps `key` to the plan's *pins*: the ranges in which another line must have
-        exactly this line's text. The second maps `key` plus that text to the plan, or to False if such lines cannot
-        have one.
+        A plan may be valid only for lines with exactly the same text in some ranges (its *pins*), such as the host
+        `web-1`. So one cache maps `key` to those ranges. Another maps `key` plus the text in them to the plan, or to
+        False if such lines cannot have one.
         """
         plan = self._planner.plan(line, normalised)
         pins = plan.pins if plan else ()
@@ -152,11 +152,13 @@ def _normalise(line: str) -> bytes:
 
 
 def _normalise_id(match: re.Match[bytes]) -> bytes:
-    """Replace the characters of a matched hexadecimal id with ID_FILLER, so that lines with other ids look alike.
+    """Replace a matched hexadecimal id with filler bytes, so that lines that differ only in such ids become equal.
 
-    The id keeps its hyphens, and the class of its first character, which decides whether it may be a name.
+    The match is a separator followed by the id, whose digits are all 0 already. With `#` for ID_FILLER, `=c0f00e00b0`
+    becomes `=a#########`. Hyphens stay. The first character becomes `0`, `a` or `A`, because whether it is a digit or a
+    letter decides whether the id may be parsed as a name.
     """
-    text = match[0]  # with the separator before it
+    text = match[0]
     return text[:2].translate(_HEX_CASES) + text[2:].translate(_HEX_ZEROS).replace(b"0", ID_FILLER)
 
 

@@ -285,10 +285,10 @@ class _VariableParts:
         return True
 
     def _copy_pair(self, name: str, start: int) -> bool:
-        """Try to have the value of the pair `name` cut out of each similar line, and return whether that is possible.
+        """Locate the value of a `name=value` pair, so that similar lines can take it from the same offsets.
 
-        `start` is the position after `name=` in the model line. The value's end is found from the field that was
-        parsed.
+        `start` is the position after `name=` in the model line. Return False if the value cannot be taken that way, as
+        when a string may have escapes.
         """
         value = self._fields.get(name)
         if type(value) is str:
@@ -301,10 +301,11 @@ class _VariableParts:
         return bool(numeral and self._copy_field(name, *numeral.span()))
 
     def _copy_field(self, name: str, start: int, end: int) -> bool:
-        """Try to register `line[start:end]` as the copied value of a field, and return whether that was possible.
+        """Record that similar lines have the field `name` at `line[start:end]`. Return False if that is unsafe.
 
-        It is not if the name has a special meaning, or if the model's field does not have exactly this text. A value
-        without digits or ids is the same in all lines, so it needs no entry.
+        It is unsafe if the name has a special meaning or may collide with another field, or if the value that was
+        parsed from the model line differs from that text. A value without digits or ids is the same in all similar
+        lines, so it gives True without being recorded.
         """
         if name in self._outer_names or has_special_meaning(name) or _RENAMED.search(name):
             return False
@@ -313,8 +314,10 @@ class _VariableParts:
         if repr(value) not in (repr(text), repr(typed(name, text))):  # Without `repr`, 1 would equal 1.0 and True.
             return False
         if self._is_variable(start, end):
-            # Another line may have a number here if the model has one, or if this is part of a hexadecimal id, which
-            # may happen to have only digits. The filler replaces an id from its second character on, hence `end + 1`.
+            # `typed` converts a text such as `47` to a number, but not `007`. If other lines may have a number here,
+            # `typed_as` makes them check that they get the same type as the model. They may if the model has a
+            # number, or a hexadecimal id, which can happen to have only digits. ID_FILLER marks an id from its second
+            # character on, hence `end + 1`.
             may_be_number = _NUMERAL.fullmatch(text) or ID_FILLER in self._normalised[start : end + 1]
             typed_as = type(typed(name, text)) if may_be_number else None
             self.copied.append(_CopiedField(name, slice(start, end), type(value), typed_as))

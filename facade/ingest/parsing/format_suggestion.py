@@ -86,11 +86,16 @@ def _unparsed_lines(records: Sequence[LogRecord]) -> list[tuple[str, LogRecord]]
 def _count_improved(
     line_format: CompiledFormat, unread: Sequence[tuple[str, LogRecord]], timestamps: Timestamps, to_beat: int
 ) -> int:
-    """Count the records that a format would read better. Return 0 as soon as the count cannot exceed `to_beat`."""
+    """Count the records that `line_format` would parse better, so that the best format can be suggested.
+
+    `unread` has (line, record) for each record that no format has parsed. `to_beat` is the best count so far; the
+    result is 0 as soon as it is clear that this format cannot exceed it.
+    """
     count = len(unread)  # Assume that all improve, and subtract each record that does not.
     for line, record in unread:
         checkpoint()
         fit = line_format.fit(line, timestamps)
+        # A record improves if the format matches, and extracts enough new information to show that it is the right one.
         if not fit or not _gain(record, line, fit).identifies_format:
             count -= 1
             if count <= to_beat:

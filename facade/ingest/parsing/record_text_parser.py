@@ -390,10 +390,10 @@ class LineReader:
         return True
 
     def _read_with_corrections(self, record: LogRecord, chosen: CompiledFormat) -> bool:
-        """Parse a record by the general rules, then apply a chosen format that has no pattern.
+        """Parse a record whose chosen line format has no pattern. Return whether the format fits the record.
 
-        Such a format only corrects the level or the time, or adds fields. Return False if it specifies a time layout
-        and the record still has no time.
+        The general rules parse the record, and the format only corrects the level or the time, or adds fields. It does
+        not fit if it specifies a time layout and the record still has no time.
         """
         text = self._read_without_format(record)
 
@@ -430,11 +430,14 @@ class LineReader:
     def _add_automatic_format(
         self, record: LogRecord, fit: LineFit, pairs: Mapping[str, Any], *, guess: str | None
     ) -> None:
-        """Add the fields and the time from a built-in format that nobody chose. The sender's time and level win.
+        """Give a record the fields and the time from a built-in line format that was detected in its text.
 
-        `fit` is the format's match, and `pairs` are the `name=value` fields that the record already got from its text.
-        `guess` is None if the configuration confirms the format. Otherwise it is stored in the hidden field GUESS_END,
-        so that drop queries do not rely on these fields.
+        A time or a level that the sender has given is kept. `fit` is the format's match, and `pairs` are the
+        `name=value` fields that the record already got from its text.
+
+        `guess` is None if the configuration confirms this format. Otherwise the format is only a guess, on which drop
+        queries must not rely, and `guess` is stored in a hidden field to tell them: BY_NAME if the name of the source
+        suggests a format, or else "".
         """
         # The format's time replaces only a missing or a guessed one. But if the format matched behind a prefix that
         # begins with a timestamp, such as syslog's, that time stays.
@@ -677,8 +680,12 @@ class LineReader:
         return True
 
     def _resolve_repeated_hour(self, record: LogRecord, time: object) -> object:
-        """Disambiguate a local time from the hour that repeats when summer time ends, using the record's own time."""
-        self._take_syslog_time(record)
+        """Return `time`, corrected if it is a local time in the hour that occurs twice when summer time ends.
+
+        For example, 02:30 occurs twice on that night in Berlin. The time that the record already has, from a shipper or
+        a syslog prefix, decides which of the two is meant.
+        """
+        self._take_syslog_time(record)  # The time of a syslog prefix is converted only when needed, as it is here.
         # A local time has been parsed to an int by now. A time that is still a text is in UTC, and so is unambiguous.
         if type(time) is not int or not record.time:
             return time
@@ -774,7 +781,11 @@ def may_have_level(fields: Mapping[str, Any]) -> bool:
 
 
 def _without_format_prefix(text: str, fit: LineFit) -> str:
-    """Replace the first line of a text by the message that its format has found in it, if there is one."""
+    """Remove the prefix, such as a time and a level, from the first line of a text. The other lines stay.
+
+    `fit` is the match of a line format, whose value `msg` is what follows the prefix. Without that value, the text is
+    returned unchanged.
+    """
     message = fit.values.get("msg", "").partition("\n")[0]
     if not message:
         return text
@@ -787,7 +798,8 @@ def _merged_without_collisions(
 ) -> dict[str, Any]:
     """Return a record's fields (`outer`) together with the `members` that were parsed from its line, all flattened.
 
-    A member that contradicts a field or one of the `flat_labels` is renamed. The labels are not part of the result.
+    A member that contradicts a field or a label is renamed, and one that repeats it is left out. For example, the field
+    app=web and the member app=db give app=web and app_extracted=db. The labels are not part of the result.
     """
     fields = dict(leaves_of(outer))
     known = flat_labels | fields

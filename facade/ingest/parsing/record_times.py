@@ -95,7 +95,7 @@ def _of_texts(timestamps: list[Any]) -> list[int] | None:
 
 
 def _are_nanosecond_texts(timestamps: list[str]) -> bool:
-    """Check whether all texts are numbers with as many digits as SMALLEST_NS, and none is smaller than that."""
+    """Check whether all texts are Unix times in nanoseconds: 19 digits, as in "1795507200000000000"."""
     joined = "".join(timestamps)
     if not joined.isascii() or not joined.encode().isdigit():
         return False
@@ -105,10 +105,13 @@ def _are_nanosecond_texts(timestamps: list[str]) -> bool:
 
 
 def _with_nanosecond_digits(times_ns: list[int], timestamps: list[str]) -> list[int]:
-    """Add to each converted time the digits of its timestamp after the microseconds, which `datetime` has dropped."""
+    """Restore the precision that `datetime` has dropped, because it keeps only microseconds.
+
+    `times_ns` were converted from `timestamps`. For `2026-11-24T08:00:00.123456789Z`, this adds the missing 789 ns.
+    """
     if max(map(len, timestamps)) <= len("2026-11-24T08:00:00.123456Z"):
         return times_ns
-    if all(map(_IN_UTC.fullmatch, samples_of(timestamps))):  # the digits then have a fixed place
+    if all(map(_IN_UTC.fullmatch, samples_of(timestamps))):  # With a final `Z`, the digits have a fixed place.
         last_digits = map(_after_microseconds, timestamps)
         dropped_ns = map(_nanoseconds().__getitem__, last_digits)  # A table is faster than `int`.
         return list(map(add, times_ns, dropped_ns))

@@ -101,11 +101,13 @@ class SpecialRows:
         self.pairs.update(compress(zip(rows, pairs_of_each, strict=True), pairs_of_each))
 
     def _classify_by_start(self, row: int, text: str) -> None:
-        """Classify a text whose start looks like a prefix, JSON or logfmt, by adding its row to one of the sets.
+        """Decide whether a text whose start looks like a prefix, JSON or logfmt may need to be parsed individually.
 
-        *Plain logfmt*, such as `user=ann took=3s`, has no member with a text, a status or a time. It only adds fields,
-        so it needs no individual parsing. A text that begins with a pair but is not logfmt is ordinary, and goes into
-        no set. Any other text is `maybe_layered`.
+        If so, its index `row` is added to `maybe_layered`. There are two exceptions:
+
+        - Logfmt without a message, a status or a time, such as `user=ann took=3s`, only adds fields. Its row is added
+          to `logfmt`, and its fields to `pairs`.
+        - A text that begins with `name=value` but is not logfmt is ordinary text, and nothing is recorded.
         """
         if row in self.maybe_layered or not STARTS_WITH_PAIR.match(text):
             self.maybe_layered.add(row)

@@ -78,30 +78,31 @@ class FailureReader:
         return {name: value for name, value in added.items() if name not in known}
 
     def _kernel_fields(self, values: Mapping[str, str], host: str, known: Mapping[str, Any]) -> dict[str, Any]:
-        """Return the fields for the kernel's line about a process that it killed for lack of memory.
+        """Return the fields that make the kernel's report of an out-of-memory kill an error of the affected unit.
 
-        An earlier line names the control group of that process. Its unit is remembered until then.
+        The kernel logs two lines. The first, `oom-kill:...,task_memcg=CGROUP,...,pid=N`, reveals the systemd unit,
+        which is remembered. The second, `Out of memory: Killed process N`, gets the fields. Any other line gives {}.
+        `values` were parsed from the line, and `known` are the record's existing fields.
         """
         process = (host, values.get("pid", ""))
 
-        # The kernel first logs `oom-kill:...,task_memcg=CGROUP,...,pid=N`, and then `Out of memory: Killed process N`.
-        # The second line may also say `Memory cgroup out of memory`, so the first letter is not compared.
         if "cgroup" in values:
             units = [name for name in values["cgroup"].split("/") if name.endswith((".service", ".scope"))]
             self._victims[process] = _reported_name(units[-1] if units else "", known, cgroup=values["cgroup"])
-        elif "ut of memory" in values.get("msg", ""):
+        elif "ut of memory" in values.get("msg", ""):  # `Out of memory`, or `Memory cgroup out of memory`
             return _with_unit(self._victims.pop(process, ""), known)
         return {}
 
     def _systemd_fields(self, values: Mapping[str, str], manager: str, known: Mapping[str, Any]) -> dict[str, Any]:
-        """Return the fields for a line of systemd, and keep track of the units that are being stopped.
+        """Return the fields to add to a line from systemd, and keep track of the units that are being stopped.
 
-        A failure becomes an error of its unit, or gets STOP_REQUESTED if it only ended a requested stop. Other lines
-        that were logged as errors get the name of their unit, if it can be found.
+        A line such as `web.service: Failed with result 'exit-code'` becomes an error of that unit. But systemd also
+        logs this if a unit was told to stop, and then exited with 143 or took too long. Such a failure is *excused*,
+        and only gets the field STOP_REQUESTED. `_excused` has, for each unit that is being stopped, the result that
+        would be excused. Other lines that were logged as errors get the name of their unit, if it can be found.
 
-        systemd also says that a unit has failed if it was told to stop and then exited with 143 or took too long. So a
-        stop *excuses* the next failure, and `_excused` has the result that it excuses. `values` were parsed from the
-        line, `known` are the record's fields, and `manager` identifies the systemd process.
+        `values` were parsed from the line, `known` are the record's fields, and `manager` identifies the systemd
+        process.
         """
         journal_unit = known.get("USER_UNIT") or known.get("UNIT")
         unit = str(journal_unit or values.get("unit", ""))[:UNIT_CHARACTERS]
@@ -174,11 +175,11 @@ def _with_unit(reported_name: str, known: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _reported_name(unit: str, known: Mapping[str, Any], cgroup: str = "") -> str:
-    """Return the name under which the failure of a unit is reported in FAILED_UNIT.
+    """Return the name under which the failure of a systemd unit is reported, in the field FAILED_UNIT.
 
-    A container's own scope is reported as that container, whose name comes from the record's fields, `known`. The
-    control group `cgroup` is examined only if `unit` is empty, so a container inside a service is reported as that
-    service. A generated part of a name becomes `*`.
+    A part that is new for each run becomes `*`, so `session-42.scope` gives `session-*.scope`. A container's scope
+    gives a name such as `container web`, which is taken from the record's fields, `known`. The control group `cgroup`
+    is examined only if `unit` is empty, so a container inside a service is reported as that service.
     """
     if container_id := container_failures.id_in(unit or cgroup):
         return container_failures.unit_of(container_id, known)

@@ -105,8 +105,13 @@ class PairReader:
         return len(_flatten(self._defaults, record.shared, record.fields)) + count <= self._most_fields
 
     def _add_pairs(self, record: LogRecord, pairs: dict[str, Any], known: dict[str, Any]) -> tuple[str, ...]:
-        """Add pairs to the `known` fields. Returns the added names that might pass for a service or a host."""
-        room = self._most_fields - len(known) - len(_SOURCE_NOTES)  # a pair must not displace another field
+        """Add the `name=value` pairs of a line to the record's fields, as far as the limit on fields allows.
+
+        `known` are all fields that the record has so far, flattened. Return the added names that could be mistaken for
+        the record's own service or host, such as `host` in `cannot connect host=db-2`.
+        """
+        # Leave room for the hidden fields in which the caller may record the true service and host.
+        room = self._most_fields - len(known) - len(_SOURCE_NOTES)
         added = pairs_beside(record.text, known, pairs, room, line_of)
         record.fields = _with_pairs(record.fields, added)
         return tuple(_SOURCE_FIELDS.intersection(added))

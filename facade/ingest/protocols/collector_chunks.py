@@ -512,9 +512,11 @@ class _GrowingFile:
         return self._cut_in_entry(offsets, maskers)
 
     def _cut_in_entry(self, offsets: list[int], maskers: Sequence[Masker]) -> int:
-        """Return how many bytes to take of an entry that fills a chunk which cannot grow, and record that cut.
+        """Return how many bytes to store now, when one log entry fills a chunk that is already at its size limit.
 
-        `offsets` are the starts of the lines, so the last one is where the complete lines end.
+        All complete lines are taken. If there is none, the only line is cut, at a place where `maskers` see no secret.
+        `_is_cut` is set if the next chunk continues this entry. `offsets` are the starts of the lines, so the last one
+        is where the complete lines end.
         """
         data = self._chunk.data
         has_complete_line = len(offsets) > 1
@@ -523,8 +525,9 @@ class _GrowingFile:
             return self._cut_in_line(maskers)
         last_lines = offsets[-3:]  # the unfinished one, and the two before it
         if any(data[offset : offset + 1] in (b" ", b"\t") for offset in last_lines):
-            # This looks like a stack trace. It goes on in the next chunk, unless the unfinished line starts an entry.
-            # Parsed with that line, the open entry has an offset above 0 only if a new entry has begun.
+            # Indented lines suggest a stack trace, which continues in the next chunk unless the unfinished line starts
+            # a new entry. To find out, parse from line 0 as if that line were complete. The last entry then begins at
+            # an offset above 0 only if it is a new one.
             starts_entry = offsets[-1] < len(data) and self._unfinished_entry_offset([*offsets, len(data)], 0)
             self._is_cut = not starts_entry
         return offsets[-1]
@@ -701,16 +704,16 @@ class _GrowingFile:
         return 0 if may_be_in_trace else near_end
 
     def _above_split_error(self, offsets: list[int], start: int) -> int:
-        """Return the index of the line from which to parse: `start`, or an earlier one if that may be inside an error.
+        """Move the line index `start` back if it may be in the middle of a stack trace, and return it.
 
-        When syslog splits a stack trace, each of its lines gets a dated prefix, and so looks like the start of an
-        entry. With `detect_formats` such lines are joined again, so parsing must begin above the error's first line.
-        `offsets` are the starts of the lines.
+        The caller parses from that line on, to find the chunk's last entry. Syslog gives each line of a stack trace its
+        own prefix, so each looks like the start of an entry. With `detect_formats` such lines are joined again, which
+        works only if parsing begins above the first of them. `offsets` are the starts of the lines.
         """
         if not start or not self._inference.formats.catalog.detects:
             return start
 
-        # The line at `start` must have a prefix that names its source.
+        # A line without a prefix that names its source was not split by syslog.
         data = self._chunk.data
         start_offset = offsets[start]
         start_text = data[start_offset : start_offset + 1_024].decode(errors="replace")
@@ -723,9 +726,10 @@ class _GrowingFile:
         return earlier if may_be_continued(text_above) else start
 
     def _late_entry_start(self, offsets: list[int]) -> int:
-        """Return the index of a line near the end that begins an entry according to the file's format, or 0.
+        """Return the index of a line near the chunk's end that begins a log entry, by the rules of the file's format.
 
-        `offsets` are the starts of the lines in the chunk.
+        The caller can then find the last entry without parsing the whole chunk. The result is 0, the first line, if no
+        such line is certain. `offsets` are the starts of the lines.
         """
         formats = self._inference.formats
         data = self._chunk.data
@@ -750,14 +754,15 @@ class _GrowingFile:
         return bool(line[:1].strip() and LineReader(self._inference.timestamps).read(LogRecord(line, {})).time)
 
     def _unfinished_entry_offset(self, offsets: list[int], start: int) -> int:
-        """Parse the lines from index `start` on, and return the offset of the first entry that may still continue.
+        """Return the byte offset of the first log entry that later lines may still continue, such as a stack trace.
 
-        If none may, that is the end of the last complete line.
+        If there is none, return the end of the last complete line. Only the lines from index `start` on are parsed.
+        `offsets` has the start of each line, followed by the end of the last complete one.
         """
         file = self._new_file()
         _consume(self._add(file, self._chunk.data[offsets[start] : offsets[-1]]))
-        line_count = len(offsets) - 1  # `offsets` has the start of each line, and the end of the last complete one.
-        first_waiting_line = line_count - file.waiting_lines
+        line_count = len(offsets) - 1
+        first_waiting_line = line_count - file.waiting_lines  # The parser holds back the lines of such entries.
         return offsets[max(start, first_waiting_line)]
 
     def _new_file(self) -> LogFile:
@@ -815,7 +820,8 @@ def _time_of_undated(chunk: FileChunk, taken: int) -> int:
 def _record_keys(request_key: str) -> Iterator[str]:
     """Return an endless iterator over the idempotency keys for the records of a request.
 
-    A key is a series of 32 characters, which is the same for the whole request, followed by the record's number.
+    Each key has 32 characters that are the same for the whole request (the *series*), followed by the record's number.
+    A retry of the request gets the same keys, so its records are not stored twice.
     """
     # The series begins with the time in the request's key, so that keys ascend. The rest is a hash, so that somebody
     # who can read stored keys cannot forge a request that takes the next ones.

@@ -36,7 +36,9 @@ _EVENTS_OF_EXIT = (*_STOPS, "died", "restart", "cleanup", "remove", "start")
 def label_exits(entries: Sequence[Any], time_ns: Callable[[Any], int]) -> list[list[int]]:
     """Add the fields of an error, in place, to each journal entry that reports a container's failure.
 
-    Return the groups of Podman events, as indexes into `entries`, for which more events may still arrive.
+    Podman logs several events for one exit, such as `died`, `cleanup` and `start`, and a later one may show that the
+    exit was requested. Return the exits whose events may be incomplete, each as a list of indexes into `entries`.
+    `time_ns` returns the time of an entry.
     """
     # Docker's entries can be labelled one by one. Podman's events must first be grouped by container.
     events_by_container: dict[str, list[int]] = {}
@@ -100,7 +102,8 @@ def _label_podman_exit(events: list[Entry]) -> None:
         return
     position = names.index("died")
     died = events[position]
-    is_restarted = "restart" in names[position:]  # by its policy; `podman restart` logs that before the exit
+    # A `restart` after `died` comes from the restart policy. The command `podman restart` logs it before `died`.
+    is_restarted = "restart" in names[position:]
 
     is_stopped = died.get(_IS_STOPPED)  # what the collector has looked up in Podman's state
     if is_stopped is None:  # The collector does not know, so infer it from the other events.
@@ -112,7 +115,8 @@ def _label_podman_exit(events: list[Entry]) -> None:
     status = container_failures.status_in(died.get("PODMAN_EXIT_CODE"))  # Older versions leave out 0.
     if not status:  # An exit code of 0 is not a failure.
         return
-    # A removed container leaves no sign of a stop, and systemd itself reports the failure of one that it runs.
+    # Unless it was restarted, skip a removed container, because nothing shows whether it was stopped on purpose. Also
+    # skip one that systemd runs, because systemd reports that failure itself.
     if not is_restarted and ("remove" in names or _belongs_to_service(died)):
         return
     is_out_of_memory = died.get("PODMAN_OOM_KILLED") == "true"
@@ -129,9 +133,10 @@ def _shows_stop(events: list[Entry], died_position: int) -> bool:
 
 
 def _belongs_to_service(event: Entry) -> bool:
-    """True if a systemd unit runs the container, in which case systemd itself reports its failure.
+    """Check whether a systemd unit runs the container, in which case systemd itself reports its failure.
 
-    The label PODMAN_SYSTEMD_UNIT shows that. But podman-compose sets it even without systemd, so its value is ignored.
+    The label PODMAN_SYSTEMD_UNIT shows that. The exception is a value that begins with `podman-compose@`, which
+    podman-compose sets even without systemd.
     """
     labels = str(event.get("PODMAN_LABELS"))
     return '"PODMAN_SYSTEMD_UNIT":' in labels and '"PODMAN_SYSTEMD_UNIT":"podman-compose@' not in labels

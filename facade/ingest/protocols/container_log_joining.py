@@ -158,15 +158,19 @@ class ContainerLines:
         return are_headers(texts) or are_undated_texts(waiting + texts, detects=detects)
 
     def _take_complete(self) -> list[Any]:
-        """Take the finished entries from the joiner. Each is returned as its first object, with the joined text."""
+        """Return one JSON value for each log entry that the joiner has finished.
+
+        An entry of several lines, such as a stack trace, becomes the object of its first line, changed in place to have
+        the joined text.
+        """
         values = []
         for entry in self._joiner.take():
-            # `sources` are the objects of the entry's lines. Its `text` is None if there is only one, which is
-            # unchanged.
+            # `sources` are the JSON objects of the entry's lines. `text` is None if nothing was joined.
             first = entry.sources[0]
             if entry.text is not None:
                 last = entry.sources[-1]
-                # The first piece is tagged P for "partial", which is no longer true. Take the last line's tag instead.
+                # Fluent Bit tags an incomplete line with P for "partial", in `logtag` or `_p`. The joined line must
+                # have the tag of its last piece instead. _PIECE is our own flag of that kind, and is not stored.
                 first |= {tag: last[tag] for tag in ("logtag", "_p") if tag in last}
                 first.pop(_PIECE, None)
                 first["log" if "log" in first else "message"] = entry.text

@@ -90,18 +90,18 @@ def secrets_in(text: str) -> Iterator[tuple[str, Edit]]:
 
 def _after_listed_names(text: str) -> Iterator[tuple[str, Edit]]:
     """Yield (name, edit) for each secret whose name is a string itself, as in `("password", "x")`."""
-    for listed in _NAME_IN_LIST.finditer(text):
+    for name_match in _NAME_IN_LIST.finditer(text):
         # The match ends just before the value, so the name is the last string in it.
-        last_string = _LAST_STRING.search(listed[0])
+        last_string = _LAST_STRING.search(name_match[0])
         if not last_string:
             continue
         name = last_string["name"]
         kind = kind_of(name)
         if not kind:  # the name implies no secret
             continue
-        quoted = find_secrets_by_name.QUOTED.match(text, listed.end())
+        quoted = find_secrets_by_name.QUOTED.match(text, name_match.end())
         if quoted:
-            for edit in _edits(kind, text, quoted.span("value"), listed.start()):
+            for edit in _edits(kind, text, quoted.span("value"), name_match.start()):
                 yield name, edit
 
 
@@ -231,7 +231,7 @@ def _unquoted_value(name: re.Match[str], kind: SecretKind, start: int) -> Span:
     # The word looks like a secret, but the text around it may show that it is not one.
     end = start + len(value)
     before = text[max(name.start() - BEFORE_CHARACTERS, 0) : name.start()]
-    counts_passed_tests = name[0].lower() == "pass=" and value.isdigit()
+    counts_passed_tests = name[0].lower() == "pass=" and value.isdigit()  # as in `pass=1204 fail=3`
     if counts_passed_tests or _is_source_code(name, word, before) or _is_message(name, value, end, before):
         return start, start
     return start, end
@@ -253,9 +253,10 @@ def _is_source_code(name: re.Match[str], word: str, before: str) -> bool:
 
 
 def _is_message(name: re.Match[str], value: str, end: int, before: str) -> bool:
-    """Check whether the word after `name:` continues a sentence, as in `cannot read password: no such file`.
+    """Check whether the word after a name such as `password:` is part of a log message, and so is not a secret.
 
-    `value` is that word, `end` is its end in the text, and `before` is the text before the name.
+    It is in `cannot read password: no such file`, but not in `password: hunter2`. `name` is the match of the name with
+    its colon, `value` is the word, `end` is the word's end in the text, and `before` is the text before the name.
     """
     # Only a colon is ambiguous. Nobody writes a sentence after `password=`.
     if (name.groupdict().get("sign") or "").strip() != ":":
@@ -265,11 +266,10 @@ def _is_message(name: re.Match[str], value: str, end: int, before: str) -> bool:
     if _REST_OF_MESSAGE.match(value) or harmless_secret_like_names.ends_path(name):
         return True
 
-    key = name[0].partition(":")[0].lower().strip("\"'")
-    if key == "pass":  # `pass: x` is usually a test's result, unless a user is named before it
+    bare_name = name[0].partition(":")[0].lower().strip("\"'")
+    if bare_name == "pass":  # `pass: x` is usually a test's result, unless a user is named before it
         return "user" not in before.lower()
 
-    # `last_words_start` is the position in `before` from which the words just before the name are searched.
     last_words_start = max(len(before) - WORDS_CHARACTERS, 0)
     if _ACTION_ON_SECRET.search(before, last_words_start):
         # After `reset password:`, the value names a user or a resource, unless it is as long as a token.
@@ -279,4 +279,4 @@ def _is_message(name: re.Match[str], value: str, end: int, before: str) -> bool:
     # The value is an ordinary word. It is a secret only if no sentence leads up to the name or follows the word, as in
     # a list of settings. But `passwd: ...` is how the program passwd begins its messages.
     stands_alone = _END_OF_VALUE.match(name.string, end) and not _WORD_OF_SENTENCE.search(before, last_words_start)
-    return not stands_alone or key.startswith("passwd")
+    return not stands_alone or bare_name.startswith("passwd")

@@ -29,7 +29,11 @@ class SecretPattern(NamedTuple):
 
 
 def _pattern(clue: str, expression: str, is_secret: Callable[[str], bool] | None = None) -> SecretPattern:
-    """Build a SecretPattern from an expression in verbose syntax. By default, all but placeholders are secrets."""
+    """Build a SecretPattern, which describes how to find one form of secret.
+
+    `clue` is a cheap RE2 expression that rules out most texts. `expression`, in verbose syntax, captures a candidate in
+    the group `value`, and `is_secret` judges it. By default, anything but a placeholder such as `***` is a secret.
+    """
     compiled = lazy_regex(expression, re.VERBOSE | re.ASCII)
     return SecretPattern(clue, compiled, is_secret) if is_secret else SecretPattern(clue, compiled)
 

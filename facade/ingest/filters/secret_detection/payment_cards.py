@@ -64,7 +64,8 @@ def _is_card(before: str, after: str, *, is_grouped: bool) -> bool:
 
     `is_grouped` says that the digits are written as on a card, like `4111 1111 1111 1111`.
     """
-    # A name such as `card_number=` settles it. So does one such as `order`, or a further group of digits.
+    # After a name such as `card_number=` it is a card number. After one such as `order`, or before a further group of
+    # digits, it is not.
     if _CARD_NAME.search(before):
         return True
     if _OTHER_NUMBER.search(before) or _FURTHER_GROUP.match(after):
@@ -80,7 +81,11 @@ def _is_card(before: str, after: str, *, is_grouped: bool) -> bool:
 
 
 def _has_check_digit(digits: str) -> bool:
-    """The Luhn algorithm: every second digit from the right counts as the sum of the digits of its double."""
+    """Check that a number ends with a valid check digit, by the Luhn algorithm that payment cards use.
+
+    Every second digit from the right is doubled, and a two-digit result counts as the sum of its digits (7 gives 14,
+    which counts as 5). The total of all digits must be a multiple of 10.
+    """
     plain = sum(map(int, digits[-1::-2]))
     doubled = sum(sum(divmod(2 * int(digit), 10)) for digit in digits[-2::-2])
     return (plain + doubled) % 10 == 0

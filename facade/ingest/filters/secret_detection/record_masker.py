@@ -69,15 +69,16 @@ class BuiltInMasker(Masker):
         return records if is_changed else None
 
     def _known_secrets(self, text: str) -> Sequence[str]:
-        """Return the end of `text` as a secret if it is a line of a private key that began in an earlier record.
+        """Recognise a private key that is logged one line per record. Call this with each record's text, in order.
 
-        This tracks whether a key is open: from its BEGIN line until its END line, or until KEY_GAP unrelated records.
+        Return the key's line in `text` as the only item, or () if there is none. A key is *open* from its `-----BEGIN`
+        line until its `-----END` line, or until KEY_GAP records in a row have had no line of it.
         """
-        # A BEGIN line opens a key, and an END line closes it. `_key_lines_left` counts down the records until the key
-        # is given up. `_key_column` is where its lines begin within their texts, or -1 before the first one.
-        is_open = "-----BEGIN " in text and bool(_OPEN_KEY.search(text))
-        if is_open or _KEY_END in text:
-            self._key_lines_left = KEY_GAP if is_open else 0
+        # `_key_lines_left` is how many more records the key stays open, or 0 if none is open. `_key_column` is the
+        # position in its text at which the previous line of the key began, or -1 before the first one.
+        opens_key = "-----BEGIN " in text and bool(_OPEN_KEY.search(text))
+        if opens_key or _KEY_END in text:
+            self._key_lines_left = KEY_GAP if opens_key else 0
             self._key_column = -1
             return ()
         if not self._key_lines_left:
@@ -112,7 +113,11 @@ def _columns(batch: DecodedBatch, *, has_random_keys: bool) -> Iterator[Sequence
 
 
 def _as_json(objects: list[Mapping[str, Any]]) -> list[str]:
-    """Each object as JSON. One call encodes them all, unless one has a value that only `json_of` can encode."""
+    """Encode each object as a JSON text.
+
+    The fast encoder handles all objects in one call, and writes a line for each. If it fails on any value, they are
+    encoded one by one.
+    """
     try:
         return encode_spelled_lines(list(map(dict, objects))).decode().split("\n")[:-1]
     except (TypeError, ValueError, RecursionError):

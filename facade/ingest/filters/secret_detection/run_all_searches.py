@@ -51,9 +51,10 @@ class BuiltInMasks(Masks):
         return self._exempt.has(name)
 
     def protects(self, name: str) -> bool:
-        """True for a field that keeps its value even if that equals a secret found elsewhere in the record.
+        """Check whether a field must keep its value even if that equals a secret found elsewhere in the record.
 
-        These are services, hosts, levels and exempt names. So a service `postgres` stays, even if that is the password.
+        That is so for the service, the host, the level, and the names that the user has exempted. For example,
+        `service=postgres` is not masked, even if the same record has `password=postgres`.
         """
         return name in _SOURCE_FIELDS or log_level_from_fields.is_read(name) or self._exempt.has(name)
 
@@ -98,20 +99,20 @@ class BuiltInMasks(Masks):
         """Search the text as it is, and return two lists of edits: secrets found by name, and by pattern."""
         # Each search has a clue: a cheap expression that must match for the search to succeed. One pass gives the
         # indices of the matching clues: first one for each of PATTERNS, then _NAMES_CLUE and _CARDS_CLUE.
-        clues = _clue_set().Match(text.encode(errors="replace")) or ()
-        named = []
-        if _NAMES_CLUE in clues:
-            named = [edit for name, edit in name_value_secrets.secrets_in(text) if not self._exempt.has(name)]
-        matched: list[Edit] = []
-        for index in clues:
+        clue_indexes = _clue_set().Match(text.encode(errors="replace")) or ()
+        found_by_name = []
+        if _NAMES_CLUE in clue_indexes:
+            found_by_name = [edit for name, edit in name_value_secrets.secrets_in(text) if not self._exempt.has(name)]
+        found_by_pattern: list[Edit] = []
+        for index in clue_indexes:
             if index < len(PATTERNS):
-                matched += _matches(index, text)
-        if _CARDS_CLUE in clues:
-            matched += payment_cards.cards_in(text, path)
+                found_by_pattern += _matches(index, text)
+        if _CARDS_CLUE in clue_indexes:
+            found_by_pattern += payment_cards.cards_in(text, path)
 
         # An exempt name also protects a value that was found by its pattern.
-        return named, [
-            edit for edit in matched if not self._exempt.has(name_value_secrets.name_before(text, edit.origin))
+        return found_by_name, [
+            edit for edit in found_by_pattern if not self._exempt.has(name_value_secrets.name_before(text, edit.origin))
         ]
 
 
@@ -168,9 +169,10 @@ def _matches(index: int, text: str) -> Iterator[Edit]:
 
 
 def _without_padding(text: str, edit: Edit) -> Edit:
-    """Shorten an edit so that it does not mask the `=` or `==` with which a value in Base64 ends.
+    """Shorten a range to mask (an *edit*) so that it leaves out the `=` or `==` at the end of a Base64 value.
 
-    That padding reveals nothing, and is part of the record's pattern.
+    For example, of `c2VjcmV0cw==` only `c2VjcmV0cw` is masked. The padding reveals nothing, and keeping it preserves
+    the line's pattern, by which similar messages are grouped.
     """
     tail = text[max(edit.end - 2, edit.start + 1) : edit.end]  # The first character is always masked.
     padding_length = len(tail) - len(tail.rstrip("="))

@@ -107,15 +107,15 @@ CLUE = f"(?i:{_NAME_WITH_SUFFIXES}{_AFTER_NAME}|{_OPTION}|{_SINGLE_COOKIE}|{_NES
 @lru_cache(maxsize=4_096)
 def _kind_of(name: str) -> SecretKind | None:
     """Classify a name by its last words. Known harmless names, such as `page_token`, give None."""
-    if _IN_COOKIES.search(name):
+    if _IN_COOKIES.search(name):  # a single cookie, such as `request.cookies.sid`
         # An ordinary word in a cookie is a setting, unless the cookie's own name says that it is a password.
         is_password = _kind_of(name.rpartition(".")[2]) is SecretKind.PASSWORD
         return SecretKind.PASSWORD if is_password else SecretKind.COOKIE
     # Normalise the name: `apiKey` and `API-KEY` both become `api_key`.
     words = _BETWEEN_WORDS.sub("_", name).lower().strip("_")
-    if _HARMLESS.search(words) or name.endswith(".pw"):  # The latter is a domain.
+    if _HARMLESS.search(words) or name.endswith(".pw"):  # `example.pw` is a domain, not a password.
         return None
-    if _ENVIRONMENT_VARIABLE.search(name):
+    if _ENVIRONMENT_VARIABLE.search(name):  # A name such as GITHUB_TOKEN is as certain as `password`.
         return SecretKind.PASSWORD
     return next((kind for expression, kind in _KINDS if expression.search(words)), None)
 

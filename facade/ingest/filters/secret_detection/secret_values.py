@@ -144,9 +144,11 @@ def _is_secret(kind: SecretKind, value: str) -> bool:
 def _in_authorization(header: str) -> Iterator[Span]:
     """Yield the ranges of the credentials in an Authorization header. The scheme, such as `Bearer`, is kept."""
     # Digest, OAuth 1 and AWS have parameters. Only `response=`, `signature=` and `token=` are secret.
-    proofs = [proof.span("value") for proof in _PROOF.finditer(header) if not is_placeholder(proof["value"])]
-    if proofs:
-        yield from proofs
+    secret_parameters = [
+        parameter.span("value") for parameter in _PROOF.finditer(header) if not is_placeholder(parameter["value"])
+    ]
+    if secret_parameters:
+        yield from secret_parameters
     elif scheme := _SCHEME.match(header):
         # After a known scheme, everything is secret, unless it is a placeholder or begins with an ordinary word.
         credentials = header[scheme.end() :]
