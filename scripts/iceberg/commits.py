@@ -135,8 +135,8 @@ def commit_snapshot(
 
 def _require_unchanged_refs(table: Table, transaction: Transaction) -> None:
     """Make a transaction fail at its commit if any tag or branch has changed since the table was loaded."""
-    # Build the requirement for the main branch, give it all refs to compare, and add it to pyiceberg's private tuple of
-    # the requirements that a commit checks.
+    # A commit first checks the transaction's private `_requirements`. Ours is declared for the main branch, but
+    # compares all the tags and branches in its `_refs`.
     unchanged = _AssertUnchangedRefs.model_validate({"ref": "main", "snapshot-id": table.metadata.current_snapshot_id})
     unchanged._refs = table.metadata.refs
     transaction._requirements += (unchanged,)

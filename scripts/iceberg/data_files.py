@@ -57,11 +57,11 @@ def name_of(path: str) -> str:
 
 
 def _table_tag(table: Table) -> str:
-    """Return the text that marks a data file's name as written by an exporter for this table.
+    """Return the marker by which the exporter recognizes its own data files of this table from their names.
 
-    It forms the three middle groups of the UUID in a file's name, as in `-1a2b-83c4-8d5e-`, and holds the last ten hex
-    digits of the table's UUID. The two 8s are the version and the variant. Version 8 is reserved for custom layouts,
-    while other writers use version 4.
+    Each name contains a UUID, and the marker is its three middle groups. It carries the last ten hex digits of the
+    table's UUID, so `1a2b3c4d5e` gives `-1a2b-83c4-8d5e-`. The two 8s are the UUID's version and variant. Version 8 is
+    reserved for custom layouts, while other writers use version 4.
     """
     digits = table.metadata.table_uuid.hex
     return f"-{digits[-10:-6]}-8{digits[-6:-3]}-8{digits[-3:]}-"

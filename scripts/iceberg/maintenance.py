@@ -67,9 +67,10 @@ class Maintenance:
             )
 
     def _retry_on_conflict(self, step: Callable[[], bool]) -> bool:
-        """Run a step on the refreshed table, and retry it after conflicts with other writers.
+        """Reload the table and run `step` on it. If another writer's commit gets in the way, try again.
 
-        Returns whether the step has finished; False means that the time is up.
+        Returns the result of `step`, which says whether it has finished, or False if no time is left for another try. A
+        conflict that persists for longer than COMMIT_S is raised.
         """
         give_up_s = time.monotonic() + COMMIT_S
         while True:

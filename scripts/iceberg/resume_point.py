@@ -118,10 +118,12 @@ def find_start(feed: ClusterFeed, writer: TableWriter) -> Start:
 def _judge_checkpoint(
     feed: ClusterFeed, writer: TableWriter, checkpoints: Mapping[str, Checkpoint], key: str, *, is_of_other_log: bool
 ) -> tuple[str, list[str]]:
-    """Return the position up to which the table is believed complete, and why the checkpoint `key` is not trusted.
+    """Assess a checkpoint from which the export cannot resume, so that the whole log must be read again.
 
-    The reasons are notices for the user. `is_of_other_log` says that the checkpoint has another cluster id, or is ahead
-    of this log. A checkpoint that is not proven means that the table may have been rolled back since.
+    Returns the log position up to which the table is believed to be complete, and notices that tell the user what has
+    happened. There are two possible causes for `checkpoints[key]`, and both may apply. With `is_of_other_log`, the log
+    was wiped or restored since that checkpoint. If the checkpoint is not `is_proven`, the table may have been rolled
+    back.
     """
     checkpoint = checkpoints[key]
     position = checkpoint.position
@@ -130,7 +132,7 @@ def _judge_checkpoint(
         return position, notices
 
     notices.append(TABLE_WENT_BACK)
-    # After a certain rollback, the table is complete only up to the position that its history still has.
+    # If there is evidence of a rollback, trust only the position that is recorded in the table's remaining history.
     if _shows_rollback(feed, checkpoint):
         position = writer.position_in_history(key) or NOTHING_READ
     elif feed.has_gap_after(NOTHING_READ):

@@ -57,7 +57,11 @@ def find_expired(table: Table, now_ms: int, keep_ms: int) -> Expired:
 
 
 def _kept_by_branch(table: Table, branch: SnapshotRef, now_ms: int, main_ids: set[int]) -> set[int]:
-    """Return the ids of the snapshots that a branch keeps: a minimum number of its newest, and the young ones."""
+    """Return the ids of the snapshots that must not expire because a branch needs them.
+
+    A branch always keeps a minimum number of its newest snapshots. If it has a maximum snapshot age, it also keeps all
+    that are younger. `main_ids` has the ids of the snapshots in the history of the main branch.
+    """
     ancestors = history(table, branch)
     kept = ancestors[: min_snapshots(table, branch)]
     if branch.max_snapshot_age_ms:
@@ -108,7 +112,10 @@ def stale_log_entries(table: Table, expired_ids: Collection[int] = ()) -> int:
 
 
 def _newest_missing_number(table: Table) -> int:
-    """Return the highest sequence number whose snapshot no longer exists, or 0 if all exist."""
+    """Return the sequence number of the newest snapshot that was removed from the table, or 0 if none was.
+
+    Iceberg numbers its commits 1, 2, 3 and so on. If the last was 5, and snapshots 2, 4 and 5 remain, this returns 3.
+    """
     existing = {snapshot.sequence_number for snapshot in table.snapshots()}
     for number in range(table.last_sequence_number, 0, -1):
         if number not in existing:

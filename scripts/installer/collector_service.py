@@ -433,7 +433,8 @@ def _unconfigured_sources(sources: Sequence[SourceTable], inputs: set[str]) -> l
     """Return the sources that are not configured yet. `inputs` has the configured patterns, folders and keys."""
     missing = []
     for source in sources:
-        # A source is known by its patterns, or its Docker folder, or else by its first key, such as `journal`.
+        # Find the names under which the source would be in `inputs`: its patterns, its Docker folder, or else its first
+        # key, as "journal" for {"journal": True}. {"docker": True} also stands for Docker's default folder.
         first_key = next(iter(source))
         names = source.get("patterns") or _list_of(source, "docker_dir") or [first_key]
         if "docker" in source:

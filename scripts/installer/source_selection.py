@@ -89,14 +89,14 @@ def _site_names(machine: Machine, pattern: str) -> dict[str, str]:
     names = {}
     files = sorted(machine.glob(pattern))
     for file in files:
-        # For a log below /var/www/shop, the site's `name` is "shop", and its `depth` is 3: the third folder.
+        # For a log below /var/www/shop, `site.name` is "shop", and `site.depth` is 3, because shop is the third folder.
         if not (site := site_of(file)):
             continue
-        if "**" in pattern:  # It stands for any number of folders, so take the file's whole folder instead.
+        if "**" in pattern:  # `**` matches any number of folders, so use the file's own folder.
             tail = pattern.rpartition("/")[2].replace("**", "*")
             names[f"{glob.escape(file.rpartition('/')[0])}/{tail}"] = site.name
         else:
-            # Fix the pattern's folders down to that of the site, so /var/www/*/log/*.log becomes
+            # Replace the start of the pattern with the site's folder, so /var/www/*/log/*.log becomes
             # /var/www/shop/log/*.log.
             folder = glob.escape("/".join(file.split("/")[: site.depth + 1]))
             names["/".join([folder, *pattern.split("/")[site.depth + 1 :]])] = site.name
@@ -128,7 +128,8 @@ def _docker_sources(plan: SetupPlan) -> list[SourceTable]:
             plan.note(f"Docker's logging driver is {driver}, so its lines come through the journal")
         elif driver != "json-file":
             plan.note(f"the collector cannot read Docker's logging driver {driver}; choose json-file or journald")
-        # A container can have json-file despite the default. It has only one driver, so no line is taken twice.
+        # Single containers may use json-file although Docker's default driver is another, so look for their files too.
+        # A container has only one driver, so its lines cannot also be in the journal.
         if driver == "json-file" or plan.machine.glob(f"{glob.escape(folder)}/{DOCKER_LOGS}"):
             sources.append(_docker_source(folder))
     return sources
@@ -158,8 +159,8 @@ def _file_sources(plan: SetupPlan, chosen: Collection[str], is_excluded: Callabl
     reasons |= {log.path: IN_TEMPORARY for log in logs if log.is_live and log.path.startswith(TEMPORARY)}
     logs = [log for log in logs if not log.obstacle]
 
-    # Leave out the copies of the journal. One that the user has chosen stays, with a note.
-    # `copies` maps a path to the way in which it repeats the journal. A PARTIAL copy is not left out as a duplicate.
+    # Leave out the files that only repeat the journal, unless the user has chosen them. `copies` says how each file
+    # repeats it: as the syslog daemon's output (SYSLOG), line for line (VERBATIM), or only in part (PARTIAL).
     copies = find_copies(machine, logs)
     patterns = set()
     for log in logs:
@@ -184,9 +185,10 @@ def _file_sources(plan: SetupPlan, chosen: Collection[str], is_excluded: Callabl
 def _note_uncollected_and_duplicates(
     plan: SetupPlan, logs: Sequence[LogFile], patterns: set[str], copies: Collection[str]
 ) -> None:
-    """Add notes about live logs that no pattern collects, and about collected files that duplicate another.
+    """Add notes to the plan about logs that would be missed, and about logs that may be stored twice.
 
-    `copies` are the paths whose lines are partly in the journal.
+    A log is missed if it was written to recently, but none of the `patterns` to collect matches it. `copies` has the
+    paths of the logs whose lines are partly in the journal, which the note then mentions.
     """
     collected = []
     offered: dict[str, list[str]] = {}  # files by pattern

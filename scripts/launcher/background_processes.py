@@ -106,7 +106,7 @@ def _describe_listener(process: psutil.Process) -> str:
 
     The text continues a sentence about an address, as in "is taken by nginx, process 812".
     """
-    for ancestor in (process, *process.parents()):  # a member of Hazelcast belongs to its node
+    for ancestor in (process, *process.parents()):  # Hazelcast's Java process is a child of a logging node.
         arguments = ancestor.cmdline()
         # Our own processes run as `python -m MODULE --config FILE`.
         if "--config" in arguments and "-m" in arguments:

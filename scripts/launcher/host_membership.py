@@ -457,9 +457,10 @@ def _is_in_sync(node: str, report: Report, others: Mapping[str, Report]) -> bool
 
 
 def _find_host(roster: Roster, name: str) -> str:
-    """Return the host:port in a roster that `name` means, which may omit the port. Active hosts take precedence.
+    """Return the full address of the host that the user means by `name`, such as 10.0.0.2:5000 for `10.0.0.2`.
 
-    Raises FatalError if no host matches, or several.
+    The active hosts are searched first, and then all in the roster, including removed ones. Raises FatalError if no
+    host matches, or several.
     """
     for addresses in (roster.active, [entry.address for entry in roster.entries]):
         matches = [address for address in addresses if name in (address, hostport.split(address)[0])]

@@ -222,7 +222,7 @@ class Cluster:
     def _keep_erasures(self, name: str, warn: Progress) -> None:
         """Before the journal file `name` is wiped, save which messages were erased, so that a restore can honour that.
 
-        Raises FatalError if that cannot be written. If damage hides some erasures, it only calls `warn`.
+        Raises FatalError if that cannot be written. If the journal is partly unreadable, it only calls `warn`.
         """
         try:
             has_kept_all = recovery.keep_erasures(self.folder / name)

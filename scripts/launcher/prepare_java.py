@@ -24,9 +24,9 @@ def main() -> None:
 
 
 def prepare(progress: Callable[[str], object]) -> java_and_jar_lookup.JavaRuntime:
-    """Find the Java runtime of the members, and make its class-data archive if it is missing.
+    """Return the Java runtime for Hazelcast, after building its class-data archive if that is missing.
 
-    An archive that cannot be made is only reported to `progress`.
+    The archive only makes Java start faster, so a failure to build it is merely reported to `progress`.
 
     Raises:
         FatalError: no Java or no jar is available.

@@ -495,11 +495,11 @@ def _timeout_note(search: Search, limit: int) -> list[str]:
 def _brief_message(message: Json, *, bookkeeping: bool = True) -> Json:
     """Reduce a message to the properties that an agent needs.
 
-    If `bookkeeping` is False, fields such as `_BOOT_ID` are dropped, unless they supply the service, the host or the
-    level.
+    If `bookkeeping` is False, technical fields such as the journal's `_BOOT_ID` are dropped. A field stays in any case
+    if the message's service, host or level is derived from it.
     """
     if not bookkeeping and (fields := message.get("fields")):
-        # Find the fields from which the level, the service and the host (the SUBJECTS) are derived.
+        # `wanted` gets the names of the fields that give the level, and then of those for the service and the host.
         wanted: set[object] = set(level_fields(tuple(fields)))
         for subject in sources.SUBJECTS.values():
             wanted.update(sources.source_of(subject, message["msg"], fields))

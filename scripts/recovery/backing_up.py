@@ -144,7 +144,7 @@ def _explain_failure(error: Exception, folder: Path, command: Commands, *, full:
     flags = ["--full"] if full else []
     retry_command = command("backup", folder, *flags)
 
-    # The folder has a backup that must not be replaced, such as one with later records than the log (Behind).
+    # The folder has a backup that must not be replaced, for example because it has records that the log lacks.
     if isinstance(error, backups.OccupiedError):
         text = f"{error}: {command('backup', _unused_sibling(folder), *flags)}"
         if isinstance(error, backups.BehindError):

@@ -220,10 +220,10 @@ def _backups(data: Path, named: Sequence[str]) -> tuple[list[Path], list[str]]:
 
 
 def _recorded_backups(data: Path) -> tuple[list[Path], list[str]]:
-    """Find the last backup and the last full one, whose locations are recorded in the data folder `data`.
+    """Find the last backup and the last full backup, whose locations are recorded in the data folder `data`.
 
-    Returns the folders of those that can be opened, and a text for each read that failed for lack of permission. Any
-    other failure to read them only causes a warning.
+    Returns two lists: the backup folders that can be opened, and an error text for each file that this user is not
+    permitted to read. Damage to the record or an otherwise unreadable backup only causes a warning.
     """
     try:
         last = last_backup_record.read(data)

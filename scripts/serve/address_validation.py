@@ -75,7 +75,7 @@ def parse_address(option: str, text: str, port: int) -> str:
     else:
         host = text.strip("[]")
 
-    # Whatever is not a valid IP address passes for a name. One with only digits and dots, or a colon, is a typo.
+    # `is_name` is true for anything but a valid IP address, so mistyped IP addresses need a check of their own.
     is_mistyped_ip = False
     if hostport.is_name(host):
         is_mistyped_ip = bool(re.fullmatch(r"[\d.]+|.*:.*", host))  # such as 10.0.0.256 or fd00:::1

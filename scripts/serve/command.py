@@ -181,7 +181,7 @@ def _user_settings(options: ServeOptions) -> config.Config:
     settings = tls_settings.with_files(
         settings, path.parent, {"tls_cert": options.tls_cert, "tls_key": options.tls_key}
     )
-    # Only the configuration that `serve` generates for its processes sets this key.
+    # `[serve] host` is set only in the file that `serve` generates for its processes, never in a user's config.toml.
     if settings.serve.host:
         raise FatalError(f"{path} was written by `threefold serve`: use --data {path.parent} instead of --config")
     return settings
@@ -211,7 +211,7 @@ def _validate(options: ServeOptions) -> StartingHost:
 def _last_roster(host: StartingHost) -> Roster | None:
     """Return the list of hosts that the previous start has stored, or None at the first start."""
     roster = membership.stored_roster(host.folder, host.address, host.old_address)
-    if host.old_address and not roster and not host.peers:  # It would found a new cluster instead of moving.
+    if host.old_address and not roster and not host.peers:  # Otherwise --moved-from would start a new cluster.
         raise FatalError(
             f"{host.folder} has no {FILE}: use the data folder of {host.old_address} as --data, or add --peers"
         )
@@ -235,7 +235,11 @@ def _admin_token(options: ServeOptions, host: StartingHost, last_roster: Roster 
 def _checked_settings(
     options: ServeOptions, host: StartingHost, last_roster: Roster | None, token_file: Path | None
 ) -> config.Config:
-    """Return the configuration of this host's processes, after checking that its folder and its ports can be used."""
+    """Return the configuration for this host's processes: the user's settings, with addresses, paths and the engine.
+
+    It raises an error if a port cannot be used, or if the data folder is a copy of another one. `last_roster` is the
+    list of hosts from the previous start, or None at the first.
+    """
     given, path, folder = host.user_settings, options.path, host.folder
 
     # The option wins over the setting. If the user has given neither, `choose_engine` decides.
@@ -248,7 +252,7 @@ def _checked_settings(
         given, path, host.address, folder, engine=engine, secrets=host.secrets, tokens=token_file
     )
 
-    # Refuse a data folder that is a copy of another.
+    # Record where the data folder is, and refuse one that is a copy of another.
     names_other_hosts = bool({*host.peers} - {host.address})
     copy_detection.check_and_record_home(
         folder,

@@ -33,7 +33,7 @@ def check_listeners(settings: config.Config) -> None:
         *member,
         *https,
     ):
-        # First bind any port (0), to tell a foreign address from a port that is merely taken.
+        # Binding port 0 (any free port) checks that the address belongs to this machine. The real port is tested last.
         host = hostport.split(address)[0]
         try:
             with socket.socket(hostport.family(host)) as probe:

@@ -65,7 +65,7 @@ def run_until_stopped(cluster: Cluster, supervisor: Supervisor, relay: NotifyRel
     try:
         while not signals:
             roster = removal_watch.roster()
-            # A host that has joined needs its keys here. If they cannot be written, the next round tries again.
+            # Write the keys again when the list of hosts changes. After a failure, the next iteration retries.
             if key and roster != roster_with_keys and _write_keys(cluster.folder, key, roster):
                 roster_with_keys = roster
             if roster.is_removed and _hand_over(cluster, supervisor, removal_watch, signals):
@@ -116,15 +116,15 @@ def _write_keys(folder: Path, key: bytes, roster: Roster) -> bool:
 def _hand_over(cluster: Cluster, supervisor: Supervisor, watch: RemovalWatch, signals: Sequence[int]) -> bool:
     """After this host's removal, stop accepting messages, and wait until a remaining host has all of them.
 
-    Returns True when that is so, or False if this host stays after all, because all others were removed too. `signals`
-    is the list to which the signal handlers append.
+    Returns True once the messages are safe, so that this host can stop. Returns False if this host must keep running,
+    because all others were removed too. `signals` is empty until a stop signal arrives.
 
     Raises:
         FatalError: no host has them after HAND_OVER_S, or a signal has arrived first.
     """
     log.info("this host was removed from the cluster, and hands over its messages")
     supervisor.pause("facade")
-    ends_s = time.monotonic() + HAND_OVER_S
+    deadline_s = time.monotonic() + HAND_OVER_S
     while True:
         roster = watch.roster()
         if not roster.is_removed:
@@ -134,7 +134,7 @@ def _hand_over(cluster: Cluster, supervisor: Supervisor, watch: RemovalWatch, si
         is_handed_over = not cluster.hosts_client(roster).why_not_handed_over(roster)
         if is_handed_over:
             break
-        if signals or time.monotonic() > ends_s:
+        if signals or time.monotonic() > deadline_s:
             raise FatalError(
                 f"this host was removed, but no other host has confirmed its messages: keep {cluster.folder}. "
                 f"To hand them over, delete {FILE} there and join again with --peers"

@@ -78,7 +78,7 @@ def enter_cluster(
     this_host = settings.serve.host
     shared_settings = settings.shared()
     journal = folder / journal_name(ports_of(this_host).node)
-    # The log of a single host has vanished. No peer could refill it, so do not silently start with an empty one.
+    # Without peers, nobody could refill a journal that has vanished. So refuse to start with an empty one.
     if stored and len(stored.active) == 1 and recovery.has_vanished(journal):
         option = f"--data {shlex.quote(str(folder))}"
         raise FatalError(
@@ -128,7 +128,11 @@ def store_roster(folder: Path, roster: Roster) -> None:
 
 
 def _prepare_merge(journal: Path) -> None:
-    """Let the journal of a host that has served alone join another cluster; raises FatalError if it cannot."""
+    """Prepare the journal of a host that has run alone for joining another cluster with its messages.
+
+    The journal's cluster id is marked as provisional, so that the other cluster's id can replace it. Raises FatalError
+    if the journal is damaged or not writable, or if some of its messages are in this host's own archive.
+    """
     try:
         if recovery.manifest_of(journal).needs_archive:
             raise FatalError(

@@ -59,8 +59,8 @@ def host_settings(
     if not config.is_set(path, os.environ, "facade", "address"):
         tables["facade"]["address"] = listeners.facade
     if given.logs.texts and not config.is_set(path, os.environ, "logs", "writes"):
-        # `[logs] texts` puts the texts of messages into the lines that are logged for each write, so it switches those
-        # on. The exception is a source checkout, whose config.toml sets `texts` only for its walk-through.
+        # `[logs] writes` logs a line for each write, and `[logs] texts` adds the message's text to it. So `texts`
+        # implies `writes`, unless it comes from the config.toml of a source checkout, which sets it only for a demo.
         tables["logs"]["writes"] = not is_of_checkout or "THREEFOLD_LOGS__TEXTS" in os.environ
 
     # The processes read this configuration from the data folder, so all paths in it must be absolute.
@@ -75,9 +75,10 @@ def host_settings(
 
 
 def operator_token_file(given: config.Config, path: Path, secrets: Path | None) -> Path | None:
-    """Return the token file that the operator maintains: the one in `--secrets`, else `[security] tokens`, or None.
+    """Return the path of the token file that the operator maintains, or None if there is none.
 
-    The folder of `--secrets` may lack that file if an admin token is configured.
+    With `--secrets`, it is the file in that folder, which may be missing only if an admin token is configured.
+    Otherwise it is `[security] tokens` in the settings `given`, relative to their config.toml at `path`.
     """
     if secrets:
         file = secrets / cluster_secret.TOKENS

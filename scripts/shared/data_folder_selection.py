@@ -448,10 +448,10 @@ def _other_host_advice(hosts: list[Path], command: str, looked_at: Path) -> str:
     option = f"--data {shlex.quote(str(hosts[0]))}"
     text = f"nothing runs in {looked_at}, but `threefold serve` {'runs' if is_running else 'last ran'} in "
     text += f"{' and '.join(map(str, hosts))}: add `{option}` to this command"
-    # All but these commands need a running host.
+    # `backup` and the commands in CHANGES_FILES work on a stopped host. All others need it to run.
     if not is_running and command not in ("backup", *CHANGES_FILES):
         text += f", after you have started the host with {_start_command(hosts[0])}"
-    # The folder has journals, so the user may have meant its stopped cluster after all.
+    # If `looked_at` has journals that the command can work on, the user may have meant that stopped cluster after all.
     if command in USES_FILES and _journals(looked_at):
         text += f". For the cluster of `threefold cluster up`, add `--data {shlex.quote(str(looked_at))}`"
     return text
@@ -517,7 +517,7 @@ def _journals(folder: Path) -> list[Path]:
 
 def _last_used_s(folder: Path) -> float:
     """When a cluster or host last wrote to a folder, in seconds since 1970; 0 if none has."""
-    # For a host, the time of the folder itself counts too, because a wipe only deletes files.
+    # A wipe only deletes files, which shows in the folder's own mtime. Count that if a host has left its CONFIG here.
     times = [folder.stat().st_mtime if os.access(folder / CONFIG, os.F_OK) else 0.0]
 
     # SQLite's -shm and -wal files are ignored, because merely reading a database touches them.

@@ -131,8 +131,8 @@ class LocalHost:
                 if error.status != HTTPStatus.UNAUTHORIZED:
                     raise
 
-            # The status does not wait for the log, so with a new data folder it does not know the cluster's tokens yet.
-            # Any other request waits until they are read.
+            # A host with a new data folder refuses our token until it has read the cluster's tokens from the log.
+            # A status request does not wait for that, but any other request does. So make one, and then try again.
             client.position()
             return client.cluster()
 

@@ -62,10 +62,13 @@ def brief(message: dict[str, Any]) -> ShownMessage:
 
 
 def _fields_stating_level(fields: dict[str, Any], level: str) -> set[str]:
-    """Return the names of the fields that say nothing but this level, such as `severity=ERROR` for "error"."""
+    """Return the names of the fields that only repeat the message's `level`.
+
+    For example, {"severity": "ERROR", "user": "ann"} with the level "error" gives {"severity"}.
+    """
     if not level:
         return set()
-    # Of the fields that can hold a level, keep each that gives this one by itself, in a message without text.
+    # Test each field that can hold a level in isolation, as the only field of a message without text.
     candidates = level_fields(tuple(fields))
     return {name for name in candidates if level_of("", {name: fields[name]}) == level}
 

@@ -150,11 +150,11 @@ class _Report:
     def store_file(self, file: IO[Any], store: Store) -> Results:
         """Pass the content of a file or a pipe to `store`, and yield its results.
 
-        Show a progress bar if there is room.
+        A progress bar is shown if stderr is a terminal. If stdout is one too, the bar would mix with the printed ids,
+        so it is shown only for a large file in the table format, and then replaces the ids.
         """
         is_large = os.fstat(file.fileno()).st_size >= LARGE_BYTES
         can_show_bar = sys.stderr.isatty() and not file.isatty()
-        # Ids and a bar cannot share one terminal. The bar wins only for a large file, whose ids nobody would read.
         has_room_for_bar = not sys.stdout.isatty() or (is_large and self._form == "table")
         visible = can_show_bar and has_room_for_bar
         if visible and sys.stdout.isatty():

@@ -103,10 +103,14 @@ def update_of(alert: Mapping[str, Any], current: Settings, earlier: Sequence[Set
 
 
 def _is_same_type(alert: Mapping[str, Any], current: Settings) -> bool:
-    """A default rule fires per kind of error, or for an absence, or is `computed`: its query has stats."""
+    """Check whether the stored rule `alert` is still the same type of rule as today's default, `current`.
+
+    There are three types of default rules: those that fire for each kind of error (`per_kind`), those that fire when
+    messages stop arriving (`absent`), and those whose query has a `stats` stage (`computed`).
+    """
     if "per_kind" in current:
         return bool(alert.get("per_kind"))
-    if "absent" in current:  # Today's forms of these rules fit no other grouping.
+    if "absent" in current:  # Today's default fits only a rule that is not grouped, or is grouped by the same fields.
         return bool(alert.get("absent")) and (alert.get("by") or []) in ([], current["by"])
     return bool(alert.get("computed"))
 

@@ -46,7 +46,10 @@ def reconnect_collector(machine: Machine, host: LocalHost) -> None:
 
 
 def _is_refused(url: str, token: str, machine: Machine) -> bool:
-    """Send a test line, and return whether the token is unknown. The collector itself reports other failures."""
+    """Send a test line to `url`, and return True if the server rejects `token` with status 401.
+
+    Any other failure gives False, because a new token would not help. The collector reports such failures later.
+    """
     try:
         with without_proxy():
             collector_service.send_test_line(url, token, str(machine.path(collector_service.CERTIFICATES)))

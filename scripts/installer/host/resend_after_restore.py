@@ -143,15 +143,17 @@ def _list_saved_positions(machine: Machine, backup: str) -> list[SavedPositions]
 
 
 def _choose_positions(machine: Machine, backups: list[str], until_ms: int, *, is_new_machine: bool) -> SavedPositions:
-    """Return the latest positions that this machine saved up to `until_ms`. Raises SetupError if there are none.
+    """Choose the saved read positions to which the collector is rewound after a restore.
 
-    A new machine without positions of its own may use those of any machine.
+    These are the latest that this machine saved beside any of the `backups` up to `until_ms`, the time up to which the
+    restored log is complete. If it has saved none and `is_new_machine` is set, those of any machine are used. Raises
+    SetupError if there are none.
     """
     earlier = [
         saved for backup in backups for saved in _list_saved_positions(machine, backup) if saved.time_ms <= until_ms
     ]
     usable = [saved for saved in earlier if saved.hostname == socket.gethostname()]
-    if not usable and is_new_machine:  # It replaces the machine of the backup, and may have its files.
+    if not usable and is_new_machine:  # It replaces the backed-up machine, and may have that one's log files.
         usable = earlier
     if not usable:
         raise SetupError(

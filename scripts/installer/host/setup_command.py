@@ -294,7 +294,7 @@ class HostSetup:
         """Add the steps that start the host, the collector and the backup, and that add and test the alert rules."""
         plan = self._plan
         plan.add(f"start {UNIT}", self._start_host)
-        # This run makes a new admin token in the local token file, which the peers would not know.
+        # If the admin token was missing, `plan_files` creates one, but only in this host's token file.
         if not self._join and not self._has_admin_token and self._local.has_peers():
             plan.add("make the admin token valid at all hosts", self._share_admin_token)
         if self._join:
@@ -310,7 +310,7 @@ class HostSetup:
         )
         rules = SetupRules(plan, self._local, self._destinations)
 
-        # The rules that setup has already added on the inviting host. If the user removed one, it must not return.
+        # Skip the rules that setup once added on the inviting host, so that one which the user removed stays removed.
         added = self._join.terms.added_rules if self._join else ()
         rules.plan_additions(has_backup=self._backup.is_scheduled, is_joining=bool(self._join), added=added)
         self._backup.plan_start()  # after the rules, so that the backup has them
@@ -432,7 +432,10 @@ class HostSetup:
         self._machine.write(ADMIN_TOKEN, f"{token}\n", 0o600)
 
     def _share_admin_token(self) -> None:
-        """Exchange the new admin token, which only this host's token file has, for a token of the whole cluster."""
+        """Replace the new admin token with one that is valid at all hosts.
+
+        The token made earlier in this run is only in this host's token file, so the other hosts would refuse it.
+        """
         token_file = self._machine.path(f"{SECRETS}/tokens.toml")
         local_hash = tokens.digest_of(self._local.token())
         name = new_admin_name()
@@ -484,7 +487,7 @@ class HostSetup:
         # The (URL, CA file) pairs to try in order. With "" as the file, the machine's own CAs are trusted.
         connections = [(facade.local_url, facade.tls_cert)]
         public_url = self._local.load(CONFIG).alerts.public_url
-        if facade.tls_cert and public_url.startswith("https://"):  # A CA's certificate does not name 127.0.0.1.
+        if facade.tls_cert and public_url.startswith("https://"):  # Public certificates do not cover 127.0.0.1.
             connections = [(public_url, ""), (public_url, facade.tls_cert), *connections]
         token = self._add_token("collector", "write")
         failures = ""

@@ -39,7 +39,11 @@ Files = Mapping[str, str | None]  # texts by their paths; None: the file does no
 
 
 def check_host(machine: Machine, host: LocalHost) -> None:
-    """Raise SetupError unless this machine runs a host as `threefold setup` and `threefold invite` have left it."""
+    """Raise SetupError unless this machine's host can exchange settings with other hosts.
+
+    It must have run as a systemd service with the standard paths, as after `threefold setup`. It must also serve HTTPS
+    for the cluster, as it does once it has invited another host or joined one.
+    """
     if not host.has_unit or not machine.has(host.served):
         raise SetupError(f"this machine has no host that has run as {UNIT}, so it has no settings to share")
     if host.flags.get("secrets") != SECRETS or host.flags.get("config", CONFIG) != CONFIG or not host.token():
@@ -72,7 +76,11 @@ class SettingsRestart:
         self._check_number_of_copies()
 
     def plan_steps(self, *, allows_loss: bool) -> bool:
-        """Show what changes, and add the steps. Return False, and add none, if the host runs with these settings."""
+        """Print which settings change, and add the steps for a restart to the plan.
+
+        Returns False, and does neither, if the host already runs with these settings. A change that could lose
+        messages, such as a shorter retention, is refused unless `allows_loss` is set.
+        """
         plan = self._plan
         changes = self._changes()
         is_interrupted = self._machine.has(PENDING)
@@ -101,10 +109,11 @@ class SettingsRestart:
     # What changes
 
     def _changes(self) -> list[str]:
-        """Return a line for each shared setting and each variable that changes.
+        """Describe each change for the user, as in `[storage] retention_days: 30 -> 60`.
 
-        The old values are those of the running host. Secrets are compared by their content, so each side reads them
-        from its own files and variables.
+        This covers the settings that all hosts share, and the service's environment variables. A setting may name a
+        file or a variable that holds a secret. To notice a changed secret, the old settings are resolved with the
+        earlier files and variables, and the new settings with the new ones.
         """
         old = shared_values(self._running, _MachineSecrets(self._machine, self._pending, self._old_environ))
         new = shared_values(self._wanted, _MachineSecrets(self._machine, self._new_files, self._environ))
@@ -124,10 +133,10 @@ class SettingsRestart:
         return losses
 
     def _check_number_of_copies(self) -> None:
-        """Refuse a `min_in_sync` with which the host would start, but never accept a write."""
+        """Raise SetupError if `min_in_sync` is raised above the number of hosts, so that no write could succeed."""
         roster = self._host.roster()
         copies = self._wanted.storage.min_in_sync
-        # A value that the host already runs with is not refused, even if there are fewer hosts.
+        # Only an increase is refused: the value with which the host last started may already exceed that number.
         if roster and copies > max(len(roster.active), self._running.storage.min_in_sync):
             raise SetupError(f"[storage] min_in_sync is {copies}, but the cluster has {len(roster.active)} hosts")
 
@@ -157,12 +166,13 @@ class SettingsRestart:
     # The earlier files
 
     def _pending_files(self) -> Files:
-        """Return the earlier files that an interrupted run has saved in PENDING.
+        """Return the backup that an interrupted run has left in the file PENDING: the old text of each file, by path.
 
-        The result is empty if there are none, or if they are outdated because the host has started since and runs.
+        The result is empty if there is no backup. It is also empty if the host has restarted since the backup and is
+        running, because the change has then succeeded.
         """
-        has_started = self._is_running and not self._is_newer_than_start(PENDING)
-        if not self._machine.has(PENDING) or has_started:
+        has_restarted = self._is_running and not self._is_newer_than_start(PENDING)
+        if not self._machine.has(PENDING) or has_restarted:
             return {}
         try:
             return msgspec.json.decode(self._machine.read(PENDING), type=dict[str, str | None])
@@ -201,7 +211,10 @@ class SettingsRestart:
     # These methods are the actions that the steps run.
 
     def _save_earlier_files(self) -> None:
-        """Save the files for a rollback in PENDING. Those that an interrupted run has saved take precedence."""
+        """Back up config.toml and the files about to be replaced into the file PENDING, for a rollback.
+
+        If an interrupted run has already backed up a file, that older text is kept.
+        """
         earlier = {name: self._earlier_text(name) for name in self._new_files}
         earlier[CONFIG] = self._running_config_text()
         self._pending = {**earlier, **self._pending}

@@ -59,7 +59,11 @@ def losses(old: config.Config, new: config.Config) -> Iterator[str]:
 
 
 def _is_chosen(key: SettingKey, value: object) -> bool:
-    """False for a value that a new table need not show. A destination has the keys of all kinds, with defaults."""
+    """Check whether a value in a newly added table is worth showing, because somebody has chosen it.
+
+    In a `[notify.NAME]` table, that is any value other than the default. Elsewhere, it is any value that is not empty,
+    zero or false.
+    """
     if key.heading.startswith("notify."):
         defaults = {field.encode_name: field.default for field in msgspec.structs.fields(catalog.settings_type())}
         return bool(value != defaults.get(key.name, ""))

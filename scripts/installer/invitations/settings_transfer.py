@@ -106,7 +106,10 @@ def _ask_code() -> InvitationCode:
 
 
 def _fetch(machine: Machine, code: InvitationCode) -> dict[str, str]:
-    """Return the files that a code stands for, verified by its digest."""
+    """Download the settings files from the host that made the code, and return their texts by path.
+
+    Raises SetupError if they do not match the digest in the code.
+    """
     # The code alone is not enough: the secret that redeems it is derived with this cluster's secret.
     as_host = replace(code, secret=invitation_secret(machine, "settings", code.secret))
     files: dict[str, str] = Inviter(as_host, secrets.token_urlsafe()).redeem()["files"]
@@ -119,7 +122,11 @@ def _fetch(machine: Machine, code: InvitationCode) -> dict[str, str]:
 
 
 def _adapted(machine: Machine, received: Mapping[str, str]) -> dict[str, str]:
-    """Combine the received files with what belongs to this host, and return those that differ from its present ones."""
+    """Return the files that this host must write to adopt another host's settings, as texts by path.
+
+    `received` has the other host's files in the same form. Settings that each host has for itself, such as its address,
+    keep their local values. Files that would not change are left out.
+    """
     present_text = shared_settings.config_text(machine)
     try:
         config.tables_in(machine.path(CONFIG))  # Its error quotes the faulty line without any secret.
@@ -157,7 +164,11 @@ def _meaning_of(text: str) -> tuple[object, object]:
 
 
 def _check_replaceable(machine: Machine, name: str, own_files: set[str]) -> None:
-    """Raise SetupError unless `name` is a plain file among the secrets that does not make up this host's identity."""
+    """Raise SetupError unless a file received from another host may be written to the path `name`.
+
+    The path must be inside the secrets folder, and must not lead through a link. It must be neither one of the
+    IDENTITY_FILES, such as the CA's key, nor one of the `own_files`, which this host's local settings name.
+    """
     is_among_secrets = name == os.path.normpath(name) and name.startswith(f"{SECRETS}/")
     if not is_among_secrets or name in shared_settings.IDENTITY_FILES or name in own_files:
         raise SetupError(f"the settings would replace {name!r}, which this host keeps: name another file in them")
@@ -168,7 +179,10 @@ def _check_replaceable(machine: Machine, name: str, own_files: set[str]) -> None
 
 
 def _check_named_files(machine: Machine, settings: config.Config) -> None:
-    """Raise an error if the host could not use its certificate or a destination. It would start without the latter."""
+    """Raise an error if the service could not use a file that the settings name, or an alert destination.
+
+    This is checked before the restart, because a host starts even if one of its destinations is unusable.
+    """
     tls_settings.check(settings, machine.path(SETTINGS))
     environ = shared_settings.service_environ(machine, machine.read(VARIABLES))
     if problems := Destinations(settings, machine.path(SETTINGS), environ).problems():

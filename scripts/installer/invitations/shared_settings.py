@@ -149,7 +149,11 @@ def config_text(machine: Machine) -> str:
 
 
 def service_variables(machine: Machine) -> dict[str, str]:
-    """The variables in the host's unit and in VARIABLES. The values are quoted as that file needs them."""
+    """Return the service's environment variables, from its systemd unit and from the file VARIABLES.
+
+    Each value is spelled as in that file, with any quotes and escapes. For example, the unit's `A=x y` gives {"A": '"x
+    y"'}. For the plain values, use `service_environ`.
+    """
     variables = {}
     # With an empty text, `service_environ` returns only the unit's variables. The file's own then override them.
     for name, value in service_environ(machine, "").items():
@@ -183,7 +187,8 @@ def with_shared_variables(machine: Machine, received: str) -> str:
     shared = {name: value for name, value in _ASSIGNMENT.findall(received) if name.upper() not in OWN_VARIABLES}
     changed = {name: value for name, value in shared.items() if present.get(name) != _unquoted(value)}
 
-    # An override that the other host lacks must go. Only the file is edited here, and not the unit.
+    # A variable that overrides a shared setting must be removed unless the other host has it too. This function can
+    # only remove it from the file, so one in the systemd unit is an error.
     if in_unit := sorted(_shared_overrides(service_environ(machine, "")) - shared.keys()):
         raise SetupError(f"{in_unit[0]} in {UNIT} would override the shared settings on this host: remove it there")
     outdated = {*changed, *(_shared_overrides(present) - shared.keys())}

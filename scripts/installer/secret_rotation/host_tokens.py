@@ -47,9 +47,10 @@ class HostTokens:
         return next((token for token in self._known() if token.sha256 == digest_of(secret)), None)
 
     def admin_tokens(self) -> list[Token]:
-        """Return the valid admin tokens that a host may have in its file `admin-token`.
+        """Return the admin tokens that a rotation must revoke.
 
-        Besides this host's, these are all that `setup` has made, because another host may still have an earlier one.
+        These are the valid token in this host's file `admin-token`, and all other valid ones that `setup` or `rotate`
+        has made, because another host may still use one of those.
         """
         own_hash = digest_of(self._machine.read(ADMIN_TOKEN).strip())
         return [token for token in self._valid() if token.sha256 == own_hash or is_setup_admin(token)]
@@ -95,7 +96,10 @@ class HostTokens:
         return secret
 
     def _known(self) -> list[Token]:
-        """Return each token once, even if revoked, from the token file and the server's copy of the cluster's list."""
+        """Return all tokens that this host knows, including revoked ones, without duplicates.
+
+        They come from the token file, and from the server's copy of the tokens that are shared by the cluster.
+        """
         known = (*self.in_file(), *(entry.token for entry in self._entries().values()))
         return list({token.sha256: token for token in known}.values())
 

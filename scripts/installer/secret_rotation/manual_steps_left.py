@@ -69,7 +69,7 @@ def after_equal_secrets(host: RotatingHost, source: str) -> str:
 def _client_tasks(host: RotatingHost, tokens: ListedTokens) -> Iterator[str]:
     """Yield the tasks that reconnect the clients which the rotation has locked out."""
     valid_names = {token["name"] for token in tokens if token["state"] != "revoked"}
-    # Find the collectors whose token the rotation (AUTHOR) has revoked, and who have no new one of that name.
+    # Collectors have write-only tokens, and a rotation signs its revocations as AUTHOR. A renewed token keeps its name.
     revoked_writers = {
         token["name"] for token in tokens if token["changed_by"] == AUTHOR and token["scopes"] == ["write"]
     }
@@ -115,9 +115,10 @@ def _service_tasks(host: RotatingHost) -> Iterator[str]:
 
 
 def _other_tokens(host: RotatingHost, tokens: ListedTokens) -> str:
-    """Return a line for each valid token, except this host's admin token and the renewed ones of collectors.
+    """List the valid tokens that the operator must review, as a text to append to a task.
 
-    The lines form one text, in which each starts with a line break, so that it can be appended to a task.
+    Each token gets a line such as `grafana (read), in the token file`, with a line break before it. This host's admin
+    token and the collector tokens that the rotation has renewed are left out. The text is empty if none remain.
     """
     admin = host.tokens.find(host.local.token())
     revoked_by_rotation = {token["name"] for token in tokens if token["changed_by"] == AUTHOR}

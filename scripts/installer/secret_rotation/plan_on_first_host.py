@@ -70,15 +70,16 @@ def _replace_secrets(host: RotatingHost, *, has_ca: bool) -> None:
                     machine.delete(name)
                 certificate_authority.ensure_authority(folder)
 
-        # The token goes into the file, because this host may be unable to write to the log until another one joins it.
-        # It gets the old token's name, because the server recognizes a repeated request only under the same name.
+        # Give this machine's collector a new token. It goes into the local token file, because adding a cluster-wide
+        # token needs a write to the log, which may be impossible until another host has the new secrets. It keeps the
+        # old token's name, because the server recognizes a repeated request only under the same name.
         if name := tokens.revoked_collector_name():
             collector_service.save_token(machine, tokens.add_to_file(name, Scope.WRITE))
         host.save_admin_token(tokens.add_to_file(new_admin_name(), Scope.ADMIN))
 
 
 def _replace_admin(host: RotatingHost) -> None:
-    """Add an admin token to the running host, and revoke the earlier ones with it."""
+    """Replace the admin token without a restart: add a new one, and use it to revoke the earlier ones."""
     earlier = host.tokens.admin_tokens()
     secret = host.tokens.add_to_file(new_admin_name(), Scope.ADMIN)
     host.machine.sleep(RELOAD_S)  # The running host must first reload the token file.

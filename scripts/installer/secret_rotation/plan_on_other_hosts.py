@@ -29,8 +29,8 @@ def plan_join(plan: SetupPlan, host: RotatingHost, code: InvitationCode) -> None
         raise SetupError("this host created the code, and already has its secrets: use the code on another host")
     Enrollment(machine, code).inviter.check()
 
-    # Another CA requires a restart. A running host that already has the code's CA lacks at most the admin token,
-    # because `_install_all` installs everything else before the CA.
+    # The code carries the fingerprint of the other host's CA. If this host has the same CA, it also has the cluster
+    # secret, which is always installed first. Then only the admin token may be missing, which needs no restart.
     must_restart = host.ca_fingerprint() != code.fingerprint or not machine.is_active(UNIT)
     if must_restart:
         plan.add(f"get the secrets from {code.address}, and restart with them", partial(_install_all, host, code))
@@ -50,9 +50,10 @@ def plan_join(plan: SetupPlan, host: RotatingHost, code: InvitationCode) -> None
 
 
 def _install_all(host: RotatingHost, code: InvitationCode) -> None:
-    """Restart the host with the secrets of a code.
+    """Fetch the new secrets from the host that made `code`, and restart this host with them.
 
-    As on the first host, the new admin token is saved last. So `rotate --code` never hands out a mixture of secrets.
+    The new admin token is saved last, so that a valid admin token proves that all other secrets are installed. That
+    keeps `rotate --code` from handing out a mixture of old and new secrets after an interruption.
     """
     secrets = secrets_bundle.fetch(host, code)
     folder = host.machine.path(SECRETS)
@@ -65,13 +66,16 @@ def _install_all(host: RotatingHost, code: InvitationCode) -> None:
             write_private(folder / cluster_secret.FILE, f"{secrets.cluster_secret}\n")
             write_private(folder / certificate_authority.KEY, secrets.ca_key)
             flush_folder(folder)
-            # The certificate follows the flush, because `plan_join` takes it as proof that the above is installed.
+            # Write the certificate only after the flush: a rerun takes it as proof that the two files above are saved.
             write_private(folder / certificate_authority.CERTIFICATE, secrets.ca_certificate)
         host.save_admin_token(secrets.admin_token)
 
 
 def _install_admin_token(host: RotatingHost, code: InvitationCode) -> None:
-    """Install the tokens of a code on the running host, which gets the revocations through the log."""
+    """Fetch the new admin token from the host that made `code`, and install it without a restart.
+
+    The revocations need not be stored here, because a running host receives them through the replicated log.
+    """
     secrets = secrets_bundle.fetch(host, code)
     if not _has_cluster_secret(host, secrets):
         raise SetupError(f"this host has a different cluster secret and must restart: run `sudo systemctl stop {UNIT}`")
@@ -87,16 +91,20 @@ def _install_tokens(host: RotatingHost, secrets: SecretsBundle) -> None:
 
 
 def _earlier_admin_tokens(host: RotatingHost, secrets: SecretsBundle) -> list[Token]:
-    """Return the admin tokens that the new one replaces here. The first host may not have known all of them."""
+    """Return this host's admin tokens that are not among the new `secrets`, and so are outdated.
+
+    They are looked up here, because the host that made the new secrets may not have known all of them.
+    """
     new_hashes = {digest_of(secrets.admin_token), *(token.sha256 for token in secrets.file_tokens)}
     return [token for token in host.tokens.admin_tokens() if token.sha256 not in new_hashes]
 
 
 def _earlier_collector_tokens(host: RotatingHost, secrets: SecretsBundle) -> list[Token]:
-    """Return the collectors' tokens that date from the old secrets. The first host may not have known all of them.
+    """Return the collector tokens that this host must revoke when it installs the new `secrets`.
 
-    For example, this host may have admitted a collector during the split. A host that already has the new cluster
-    secret may know the tokens that were made since, so it revokes none.
+    The host that made those secrets may not have known all of them. For example, this host may have admitted a
+    collector while the two had different secrets. The result is empty if this host already has the new cluster secret,
+    because its tokens may then have been made after the rotation.
     """
     if _has_cluster_secret(host, secrets):
         return []

@@ -73,7 +73,7 @@ def fetch(host: RotatingHost, code: InvitationCode) -> SecretsBundle:
         )
     bundle = msgspec.json.decode(files[NAME], type=SecretsBundle)
 
-    # A host has no cluster id until its first start is complete.
+    # Ignore an empty cluster id, which a host has until its first start is complete.
     cluster_ids = {bundle.cluster_id, host.roster.cluster_id} - {""}
     have_different_ids = len(cluster_ids) > 1
     if have_different_ids or host.roster.own not in bundle.hosts:

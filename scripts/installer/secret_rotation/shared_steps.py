@@ -120,18 +120,22 @@ class RotatingHost:
         )
 
     def _check_settings(self) -> None:
-        """Raise SetupError for settings with which the host would not start again, or could not hand out a code."""
+        """Raise SetupError if this host's settings do not allow a rotation.
+
+        A host with peers must serve HTTPS to pass the new secrets on. And neither the configuration nor a variable may
+        supply the admin token, because the host would not start once that token is revoked.
+        """
         if self.peers and not self.served.facade.cluster_https:
             raise SetupError(
                 "the hosts pass the secrets on over HTTPS, which this one does not serve yet: first run "
                 "`sudo threefold invite host` on each, as in docs/reference/invitations.md"
             )
-        # The old admin token must not be supplied by a variable or by the configuration, because it gets revoked.
+
         variables = shared_settings.service_variables(self.machine)
         keys = ("admin_token", "admin_token_file")
         is_supplied = any(config.variable_of("security", key) in variables for key in keys)
         if self.machine.has(CONFIG):
-            security = self.local.load(CONFIG).security  # A mistake must show while the host still runs.
+            security = self.local.load(CONFIG).security  # This also finds an invalid file before the host is stopped.
             is_supplied = is_supplied or bool(security.admin_token or security.admin_token_file)
         if is_supplied:
             raise SetupError(
