@@ -217,15 +217,19 @@ class Parser:
         Those bytes are added to `_header_section` and passed to the parser llhttp. The request is rejected if its
         headers or its URL are too long. Once the headers are complete, the body begins.
         """
-        # Find the blank line that ends the headers. It may be split between two reads, so search the last three bytes
-        # of the earlier data too. If it has not come yet, all of `data` belongs to the headers.
-        previous_tail = self._header_section[1 - len(_HEADERS_END) :]
-        blank_line_at = (previous_tail + data).find(_HEADERS_END)
-        end = len(data) if blank_line_at < 0 else blank_line_at + len(_HEADERS_END) - len(previous_tail)
+        # Find the four bytes CR LF CR LF that end the headers. Up to three of them may have come with an earlier read,
+        # so put the last three earlier bytes in front of `data` for the search.
+        last_three_bytes = self._header_section[1 - len(_HEADERS_END) :]
+        blank_line_at = (last_three_bytes + data).find(_HEADERS_END)
 
-        # Percent-encode any letters such as é in the URL.
+        # `end` is the index in `data` just after those four bytes. It is 1 if CR LF CR came earlier and `data` begins
+        # with LF. If they have not come yet, all of `data` belongs to the headers.
+        end = len(data) if blank_line_at < 0 else blank_line_at + len(_HEADERS_END) - len(last_three_bytes)
+
+        # Percent-encode any letters such as é in the URL, which is in the first line. `new` says that the request has
+        # not begun yet, so that any blank lines before it are not mistaken for that line.
         piece = data[:end]
-        if not piece.isascii() and b"\n" not in self._header_section:  # The request line is not complete yet.
+        if not piece.isascii() and b"\n" not in self._header_section:  # The first line was not complete before.
             piece = _with_escapes(piece, new=not self._header_section)
         self._header_section = (self._header_section + piece).lstrip(b"\r\n")  # blank lines may precede a request
         self._header_bytes_received += end
@@ -234,6 +238,8 @@ class Parser:
         _method, _, url_start = self._header_section[:64].partition(b" ")
         self.limits = limits_for(url_start.decode("latin-1"), self._configured)
 
+        # Unless the headers are too long, parse the piece with `_feed`. That extends `_url`, and sets
+        # `headers_finished` at the blank line. If the piece is invalid, it rejects the request and returns False.
         if self._header_bytes_received > self.limits.header_bytes:
             self._reject(431)
         elif self._feed(piece) and len(self._url) > self.limits.url_bytes:
@@ -310,7 +316,7 @@ class Parser:
             line_end = data.find(b"\n", begin)
             end = len(data) if line_end < 0 else line_end + 1
         piece = data[begin:end]
-        if not self._feed(piece):
+        if not self._feed(piece):  # Parsing adds chunk data to the body, and sets `_ended` after the last chunk.
             return len(piece)
 
         # `_framing_bytes` counts the bytes since the last chunk data, so that endless framing lines hit a limit.
@@ -341,7 +347,7 @@ class Parser:
             self._line = b""
 
     def _feed(self, piece: bytes) -> bool:
-        """Feed bytes to llhttp; False if it rejects the request."""
+        """Let llhttp parse bytes, which calls the `on_…` methods below. Return False if the request is rejected."""
         try:
             self._llhttp.feed_data(piece)
         except httptools.HttpParserUpgrade:
@@ -397,10 +403,14 @@ def query_in_utf_8(query: bytes) -> str:
 
 
 def _with_escapes(piece: bytes, *, new: bool) -> bytes:
-    """Percent-encode the non-ASCII bytes in the request line. `new` is True if `piece` starts the request."""
-    blank = len(piece) - len(piece.lstrip(b"\r\n")) if new else 0
-    line, end, rest = piece[blank:].partition(b"\n")
-    return piece[:blank] + _NON_ASCII.sub(lambda match: b"%%%02X" % ord(match[0]), line) + end + rest
+    """Percent-encode the non-ASCII bytes in the request line, so that `GET /é` becomes `GET /%C3%A9`.
+
+    The headers after that line stay as they are. `new` is True if `piece` starts the request, in which case blank lines
+    may come before the request line.
+    """
+    start = len(piece) - len(piece.lstrip(b"\r\n")) if new else 0
+    line, newline, rest = piece[start:].partition(b"\n")
+    return piece[:start] + _NON_ASCII.sub(lambda match: b"%%%02X" % ord(match[0]), line) + newline + rest
 
 
 def _in_utf_8(escaped: re.Match[bytes]) -> bytes:

@@ -474,13 +474,13 @@ class DeliveryQueue:
         its own. That needs two further steps, marked by `is_past_burst` below.
         """
         is_past_burst = dispatch.notification and dispatch.notification.is_over and dispatch.source.is_firing
-        settled = dispatch.settled
+        to_finish = dispatch.settled
 
         # The event does not close the group's own alert, which another evaluator may have opened. So its end stays
         # queued.
-        if is_past_burst and not settled[-1].delivery.is_firing and self._may_be_announced(dispatch.source):
-            settled = settled[:-1]
-        for waiting in settled:
+        if is_past_burst and not to_finish[-1].delivery.is_firing and self._may_be_announced(dispatch.source):
+            to_finish = to_finish[:-1]
+        for waiting in to_finish:
             self._confirm(waiting.delivery, warning)
         if dispatch.source.notification.occasion is Occasion.UNWATCHED:
             # After an edit such as from `host` to `@host`, the old group and the new one have the same labels. So this
@@ -665,17 +665,20 @@ class DeliveryQueue:
 
 @contextlib.contextmanager
 def _in_flight(dispatches: Sequence[Dispatch]) -> Iterator[None]:
-    """Clear `is_unsent` on the deliveries of a running request, so that no new delivery is merged with them.
+    """Keep new deliveries from being merged with those that a request is sending, by clearing their `is_unsent`.
 
-    A pager's message may stand for several deliveries. If it fails, only the first counts as attempted. The others get
-    `is_unsent` back, so that the changes of a flapping group can still be merged while the pager is down.
+    Each dispatch is one message. Its `settled` lists the queued deliveries that *will be* finished if the message is
+    accepted. For a pager that may be several, such as [fires, ended, fires]. Only the first counts as attempted, so its
+    flag stays cleared. The others get their earlier flag back when the request ends, however it ends.
     """
-    merged_unsent = [waiting for dispatch in dispatches for waiting in dispatch.settled[1:] if waiting.is_unsent]
+    to_restore = [waiting for dispatch in dispatches for waiting in dispatch.settled[1:] if waiting.is_unsent]
     for dispatch in dispatches:
         for waiting in dispatch.settled:
             waiting.is_unsent = False
     try:
         yield
     finally:
-        for waiting in merged_unsent:
+        # After a failure, this lets the changes of a flapping group be merged while the pager is down. After a success
+        # it does no harm, because the caller removes the finished deliveries from the queue.
+        for waiting in to_restore:
             waiting.is_unsent = True

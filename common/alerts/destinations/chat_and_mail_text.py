@@ -170,11 +170,16 @@ class NoticeLayout(Layout):
         are added only if the group does not name them. A kind that a user had marked as resolved begins with "Back
         again".
         """
+        # An error with a stack frame is described by its root cause and that frame. Any other gets the usual short
+        # description, and so does a failing HTTP request, which is named as in `GET /cart 500` even if it has a frame.
         text = _error(content)
         if (frame := new_message_kinds_text.text_of(content.notification, FRAME)) and not _new_request_kind(content):
             text = f"{new_message_kinds_text.text_of(content.notification, CAUSE)} at {frame}"
         if group := _group_values(content):
             text = f"{group}: {text}"
+
+        # `plain` truncates the whole line to FACT_BYTES. Shorten the error first, to leave VALUE_BYTES of those for the
+        # environment and the release, which a long error would otherwise push off the end.
         if deployment := _deployment_beyond_group(content):
             text = f"{plain(text, FACT_BYTES - VALUE_BYTES)} ({deployment})"
         return plain(f"Back again: {text}" if _resolved_at(content) else text, FACT_BYTES, self.escapes)
@@ -541,7 +546,12 @@ def _places(content: NotificationContent) -> list[tuple[str, str]]:
 
 
 def _frame(content: NotificationContent) -> str:
-    """Return where an error was raised. A library's frame is labelled, or left out if it only logged a request."""
+    """Return where an error was raised, such as "cart.py:pay", or "" if that is unknown.
+
+    The frame comes from the stack trace of the first example line, or else from the notification. One in a library gets
+    the suffix "(library)". For a failing HTTP request (`_new_request_kind`), only an application's frame in the example
+    line is shown, because a library may merely have logged the request.
+    """
     if content.lines and (cause := root_cause(content.lines[0].msg, fields_of(content.lines[0].fields))):
         if cause.in_library:
             return "" if _new_request_kind(content) else f"{cause.frame} (library)"

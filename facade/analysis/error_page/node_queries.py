@@ -48,9 +48,12 @@ class PageReader:
     def __init__(self, services: QueryServices, request: falcon.Request) -> None:
         self.omissions: list[str] = []
         self._services = services
+
+        # A handler's `services` are already limited to the topics that the token may read and that `?topic=` selects.
         self._client = services.client
 
-        # This client ignores `?topic=`, and reads all topics that the token may. The lines of a trace need that.
+        # `in_all_topics` needs a client that ignores `?topic=`. A client can only be narrowed, so start again from the
+        # server's unrestricted one (in `context.services`), and limit it to the token's topics (`context.topics`).
         self._token_client = request.context.services.client.within(request.context.topics)
         self._timing = request.context.timing
         self._must_end = request.context.must_end

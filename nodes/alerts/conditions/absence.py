@@ -295,30 +295,37 @@ class Absence(Condition):
     # Matches
 
     def _apply_arrivals(self, values: Group, arrivals: _Arrivals, arrival_span: ArrivalSpan) -> None:
-        """Update one group, such as the host `values=("web-1",)`, with the matches that have just arrived for it.
+        """Update the state of one group with the matches that have just arrived for it.
 
-        Only matches that show that the sender is alive now count, and old lines that are imported late do not. A new
-        group with only such lines is not watched yet. It waits in `_unconfirmed`, so that its next matches can be
-        compared with these. A new group is also not watched if the rule has too many.
+        `values` is the group's key, such as `("web-1",)` in a rule that groups by host. Only matches which show that
+        the sender is alive now restart its silence timer. Old lines that are imported late do not.
         """
-        group = self.groups.get(values) or self._unconfirmed.pop(values, None) or GroupState(values)
-        # A *streak* is a series of matches without a long gap. Keep only those that show a live sender.
-        streaks = live_streaks(group, arrivals.streaks, arrival_span)
-        if values not in self.groups:  # The group is not watched yet.
+        # Find the state: that of a watched group, or of one that has sent only old lines so far, or else a new one.
+        # The second kind is taken out of `_unconfirmed` here, and put back below if these lines are old too.
+        group_state = self.groups.get(values) or self._unconfirmed.pop(values, None) or GroupState(values)
+
+        # A *streak* is a series of matches without a long gap. `live_streaks` keeps those that show a live sender. It
+        # compares old timestamps with the earlier ones in `group_state`, and may note them there for the next call:
+        # if they advance in real time, the sender is alive and only its clock is wrong.
+        streaks = live_streaks(group_state, arrivals.streaks, arrival_span)
+
+        # Start to watch a group at its first sign of life, unless the rule has too many groups.
+        if values not in self.groups:
             if not streaks:
-                self._remember_unconfirmed(group)
+                self._remember_unconfirmed(group_state)
                 return
             if not self._has_room(len(self.groups)):
                 return
-            self.groups[values] = group
+            self.groups[values] = group_state
         if streaks:
-            self._apply_signs_of_life(group, _Arrivals(streaks, arrivals.messages, arrivals.ids), arrival_span)
+            self._apply_signs_of_life(group_state, _Arrivals(streaks, arrivals.messages, arrivals.ids), arrival_span)
 
     def _remember_unconfirmed(self, group: GroupState) -> None:
         """Remember a group that has sent only old lines so far, which do not prove that its sender is alive.
 
-        `_unconfirmed` has such groups by their values (`group.group`). If there are too many, the first is forgotten.
-        That is the least recent one, because the caller removes a group before it adds it again.
+        `group` is the group's state, and `group.group` is its key, such as `("web-1",)`. If there are too many such
+        groups, the first is forgotten. That is the least recent one, because the caller removes a group before it adds
+        it again.
         """
         self._unconfirmed[group.group] = group
         if len(self._unconfirmed) > MAX_UNCONFIRMED_GROUPS:

@@ -164,6 +164,7 @@ class LastingProblems(Condition):
         # `hosts[0]` has founded the cluster, so it is never announced. It only looks new when its first invitation
         # moves it off the loopback address.
         if known:
+            # Despite its name, `state.closing` is the queue of all ready-made notifications that are yet to be sent.
             self.state.closing += [self._join_notification(host, now_ms) for host in joined if host != hosts[0]]
         self.state.hosts = known | {host.address: host.since for host in joined}
         self.must_store = True

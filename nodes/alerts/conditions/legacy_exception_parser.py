@@ -137,38 +137,54 @@ class _EarlierCause(RootCause):
 
 
 def _features_of(text: str, fields: Mapping[str, FieldValue], *, per_frame: bool) -> ErrorFeatures:
-    """Return the features that tell this error from others: a signature, and the line of its root cause.
+    """Return what told this error from others in release 0.6.0: a signature, and the line of its root cause.
 
-    The signature has the exception's type and the names that its message mentions, such as a missing attribute. With
-    the rule's option `per_frame`, it also has the place in the code.
+    Errors with different signatures are different kinds. A signature has two parts:
+
+      - The *origin* is the exception's type, such as `KeyError`. With the rule's option `per_frame`, it includes the
+        stack frame, as in `KeyError at cart.py:total`.
+      - The *names* are the identifiers that the message mentions, such as `price` in "no such column: price".
+
+    A name is marked as *doubtful* if it is often a user's input rather than a part of the code, like `ann` in
+    `KeyError: 'ann'`. A rule stops reporting an error sooner if it keeps coming with different doubtful names.
     """
     cause = _root_cause(text, fields)
-    # Without an exception type, as in the log of a database, the names come from the first line of the text and of the
-    # error field.
+
+    # Case 1: there is no exception type, as in the log of a database. The names come from the first line of the text
+    # and of the error field, and the origin is at most a frame.
     if not (cause and cause.type):
         texts = filter(_has_clue, (text, masking_for_patterns.error_of(fields)))
         line = " ".join(part[: masking_for_patterns.READ_CHARACTERS].partition("\n")[0] for part in texts)
         names = _doubtful(stable_message_parts.missing_key(line)) or _names_in(line)
-        place = cause.frame if cause and per_frame else ""
-        return ErrorFeatures(_signature(place, names), cause.line if cause else "")
+        origin = cause.frame if cause and per_frame else ""
+        return ErrorFeatures(_signature(origin, names), cause.line if cause else "")
 
+    # Case 2: the rule groups by frame, and the frame is known. The signature alone identifies the error, so the text of
+    # the log message is ignored (`counts_text=False`).
     names = cause.names
-    # With `per_frame` and a known frame, the place and the names identify the error, and its text does not count.
     if per_frame and cause.frame:
-        place = cause.kind.removesuffix(names)
+        # `cause.kind` ends with the names, as in `KeyError at cart.py:total: vat`. The part before them is the origin.
+        origin = cause.kind.removesuffix(names)
+        # Node.js prints the same "Cannot read properties" for `prefs.ann` and for `prefs[user]`, where `ann` is input.
         if cause.message.startswith(_MISSING_OBJECT):
             names = _doubtful(names)
-        return ErrorFeatures(_signature(place, names), counts_text=False)
-    # Otherwise the type takes the role of the place.
+        return ErrorFeatures(_signature(origin, names), counts_text=False)
+
+    # Case 3: the origin is just the type. Without other names, use `doubtful_key`: a missing key of which no source
+    # line shows whether the code or a user chose it. Despite that attribute's name, 0.6.0 treated such a key as an
+    # ordinary name if the error had a stack frame, and marked it only otherwise.
     names = names or (cause.doubtful_key if cause.frame else _doubtful(cause.doubtful_key))
+    # As in case 2, `per_frame` ignores the text of the log message. The exception's own line always counts here.
     return ErrorFeatures(_signature(cause.type, names), cause.line, counts_text=not per_frame)
 
 
 def _doubtful(name: str) -> str:
+    """Mark a name as one that may be a user's input: `ann` becomes `ann ?`. An empty name stays empty."""
     return name + AFTER_DOUBTFUL_NAME if name else ""
 
 
 def _signature(place: str, names: str) -> str:
+    """Join an error's type or frame (`place`) and the identifiers from its message, if there are any."""
     return f"{place}{BEFORE_NAMES}{names}" if names else place
 
 

@@ -10,8 +10,9 @@ from nodes.storage.segments.reader_interface import Reader
 from nodes.storage.value_types import DEFAULT_LIMITS, LOAD_BYTES, Stored
 
 READ_AHEAD = 501  # An iterator decodes this many sealed records at once. Twice that is a full page and a look beyond.
-OBJECTS_AHEAD = 8  # They come from at most this many archived segments.
-RUNS_AHEAD = OBJECTS_AHEAD + DEFAULT_LIMITS.runs  # That limit is higher for runs, because the rows of a set alternate.
+OBJECTS_AHEAD = 8  # Those records come from at most this many archived files (objects in the bucket).
+# The same limit if some of the files are *runs*, the parts of one large segment. It has room for all runs of a segment.
+RUNS_AHEAD = OBJECTS_AHEAD + DEFAULT_LIMITS.runs
 
 
 class Place(NamedTuple):
@@ -68,7 +69,7 @@ def decoded(messages: Iterable[Stored | Place], read_ahead: int = READ_AHEAD) ->
     """Yield the messages in their order, and decode each one that is given only as a `Place` (a row of a segment).
 
     Decoding has a high fixed cost, so the messages are taken in chunks. A chunk ends at `read_ahead` messages, at
-    LOAD_BYTES, or when it touches too many archived segments, each of which may need a download.
+    LOAD_BYTES, or when it touches too many archived files, each of which may need a download.
     """
     messages = iter(messages)
     for first in messages:
@@ -85,13 +86,14 @@ def decoded(messages: Iterable[Stored | Place], read_ahead: int = READ_AHEAD) ->
 def _take_chunk(messages: Iterator[Stored | Place], max_messages: int) -> list[Stored | Place]:
     """Take as many of the next messages as should be decoded together.
 
-    The chunk ends at `max_messages`, above LOAD_BYTES, or when it touches too many segments in the bucket. A `Stored`
-    is a message that is decoded already, and a `Place` points to a row of a segment.
+    A `Stored` is a message that is decoded already, and a `Place` points to a row of a file. The chunk ends at
+    `max_messages`, above LOAD_BYTES, or when its rows are in too many archived files, each of which may need a
+    download.
     """
     chunk = []
     size_bytes = 0
-    archived_readers = set()  # Each of these may need a download.
-    max_archived = OBJECTS_AHEAD
+    archived_readers = set()  # one for each archived file
+    max_archived_files = OBJECTS_AHEAD
     for message in messages:
         chunk.append(message)
         if isinstance(message, Stored):
@@ -100,11 +102,12 @@ def _take_chunk(messages: Iterator[Stored | Place], max_messages: int) -> list[S
             size_bytes += message.content_bytes()
             if message.reader not in archived_readers and message.reader.segment.is_archived:
                 archived_readers.add(message.reader)
-                # A large segment is split into several files (runs) that cover the same time. Consecutive messages
-                # alternate between them, so allow more, or the chunks would be tiny.
+                # A file with a `run_set` is one of several *runs* into which a large segment is split. Consecutive
+                # messages alternate between the runs, so the usual limit would end each chunk after a few rows.
+                # RUNS_AHEAD is a higher limit, with room for all runs of a segment.
                 if message.reader.segment.run_set:
-                    max_archived = RUNS_AHEAD
-        if len(chunk) >= max_messages or size_bytes > LOAD_BYTES or len(archived_readers) >= max_archived:
+                    max_archived_files = RUNS_AHEAD
+        if len(chunk) >= max_messages or size_bytes > LOAD_BYTES or len(archived_readers) >= max_archived_files:
             break
     return chunk
 

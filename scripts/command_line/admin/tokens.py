@@ -86,13 +86,17 @@ def add(
     Scopes: read (read messages), write (store messages), edit (read, and change alert rules), admin (all of these,
     erase, tokens, and status and metrics of the cluster).
     """
+    # Three options can select the token file: `folder` is --secrets, `data` is --data (a server's data folder), and
+    # `path` is --config (the configuration file). With --cluster, a server makes the token instead.
     if cluster:
         added = _client(folder).add_token(name, list(dict.fromkeys(scopes)), topics=topics)
         click.echo(added["secret"])
         notify("warning", added.get("warning", ""))
         return
-    file = _file_to_change(path, folder, data)
-    click.echo(append(file, name, [Scope(scope) for scope in scopes], topics))
+    token_file = _file_to_change(path, folder, data)
+
+    # `append` makes the token, writes its hash to the file, and returns the secret to print.
+    click.echo(append(token_file, name, [Scope(scope) for scope in scopes], topics))
 
     # Warn if the configuration will keep the token from working. That is not checked for a secrets folder.
     if folder:
@@ -100,7 +104,7 @@ def add(
     settings = config.load(data_folder_selection.served_config(path, data) if data else path, os.environ)
     for topic in sorted({*topics} - {DEFAULT, *settings.topics}):
         click.echo(f"{path} does not declare the topic {topic}: to write to it, add [topics.{topic}]", err=True)
-    if not settings.security.tokens and file == path.parent / FILE:
+    if not settings.security.tokens and token_file == path.parent / FILE:
         click.echo(
             f'servers do not check tokens yet: to do so, add to {path}\n\n[security]\ntokens = "{FILE}"', err=True
         )
@@ -117,6 +121,7 @@ def list_tokens(folder: Path | None, path: Path, *, data: Path | None = None, cl
     if cluster:
         _list_cluster(_client(folder))
         return
+    # The token file is selected by --config (`path`), --secrets (`folder`) or --data.
     known = _load_or_empty(_selected_file(path, folder, data)).token
 
     # A token that was revoked with --cluster is still in this file, but no longer works.
@@ -144,14 +149,15 @@ def remove(name: str, folder: Path | None, path: Path, *, data: Path | None = No
         notify("warning", _client(folder).revoke_token(name).get("warning", ""))
         click.echo(f"revoked {name}")
         return
-    file = _file_to_change(path, folder, data)
-    content = _load_or_empty(file)
+    # The token file is selected by --config (`path`), --secrets (`folder`) or --data.
+    token_file = _file_to_change(path, folder, data)
+    content = _load_or_empty(token_file)
     rest = [token for token in content.token if token.name != name]
     if len(rest) == len(content.token):
-        raise FatalError(f"{file} has no token {name}; for a token of the cluster, add --cluster")
+        raise FatalError(f"{token_file} has no token {name}; for a token of the cluster, add --cluster")
 
     # The file also has the key with which read positions are sealed. Keep it, so that these stay valid.
-    write(file, rest, content.position_key)
+    write(token_file, rest, content.position_key)
     click.echo(f"removed {name}")
 
 

@@ -23,6 +23,7 @@ _BLANK, _KEY, _STRING = r"[\x00-\x20]", r'[^\x00-\x20="]+', r'"(?:[^"\\]|\\.)*"'
 _WORD = rf'(?:{_KEY}=[^\x00-\x20"]|{_KEY}"|[="])[^\x00-\x20]*|{_KEY}=?'
 _WHOLE_TOKENS = rf"(?s)^(?:{_BLANK}|{_KEY}={_STRING}|(?:{_WORD})(?:{_BLANK}|$))*$"
 _PLAIN_VALUE = rf'^(?P<value>"[^"\\\x{{fffd}}]+"|[^\x00-\x20="\x{{fffd}}]+{_BLANK})'
+# One character of a key that becomes "_" in its label name: any but an ASCII letter or digit, so also "_" itself.
 _NOT_IN_NAME = r'[^A-Za-z0-9\x00-\x20="\x{fffd}]'
 
 
@@ -211,9 +212,11 @@ def logfmt_value(lines: pa.Array, name: str, budget: TimeBudget) -> pa.Array:
 def _key_expression(name: str) -> str:
     """Return a regular expression for the logfmt keys that Loki would give the label name `name`.
 
-    Loki replaces each character that a label may not have by "_", so `user_id` may come from `user.id` or `user-id`.
+    Loki turns each character of a key that is not a letter or a digit into "_". So the label `user_id` may come from
+    the key `user.id`, `user-id` or `user_id`. `_NOT_IN_NAME` matches one such character, including "_" itself.
     """
-    # Loki puts "_" before a key that starts with a digit, so the key itself may lack that character.
+    # A leading "_" may stand for no character at all, because Loki also adds one before a digit: the label `_2xx` may
+    # come from the key `.2xx`, or from plain `2xx`. So the first character is optional.
     if name.startswith("_"):
         return f"{_NOT_IN_NAME}?{name[1:].replace('_', _NOT_IN_NAME)}"
     return name.replace("_", _NOT_IN_NAME)
