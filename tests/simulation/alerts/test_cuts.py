@@ -38,6 +38,10 @@ async def test_only_the_host_that_was_cut_off_is_reported_and_so_are_its_errors(
         trial.world.post("boom", victim)
         await cut
         await sleep(CALM_S)
+        # To the side that was cut off, the others' lines arrive as late as the cut was long. Either side's evaluator
+        # may prevail, and that one waits as long again for further lines before it ends the alert.
+        if OPEN in trial.alerts()["webhook"].values():
+            await sleep(seconds)
 
         rules = ["hosts", "collectors"] if seconds > 180 else ["hosts"]
         assert_alerts(trial, {(rule, victim): ENDED for rule in rules})
