@@ -116,8 +116,8 @@ class SetupRules:
     def plan_additions(self, *, has_backup: bool, is_joining: bool = False, added: Sequence[str] = ()) -> None:
         """Add a step for each default rule that applies to this host and that setup has not added before.
 
-        `added` names the rules that another host has added. The rule on backups applies only with `has_backup`, and
-        that on hosts only to a host that has or joins one.
+        `added` names the rules that another host has added. `log-backup` is added only with `has_backup`, and
+        `hosts` only if this host is in a cluster or is joining one.
         """
         if not self._destinations:
             self._plan.note("there are no alerts; to add them, run setup with --notify KIND")

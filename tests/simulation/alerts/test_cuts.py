@@ -38,8 +38,8 @@ async def test_only_the_host_that_was_cut_off_is_reported_and_so_are_its_errors(
         trial.world.post("boom", victim)
         await cut
         await sleep(CALM_S)
-        # To the side that was cut off, the others' lines arrive as late as the cut was long. Either side's evaluator
-        # may prevail, and that one waits as long again for further lines before it ends the alert.
+        # Either side's evaluator may take over after the merge. The cut-off side gets the other side's lines `seconds`
+        # late, so its evaluator waits that long for more lines before it ends the alert.
         if OPEN in trial.alerts()["webhook"].values():
             await sleep(seconds)
 
