@@ -118,8 +118,7 @@ class LogClient:
             UnavailableError: no node gave a good reply or made progress before the deadline, or see `Quarantine`.
         """
         policy = policy or self._policy
-        if failures is None:
-            failures = []
+        failures = [] if failures is None else failures
         # With a ticket, a node that is asked again resumes its work. A proxy leaves the ticket to the real client.
         if self._session and getattr(request, "ticket", None) == 0:
             request = structs.replace(request, ticket=self._new_ticket())
@@ -155,7 +154,9 @@ class LogClient:
             for address in self._in_order(addresses, exchange):
                 if not exchange.may_continue():
                     raise exchange.unavailable()
-                if address != last_node and (reply := await self._attempt(address, exchange)):
+                if address == last_node:  # It has just failed.
+                    continue
+                if reply := await self._attempt(address, exchange):
                     return reply
             self._end_round(exchange, failures[earlier_failures:])
         raise exchange.unavailable()

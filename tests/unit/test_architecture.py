@@ -240,7 +240,7 @@ def test_the_page_of_the_two_requests_quotes_real_code():
     for file, excerpt in excerpts:
         remaining_lines = map(str.strip, (ROOT / file).read_text().splitlines())
         for line in excerpt.splitlines():
-            assert line.strip() in remaining_lines, file
+            assert line.strip() == "..." or line.strip() in remaining_lines, file
 
 
 def test_features_of_the_facade_build_only_on_queries_and_ingestion():
