@@ -82,9 +82,15 @@ def swap(log: LogWriter, old_holder: Stored, new_holder: Stored) -> None:
         add(log, [(log.number(old_holder.origin), old_holder.record._replace(topic=new_holder.record.topic))])
 
 
+def shown_id_of(log: Log, message_id: str) -> str:
+    """Return the id under which a message is shown. That differs from `message_id` only if this is a twin's."""
+    (shown,) = log.sql.execute(_SHOWN_AS, (message_id,)).fetchone() or (message_id,)
+    return str(shown)
+
+
 def ids_of(log: Log, message_id: str) -> list[str]:
     """Return all ids of a message: first the one under which it is shown, then its twins'. Any of them may be given."""
-    (shown,) = log.sql.execute(_SHOWN_AS, (message_id,)).fetchone() or (message_id,)
+    shown = shown_id_of(log, message_id)
     twin_ids = [twin_id for _, _, _, twin_id, _ in log.sql.execute(_ALIASES, (shown,)) if twin_id]
     return list(dict.fromkeys([shown, *twin_ids]))
 

@@ -275,7 +275,7 @@ def _with_relatives(log: LogWriter, copies: Sequence[SealedCopy]) -> list[Sealed
     def has_relatives(copy: SealedCopy) -> bool:
         """Check whether a sealed message was merged into another, matches an erased one, or has a twin."""
         record = copy.stored.record
-        shown_id = duplicate_records.ids_of(log, record.id)[0]
+        shown_id = duplicate_records.shown_id_of(log, record.id)
         if shown_id != record.id:  # It has already been merged into a message with another id.
             return True
         if erasures.has_trace(log, record):  # It is the twin of an erased message.
