@@ -8,7 +8,7 @@ from contextlib import ExitStack, contextmanager
 import pytest
 
 from scripts.installer.host.default_alert_rules import CLUSTER_RULES, RULES
-from tests.support.versions import RELEASE_0_8, checkout_of
+from tests.support.versions import PREVIOUS, checkout_of
 from tests.systemd.debian import BareDebian, wait_for
 from tests.systemd.growing import Story
 
@@ -131,7 +131,7 @@ def test_each_fault_is_one_notification_with_its_end_and_a_restart_is_none():
 
 @pytest.mark.timeout(1_500)
 def test_an_upgrade_is_no_notification_and_neither_is_the_update_of_its_rules(tmp_path):
-    release = checkout_of(RELEASE_0_8, tmp_path)
+    release = checkout_of(PREVIOUS, tmp_path)
 
     class OldDebian(BareDebian):
         """A container with the whole of release 0.8.0, even if it only collects."""
