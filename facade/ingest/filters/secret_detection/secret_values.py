@@ -13,6 +13,7 @@ from facade.ingest.filters.secret_detection.secret_names import SecretKind, kind
 
 EXAMINED_CHARACTERS = 256  # The start of a longer value is enough to judge it.
 SHORTEST_TOKEN = 8
+LONGEST_WORD = 23  # More letters in a row, all in the same case, are not a word.
 SHORTEST_NUMBER = 4  # A number with fewer digits is a count or a status, not a password.
 
 Span = tuple[int, int]
@@ -47,11 +48,14 @@ _MESSAGE = lazy_regex(
 )
 
 _TOKEN_CHARACTERS = lazy_regex(r"[\w+/=.~%:|$!@#*^&-]++\Z")
+# CamelCase words, as in `OAuth2AccessToken$1`. Any letters would also match the random part of `v1.Mq6KNavWZcwW`.
+_CLASS_NAME = r"(?=[A-Z])(?:[A-Z]++[a-z]{2,}+|[A-Z]++\d|[$\d])*+[A-Z]*+"
 _NOT_RANDOM = lazy_regex(
-    r"""0x[\da-fA-F]++\Z                                 # an address in memory
-    | \d{4}-\d\d-\d\d | (?:[\d.]++[a-zµ]{1,2})+\Z        # a date; a duration
-    | (?:[a-z]\w*+\.)+[A-Z][\w$]*+(?:@[\da-f]++|:)?\Z    # a Java class or object
-    | [^@]++@[\w-]++(?:\.[\w-]++)+\Z                     # an e-mail address
+    rf"""0x[\da-fA-F]{{1,16}}\Z                                  # an address in memory
+    | \d{{4}}-\d\d-\d\d                                          # a date
+    | (?:\d{{1,4}}d)?(?:[\d.]++(?:[nuµm]?s|[hm]|[kmg]b))+\Z      # a duration or a size; `d` is also a hex digit
+    | (?:[a-z]\w*+\.)+{_CLASS_NAME}(?:@[\da-f]++|:)?\Z           # a Java class or object
+    | [^@]++@[\w-]++(?:\.[\w-]++)+\Z                             # an e-mail address
     | sha\d++:
     """,
     re.VERBOSE,
@@ -112,11 +116,13 @@ def looks_random(value: str) -> bool:
 
 
 def _is_random_word(word: str) -> bool:
-    """Check whether a long word mixes letters and digits, or changes case too often to be a CamelCase name."""
+    """Check whether a long word mixes letters and digits, is too long for a word, or changes case too often."""
     if len(word) < SHORTEST_TOKEN:
         return False
     if not word.isalpha():
         return not word.isdigit()
+    if word.islower() or word.isupper():
+        return len(word) > LONGEST_WORD
     # A name in CamelCase has a capital every five letters or so, and random letters have one much more often.
     has_many_capitals = len(_CAPITAL_IN_WORD.findall(word)) * 4 >= len(word)
     return has_many_capitals and len(word) >= 2 * SHORTEST_TOKEN

@@ -1,6 +1,8 @@
 """The built-in masks take linear time, and their clues rule out no secret."""
 
 import json
+import random
+import string
 import time
 from urllib.parse import quote
 
@@ -92,6 +94,38 @@ def test_the_password_option_of_each_known_program_is_masked():
     )
 
     assert [] == wrongly_masked(f"ran {command}«hunter2» again" for command in commands)
+
+
+@pytest.mark.parametrize(
+    ("prefix", "alphabet", "length"),
+    [
+        ("", "0123456789abcdef", 32),  # may resemble a duration
+        ("0x", "0123456789abcdef", 64),  # an address in memory
+        ("v1.", string.ascii_letters + string.digits, 40),  # a Java class
+        ("", string.ascii_lowercase, 32),  # a word
+    ],
+)
+def test_a_generated_token_is_masked_whatever_it_happens_to_resemble(prefix, alphabet, length):
+    choices = random.Random(1).choices
+    tokens = [prefix + "".join(choices(alphabet, k=length)) for _ in range(100)]
+
+    assert [] == wrongly_masked(f"sent token=«{token}» again" for token in tokens)
+
+
+def test_a_duration_an_address_or_a_class_is_not_taken_for_a_token():
+    values = (
+        "2d12h30m15s",
+        "123.456789ms",
+        "0x7f3a5c0012d0",
+        "org.acme.OAuth2AccessToken@5e9f23b4",
+        "com.acme.S3Key$1",
+    )
+
+    assert [] == wrongly_masked(f"sent token={value} again" for value in values)
+
+
+def test_a_word_that_ends_in_id_does_not_make_a_card_number_an_id():
+    assert [] == wrongly_masked(f"{word} «4111 1111 1111 1111» today" for word in ("paid", "valid"))
 
 
 def test_the_cards_of_each_issuer_are_masked():
