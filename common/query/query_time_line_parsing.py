@@ -55,28 +55,29 @@ def given_fields(line_format: CompiledFormat, text: str, stored: Mapping[str, Fi
     if not fit:
         return None
 
-    innermost = all_layers[-1]
-    # `named` has the fields that the format's pattern names, and `pairs` those that the line names itself, as in
-    # `user=ann`. `known` keeps the stored fields, except for the guesses that these contradict.
-    named = line_format_to_record.named_fields(fit)
-    pairs = line_format_to_record.inner_fields(fit, _json_in)
-    contradicted = [name for name, value in (pairs | named).items() if stored.get(name, value) != value]
-    guesses = _guessed_fields(contradicted, line, innermost, stored) if contradicted else ()
-    known = {name: value for name, value in stored.items() if name not in guesses}
+    pattern_fields = line_format_to_record.named_fields(fit)
+    pairs = line_format_to_record.inner_fields(fit, _json_in)  # The line names these itself, as in `user=ann`.
 
-    # Build the result: the format's name, the displaced fields of the prefix, the named fields, and the pairs.
-    given: dict[str, Any] = {FORMAT_FIELD: line_format.name}
+    # Keep all stored fields, except for the guesses that the format contradicts.
+    innermost = all_layers[-1]
+    contradicted = [name for name, value in (pairs | pattern_fields).items() if stored.get(name, value) != value]
+    wrong_guesses = _guessed_fields(contradicted, line, innermost, stored) if contradicted else ()
+    kept = {name: value for name, value in stored.items() if name not in wrong_guesses}
+
+    # If a stored field came from a prefix such as syslog's, and the format finds another value in the line, the stored
+    # one moves to `prefix.NAME`.
+    added: dict[str, Any] = {FORMAT_FIELD: line_format.name}
     for name, value in innermost.prefix.items():
-        # If a stored field came from a prefix such as syslog's, and the format finds another value in the line, the
-        # stored one moves to `prefix.NAME`.
         is_stored = stored.get(name) == value
-        is_contradicted = named.get(name, value) != value
+        is_contradicted = pattern_fields.get(name, value) != value
         if name != "time" and is_stored and is_contradicted:
-            given[f"prefix.{name}"] = known.pop(name, value)
-    given |= _new_fields(known, named)
+            added[f"prefix.{name}"] = kept.pop(name, value)
+
+    # Add the format's values. One whose name is still taken by another value is renamed.
+    added |= _new_fields(kept, pattern_fields)
     if pairs:
-        given |= line_format_to_record.pairs_beside(text, known | given, pairs, MOST_PAIRS, _as_json_text)
-    return _as_stored(given)
+        added |= line_format_to_record.pairs_beside(text, kept | added, pairs, MOST_PAIRS, _as_json_text)
+    return _as_stored(added)
 
 
 def _extras_and_level(line_format: CompiledFormat, message: str, stored: Mapping[str, FieldValue]) -> Fields:
@@ -111,15 +112,10 @@ def _guessed_fields(names: Sequence[str], line: str, innermost: Layer, stored: M
     if they find its stored value. The fields that a line format made at ingestion count too. `line` is the text without
     wrappers such as Docker's JSON, and `innermost` is the text's innermost layer, split into prefix and message.
     """
-    # Parse the text as a line of an access log, which gives (fields, time), or else take its `name=value` pairs.
-    request = access_line(innermost.source.partition("\n")[0])
-    guessed = dict(request[0]) if request else line_format_to_record.logged_pairs(innermost.message or innermost.source)
-    if innermost.syntax is not JSON:
-        guessed |= innermost.members
+    guessed = _parse_without_format(innermost)
     # 6 (info) is the journal's default priority, in which case ingestion takes the level from the text.
     if stored.get("PRIORITY") == "6":
         guessed["level"] = level_of(line, {})
-
     names_from_ingestion_format = _fields_of_ingestion_format(line, stored)
 
     parsed_names = set()
@@ -129,6 +125,20 @@ def _guessed_fields(names: Sequence[str], line: str, innermost: Layer, stored: M
         if name in names_from_ingestion_format or guessed.get(name) == stored[name]:
             parsed_names.add(name)
     return parsed_names
+
+
+def _parse_without_format(layer: Layer) -> dict[str, Any]:
+    """Return the fields that the default parsers find in a text: those of an access log, or `name=value` pairs."""
+    first_line = layer.source.partition("\n")[0]
+    request = access_line(first_line)
+    if request:
+        request_fields, _time = request
+        fields: dict[str, Any] = dict(request_fields)
+    else:
+        fields = line_format_to_record.logged_pairs(layer.message or layer.source)
+    if layer.syntax is not JSON:
+        fields |= layer.members
+    return fields
 
 
 def _fields_of_ingestion_format(line: str, stored: Mapping[str, FieldValue]) -> list[str]:

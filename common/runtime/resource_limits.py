@@ -57,11 +57,13 @@ def _cgroup_folders(controller: str, groups: Path, mount: Path) -> Iterator[Path
     for line in _read_or_empty(groups).splitlines():
         # A line is "4:cpu,cpuacct:/docker/abc" in cgroup v1, or "0::/docker/abc" in v2.
         _, controllers, path = line.split(":", 2)
-        if controllers and controller not in controllers.split(","):
+        is_v1 = controllers != ""  # Only v1 has a separate hierarchy for each controller.
+        if is_v1 and controller not in controllers.split(","):
             continue
-        root = mount / controller if controllers else mount  # cgroup v2 names no controllers
+        root = mount / controller if is_v1 else mount
         group = Path(path.lstrip("/"))
-        yield from (root / ancestor for ancestor in (group, *group.parents))
+        for folder in (group, *group.parents):
+            yield root / folder
 
 
 def _read_numbers(path: Path) -> list[int]:

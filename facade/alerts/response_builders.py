@@ -168,13 +168,17 @@ def _with_titles(rule: Rule, groups: list[AlertGroup]) -> list[AlertGroup]:
 
     # `{duration}` is the rule's window, or the time of silence after which an absence rule fires. The real silence may
     # have lasted longer.
-    common = {}
-    if duration := _duration(rule.window_ms or rule.absent_ms):
-        common["duration"] = duration if rule.window_ms else f"at least {duration}"
-    return [
-        replace(group, title=title_templates.filled(template, {**common, **group.group, **group.values}) or UNSET)
-        for group in groups
-    ]
+    rule_values = {}
+    if rule.window_ms:
+        rule_values["duration"] = durations.text_of_ms(rule.window_ms)
+    elif rule.absent_ms:
+        rule_values["duration"] = f"at least {durations.text_of_ms(rule.absent_ms)}"
+
+    titled = []
+    for firing in groups:
+        title = title_templates.filled(template, {**rule_values, **firing.group, **firing.values})
+        titled.append(replace(firing, title=title or UNSET))
+    return titled
 
 
 def retired_groups(request: falcon.Request, rule: Rule, entries: Mapping[Group, Retirement]) -> list[AlertRetirement]:

@@ -74,21 +74,7 @@ def _message_rule(
     # table query too, and gets that parser's explanation.
     needs_table = body.window is not None and body.above is None
     is_computed = is_stored_table(text, is_expected=needs_table, has_topics=has_topics)
-
-    # Reject options that contradict each other or would have no effect.
-    if body.changes is not None:
-        _check_digest(body, is_computed=is_computed)
-    elif body.tz is not None:
-        raise RequestError("tz is the zone of a digest, so it needs changes, such as changes 08:00")
-    elif body.ranked:
-        raise RequestError("ranked selects the rows of a digest, so it needs changes, such as changes 08:00")
-    if body.new is not None:
-        _check_new(body, is_computed=is_computed)
-    elif body.per_frame or body.per_kind:
-        option = "per_kind" if body.per_kind else "per_frame"
-        raise RequestError(f"{option} says what a new kind is, so it needs new, such as level>=error with new 30d")
-    _check_condition(body, is_computed=is_computed)
-    _check_options(body)
+    _check_combination(body, is_computed=is_computed)
 
     # Parse the query. A query with `stats` has a plan, and names its groups itself.
     if is_computed:
@@ -105,8 +91,7 @@ def _message_rule(
     if search_cost(search) > MOST_COST:
         raise CostlyQueryError("the query is too costly for a rule, which tests every new message")
 
-    # Convert the remaining options. The numbers after a duration's name are its minimum and maximum, in milliseconds.
-    window_ms = duration_ms(body.window, "window", 1_000, LATE_MS)
+    window_ms = duration_ms(body.window, "window", least_ms=1_000, most_ms=LATE_MS)
     built = Rule(
         name=rule_name(name),
         query=text,
@@ -117,17 +102,17 @@ def _message_rule(
         cooldown_ms=duration_ms(body.cooldown, "cooldown"),
         above=body.above,
         window_ms=window_ms,
-        absent_ms=duration_ms(body.absent, "absent", 1_000),
+        absent_ms=duration_ms(body.absent, "absent", least_ms=1_000),
         every_ms=_every_ms(body.every, window_ms),
         plan=plan,
-        remind_ms=duration_ms(body.remind, "remind", 1_000),
+        remind_ms=duration_ms(body.remind, "remind", least_ms=1_000),
         severity=_severity(body.severity),
         labels=_labels(body.labels or {}, by),
         runbook=_runbook(body.runbook or ""),
         title=(body.title or "").strip(),
-        delay_ms=duration_ms(body.delay, "delay", 0, LATE_MS),
-        for_ms=duration_ms(body.lasting, "for", 0, LATE_MS),
-        new_ms=duration_ms(body.new, "new", 1_000),
+        delay_ms=duration_ms(body.delay, "delay", most_ms=LATE_MS),
+        for_ms=duration_ms(body.lasting, "for", most_ms=LATE_MS),
+        new_ms=duration_ms(body.new, "new", least_ms=1_000),
         per_frame=bool(body.per_frame),
         per_kind=bool(body.per_kind),
         regressions=bool(body.regressions),
@@ -247,7 +232,7 @@ def _status_rule(name: str, body: AlertRequest, topics: Topics) -> Rule:
     """
     allowed = ("status", "notify", "remind", "severity", "labels", "runbook", "title")
     for member, value in msgspec.to_builtins(body).items():
-        is_given = value is not False and value not in (None, "", [])
+        is_given = value is not False and value not in (None, "", [])  # 0 is a value, although it equals False.
         if is_given and member not in allowed:
             raise RequestError(f"status watches the cluster's status instead of messages; write it without {member}")
     if topics is not None:
@@ -259,8 +244,8 @@ def _status_rule(name: str, body: AlertRequest, topics: Topics) -> Rule:
         search=search_params.search({"q": _NO_MESSAGE}, has_topics=False),
         notify=names(body.notify),
         by=_STATUS_BY,
-        status_ms=duration_ms(body.status, "status", LEAST_STATUS_MS, LATE_MS),
-        remind_ms=duration_ms(body.remind, "remind", 1_000),
+        status_ms=duration_ms(body.status, "status", least_ms=LEAST_STATUS_MS, most_ms=LATE_MS),
+        remind_ms=duration_ms(body.remind, "remind", least_ms=1_000),
         severity=_severity(body.severity),
         labels=_labels(body.labels or {}, _STATUS_BY),
         runbook=_runbook(body.runbook or ""),
@@ -268,6 +253,25 @@ def _status_rule(name: str, body: AlertRequest, topics: Topics) -> Rule:
     )
     title_templates.check(built)
     return built
+
+
+def _check_combination(body: AlertRequest, *, is_computed: bool) -> None:
+    """Reject options that contradict each other or would have no effect. `is_computed` says the query has `stats`."""
+    if body.changes is not None:
+        _check_digest(body, is_computed=is_computed)
+    elif body.tz is not None:
+        raise RequestError("tz is the zone of a digest, so it needs changes, such as changes 08:00")
+    elif body.ranked:
+        raise RequestError("ranked selects the rows of a digest, so it needs changes, such as changes 08:00")
+
+    if body.new is not None:
+        _check_new(body, is_computed=is_computed)
+    elif body.per_frame or body.per_kind:
+        option = "per_kind" if body.per_kind else "per_frame"
+        raise RequestError(f"{option} says what a new kind is, so it needs new, such as level>=error with new 30d")
+
+    _check_condition(body, is_computed=is_computed)
+    _check_options(body)
 
 
 def _check_condition(body: AlertRequest, *, is_computed: bool) -> None:

@@ -117,12 +117,14 @@ class Middleware:
         """
         response.append_header("Vary", "Origin")
         origin = request.get_header("Origin")
-        if origin and self._dsn_keys.allows_origin(project, origin):
+        if not origin:
+            return
+        if self._dsn_keys.allows_origin(project, origin):
             response.set_headers(sdk_cors_headers(origin))
             if _is_preflight(request):
                 response.status = falcon.HTTP_204
                 response.complete = True
-        elif origin and _is_preflight(request):
+        elif _is_preflight(request):
             raise CrossSiteError(f"this project has no DSN for pages of {origin[:100]}; see `threefold dsn add --web`")
 
     def process_resource(self, request: falcon.Request, _response: Any, _resource: object, _params: Any) -> None:

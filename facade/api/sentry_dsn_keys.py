@@ -101,7 +101,7 @@ def add_key(services: Services, request: falcon.Request, response: falcon.Respon
 
 
 def revoke_key(services: Services, request: falcon.Request, response: falcon.Response, key_name: str) -> None:
-    """Revoke every key with a name. A repeated request changes nothing."""
+    """Revoke all DSN keys that are named `key_name`. A repeated request changes nothing."""
     named = [entry for entry in _read_entries(services, request) if entry.key.name == key_name]
     if not named:
         raise MissingError(f"there is no DSN key {key_name[:64]}; `threefold dsn list` shows their names")

@@ -190,11 +190,13 @@ class Access:
 
         The two arguments together identify the client, as in ("address", "10.0.0.7").
         """
-        if self._rate and self._limiter and not self._limiter.hit(self._rate, client_type, client):
+        if not self._rate or not self._limiter:
+            return
+        is_within_limit = self._limiter.hit(self._rate, client_type, client)
+        if not is_within_limit:
             reset_s, _ = self._limiter.get_window_stats(self._rate, client_type, client)
-            raise RateError(
-                f"{client} has exceeded the rate limit of {self._rate}", max(1, math.ceil(reset_s - time.time()))
-            )
+            retry_after_s = max(1, math.ceil(reset_s - time.time()))
+            raise RateError(f"{client} has exceeded the rate limit of {self._rate}", retry_after_s)
 
 
 def has_credentials(header: Header) -> bool:

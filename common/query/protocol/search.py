@@ -187,7 +187,9 @@ def _with_numbers(condition: Condition) -> Condition:
 def uses_record_values(search: Search) -> bool:
     """Check whether a search reads a derived value such as `@record(release)`, which release 0.8.0 cannot decode."""
     staged = staged_of(search)
-    used_subjects = [*subjects(staged.conditions), *(subject for stage in staged.stages for subject in stage.reads())]
+    used_subjects = list(subjects(staged.conditions))
+    for stage in staged.stages:
+        used_subjects += stage.reads()
     # Such a value appears either as a built-in subject (RECORD_SPELLINGS) or as a plain name (RECORD_VALUES).
     return any(subject in RECORD_SPELLINGS or subject in RECORD_VALUES for subject in used_subjects)
 

@@ -225,12 +225,13 @@ class KnownKinds:
         unseen.sort(key=lambda key: (first_ms[key], key.form))
         earliest_ms = first_ms[unseen[0]]
         is_template_known = any(self.has(key, earliest_ms) for key in members)
-        if is_template_known:
-            yield from (
-                MessageKind(key.form, [key]) for key in unseen if message_templates.adds_trouble(key.form, template)
-            )
-        else:
+        if not is_template_known:
             yield MessageKind(template, unseen)
+            return
+        for key in unseen:
+            has_alarming_word = message_templates.adds_trouble(key.form, template)
+            if has_alarming_word:
+                yield MessageKind(template=key.form, forms=[key])
 
     def _thin(self, keys: Iterable[GroupForm]) -> None:
         """Save memory by forgetting all but the latest TEMPLATE_FORMS forms of each template among `keys`.

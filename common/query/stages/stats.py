@@ -172,7 +172,7 @@ def _parse_aggregate(parser: StageParser) -> Aggregate:
     function, parameter = _parse_function(parser)
     typed = parser.typed_since(start)
 
-    value = None
+    value: Value | None
     if function.name == "count" and _take_distinct_keyword(parser):
         function = functions.aggregates()["distinct"]
         value, *others = parser.bracketed(parser.value)
@@ -203,14 +203,16 @@ def _take_distinct_keyword(parser: StageParser) -> bool:
 
 def _parse_argument(parser: StageParser, function: type[AggregateFunction]) -> Value | None:
     """Parse the name in parentheses after an aggregate. Return None for `()`, `(*)`, `(1)` or no parentheses."""
-    if parser.take(r"\s*\(\s*(?:[*1]\s*)?\)"):
+    if parser.take(r"\s*\(\s*(?:[*1]\s*)?\)"):  # `()`, `(*)` or `(1)`
         return None
-    if not parser.take(r"\s*\(\s*"):
+    has_parenthesis = parser.take(r"\s*\(\s*")
+    if not has_parenthesis:
         return None
 
     # In `sum(took_ms/1000)`, the user means a division, and not a field with a slash in its name. That matters only on
     # raw messages (an open schema), where any name would be accepted as a field.
-    if function.reads_numbers and parser.schema.is_open and parser.take(r"(?=[\w.-]+/)"):
+    is_division = function.reads_numbers and parser.schema.is_open and parser.take(r"(?=[\w.-]+/)")
+    if is_division:
         reason = "a function takes one name; divide with math, or quote a name that has a /"
         parser.fail(reason, "| math took_ms / 1000 as took | stats sum(took)")
     value = parser.value()

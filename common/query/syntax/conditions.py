@@ -345,11 +345,14 @@ class ConditionParser:
         """
         start = self.position
         shape = self.quoted()
+        is_quoted = shape is not None
         if shape is None:
-            shape = self._word() or None  # Only a quoted shape may be empty.
-        if shape is None or operator not in ("=", "!=") or not self.take(self._word_end):
+            shape = self._word()
+        is_missing = not shape and not is_quoted  # Only a quoted shape may be empty.
+        if is_missing or operator not in ("=", "!=") or not self.take(self._word_end):
             self.fail("expected = or != and one shape", '@shape(path)="/api/orders/*"', start)
-        term = HasShape(Builtin.TEXT if name == "msg" else composed(name), shape)
+        subject: Subject = Builtin.TEXT if name == "msg" else composed(name)
+        term = HasShape(subject, shape)
         return term if operator == "=" else Not(term)
 
     def _regex(self, subject: Subject) -> Condition:

@@ -525,16 +525,20 @@ class StageParser(ConditionParser, ABC):
         text = self.quoted() or self._word()
         if relation == "~":
             self.fail(f"{column} is not text, so it needs =, !=, <, <=, > or >=", _WHERE_EXAMPLE, start)
-        if text in self.schema.columns and not re.fullmatch(NUMBER, text):
+        is_plain_number = re.fullmatch(NUMBER, text)
+        if text in self.schema.columns and not is_plain_number:
             self.fail("to compare two fields, compute their difference", "| math a - b as d | where d>0", start)
+
         if self.schema.columns[column].kind is Kind.TIME:
             try:
-                text = str(times.ns_of_text(text) / 1_000_000)
+                number = str(times.ns_of_text(text) / 1_000_000)  # A column of times holds milliseconds.
             except (ValueError, OverflowError):
                 self.fail("expected a time with its offset from UTC", "| where @time>=2026-11-24T08:00:00Z", start)
-        elif not re.fullmatch(NUMBER, text):
-            text = self._in_unit_of(column, text, start)
-        return _comparison(column, relation, text)
+        elif is_plain_number:
+            number = text
+        else:
+            number = self._in_unit_of(column, text, start)
+        return _comparison(column, relation, number)
 
     def _in_unit_of(self, column: str, text: str, start: int) -> str:
         """Convert a quantity such as `250ms` or `10MB` to a number in the unit of a column, and return it as text."""

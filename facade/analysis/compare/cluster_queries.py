@@ -391,9 +391,9 @@ class ClusterSource:
 
         # Merge the most frequent forms of both sides into templates. All other forms are missing from `template_of`.
         frequent = dict(match_forms.most_common(MAX_FORMS) + other_forms.most_common(MAX_FORMS))
-        template_of = {
-            form: template for template, forms in message_templates.merged(frequent, self.paced) for form in forms
-        }
+        template_of: dict[str, str] = {}
+        for template, forms in message_templates.merged(frequent, self.paced):
+            template_of.update(dict.fromkeys(forms, template))
         for cell in self.paced(cells):
             cell[PATTERN] = list(map(template_of.get, cell[PATTERN]))
 

@@ -220,15 +220,14 @@ class Ranking:
             # A contrast scores the value's odds against those of `rest`, the ordinary messages without this value.
             kind = model.kind_of(counts)
             rest = ordinary if text in extreme else ordinary - counts
+            trials = 2 * len(self._fields) * distinct_values  # The 2 leaves half of the false alarms to the pairs.
             yield Candidate(
                 (DimensionValue(name, text),),
                 kind,
                 counts,
                 expected,
                 model.score(kind, counts, expected),
-                trials=2
-                * len(self._fields)
-                * distinct_values,  # The factor 2 leaves half of the false alarms to the pairs.
+                trials=trials,
                 dispersion=max(lasting_dispersion, new_dispersion if model.is_new(counts) else 1),
                 contrast=excess_score(counts.recent, rest.recent),
                 pooled_contrast=excess_score(counts.pooled, rest.pooled),
@@ -675,21 +674,26 @@ class Ranking:
         (matches of the search). But the region has also lost healthy messages, while `attempts=3` has as many as
         before. That difference identifies the region as the cause.
         """
-        if not any(map(self._has_only_gained_matches, outcome.group)):
+        if not self._is_effect_of_failures(outcome):
             return None
         for possible_cause in others:
-            # A cause must not be an outcome itself, and must contain nearly all matches of the outcome.
-            if any(map(self._has_only_gained_matches, possible_cause.group)):
+            if self._is_effect_of_failures(possible_cause):
                 continue
-            shared = self._sample.counts(possible_cause.group + outcome.group)
-            if shared.matches < NESTED_SHARE * outcome.counts.matches:
+            in_both = self._sample.counts(possible_cause.group + outcome.group)
+            misses_errors_of_outcome = in_both.matches < NESTED_SHARE * outcome.counts.matches
+            if misses_errors_of_outcome:
                 continue
 
-            # It is the cause if its share of the healthy messages, apart from those of the outcome, has clearly fallen.
-            recent, earlier = self._among_others(possible_cause.counts - shared)
-            if excess_score(earlier, recent, MIN_ODDS_RATIO) > TWO_SIGMA:
+            # Compare its share of the healthy messages in the two periods, without those of the outcome.
+            recent, earlier = self._among_others(possible_cause.counts - in_both)
+            has_lost_healthy_messages = excess_score(earlier, recent, MIN_ODDS_RATIO) > TWO_SIGMA
+            if has_lost_healthy_messages:
                 return possible_cause
         return None
+
+    def _is_effect_of_failures(self, candidate: Candidate) -> bool:
+        """Check whether a candidate has a value such as `attempts=3`, which results from failures but causes none."""
+        return any(map(self._has_only_gained_matches, candidate.group))
 
     def _has_only_gained_matches(self, value: DimensionValue) -> bool:
         """Check whether a value has grown only through extra matches, while its healthy traffic is unchanged.
@@ -725,20 +729,25 @@ class Ranking:
         for part in others:
             field_name = part.first_value.field
 
-            # The part needs a field with few values, and enough matches to account for all failures of `wide`.
-            if field_name not in self._small_fields or part.counts.matches * LINES_OF_FAILURE < wide.counts.matches:
+            has_few_values = field_name in self._small_fields
+            could_explain_all_errors = part.counts.matches * LINES_OF_FAILURE >= wide.counts.matches
+            if not (has_few_values and could_explain_all_errors):
                 continue
 
-            # The explanation applies only if enough matches of `wide` lack that field.
-            without_field = self._sample.strata(wide.group, field_name).get(None, MatchCounts())
+            # Enough errors of `wide` must lack that field, as the stack traces do. They are counted under None.
+            counts_by_value = self._sample.strata(wide.group, field_name)
+            without_field = counts_by_value.get(None, MatchCounts())
             if without_field.matches < MIN_MATCHES:
                 continue
 
-            # Compare the part with its siblings: the messages of `wide` that have another value of the field.
-            shared = self._sample.counts(wide.group + part.group)
-            siblings = wide.counts - without_field - shared
-            is_nested = shared.matches >= NESTED_SHARE * part.counts.matches
-            if is_nested and excess_score(shared.recent, siblings.recent, LARGE_RATIO) > TWO_SIGMA:
+            in_both = self._sample.counts(wide.group + part.group)
+            lies_within_wide = in_both.matches >= NESTED_SHARE * part.counts.matches
+            if not lies_within_wide:
+                continue
+
+            with_other_values = wide.counts - without_field - in_both
+            fails_far_more_often = excess_score(in_both.recent, with_other_values.recent, LARGE_RATIO) > TWO_SIGMA
+            if fails_far_more_often:
                 return part
         return None
 
@@ -749,15 +758,18 @@ class Ranking:
         (matches of the search) of `pair`, has further ones, and has a far higher error rate. It may have ranked lower
         only because its incident began before the requested range.
         """
+        if len(pair.group) == 1:
+            return None
         for other in others:
-            # Skip single values, and pairs with a value that is only an effect of failures, such as `attempts=3`.
-            if len(pair.group) == 1 or len(other.group) == 1 or any(map(self._has_only_gained_matches, other.group)):
+            if len(other.group) == 1 or self._is_effect_of_failures(other):
                 continue
-            is_sharper = excess_score(other.counts.recent, pair.counts.recent, LARGE_RATIO) > THREE_SIGMA
-            if is_sharper and other.counts.matches > pair.counts.matches:
-                shared = self._sample.counts(pair.group + other.group)
-                if shared.matches >= NESTED_SHARE * pair.counts.matches:
-                    return other
+            fails_far_more_often = excess_score(other.counts.recent, pair.counts.recent, LARGE_RATIO) > THREE_SIGMA
+            has_more_errors = other.counts.matches > pair.counts.matches
+            if not (fails_far_more_often and has_more_errors):
+                continue
+            in_both = self._sample.counts(pair.group + other.group)
+            if in_both.matches >= NESTED_SHARE * pair.counts.matches:
+                return other
         return None
 
     def _narrowed(self, wide: Candidate, listed: Sequence[Candidate]) -> Candidate:

@@ -46,8 +46,6 @@ def draft_marks(
 ) -> MarkDraft:
     """Build the marks that a request asks for, as narrow as its query allows.
 
-    Raises RequestError if that is impossible.
-
     A *mark* is a decision to ignore or resolve a kind of error in one service. If the user was looking at
     `environment=staging`, the mark must not hide the error in production. So the query is run, and the marks are
     limited to the environments and kinds that it finds.
@@ -58,13 +56,16 @@ def draft_marks(
         wide_marks: a mark on the whole kind for each topic of the request.
         present: the marks in force, by id.
         reader: reads the lines of the error, which only `query` and `next_release` need.
+
+    Raises:
+        RequestError: the marks would apply to nothing or to too many environments, or no release is known.
     """
     if HashedKinds.of(body.excepted).covers(body.kind):
         raise RequestError("except covers the kind itself, so the mark would apply to nothing")
     marks = _excepting(wide_marks, body.excepted)
     if query is None and not body.next_release:
         marks = _in_environment(marks, body.environment)
-        return MarkDraft(marks, 0, _warnings_if_ignored(marks, body.kind, present))
+        return MarkDraft(marks, outside_query=0, notes=_warnings_if_ignored(marks, body.kind, present))
 
     # Count all lines of the error, whatever the query says. Old nodes cannot report environments and releases. That is
     # an error (`read`) if the marks depend on them, and is otherwise tolerated (`read_if_possible`).
@@ -82,15 +83,10 @@ def draft_marks(
         if not found:
             raise RequestError("the query finds no line of this kind and service, so nothing was marked")
         if has_environments and body.environment is None:
-            marks = [mark for name in _environments(found) for mark in _in_environment(marks, name)]
-
-        # A kind with wildcards covers several exact kinds. Make exceptions for those that the query does not find.
-        covered_kinds = {lines.kind for lines in _covered_by(marks, all_lines)}
-        found_kinds = {body.kind, *(lines.kind for lines in found)}
-        unfound = covered_kinds - found_kinds
-        if len(unfound) + len(body.excepted) <= MOST_EXCEPTIONS:
-            marks = _excepting(marks, [*body.excepted, *unfound])
-        outside_query = max(_count(_covered_by(marks, all_lines)) - _count(found), 0)
+            marks = _for_each_environment(marks, found)
+        marks = _excepting_unfound_kinds(marks, body, all_lines, found)
+        covered_count = _count(_covered_by(marks, all_lines))
+        outside_query = max(covered_count - _count(found), 0)
     if outside_query:
         notes.append(
             f"The mark also covers {counted(outside_query, 'line')} that the query excludes, because it applies to the "
@@ -100,7 +96,8 @@ def draft_marks(
     if body.next_release:
         # Remember the releases that have had the error, so that only a new one reopens it. All environments count,
         # because a release that had the error in staging does not fix it in production.
-        known = _known_releases([*_covered_by(_in_environment(marks, None), all_lines), *found], marks, present)
+        in_any_environment = _covered_by(_in_environment(marks, name=None), all_lines)
+        known = _known_releases([*in_any_environment, *found], marks, present)
         if len(known) > MOST_RELEASES:
             notes.append(f"The mark remembers only the latest {MOST_RELEASES:,} releases; an older one counts as new.")
         marks = [replace(mark, releases=frozenset(known[:MOST_RELEASES])) for mark in marks]
@@ -115,13 +112,37 @@ def _warnings_if_ignored(marks: Sequence[StoredMark], kind: str, present: Mappin
     resolutions = [mark for mark in marks if mark.state == "resolved"]
     if not resolutions:
         return []
-    replaced = {mark.id for mark in marks}
-    others = MarkIndex(mark for mark_id, mark in present.items() if mark_id not in replaced)
+    replaced_ids = {mark.id for mark in marks}
+    remaining_marks = MarkIndex(mark for mark_id, mark in present.items() if mark_id not in replaced_ids)
     for mark in resolutions:
-        other = others.find(mark.scope, kind, mark.environment)
+        other = remaining_marks.find(mark.scope, kind, mark.environment)
         if other and other.state == "ignored":
             return [f"The mark {other.id} ignores this error, so it cannot come back until you remove that mark."]
     return []
+
+
+def _for_each_environment(marks: Sequence[StoredMark], found: Iterable[Occurrences]) -> list[StoredMark]:
+    """Return a copy of each mark for each environment in which the user's query has `found` lines."""
+    copies = []
+    for name in _environments(found):
+        copies += _in_environment(marks, name)
+    return copies
+
+
+def _excepting_unfound_kinds(
+    marks: list[StoredMark], body: MarkRequest, all_lines: Iterable[Occurrences], found: Iterable[Occurrences]
+) -> list[StoredMark]:
+    """Add an exception to the marks for each kind that they cover, but that the user's query does not find.
+
+    A mark on "job <*>" covers both "job failed" and "job lost". If `all_lines` has both, and the query has `found` only
+    the first, the second becomes an exception. If that would give too many exceptions, the marks stay as they are.
+    """
+    covered_kinds = {lines.kind for lines in _covered_by(marks, all_lines)}
+    found_kinds = {body.kind, *(lines.kind for lines in found)}
+    unfound_kinds = covered_kinds - found_kinds
+    if len(unfound_kinds) + len(body.excepted) > MOST_EXCEPTIONS:
+        return marks
+    return _excepting(marks, [*body.excepted, *unfound_kinds])
 
 
 def _excepting(marks: Iterable[StoredMark], kinds: Sequence[str]) -> list[StoredMark]:

@@ -74,48 +74,56 @@ class MarkedSearch(PatternSearch):
         """
         if not tallies:
             return tallies
-        # The scan for the tallies may have run out of time, and the second query has no time limit. So let it read no
-        # further back than the oldest line that was counted.
-        oldest_ms = min(tally.first_ms for tally in tallies.values())
-        newest_ms = ids.time_ms(max(tally.last_id for tally in tallies.values()))
-        after = max(request.after, ids.last_id(oldest_ms - 1) if oldest_ms else "")
-        # Steps of time are needed only to redraw the chart of a kind that a mark hides in part.
-        step_ms = trend_step_ms(oldest_ms, newest_ms) if self._marks else 0
-        occurrences = self._reader.read_if_possible(request.search, after, request.before, step_ms)
-        # This sets `_verdicts`.
-        self._judge(request, occurrences)
+        occurrences = self._read_occurrences(request, tallies)
+        if not self._reader.has_record_values:
+            self._notes.append(WITHOUT_RECORD_VALUES)
+        self._verdicts = self._verdicts_on(request, occurrences)
         for lines in self._paced(occurrences):
             is_listed = self._verdicts.is_hidden(lines) == self._lists_hidden
-            (self._listed if is_listed else self._left_out).setdefault(lines.key, []).append(lines)
+            by_key = self._listed if is_listed else self._left_out
+            by_key.setdefault(lines.key, []).append(lines)
         self._fitting = FittingKeys({*tallies, *self._listed, *self._left_out}, self._paced)
 
-        # A kind that is only partly in this list is counted again from its listed occurrences.
         listed = {}
         for key, tally in self._paced(tallies.items()):
-            if key in self._listed:
-                listed[key] = _tally_of(self._paced(self._listed[key])) if key in self._left_out else tally
-            elif key not in self._left_out and not self._lists_hidden:
+            has_listed_lines = key in self._listed
+            has_other_lines = key in self._left_out
+            if has_listed_lines and has_other_lines:
+                listed[key] = _tally_of(self._paced(self._listed[key]))
+            elif has_listed_lines:
+                listed[key] = tally
+            elif not has_other_lines and not self._lists_hidden:
                 # The second query did not find this kind, because during an upgrade two nodes may classify a line
                 # differently. No mark is known for it, so it counts as open.
                 listed[key] = tally
         return listed
 
-    def _judge(self, request: Classify, occurrences: Sequence[Occurrences]) -> None:
-        """Set `_verdicts`, which tells whether a group of lines is hidden because its error is ignored or resolved.
+    def _read_occurrences(self, request: Classify, tallies: dict[str, PatternTally]) -> Sequence[Occurrences]:
+        """Count the lines of `tallies` again, this time by service, environment and release."""
+        # The scan for the tallies may have run out of time, and this query has no time limit. So let it read no further
+        # back than the oldest line that was counted.
+        oldest_ms = min(tally.first_ms for tally in tallies.values())
+        newest_ms = ids.time_ms(max(tally.last_id for tally in tallies.values()))
+        before_oldest = ids.last_id(oldest_ms - 1) if oldest_ms else ""
+        after = max(request.after, before_oldest)
+        # Steps of time are needed only to redraw the chart of a kind that a mark hides in part.
+        step_ms = trend_step_ms(oldest_ms, newest_ms) if self._marks else 0
+        return self._reader.read_if_possible(request.search, after, request.before, step_ms)
+
+    def _verdicts_on(self, request: Classify, occurrences: Sequence[Occurrences]) -> MarkVerdicts:
+        """Work out which of the `occurrences` are hidden because someone has ignored or resolved their error.
 
         A resolved error stops being hidden when it occurs again. That may have happened outside the requested range,
         which is all that `occurrences` covers. So if some errors still seem resolved, the rest of the log since the
         oldest of their resolutions is read too.
         """
-        if not self._reader.has_record_values:
-            self._notes.append(WITHOUT_RECORD_VALUES)
-        verdicts = self._verdicts = MarkVerdicts(self._reader.applicable(self._marks))
+        verdicts = MarkVerdicts(self._reader.applicable(self._marks))
         # `observe` notes the resolved errors that have occurred again.
         verdicts.observe(self._paced(occurrences))
         resolved = (lines for lines in self._paced(occurrences) if verdicts.state_of(lines) == "resolved")
         resolution_times_ms = {mark.at_ms for mark in map(verdicts.mark_of, resolved) if mark}
         if not resolution_times_ms:
-            return
+            return verdicts
         resolution_id = ids.last_id(min(resolution_times_ms))
         # An error was resolved before the range began. A new release may have brought it back in between.
         if resolution_id < request.after:
@@ -125,6 +133,7 @@ class MarkedSearch(PatternSearch):
         if request.before:
             after = max(ids.previous(request.before), resolution_id)
             verdicts.observe(self._paced(self._reader.read(request.search, after)))
+        return verdicts
 
     def _rows_of(self, occurrences: dict[str, list[Occurrences]]) -> Iterator[merging_similar_kinds.Row]:
         """Merge similar kinds of messages into rows, given the counts of their lines by the key of each kind.
@@ -164,12 +173,14 @@ class MarkedSearch(PatternSearch):
         """
         services = {scope.service for scope in self._scopes_of(keys)}
         members = set(keys)
-        return [
-            key
-            for key in self._paced(self._fitting.of(template))
-            if key not in members
-            if key in self._listed or any(lines.scope.service in services for lines in self._left_out.get(key, ()))
-        ]
+        other_keys = []
+        for key in self._paced(self._fitting.of(template)):
+            if key in members:
+                continue
+            left_out_services = (lines.scope.service for lines in self._left_out.get(key, ()))
+            if key in self._listed or not services.isdisjoint(left_out_services):
+                other_keys.append(key)
+        return other_keys
 
     def _is_urgent(self, keys: list[str]) -> bool:
         """Check whether the row with these keys is a resolved error that has occurred again. Such rows come first."""
@@ -210,6 +221,7 @@ class MarkedSearch(PatternSearch):
         for lines in self._paced(listed):
             if lines.environment:
                 environments[lines.environment] += lines.messages
+        marks = {mark for mark in map(self._verdicts.mark_of, listed) if mark}
         return replace(
             row,
             kind=classify_record.spelled(template),
@@ -217,7 +229,7 @@ class MarkedSearch(PatternSearch):
             sources=[KindSource(*scope) for scope in self._scopes_of(keys)],
             environments=[name for name, _ in environments.most_common(NAMED_VALUES)],
             releases=_releases_of(listed)[:NAMED_VALUES],
-            marks=presented_marks(set(filter(None, map(self._verdicts.mark_of, listed)))),
+            marks=presented_marks(marks),
             back=self._is_urgent(keys),
         )
 
@@ -235,11 +247,12 @@ class MarkedSearch(PatternSearch):
             marks = map(self._verdicts.mark_of, self._left_out.get(key, ()))
             return key not in self._listed and any(mark and mark.kind_hash == kind_hash for mark in marks)
 
+        other_keys: Iterable[str] = self._other_keys(template, keys)
         # In the list of hidden errors, all other kinds get an exception, even those that the same template hides.
-        others = (
-            key for key in self._other_keys(template, keys) if self._lists_hidden or not is_hidden_by_same_template(key)
-        )
-        return [*map(classify_record.spelled, self._fitting.exceptions(keys, others, self._template_of))]
+        if not self._lists_hidden:
+            other_keys = (key for key in other_keys if not is_hidden_by_same_template(key))
+        exceptions = self._fitting.exceptions(keys, other_keys, self._template_of)
+        return [classify_record.spelled(key) for key in exceptions]
 
     def _exclusions(self, template: str, keys: list[str], listed: list[Occurrences]) -> list[str]:
         """Return the terms to add to a row's query, so that it does not find the lines that this list leaves out.
@@ -249,7 +262,7 @@ class MarkedSearch(PatternSearch):
         kinds that the row merges under `template`, and `listed` has the counts of the lines that it shows.
         """
         listed_services = {lines.scope.service for lines in listed}
-        listed_places = {(lines.scope.service, environment_key(lines.environment)) for lines in listed}
+        listed_environments = {(lines.scope.service, environment_key(lines.environment)) for lines in listed}
         row_keys = set(keys)
         terms = set()
         for lines in self._occurrences_of(self._left_out, self._fitting.of(template)):
@@ -257,8 +270,9 @@ class MarkedSearch(PatternSearch):
             if service not in listed_services:
                 # The term for lines without a service is already a negation, and two negations cancel out.
                 terms.add(f"-{service_term(service)}".removeprefix("--"))
-            elif lines.key in row_keys and (service, environment_key(lines.environment)) not in listed_places:
-                terms.add(f"-({service_term(service)} {value_term(ENVIRONMENT, lines.environment or None)})")
+            elif lines.key in row_keys and (service, environment_key(lines.environment)) not in listed_environments:
+                environment_term = value_term(ENVIRONMENT, lines.environment or None)
+                terms.add(f"-({service_term(service)} {environment_term})")
         return sorted(terms)
 
     def _scopes_of(self, keys: list[str]) -> list[MarkScope]:

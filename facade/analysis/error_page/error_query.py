@@ -48,7 +48,10 @@ class ErrorSelection(NamedTuple):
         return self._replace(kind=kind, service=service)
 
     def query(self, *, only_errors: bool) -> str:
-        """The search for the lines of this error. Without `only_errors`, it selects the kind at any level."""
+        """Build the query for the lines of this error, such as `@service="shop" @record(kind) = "disk full"`.
+
+        With `only_errors`, a further term leaves out the lines of this kind that do not count as errors.
+        """
         terms = [f"({ERRORS})"] if only_errors else []
         if self.service is not None:
             terms.append(value_term("@service", self.service or None))
@@ -56,7 +59,8 @@ class ErrorSelection(NamedTuple):
             terms.append(value_term(ENVIRONMENT, self.environment))
         terms.append(f"{RECORD_KIND} = {quoted(self.kind or '')}")
         if self.excepted:
-            terms.append(f"-{RECORD_KIND} = ({', '.join(map(quoted, self.excepted))})")
+            excepted_kinds = ", ".join(map(quoted, self.excepted))
+            terms.append(f"-{RECORD_KIND} = ({excepted_kinds})")
         return " ".join(terms)
 
     @property
@@ -75,12 +79,14 @@ def parse(parameters: query_string.Parameters) -> ErrorSelection:
     query_string.refuse_unknown(parameters, PARAMETERS)
     repeatable = ("except", query_string.TOPIC)
     given = query_string.single({name: value for name, value in parameters.items() if name not in repeatable})
-    excepted = tuple(dict.fromkeys(filter(None, query_string.as_list(parameters.get("except", [])))))
+    except_values = query_string.as_list(parameters.get("except", []))
+    excepted = tuple(dict.fromkeys(kind for kind in except_values if kind))
     if not (given.get("kind") or given.get("at")):
         raise RequestError(
             "name an error with kind, as in kind=disk+full&service=shop, or with at, the id of a message"
         )
-    for name, value in (*given.items(), *(("except", kind) for kind in excepted)):
+    named_values = list(given.items()) + [("except", kind) for kind in excepted]
+    for name, value in named_values:
         if len(value) > KIND_CHARACTERS:
             raise RequestError(f"{name} has at most {KIND_CHARACTERS:,} characters")
     return ErrorSelection(

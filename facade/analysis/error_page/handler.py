@@ -1,8 +1,8 @@
 """Handles `GET /v1/error`, which answers with everything about one error.
 
-`selection` builds the query for the error's lines, `impact_counts` counts them, and `occurrence_details` describes one
-of them. All of them see only the request's topics, except that the lines of a trace come from all topics that its token
-may read.
+`error_query` builds the query for the error's lines, `impact_counts` counts them, and `occurrence_details` describes
+one of them. All of them see only the request's topics, except that the lines of a trace come from all topics that its
+token may read.
 """
 
 import operator
@@ -133,13 +133,16 @@ def _read_lines(
     """
     errors_query = selection.query(only_errors=True)
     all_levels_query = selection.query(only_errors=False)
-    # The opened message is of this kind, but below the level of an error.
-    is_lower_level = (
+    is_chosen_below_error = (
         chosen is not None and not reader.matches(errors_query, chosen) and reader.matches(all_levels_query, chosen)
     )
-    if not is_lower_level and (groups := impact_counts.read_groups(reader, errors_query)):
-        return errors_query, groups
-    if groups := impact_counts.read_groups(reader, all_levels_query):
+    if not is_chosen_below_error:
+        groups = impact_counts.read_groups(reader, errors_query)
+        if groups:
+            return errors_query, groups
+
+    groups = impact_counts.read_groups(reader, all_levels_query)
+    if groups:
         notes.append("This kind has lines that are not errors, so its lines of all levels are counted.")
         return all_levels_query, groups
     notes.append(

@@ -5,7 +5,7 @@ The first table covers the whole log. The others read only the time between the 
 
 from collections import Counter, defaultdict
 from collections.abc import Callable, Sequence
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from common import ids
 from common.analysis.error_marks.error_states import Occurrences
@@ -53,7 +53,7 @@ def read_groups(reader: PageReader, query: str) -> list[LineGroup]:
     `read_trend` can often draw the error's chart from them without another scan.
     """
     # Choose a step that suits the time from the first line of the whole log until now.
-    oldest_lines = reader.messages("", IdBounds(), 1)
+    oldest_lines = reader.messages(query="", bounds=IdBounds(), limit=1)
     now_ms = ids.now_ms()
     log_start_ms = min(ids.time_ms(oldest_lines[0].id), now_ms) if oldest_lines else now_ms
     step_ms = trend_step_ms(log_start_ms, now_ms)
@@ -67,23 +67,22 @@ def read_groups(reader: PageReader, query: str) -> list[LineGroup]:
             f"The error has over {MOST_GROUPS:,} combinations of kind, release and host, so the older ones are not "
             "counted; name a service or an environment."
         )
-    groups = []
+    return [_group_of_row(row) for row in rows]
 
-    # `*_` skips the column of the time step, which only the first table has.
-    for topic, service, kind, environment, release, host, *_, messages, first_ms, last_ms in rows:
-        groups.append(
-            LineGroup(
-                scope=MarkScope.of(topic, service),
-                kind=kind or "",
-                environment=None if environment is None else str(environment),
-                release=None if release is None else str(release),
-                host=None if host is None else str(host),
-                messages=messages,
-                first_ms=int(first_ms),
-                last_ms=int(last_ms),
-            )
-        )
-    return groups
+
+def _group_of_row(row: Sequence[Any]) -> LineGroup:
+    """Convert a row of the table query _GROUPS. Its column for the step of time, if it has one, is ignored."""
+    topic, service, kind, environment, release, host, *_step, messages, first_ms, last_ms = row
+    return LineGroup(
+        scope=MarkScope.of(topic, service),
+        kind=kind or "",
+        environment=None if environment is None else str(environment),
+        release=None if release is None else str(release),
+        host=None if host is None else str(host),
+        messages=messages,
+        first_ms=int(first_ms),
+        last_ms=int(last_ms),
+    )
 
 
 def time_span(groups: Sequence[LineGroup]) -> tuple[int, int]:
@@ -96,7 +95,7 @@ def read_trend(reader: PageReader, query: str, groups: Sequence[LineGroup]) -> E
     first_ms, last_ms = time_span(groups)
     end_ms = max(last_ms, ids.now_ms())
     step_ms = trend_step_ms(first_ms, end_ms)
-    counts = Counter[int]()
+    counts = Counter[int]()  # by the start of the step, in milliseconds
     # If each group lies within one step, the groups already give the counts. Otherwise the nodes must count again.
     if all(group.first_ms // step_ms == group.last_ms // step_ms for group in groups):
         for group in groups:
@@ -104,9 +103,12 @@ def read_trend(reader: PageReader, query: str, groups: Sequence[LineGroup]) -> E
     else:
         # `@time + 0` turns the start of a step into a number of milliseconds.
         stages = f"| stats count() as n by bin({step_ms // 1_000}s) | math @time + 0 as start | fields start, n"
-        counts.update(dict(reader.table(query, stages, IdBounds.of_times(first_ms, last_ms))))
-    steps = range(first_ms - first_ms % step_ms, end_ms + 1, step_ms)
-    return ErrorTrend(ids.text_of_ms(steps.start), step_ms // 1_000, [counts[start_ms] for start_ms in steps])
+        for start_ms, count in reader.table(query, stages, IdBounds.of_times(first_ms, last_ms)):
+            counts[start_ms] = count
+
+    first_start_ms = first_ms - first_ms % step_ms
+    step_counts = [counts[start_ms] for start_ms in range(first_start_ms, end_ms + 1, step_ms)]
+    return ErrorTrend(start=ids.text_of_ms(first_start_ms), step_s=step_ms // 1_000, counts=step_counts)
 
 
 def read_users(reader: PageReader, query: str, groups: Sequence[LineGroup]) -> int | None:

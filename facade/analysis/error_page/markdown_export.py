@@ -8,6 +8,7 @@ import re
 from collections.abc import Iterable, Iterator
 
 from msgspec import json
+from msgspec.structs import asdict
 
 from common.formats import sentry_fields
 from common.formats.ansi_colours import without_colours
@@ -45,10 +46,13 @@ def markdown_of(page: ErrorPage) -> str:
 
 def _facts(page: ErrorPage) -> Iterator[str]:
     """Yield a line for each fact that is known about the error as a whole."""
-    yield f"State: {page.state}" + "".join(f"; {_mark(mark)}" for mark in page.marks[:NAMED_VALUES])
-    if services := list(dict.fromkeys(source.service for source in page.sources if source.service)):
-        yield f"Services: {_listed(list(map(_code, services)))}"
-    yield f"Messages: {page.messages:,}" + (f", from {page.first} to {page.last}" if page.messages else "")
+    marks = [_mark(mark) for mark in page.marks[:NAMED_VALUES]]
+    yield "; ".join([f"State: {page.state}", *marks])
+    services = dict.fromkeys(source.service for source in page.sources if source.service)
+    if services:
+        yield f"Services: {_listed([_code(service) for service in services])}"
+    time_span = f", from {page.first} to {page.last}" if page.messages else ""
+    yield f"Messages: {page.messages:,}{time_span}"
     if page.trend:
         counts = " ".join(map(str, page.trend.counts))
         yield f"Trend, in steps of {page.trend.step_s:,} s from {page.trend.start}: {counts}"
@@ -56,16 +60,16 @@ def _facts(page: ErrorPage) -> Iterator[str]:
         yield f"Users: {page.users:,}"
     for label, values in (("Releases", page.releases), ("Environments", page.environments), ("Hosts", page.hosts)):
         if values:
-            yield f"{label}: {_listed(list(map(_counted, values)))}"
+            yield f"{label}: {_listed([_counted(value) for value in values])}"
     yield f"Query: {_code(page.query)}"
 
 
 def _occurrence(occurrence: Occurrence) -> Iterator[str]:
     """Yield the Markdown blocks about one message: its service and host, exceptions, text, stack trace and fields."""
     message = occurrence.message
-    values = {name: getattr(occurrence.values, name) for name in occurrence.values.__struct_fields__}
+    facts = [f"{name.title()}: {_code(text)}" for name, text in asdict(occurrence.values).items() if text]
     yield f"## Occurrence at {message.time}"
-    yield _bullets([f"Id: {message.id}", *(f"{name.title()}: {_code(text)}" for name, text in values.items() if text)])
+    yield _bullets([f"Id: {message.id}", *facts])
     if occurrence.shortened:
         yield f"This event was shortened to fit. It has lost some of: {_code(', '.join(occurrence.shortened))}"
     stack = occurrence.stack
@@ -82,23 +86,25 @@ def _occurrence(occurrence: Occurrence) -> Iterator[str]:
     if occurrence.breadcrumbs:
         yield "### Breadcrumbs, the oldest first"
         yield _fenced("\n".join(map(_breadcrumb_line, occurrence.breadcrumbs)))
-    # The fields may be held as raw JSON bytes. Encoding and decoding them gives a plain dictionary.
-    fields = json.decode(json.encode(message.fields or {}))
-
-    # Leave out Threefold's internal fields (HIDDEN and NOTES), and those whose content is already shown: the stack
-    # trace, and the exceptions and breadcrumbs of a Sentry event, which is recognised by its fingerprint.
-    already_shown = (sentry_fields.EXCEPTION, sentry_fields.BREADCRUMBS) if sentry_fields.FINGERPRINT in fields else ()
-    lines = [
-        f"{_one_line(name)} = {_one_line(value if isinstance(value, str) else json.encode(value).decode())}"
-        for name, value in fields.items()
-        if name not in HIDDEN
-        and name not in NOTES
-        and name not in already_shown
-        and not (stack and value == stack.text)
-    ]
-    if lines:
+    field_lines = list(_field_lines(occurrence))
+    if field_lines:
         yield "### Fields"
-        yield _fenced("\n".join(lines))
+        yield _fenced("\n".join(field_lines))
+
+
+def _field_lines(occurrence: Occurrence) -> Iterator[str]:
+    """Yield a line `name = value` for each field of a message, unless it is internal or has a section of its own."""
+    # The fields may be held as raw JSON bytes. Encoding and decoding them gives a plain dictionary.
+    fields = json.decode(json.encode(occurrence.message.fields or {}))
+    is_sentry_event = sentry_fields.FINGERPRINT in fields
+    for name, value in fields.items():
+        is_internal = name in HIDDEN or name in NOTES
+        is_stack_trace = occurrence.stack and value == occurrence.stack.text
+        is_section_of_event = is_sentry_event and name in (sentry_fields.EXCEPTION, sentry_fields.BREADCRUMBS)
+        if is_internal or is_stack_trace or is_section_of_event:
+            continue
+        text = value if isinstance(value, str) else json.encode(value).decode()
+        yield f"{_one_line(name)} = {_one_line(text)}"
 
 
 def _frame_details(exceptions: list[RaisedException]) -> Iterator[str]:
@@ -128,11 +134,18 @@ def _summary(exception: RaisedException) -> Iterator[str]:
 
     If all frames belong to libraries, only the innermost one is shown. A last line counts the omitted frames.
     """
-    yield _one_line(": ".join(filter(None, (exception.type, exception.message))) or "(no message)")
-    calls = [frame for frame in exception.frames if frame.path or frame.function]
-    shown_frames = [frame for frame in calls if frame.in_app][:NAMED_FRAMES] or calls[:1]
-    yield from (f"    at {_one_line(_place(frame))}{'' if frame.in_app else ' (library)'}" for frame in shown_frames)
-    if omitted := len(calls) - len(shown_frames):
+    headline = ": ".join(filter(None, (exception.type, exception.message)))
+    yield _one_line(headline or "(no message)")
+
+    calls = [frame for frame in exception.frames if frame.path or frame.function]  # without lines like `... 12 more`
+    application_calls = [frame for frame in calls if frame.in_app]
+    shown_frames = application_calls[:NAMED_FRAMES] or calls[:1]
+    for frame in shown_frames:
+        suffix = "" if frame.in_app else " (library)"
+        yield f"    at {_one_line(_place(frame))}{suffix}"
+
+    omitted = len(calls) - len(shown_frames)
+    if omitted:
         yield f"    and {omitted:,} more {'frame' if omitted == 1 else 'frames'}"
 
 
@@ -198,12 +211,15 @@ def _code(text: str) -> str:
 def _fenced(text: str, limit: int | None = BLOCK_CHARACTERS) -> str:
     """Put a text into a fenced code block of Markdown.
 
-    A text of over `limit` characters loses its middle, because the ends of a stack trace say the most. None is no
-    limit.
+    If the text has more than `limit` characters, its middle is cut out, because both ends of a stack trace matter. With
+    a limit of None, nothing is cut.
     """
     text = _visible(text.replace("\r\n", "\n"))
     if limit and len(text) > limit:
-        text = f"{text[: limit // 2]}\n[{len(text) - limit:,} characters are left out]\n{text[-limit // 2 :]}"
+        start = text[: limit // 2]
+        end = text[-limit // 2 :]
+        text = f"{start}\n[{len(text) - limit:,} characters are left out]\n{end}"
+    # Markdown needs at least three backticks, and more than any run of them inside the block.
     fence = "`" * max(_longest_backticks(text) + 1, 3)
     return f"{fence}text\n{text}\n{fence}"
 

@@ -48,27 +48,26 @@ def read_occurrence(
     # Find the message and its neighbours. Both `older` and `newer` begin with the nearest one.
     if chosen:
         message = chosen
-        older = reader.messages(query, span._replace(before=message.id), 1, newest_first=True)
-        newer = reader.messages(query, span._replace(after=message.id), RECORDS_PER_OCCURRENCE)
-    elif newest := reader.messages(query, span, RECORDS_PER_OCCURRENCE + 1, newest_first=True):
+        older = reader.messages(query, span._replace(before=message.id), limit=1, newest_first=True)
+        newer = reader.messages(query, span._replace(after=message.id), limit=RECORDS_PER_OCCURRENCE)
+    else:
+        newest = reader.messages(query, span, limit=RECORDS_PER_OCCURRENCE + 1, newest_first=True)
+        if not newest:
+            return None
         # One failure may leave several records: a Sentry event, and then log lines. Prefer the event.
         index = _index_of_event(newest[:RECORDS_PER_OCCURRENCE])
-        message, *older = newest[index:]
-        newer = newest[:index][::-1]
-    else:
-        return None
+        message = newest[index]
+        older = newest[index + 1 :]
+        newer = list(reversed(newest[:index]))
+
     fields = fields_of(message.fields)
-    # The message counts as the newest if the page would also show it without `chosen`. To test that, repeat the choice
-    # on a list with the newest first, in which this message has the index `len(newer)`. With RECORDS_PER_OCCURRENCE
-    # newer records or more, it could not be chosen.
-    is_newest = len(newer) < RECORDS_PER_OCCURRENCE and _index_of_event([*reversed(newer), message]) == len(newer)
     return message, Occurrence(
         message=reader.bodies([message])[0],
         values=_values_of(message.msg, fields),
         stack=_stack_in(message.msg, fields),
         older=older[0].id if older else None,
         newer=newer[0].id if newer else None,
-        is_newest=is_newest,
+        is_newest=_is_shown_by_default(message, newer),
         breadcrumbs=breadcrumbs_of(fields),
         shortened=shortened_parts(fields),
     )
@@ -85,7 +84,8 @@ def read_related(reader: PageReader, message: Message, values: RecordValues, *, 
         reader = reader.in_all_topics()  # The other services of a request may log to other topics than the error's.
         query = value_term(TRACE, values.trace)
         window = IdBounds.of_times(time_ms - TRACE_MS, time_ms + TRACE_MS)
-        limit = TRACE_LINES  # Each read asks for one line more, to learn whether there are more.
+        limit = TRACE_LINES
+        # Each read asks for one extra line, to find out whether the list is complete.
         later = reader.messages(query, window._replace(after=message.id), limit + 1)
     else:
         query = _source_query(message, values, has_topics=has_topics)
@@ -107,24 +107,49 @@ def title_of(message: Message, kind: str) -> str:
     key = classify_record.key_of(message.msg, fields)
     cause = root_cause_body(message.msg, fields)
 
-    # The title comes from the text if the message is plain text (the category "pattern"), or a Sentry event that has a
-    # custom fingerprint but no exception.
-    if classify_record.category_of(key) == "pattern" or (not cause and sentry_events.custom_fingerprint(fields)):
-        text = unwrapped(message.msg)[0].strip()
-        title = headline_of(text.partition("\n")[0][: 2 * TITLE_CHARACTERS], text)
-        # A structured logger keeps the reason apart from the text, as in msg="cannot pay" error="no funds".
-        reason = next((as_text(fields[name]).partition("\n")[0] for name in classify_record.error_fields(fields)), "")
-        if reason not in title:
-            title = f"{title}: {reason}" if title else reason
-    elif classify_record.category_of(key) == "exception" and cause:
+    category = classify_record.category_of(key)
+    if category == "exception" and cause:
         line = classify_record.with_code(cause.line, key)
         return f"{line} at {cause.frame}" if cause.frame else line
+
+    is_plain_text = category == "pattern"
+    # A Sentry event with a custom fingerprint and no exception is also best described by its text.
+    if is_plain_text or (not cause and sentry_events.custom_fingerprint(fields)):
+        title = _title_from_text(message.msg, fields)
     else:
         # The kind of a request, such as `POST /cart/* 500`, is already a good title.
         title = kind
     if len(title) > TITLE_CHARACTERS:
         return f"{title[:TITLE_CHARACTERS]}…"
     return title or "An error without a text"
+
+
+def _title_from_text(text: str, fields: Mapping[str, FieldValue]) -> str:
+    """Make a title from the first line of a message, and from the reason that a structured logger keeps in a field.
+
+    For example, msg="cannot pay" error="no funds" gives "cannot pay: no funds".
+    """
+    inner_text, _members = unwrapped(text)
+    inner_text = inner_text.strip()
+    first_line = inner_text.partition("\n")[0]
+    headline = headline_of(first_line[: 2 * TITLE_CHARACTERS], inner_text)
+
+    reasons = (as_text(fields[name]) for name in classify_record.error_fields(fields))
+    reason = next(reasons, "").partition("\n")[0]
+    if reason in headline:
+        return headline
+    return f"{headline}: {reason}" if headline else reason
+
+
+def _is_shown_by_default(message: Message, newer: list[Message]) -> bool:
+    """Check whether an error's page would show `message` if the user had not opened a particular one.
+
+    `newer` has the messages of the error that follow it, the oldest first.
+    """
+    if len(newer) >= RECORDS_PER_OCCURRENCE:
+        return False
+    newest_first = [*reversed(newer), message]
+    return _index_of_event(newest_first) == len(newest_first) - 1
 
 
 def _index_of_event(newest: list[Message]) -> int:
@@ -168,18 +193,28 @@ def _values_of(text: str, fields: Mapping[str, FieldValue]) -> RecordValues:
 
 
 def _source_query(message: Message, values: RecordValues, *, has_topics: bool) -> str:
-    """The search for the lines that share a message's topic, service, host, environment, and file or container."""
+    """Build the query for the lines with a message's topic, service, host, environment, and file or container."""
     terms = [value_term("@service", values.service), value_term("@host", values.host)]
     if values.environment:
         # The lines of a library or of a crash often lack the fields that the application's logger adds.
         terms.append(f"({value_term(ENVIRONMENT, values.environment)} OR {value_term(ENVIRONMENT, None)})")
     fields = fields_of(message.fields)
-    # Find a field that names the log file or the container. `filename` counts only with an extension such as `.log`,
-    # because a program may also use it for its own source file, such as `cart.py`.
-    origins = [name for name in (*FILE_FIELDS, *CONTAINER_FIELDS) if fields.get(name)]
-    origins = [name for name in origins if name != "filename" or "log" in as_text(fields[name]).rpartition(".")[2]]
-    if origins:
-        terms.append(f"{origins[0]}={quoted(as_text(fields[origins[0]]))}")
+    origin_field = _origin_field(fields)
+    if origin_field:
+        terms.append(f"{origin_field}={quoted(as_text(fields[origin_field]))}")
     if has_topics:
         terms.append(f"@topic={shown_name(message.topic)}")
     return " ".join(terms)
+
+
+def _origin_field(fields: Mapping[str, FieldValue]) -> str | None:
+    """Return the name of the field that says which log file or container a message came from, or None."""
+    for name in (*FILE_FIELDS, *CONTAINER_FIELDS):
+        if not fields.get(name):
+            continue
+        # A program may also use `filename` for its own source file, such as `cart.py`.
+        extension = as_text(fields[name]).rpartition(".")[2]
+        is_source_file = name == "filename" and "log" not in extension
+        if not is_source_file:
+            return name
+    return None

@@ -25,8 +25,8 @@ from facade.ingest.sentry.grouping_fields import as_panic, chain_of, is_in_app
 from facade.ingest.sentry.lenient_value_readers import as_entries
 from facade.ingest.sentry.stack_trace_printing import place_of, type_of
 
-LAST_LINE = 10**9  # A line number beyond this is not one.
-LAST_TIME_MS = 7_258_118_400_000  # A time after the year 2199 is not one either.
+LAST_LINE = 10**9  # Line numbers from this one on are treated as invalid.
+LAST_TIME_MS = 7_258_118_400_000  # Times after the year 2199 are treated as invalid.
 
 
 def event_stack_of(fields: Mapping[str, object]) -> StackTraceBody | None:
@@ -46,7 +46,8 @@ def event_stack_of(fields: Mapping[str, object]) -> StackTraceBody | None:
     others = [exception for exception in exceptions if id(exception) not in in_chain]
     # A Go panic is shown as one exception, with the message from the first line of the printed trace.
     if language == "go" and trace.startswith(f"{PANIC}: "):
-        chain = [as_panic(chain[-1], trace.partition("\n")[0].removeprefix(f"{PANIC}: "))]
+        panic_message = trace.partition("\n")[0].removeprefix(f"{PANIC}: ")
+        chain = [as_panic(chain[-1], panic_message)]
 
     raised = [_exception(exception, language, is_beside=False) for exception in chain]
     raised += [_exception(exception, language, is_beside=True) for exception in others]
@@ -110,14 +111,15 @@ def _frame(frame: Json, language: str) -> StackFrame:
     line = frame["lineno"] if 0 < frame.get("lineno", 0) < LAST_LINE else None
     position = f"{path}:{line}" if path and line else path
     text = " in ".join(filter(None, (position, function))) or "?"
-    if source := frame.get("context_line", "").strip():
-        text += f"\n    {source}"
+    source_line = frame.get("context_line", "").strip()
+    if source_line:
+        text += f"\n    {source_line}"
     return StackFrame(
-        path or None,
-        function or None,
-        line,
-        is_in_app(frame, language),
-        text,
+        path=path or None,
+        function=function or None,
+        line=line,
+        in_app=is_in_app(frame, language),
+        text=text,
         source=_source_lines(frame, line) if line and "context_line" in frame else [],
         variables=_named_values(frame.get("vars", {})),
     )

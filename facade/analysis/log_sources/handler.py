@@ -317,8 +317,7 @@ class SourceSurvey:
         if not key.field:
             return None
         siblings = [other for other in self._counts if other.value == key.value]
-        newest = max(siblings, key=lambda other: (self._counts[other].newest_ms, other))
-        if key != newest:
+        if key != self._newest_of(siblings):
             return None
         return service_remedy(source, {other.service for other in siblings}) or self._site_remedy(key, source)
 
@@ -330,11 +329,15 @@ class SourceSurvey:
         """
         if not site_of(key.value):
             return None
-        files = [other for other in self._counts if daily_pattern(other.value) == daily_pattern(key.value)]
-        newest_file = max(files, key=lambda other: (self._counts[other].newest_ms, other))
-        if key != newest_file:
+        daily_files = [other for other in self._counts if daily_pattern(other.value) == daily_pattern(key.value)]
+        if key != self._newest_of(daily_files):
             return None
-        return site_remedy(source, [other.value for other in self._counts if other.service == key.service])
+        paths_of_service = [other.value for other in self._counts if other.service == key.service]
+        return site_remedy(source, paths_of_service)
+
+    def _newest_of(self, keys: Iterable[_SourceKey]) -> _SourceKey:
+        """Return the source that has the newest line. A tie is broken by the key, so that the result is stable."""
+        return max(keys, key=lambda key: (self._counts[key].newest_ms, key))
 
     def _turns(self) -> Turns:
         """Lets other requests run while lines are read."""

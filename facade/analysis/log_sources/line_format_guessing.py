@@ -136,44 +136,48 @@ def _parse_prefix(text: str, level_column: int | None) -> _LinePrefix | None:
     """
     line = first_line_of(text)[:PREFIX_CHARACTERS]
 
-    # `pattern` covers all words so far, and `before_message` only those up to the last time or level. `placeholder` is
-    # that of the previous word. `is_clear` says that the level stands apart, and is not a word of a sentence.
-    pattern = ""
-    before_message = ""
-    level = ""
-    placeholder = ""
+    pattern = ""  # for all words so far
+    before_message = ""  # the part of `pattern` up to the last time or level
     layouts: tuple[str, ...] = ()
-    position = 0
+    level = ""
     is_clear = False
+    position = 0
     for word_index in range(PREFIX_WORDS):
         word = _WORD.search(line, position)
-        if not word or not _SEPARATOR.fullmatch(separator := line[position : word.start()]):
+        if not word:
             break
-        is_padded = "  " in separator
-        separator = re.sub(" +", " ", separator)
-        # If the previous word was a time or a level, the message may begin at this one.
-        if placeholder in ("<time>", "<level>"):
-            # Punctuation that is attached to this word, such as `[` or `"`, belongs to the message.
+        gap = line[position : word.start()]
+        if not _SEPARATOR.fullmatch(gap):
+            break
+        separator = re.sub(" +", " ", gap)
+        if pattern.endswith(("<time>", "<level>")):
+            # The message may begin here. Punctuation that is attached to its first word, such as `[`, belongs to it.
             before_message = pattern + re.sub(r"(?<=\s)\S+\Z", "", separator)
-        pattern += separator
 
         # Only the first timestamp counts, and only near the start of the line. It may span several words.
-        time = None if layouts or word_index > WORDS_BEFORE_TIME else _TIME.match(line, word.start())
-        position = (time or word).end()
-        # A word such as `error` may also belong to a sentence. It stands apart if it begins the line, follows the time,
-        # punctuation or padding, or is in capitals.
-        stands_apart = placeholder in ("", "<time>") or bool(separator.strip(" ")) or word[0].isupper() or is_padded
+        may_be_time = not layouts and word_index <= WORDS_BEFORE_TIME
+        time = _TIME.match(line, word.start()) if may_be_time else None
         if time:
             layouts = _layouts_of(time)
-            placeholder = "<time>"
+            pattern += f"{separator}<time>"
         elif word_index == level_column and _is_level(word[0]):
             level = word[0]
-            is_clear = stands_apart and not _LABEL.match(line, word.start())
-            placeholder = "<level>"
+            is_clear = _stands_apart(level, gap, pattern) and not _LABEL.match(line, word.start())
+            pattern += f"{separator}<level>"
         else:
-            placeholder = "<_>"
-        pattern += placeholder
+            pattern += f"{separator}<_>"
+        position = time.end() if time else word.end()
     return _LinePrefix(f"{before_message}<msg>", layouts, level, is_clear) if before_message else None
+
+
+def _stands_apart(word: str, gap: str, pattern_before: str) -> bool:
+    """Check whether a word such as `error` is set off like a level, instead of being part of a sentence.
+
+    `gap` is the text between it and the previous word, and `pattern_before` is the pattern of all earlier words.
+    """
+    follows_start_or_time = not pattern_before or pattern_before.endswith("<time>")
+    follows_punctuation_or_padding = gap not in ("", " ")
+    return follows_start_or_time or follows_punctuation_or_padding or word.isupper()
 
 
 def _is_level(word: str) -> bool:

@@ -111,12 +111,18 @@ class _Draft(NamedTuple):
     advice: str
 
 
+class _Proposal(NamedTuple):
+    """A remedy, and the name of the `[formats.NAME]` table that it adds to the configuration, if it adds one."""
+
+    remedy: Remedy | None
+    table: str = ""
+
+
 class RemedyFinder:
     """Finds the remedies of several sources, so that all of them can be pasted into one configuration file.
 
     No table name is proposed with two meanings, and no service is assigned twice. Call `add` for each source, and then
-    `remedies`. The private `_..._remedy` methods return a remedy together with the name of the table that it proposes
-    ("" for none), or None if they do not apply.
+    `remedies`. The private `_..._remedy` methods return None if they do not apply.
     """
 
     def __init__(self, catalog: FormatCatalog) -> None:
@@ -126,20 +132,20 @@ class RemedyFinder:
         self._detecting = None if catalog.detects else FormatChoice(FormatCatalog(catalog.configured, detects=True))
         self._tables: dict[str, FormatDescription] = {}  # the proposed ones by name, without their services
         self._table_by_service: dict[str, str] = {}  # by service, the name of its proposed table
-        self._remedies: list[tuple[Remedy | None, str]] = []  # each with the name of its table
+        self._proposals: list[_Proposal] = []  # one for each source
 
     def add(self, source: SourceSample) -> None:
         """Find the simplest remedy for a source: format detection, an existing format, or a newly drafted one.
 
         Split errors matter more than missing fields, so their remedy comes before other formats.
         """
-        self._remedies.append(
+        self._proposals.append(
             self._detection_remedy(source)
             or self._fragments_remedy(source)
             or self._existing_format_remedy(source)
             or self._new_format_remedy(source)
             or self._time_remedy(source)
-            or (None, "")
+            or _Proposal(remedy=None)
         )
 
     def remedies(self) -> Iterator[Remedy | None]:
@@ -148,7 +154,7 @@ class RemedyFinder:
         A remedy that proposes a `[formats.NAME]` table gets its TOML only now, because the table must list the services
         of all sources that use it. `services` takes glob patterns, so their names are escaped.
         """
-        for remedy, table in self._remedies:
+        for remedy, table in self._proposals:
             if remedy and table:
                 services = tuple(
                     glob.escape(service) for service, owner in self._table_by_service.items() if owner == table
@@ -158,45 +164,46 @@ class RemedyFinder:
             else:
                 yield remedy
 
-    def _detection_remedy(self, source: SourceSample) -> tuple[Remedy, str] | None:
+    def _detection_remedy(self, source: SourceSample) -> _Proposal | None:
         """Advise turning on `detect_formats`, if it is off and would improve the sample."""
         improvements = _improvements(source.lines, self._detecting) if self._detecting else []
         if not self._detecting or not improvements:
             return None
         ((name, _),) = Counter(improved.reading.format for improved in improvements).most_common(1)
         advice = f"With detect_formats, the format {name} {_summary(improvements, source)}."
-        return _format_remedy("setting", advice, SETTING, self._detecting.catalog.named(name), source, improvements), ""
+        detected_format = self._detecting.catalog.named(name)
+        return _Proposal(_format_remedy("setting", advice, detected_format, source, improvements, config=SETTING))
 
-    def _fragments_remedy(self, source: SourceSample) -> tuple[Remedy, str] | None:
+    def _fragments_remedy(self, source: SourceSample) -> _Proposal | None:
         """Advise how to join the lines of stack traces that were stored as separate records (fragments).
 
         In order of preference, the advice is to change the sender, to turn on `detect_formats`, or to configure a
-        regular expression (`start`) for the first line of each record. Return the advice, and the name of the
-        `[formats.NAME]` table that it proposes, or "".
+        regular expression (`start`) for the first line of each record.
 
         Return None if there are no fragments, if their cause is already fixed, or if a built-in multiline format fits,
         which `_existing_format_remedy` proposes.
         """
         lines = source.lines
         fragments = find_fragments(lines)
-        if not fragments or next(self._multiline_formats(source), None):
+        if not fragments or any(self._multiline_formats(source)):
             return None
         example = fragments[0]
         finding = f"{len(fragments)} of {len(lines)} sampled records seem to continue the error above them."
 
         # If the current formats would join the lines, the fault is not in the formats.
         if are_joined_by(FormatChoice(self._catalog), lines, len(fragments)):
-            if collected_path(example) or JOURNAL_FIELD in example.stored_fields:
+            is_from_file_or_journal = collected_path(example) or JOURNAL_FIELD in example.stored_fields
+            if is_from_file_or_journal:
                 return None  # They were stored under an earlier configuration or release.
             advice = (
                 f"{finding} Their sender forwards each line separately. Add multiline=true to its URL for Loki's API or"
                 " OTLP, turn on its own multiline option, or let `threefold collect` read the file or the journal."
             )
-            return _problem_remedy("fragments", advice, example), ""
+            return _Proposal(_problem_remedy("fragments", advice, example))
 
         if self._detecting and are_joined_by(self._detecting, lines, len(fragments)):
             remedy = _problem_remedy("fragments", f"{finding} With detect_formats, they are joined.", example)
-            return msgspec.structs.replace(remedy, config=SETTING, command=again_command(example)), ""
+            return _Proposal(msgspec.structs.replace(remedy, config=SETTING, command=again_command(example)))
 
         # No existing format joins them, so draft an expression that matches only the first line of each record.
         record_starts = first_lines(lines)
@@ -206,17 +213,15 @@ class RemedyFinder:
                 f"{finding} Make the program log each error in one call, or as JSON. Or describe its lines in"
                 " [formats], with a `start` that matches only the first line of each record."
             )
-            return _problem_remedy("fragments", advice, example), ""
+            return _Proposal(_problem_remedy("fragments", advice, example))
         return self._start_remedy(replace(source, lines=record_starts), start, finding, example)
 
-    def _start_remedy(
-        self, record_starts: SourceSample, start: str, finding: str, example: SampledLine
-    ) -> tuple[Remedy, str]:
+    def _start_remedy(self, record_starts: SourceSample, start: str, finding: str, example: SampledLine) -> _Proposal:
         """Advise joining split stack traces with `start`, a regular expression for the first line of each record.
 
         If the source has a configured format, the user should add `start` to that. Otherwise a new `[formats.NAME]`
         table is proposed. `record_starts` holds only the sampled lines that begin records, and `finding` is the first
-        sentence of the advice. Return the remedy and the name of the new table, or "".
+        sentence of the advice.
         """
         format_counts = Counter(line.reading.format for line in record_starts.lines)
         current_format, _ = format_counts.most_common(1)[0]
@@ -224,31 +229,32 @@ class RemedyFinder:
         if current_format in self._catalog.configured or service_format:
             name = service_format.name if service_format else current_format
             advice = f"{finding} To join them, set start = {toml_string(start)} in [formats.{name}]."
-            return _problem_remedy("fragments", advice, example, name), ""
+            return _Proposal(_problem_remedy("fragments", advice, example, format_name=name))
 
         # Propose a new table. It extends the current built-in format, or a drafted one if that extracts more.
         advice = f"{finding} With this table, a record begins only at a line that matches `start`."
         description = FormatDescription(base=current_format if current_format in builtins() else "", start=start)
-        if drafted := self._best_draft(record_starts):
+        drafted = self._best_draft(record_starts)
+        if drafted:
             description = msgspec.structs.replace(drafted.format.description, start=start)
             advice += drafted.advice
         name = self._name_for(record_starts.service, description)
         # A table applies to all logs of a service (`siblings`). Assign it to the service only if `start` suits each of
         # them, because otherwise a whole file could become one record.
         candidate = CompiledFormat(name, description)
-        if all(starts_all(candidate, first_lines(sample) or sample) for sample in record_starts.siblings):
-            # This records the table, and returns a further sentence of advice, or "".
-            advice += self._propose(record_starts, name, description)
+        suits_all_logs = all(starts_all(candidate, first_lines(sample) or sample) for sample in record_starts.siblings)
+        self._tables[name] = description
+        if suits_all_logs:
+            advice += self._assign_or_explain(record_starts, name)
         else:
-            self._tables[name] = description
             advice += f" It does not suit the service's other logs, so apply it to this log only, with --format {name}."
-        return _problem_remedy("fragments", advice, example, name), name
+        return _Proposal(_problem_remedy("fragments", advice, example, format_name=name), table=name)
 
-    def _time_remedy(self, source: SourceSample) -> tuple[Remedy, str] | None:
+    def _time_remedy(self, source: SourceSample) -> _Proposal | None:
         """Advise how to parse a timestamp that many sampled lines show, but that no format reads.
 
         If the timestamp is in a field whose layout can be guessed, the advice has a `[formats.NAME]` table for the
-        configuration. Return the advice, and the name of that table or "". Return None if there is nothing to advise.
+        configuration. Return None if there is nothing to advise.
         """
         unread = find_unread_times(source.lines)
         if len(unread.lines) < max(LEAST_SHARE * len(source.lines), 1):
@@ -256,7 +262,10 @@ class RemedyFinder:
         example = unread.lines[0]
         configured = self._catalog.of_service(source.service)
         # If the service's format already reads that field, the lines were merely stored before it was configured.
-        if unread.field and configured and configured.time_name == unread.field and times_by(configured, unread):
+        is_already_fixed = (
+            unread.field and configured and configured.time_name == unread.field and times_by(configured, unread)
+        )
+        if is_already_fixed:
             return None
 
         # State the problem, and then propose a table if the layout can be guessed, or else give general advice.
@@ -266,17 +275,18 @@ class RemedyFinder:
         description = draft_for_field(unread) if unread.field else None
         if not description:
             advice += " Make the program write times such as 2026-11-04T08:00:00Z, or give their layout as `time` in"
-            return _problem_remedy("time", f"{advice} a table of [formats].", example), ""
+            advice += " a table of [formats]."
+            return _Proposal(_problem_remedy("time", advice, example))
 
         advice += " This table reads it."
         if description.time:
             advice += " Check the order of day, month and year in `time`."
         name = self._name_for(source.service, description)
-        # This records the table, and returns a further sentence of advice, or "".
-        advice += self._propose(source, name, description)
-        return _problem_remedy("time", advice, example, name), name
+        self._tables[name] = description
+        advice += self._assign_or_explain(source, name)
+        return _Proposal(_problem_remedy("time", advice, example, format_name=name), table=name)
 
-    def _existing_format_remedy(self, source: SourceSample) -> tuple[Remedy, str] | None:
+    def _existing_format_remedy(self, source: SourceSample) -> _Proposal | None:
         """Advise using the built-in or configured format that improves the sample most, if one improves enough.
 
         The advice assigns the format to the source's service if that is possible. Otherwise it tells the user to name
@@ -320,7 +330,7 @@ class RemedyFinder:
             self._table_by_service[source.service] = table
         else:
             advice += self._naming_advice(source, best.name)
-        return _format_remedy("format", advice, "", best, source, improvements), table
+        return _Proposal(_format_remedy("format", advice, best, source, improvements), table)
 
     def _identifying_improvements(self, candidate: CompiledFormat, lines: Sequence[SampledLine]) -> list[_Improvement]:
         """Parse lines with a candidate format, and return the results that are evidence that it is the right format.
@@ -372,15 +382,16 @@ class RemedyFinder:
             if _score(improvements) > _score(_improvements(first_lines, formats)):
                 yield candidate, improvements
 
-    def _new_format_remedy(self, source: SourceSample) -> tuple[Remedy, str] | None:
+    def _new_format_remedy(self, source: SourceSample) -> _Proposal | None:
         """Propose a newly drafted format for plain lines that lack a level or a time, if a draft improves them."""
         drafted = self._best_draft(source)
         if not drafted:
             return None
         best = drafted.format
         advice = f"This start of a description {_summary(drafted.improvements, source)}.{drafted.advice}"
-        advice += self._propose(source, best.name, best.description)
-        return _format_remedy("description", advice, "", best, source, drafted.improvements), best.name
+        self._tables[best.name] = best.description
+        advice += self._assign_or_explain(source, best.name)
+        return _Proposal(_format_remedy("description", advice, best, source, drafted.improvements), table=best.name)
 
     def _best_draft(self, source: SourceSample) -> _Draft | None:
         """Guess new line formats for the plain text lines that lack a level or a time. Return the best one, or None.
@@ -394,42 +405,40 @@ class RemedyFinder:
         if len(incomplete) < min_lines:
             return None
 
-        # Try each draft, and keep (format, improved lines) for those that do no harm and improve most incomplete lines.
-        results = []
+        usable: list[_Draft] = []
         for draft in drafts([line.text for line in incomplete], [line.text for line in plain]):
             try:
                 candidate = CompiledFormat(self._name_for(source.service, draft), draft)
-            except ValueError:  # The characters between the words of a line may be no valid template.
+            except ValueError:  # The characters between the words of a line may not form a valid template.
                 continue
             formats = FormatChoice(self._catalog, candidate)
             if any(_hides_problem(line, formats) for line in plain):
                 continue
             improvements = _improvements(incomplete, formats)
-            if len(improvements) >= min_lines and 2 * len(improvements) > len(incomplete):
-                results.append((candidate, improvements))
-        if not results:
+            improves_most_lines = len(improvements) > len(incomplete) / 2
+            if len(improvements) >= min_lines and improves_most_lines:
+                usable.append(_Draft(candidate, improvements, advice=""))
+        if not usable:
             return None
 
-        # Of the drafts that improve the most lines, take the one whose times are closest to the stored ones.
-        max_improved = max(len(improvements) for _, improvements in results)
-        results = [(line_format, improved) for line_format, improved in results if len(improved) == max_improved]
-        best, improvements = min(results, key=lambda result: _distance_ms(*result))
+        most_improved = max(len(option.improvements) for option in usable)
+        tied = [option for option in usable if len(option.improvements) == most_improved]
+        best = min(tied, key=lambda option: _distance_ms(option.format, option.improvements))
 
         # Point out what the user must check. A tie means that the lines fit several orders of day, month and year.
         advice = ""
-        if not best.description.time and not any(line.has_time for line in incomplete):
+        if not best.format.description.time and not any(line.has_time for line in incomplete):
             advice += " It finds no time. If the lines show one, put <time> into `pattern`, and its layout into `time`."
-        if len(results) > 1:
+        if len(tied) > 1:
             advice += " Check the order of day, month and year in `time`, which these lines do not show."
-        return _Draft(best, improvements, advice)
+        return best._replace(advice=advice)
 
-    def _propose(self, source: SourceSample, name: str, description: FormatDescription) -> str:
-        """Record a `[formats.NAME]` table to propose, and assign the source's service to it if that is possible.
+    def _assign_or_explain(self, source: SourceSample, name: str) -> str:
+        """Assign the source's service to the proposed table `[formats.NAME]`, if that is possible.
 
         Return a sentence to append to the advice. It is "" if the service was assigned, and otherwise tells the user to
         name the format where the lines are sent.
         """
-        self._tables[name] = description
         if not self._can_assign(source.service, name):
             return self._naming_advice(source, name)
         self._table_by_service[source.service] = name
@@ -555,13 +564,14 @@ def _summary(improvements: Sequence[_Improvement], source: SourceSample) -> str:
     return f"finds {' and '.join(gains)} in {len(improvements)} of {len(source.lines)} sampled lines"
 
 
-def _format_remedy(  # noqa: PLR0917 (the parts of one answer)
+def _format_remedy(
     kind: Literal["setting", "format", "description"],
     advice: str,
-    config: str,
     line_format: CompiledFormat,
     source: SourceSample,
     improvements: Sequence[_Improvement],
+    *,
+    config: str = "",
 ) -> Remedy:
     """Build the Remedy (advice with its settings) for a line format that parses the sampled lines better.
 
@@ -570,6 +580,8 @@ def _format_remedy(  # noqa: PLR0917 (the parts of one answer)
     """
     example = max(improvements, key=lambda improved: improved.gain.score).line
     has_wrong_times = any(improved.gain.time for improved in improvements)
+    # A query can apply the format to stored lines, but only reading the file again corrects their times or joins them.
+    must_read_again = has_wrong_times or has_wrong_boundaries(line_format, source.lines)
     return Remedy(
         kind=kind,
         advice=advice,
@@ -577,9 +589,7 @@ def _format_remedy(  # noqa: PLR0917 (the parts of one answer)
         format=line_format.name,
         example=example_of(example),
         query=format_query(source.query, line_format.name),
-        # A query can apply the format to stored lines, but only reading the file again corrects their times or joins
-        # them.
-        command=again_command(example) if has_wrong_times or has_wrong_boundaries(line_format, source.lines) else "",
+        command=again_command(example) if must_read_again else "",
         is_important=any(improved.is_important for improved in improvements),
         levels=_levels_with(line_format, source.lines),
     )

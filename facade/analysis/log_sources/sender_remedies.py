@@ -122,17 +122,20 @@ def site_remedy(source: SourceSample, paths_of_service: Collection[str]) -> Reme
     is_guessed = COLLECTOR_SERVICE in source_of(Builtin.SERVICE, "", line.stored_fields)
     if not site or not is_guessed or site.name.lower() == source.service.lower():
         return None
-    others = sorted({other.name for other in map(site_of, paths_of_service) if other} - {site.name})
-    if others:
-        names = ", ".join(name[:40] for name in others[:5])
+
+    site_names = {other.name for other in map(site_of, paths_of_service) if other}
+    other_sites = sorted(site_names - {site.name})
+    if other_sites:
+        names = ", ".join(name[:40] for name in other_sites[:5])
         advice = f"Other sites ({names}) have the same service, so an error of one counts as known for all of them."
     else:
         advice = "Every site with this framework would get the same service."
     advice += f" Name the new lines after this site, {site.name}. Rules then report its errors once more, as new ones,"
     advice += " and marks and [formats] that name the old service no longer apply."
-    advice += _instruction(line, f"--field {shlex.quote(f'service={site.name}')}", "")
+    field = shlex.quote(f"service={site.name}")
+    advice += _instruction(line, flag=f"--field {field}", parameter="")  # The collector needs no URL parameter.
     toml_line = f"fields = {{ service = {toml_string(site.name)} }}"
-    return _remedy("service", advice, source, line, toml_line=toml_line, is_important=bool(others))
+    return _remedy("service", advice, source, line, toml_line=toml_line, is_important=bool(other_sites))
 
 
 @functools.lru_cache(maxsize=16_384)  # It is computed for each source, once for each site.

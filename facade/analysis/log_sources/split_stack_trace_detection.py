@@ -11,6 +11,7 @@ an error. This module does no I/O.
 import itertools
 import re
 from collections.abc import Sequence
+from typing import NamedTuple
 
 from common.formats.line_joiner import EntryJoiner, shows_time
 from common.formats.lines.compile_and_parse import CompiledFormat
@@ -46,10 +47,38 @@ _LEVEL_AT_START = r"\W?(?i:trace|debug|info|notice|warn|warning|error|severe|cri
 def find_fragments(lines: Sequence[SampledLine]) -> list[SampledLine]:
     """Return the sampled records that seem to be further lines of the error above them, such as its stack frames.
 
-    `lines` has the newest first. A line that looks like a stack frame counts if it closely follows the line above it. A
-    line without a timestamp below an error counts only if there are many frames too, or if most such lines follow
-    errors. The result is empty if there are fewer than FEWEST_FRAGMENTS.
+    `lines` has the newest first. Lines that look like stack frames always count. Other lines below an error may be
+    there by chance, so they need more evidence. The result is empty if there are fewer than FEWEST_FRAGMENTS.
     """
+    frames, undated_below_errors, error_count = _possible_fragments(lines)
+    if len(frames) >= FEWEST_FRAGMENTS:
+        return frames + undated_below_errors
+
+    # With few frames, most other lines without a timestamp must follow an error, and not all the same one.
+    undated_count = sum(map(_is_undated_text, lines)) - sum(map(_is_undated_text, frames))
+    mostly_follow_errors = len(undated_below_errors) >= MAJORITY * undated_count
+    fragments = frames + undated_below_errors
+    if mostly_follow_errors and error_count >= FEWEST_ERRORS and len(fragments) >= FEWEST_FRAGMENTS:
+        return fragments
+    return []
+
+
+class _PossibleFragments(NamedTuple):
+    """The lines of a sample that may continue an error.
+
+    Attributes:
+        frames: those that look like a stack frame, and closely follow the line above them.
+        undated_below_errors: other lines without a timestamp that closely follow a warning or an error.
+        error_count: the number of different warnings and errors that these other lines follow.
+    """
+
+    frames: list[SampledLine]
+    undated_below_errors: list[SampledLine]
+    error_count: int
+
+
+def _possible_fragments(lines: Sequence[SampledLine]) -> _PossibleFragments:
+    """Collect the lines that may continue an error. `lines` has the newest first, and the result the oldest."""
     frames = []
     undated_below_errors = []
     continued_error_ids = set()
@@ -69,15 +98,7 @@ def find_fragments(lines: Sequence[SampledLine]) -> list[SampledLine]:
             continued_error_ids.add(id(error_line))
         else:
             error_line = None
-
-    # Apart from frames, most lines without a timestamp must follow an error, and not all the same one.
-    undated_count = sum(map(_is_undated_text, lines)) - sum(map(_is_undated_text, frames))
-    mostly_follow_errors = (
-        len(continued_error_ids) >= FEWEST_ERRORS and len(undated_below_errors) >= MAJORITY * undated_count
-    )
-    has_many_frames = len(frames) >= FEWEST_FRAGMENTS
-    fragments = frames + undated_below_errors if mostly_follow_errors or has_many_frames else frames
-    return fragments if len(fragments) >= FEWEST_FRAGMENTS else []
+    return _PossibleFragments(frames, undated_below_errors, error_count=len(continued_error_ids))
 
 
 def first_lines(lines: Sequence[SampledLine]) -> list[SampledLine]:
@@ -113,10 +134,12 @@ def draft_start(record_starts: Sequence[SampledLine], fragments: Sequence[Sample
     if not record_starts:
         return ""
     candidates = [_LEVEL_AT_START]
-    if time := time_near_start(record_starts[0].text):
+    time = time_near_start(record_starts[0].text)
+    if time:
         up_to_time = _generalised(time.string[: time.end()])
-        # The second is for a logger that puts its timestamp before each line, including the indented ones.
-        candidates = [up_to_time, rf"{up_to_time}[^\w\s]* \S", *candidates]
+        # This is for a logger that puts its timestamp before each line, including the indented ones.
+        unindented_after_time = rf"{up_to_time}[^\w\s]* \S"
+        candidates = [up_to_time, unindented_after_time, _LEVEL_AT_START]
     for start in candidates:
         line_format = CompiledFormat("draft", FormatDescription(start=start))
         if not starts_all(line_format, record_starts):

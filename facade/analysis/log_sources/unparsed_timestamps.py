@@ -3,6 +3,7 @@
 Such lines were stored with their time of arrival. `GET /v1/sources` reports them. This module does no I/O.
 """
 
+import math
 import re
 from collections import Counter
 from collections.abc import Sequence
@@ -55,8 +56,10 @@ def find_unread_times(lines: Sequence[SampledLine]) -> UnreadTimes:
     groups = []
     names = Counter(name for line in undated for name in line.stored_fields if _TIME_NAME.fullmatch(name))
     for name, _ in names.most_common(3):
-        groups.append(UnreadTimes([line for line in undated if _is_time(line.stored_fields.get(name))], name))
-    groups.append(UnreadTimes([line for line in undated if _starts_with_time(line)], ""))
+        with_time_in_field = [line for line in undated if _is_time(line.stored_fields.get(name))]
+        groups.append(UnreadTimes(with_time_in_field, field=name))
+    with_time_in_text = [line for line in undated if _starts_with_time(line)]
+    groups.append(UnreadTimes(with_time_in_text, field=""))
     return max(groups, key=lambda group: len(group.lines))
 
 
@@ -65,17 +68,18 @@ def draft_for_field(unread: UnreadTimes) -> FormatDescription | None:
 
     A date such as 03/04 fits several layouts. The one that dates the newest line closest to its stored time wins.
     """
-    candidates = []
-
+    closest = None
+    closest_distance_ns = math.inf
     # The layout "" leaves the value to the built-in parsing of timestamps.
     for layout in ("", *layouts_for(unread.example)):
         description = FormatDescription(time=layout, time_field=unread.field)
-        if times_ns := times_by(CompiledFormat("draft", description), unread):
-            distance_ns = abs(unread.lines[0].time_ms * NS_PER_MS - times_ns[0])
-            candidates.append((distance_ns, description))
-    if not candidates:
-        return None
-    _, closest = min(candidates, key=lambda candidate: candidate[0])
+        times_ns = times_by(CompiledFormat("draft", description), unread)
+        if not times_ns:
+            continue
+        distance_ns = abs(unread.lines[0].time_ms * NS_PER_MS - times_ns[0])
+        if distance_ns < closest_distance_ns:
+            closest = description
+            closest_distance_ns = distance_ns
     return closest
 
 

@@ -27,7 +27,8 @@ from facade.ingest.sentry.draft_to_record import RecordMaker
 from facade.ingest.sentry.envelopes import SentryEnvelope, dsn_in, parse_envelope, parse_single_event
 from facade.ingest.store_request_body import Body, Producer, Upload
 
-WEB_BODY_BYTES = MEDIUM_BYTES  # Anybody can use the key of a web page, so its bombs must not get the large slot.
+# Anybody can use the key of a web page, so a decompression bomb sent with it must not get the large memory slot.
+WEB_BODY_BYTES = MEDIUM_BYTES
 COSTLY_BYTES = 32_768  # Decoding and masking a larger body needs a memory slot, of which a key gets one at a time.
 
 _BYTES = Format(lambda body, _options, _limits: body)
@@ -76,13 +77,15 @@ def _receive(
         envelope = parse(data)
         # The receipt decides which items are stored, which are declined, and which exceed the rate limit.
         receipt = EnvelopeReceipt(envelope, sender)
-        maker = _record_maker(services, sender, upload, received_ns, ns_of(envelope.headers.get("sent_at")))
+        sent_ns = ns_of(envelope.headers.get("sent_at"))
+        maker = _record_maker(services, sender, upload, received_ns, sent_ns)
         # `logged_exceptions` remembers events, to give their stack traces to the logs that follow. Web pages bypass
         # it, because a flood of their events would displace those of servers.
-        draft_to_record = (
-            maker.record if sender.is_for_web else partial(services.logged_exceptions.record, maker, sender.name)
-        )
-        batch = upload.store_premasked(map(draft_to_record, receipt.drafts()))
+        if sender.is_for_web:
+            records = map(maker.record, receipt.drafts())
+        else:
+            records = map(partial(services.logged_exceptions.record, maker, sender.name), receipt.drafts())
+        batch = upload.store_premasked(records)
         _require_stored(batch, has_event=bool(receipt.event))
 
     for kind, count in receipt.declined.items():
@@ -137,7 +140,8 @@ def _require_stored(batch: BatchOutcome, *, has_event: bool) -> None:
     # means that a record with this idempotency key was stored earlier, even if it has been erased since.
     invalid_indexes = [index for index in batch.refused if not isinstance(batch.outcomes[index], KeyTakenError)]
     is_event_invalid = has_event and 0 in invalid_indexes  # The event is the first record.
-    if invalid_indexes and (is_event_invalid or len(invalid_indexes) == batch.count):
+    are_all_invalid = invalid_indexes and len(invalid_indexes) == batch.count
+    if is_event_invalid or are_all_invalid:
         raise RequestError(batch.refused[invalid_indexes[0]])
 
 

@@ -742,14 +742,18 @@ def _columns_by_name(objects: Sequence[Any], name_orders: set[tuple[str, ...]]) 
     longest = max(name_orders, key=len)
     # If the objects lack members only at their ends, their values can simply be transposed, with None as padding.
     if all(names == longest[: len(names)] for names in name_orders):
-        return zip(longest, zip_longest(*map(dict.values, objects)), strict=True)
+        columns = zip_longest(*map(dict.values, objects))
+        return zip(longest, columns, strict=True)
 
     # Otherwise sort the names so that each comes after its predecessor in every object. A contradiction raises
     # CycleError, which is a ValueError.
-    order = TopologicalSorter[str](dict.fromkeys(chain.from_iterable(name_orders), ()))
-    for before, after in set(chain.from_iterable(map(pairwise, name_orders))):
-        order.add(after, before)
-    return ((name, list(map(dict.get, objects, repeat(name)))) for name in order.static_order())
+    all_names = chain.from_iterable(name_orders)
+    sorter = TopologicalSorter[str](dict.fromkeys(all_names, ()))  # No name has a predecessor yet.
+    adjacent_names = set(chain.from_iterable(map(pairwise, name_orders)))
+    for before, after in adjacent_names:
+        sorter.add(after, before)
+    # The `map` is a faster way to write `[members.get(name) for members in objects]`.
+    return ((name, list(map(dict.get, objects, repeat(name)))) for name in sorter.static_order())
 
 
 @lru_cache(maxsize=16)

@@ -270,7 +270,8 @@ class MessageMaker:
         than FEWEST_ROWS records, and all times can be stored, the records are encoded one by one instead.
         """
         # The records of a stream have the same object as shared fields, so the distinct objects count the streams.
-        stream_count = len(set(map(id, map(_shared, records))))
+        shared_objects = map(_shared, records)
+        stream_count = len(set(map(id, shared_objects)))
         has_short_streams = len(records) < FEWEST_ROWS * stream_count
         if has_short_streams:
             now_ms = self._now_ms()
@@ -307,15 +308,8 @@ class MessageMaker:
         if may_be_too_old and any(0 < time_ns < storable_ns.start for time_ns in times_ns):
             storable_ns.verify()  # the cluster may keep messages for longer than this server's configuration says
 
-        # Consecutive records whose times fall into the same range are converted together; usually that is all of them.
-        # `range_of` returns 0 to 4, which are the constants _UNREADABLE (a negative time), _MISSING (0), _EXPIRED,
-        # _VALID and _FUTURE.
-        range_of = partial(bisect, (0, 1, storable_ns.start, storable_ns.stop))
-        lowest_range = range_of(earliest_ns)
-        is_uniform = lowest_range == range_of(max(times_ns))
-        groups = [(lowest_range, times_ns)] if is_uniform else groupby(times_ns, range_of)
         start = 0
-        for time_range, group in groups:
+        for time_range, group in _runs_by_time_range(times_ns, earliest_ns, storable_ns):
             times_of_batch = list(group)
             count = len(times_of_batch)
             batch = records.between(start, start + count)
@@ -323,9 +317,8 @@ class MessageMaker:
             if time_range == _EXPIRED:
                 reason = f"the record is older than the {storable_ns.days:g} days of retention"
                 yield from repeat(RequestError(reason), count)
-                continue
-
-            yield self._encode_in_range(batch, times_of_batch, time_range, upload, now_ms)
+            else:
+                yield self._encode_in_range(batch, times_of_batch, time_range, upload, now_ms)
 
     def _encode_in_range(
         self, batch: ParsedBatch, times_ns: list[int], time_range: int, upload: _UploadContext, now_ms: int
@@ -352,15 +345,33 @@ class MessageMaker:
             times_of_ids = times_ns
         else:
             message_ids = [*islice(upload.new_ids, len(times_ns))]
-            times_of_ids = None
+            times_of_ids = None  # The ids do not contain the records' own times.
 
         # Encode the fields, and add the protocol's hidden fields.
-        if batch.encoded and unencoded_fields is batch.fields:  # an earlier step has encoded these same fields
+        is_already_encoded = batch.encoded and unencoded_fields is batch.fields
+        if is_already_encoded:
             texts, fields = batch.texts, batch.encoded
         else:
             texts, fields = upload.encoder(batch.shared).encode(batch.texts, unencoded_fields)
         texts, fields = upload.notes.of_batch(batch, texts, fields, times_of_ids)
         return batch_type(message_ids, texts, fields, _scoped_keys(batch.keys, upload.client, topic), topic=topic)
+
+
+def _runs_by_time_range(
+    times_ns: list[int], earliest_ns: int, storable_ns: StorableTimes
+) -> Iterable[tuple[int, Iterable[int]]]:
+    """Group consecutive times by their range: _UNREADABLE, _MISSING, _EXPIRED, _VALID or _FUTURE.
+
+    For example, two valid times and a 0 give (_VALID, the two times) and (_MISSING, [0]). `earliest_ns` is the lowest
+    of `times_ns`.
+    """
+    # These are the first times of the ranges from _MISSING on. `bisect` counts how many of them a time has reached.
+    range_starts = (0, 1, storable_ns.start, storable_ns.stop)
+    range_of = partial(bisect, range_starts)
+    lowest_range = range_of(earliest_ns)
+    if lowest_range == range_of(max(times_ns)):  # This is the usual case.
+        return [(lowest_range, times_ns)]
+    return groupby(times_ns, range_of)
 
 
 def _encode_individually(

@@ -101,32 +101,37 @@ class ChunkDater:
         record without a time of its own is kept or left out together with the next record that has one.
         """
         undated: list[LogRecord] = []  # These wait for the next record with a time.
-        for batch in batches:  # `backlog` counts down, and is negative for the records after the backlog.
-            count = len(batch.texts)
-
-            # Pass a large batch on whole if all its times are recent enough, and it does not end with an undated
-            # record.
-            if count >= FEWEST_ROWS and min(batch.ns()) >= self._since_ns and _has_own_time(batch.record(count - 1)):
+        records_seen = 0
+        for batch in batches:
+            if self._can_pass_whole(batch):
                 yield from undated
-                yield batch  # It keeps its encoded fields.
+                yield batch
                 undated = []
-                backlog -= count
+                records_seen += len(batch.texts)
                 continue
             for record, time_ns in zip(batch.records(), batch.ns(), strict=True):
-                backlog -= 1
+                records_seen += 1
                 # Past the backlog, or recent enough: keep the record, and the undated ones before it.
-                if backlog < 0 or (time_ns >= self._since_ns and _has_own_time(record)):
+                if records_seen > backlog or (time_ns >= self._since_ns and _has_own_time(record)):
                     yield from undated
                     yield record
                     undated = []
                 elif time_ns <= 0 or not _has_own_time(record):
                     undated.append(record)
                 else:
-                    # Too old: leave it out, with the undated ones before it. `self._backlog` is a separate count, of
-                    # the backlog records that `dated` still expects, so it must not include these.
+                    # Too old: leave it out, with the undated ones before it. The later steps count down
+                    # `self._backlog` for each record that they get, and they will not get these.
                     self._backlog -= len(undated) + 1
                     undated = []
         yield from undated
+
+    def _can_pass_whole(self, batch: ParsedBatch) -> bool:
+        """Check whether `--since` keeps all of a large batch, so that its encoded fields can be reused.
+
+        Its last record must have a time of its own, because otherwise the next batch would decide about that record.
+        """
+        count = len(batch.texts)
+        return count >= FEWEST_ROWS and min(batch.ns()) >= self._since_ns and _has_own_time(batch.record(count - 1))
 
     def _add(self, record: LogRecord, time_ns: int) -> list[LogRecord]:
         """Take the next record and its time, and return the records whose times are now decided.

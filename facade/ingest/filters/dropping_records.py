@@ -115,15 +115,20 @@ class Dropper:
         certain_fields = _without_guessed(fields)
         if not self._matches_each_part(text, certain_fields, is_logged=FORMAT_FIELD in fields):
             return False
-        if fields_of(fields).get(GUESS_END) != BY_NAME:
-            return True
-        # BY_NAME says that the format was guessed from the name of the source. Such a format may also have joined lines
-        # and replaced `name=value` pairs, so the text is split into entries and parsed again without it.
+        # A format that was guessed from the source's name may also have joined lines and replaced `name=value` pairs.
+        is_guessed_by_name = fields_of(fields).get(GUESS_END) == BY_NAME
+        return not is_guessed_by_name or self._matches_when_parsed_again(text, certain_fields)
+
+    def _matches_when_parsed_again(self, text: str, certain_fields: str) -> bool:
+        """Split a message into entries and parse them by the default rules, and check whether all of them match.
+
+        `certain_fields` are the message's fields as JSON, without those of a guessed format.
+        """
         joiner = EntryJoiner(None, level_of=level_of, formats=AUTOMATIC)
         entries = [entry.text for line in text.split("\n") for entry in joiner.add(line)]
         entries += (entry.text for entry in joiner.flush())
 
-        # Each of those entries must match too, with its own fields and those that did not come from the line.
+        # Each entry is tested with its own fields and with those of the log's source, such as the host.
         source_fields = fields_of(_without_fields_from_line(text, certain_fields))
         for entry in entries:
             checkpoint()

@@ -284,9 +284,11 @@ def dumped_value(text: str, start: int) -> tuple[int, int]:
         return start, _end_of_brackets(text, start)
 
     # The length is in bytes, so cut the encoded text to find how many characters the string has.
-    size = int(dumped["bytes"])
-    value = text[start : start + size].encode(errors="replace")[:size].decode(errors="ignore")
-    closing = text.find('"', start + len(value))  # it comes later if the log has another encoding or other line ends
+    byte_count = int(dumped["bytes"])
+    encoded = text[start : start + byte_count].encode(errors="replace")
+    character_count = len(encoded[:byte_count].decode(errors="ignore"))
+    # The closing quote normally follows at once. It comes later if the log has another encoding or other line ends.
+    closing = text.find('"', start + character_count)
     return start, closing if closing >= 0 else len(text)
 
 
@@ -295,10 +297,10 @@ def has_no_value(name: re.Match[str], text: str) -> bool:
 
     For example, in `password= user=ada` the password is empty, and `user=ada` must not be masked.
     """
-    start, sign = name.end(), name["sign"] or ""
+    start = name.end()
+    sign = name["sign"] or ""  # the `=` or `:` with the spaces around it
 
-    # A quoted name, as in `"password": x`, always has a value. `sign` is the `=` or `:` with its surrounding spaces.
-    if name["quote"]:
+    if name["quote"]:  # A quoted name, as in `"password": x`, always has a value.
         return False
     if sign.startswith("= "):  # `password= user=ada`, `GET /?password= HTTP/1.1`
         return bool(_NEXT_PAIR.match(text, start)) or text.startswith("HTTP/", start)

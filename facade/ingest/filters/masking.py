@@ -187,14 +187,18 @@ class Masker:
             [{"user": "ann"}, {"vars.pin": "1234"}]  ->  [[("user", "ann")], [("vars.pin", "[masked]")]]
         """
         # A private key may be spread over several values, one line in each, as in the source lines of a stack frame.
-        # `_known_secrets` recognises such lines. They join the secrets from the default fields in a `Copies`, which
-        # finds every occurrence of its values.
+        # A value with an empty name is itself the name of a member, so it cannot be such a line.
         texts = (value for group in groups for name, value in group.items() if name and isinstance(value, str))
+        private_key_lines: list[str] = []
+        for text in _paced(texts):
+            private_key_lines += self._known_secrets(text)
+
+        # Those lines, and the secrets in the default fields, are masked wherever they occur.
         known_secrets = self._copies_of_defaults
-        if key_lines := [line for text in _paced(texts) for line in self._known_secrets(text)]:
-            known_secrets = Copies([*known_secrets.values, *key_lines])
+        if private_key_lines:
+            known_secrets = Copies([*known_secrets.values, *private_key_lines])
         # One search covers all groups, so that a secret from one group is also masked where another repeats it.
-        search = _RecordSecrets(self._masks, groups, [], known_secrets)
+        search = _RecordSecrets(self._masks, objects=groups, texts=[], known=known_secrets)
         return [search.masked_leaves(group.items()) for group in _paced(groups)]
 
     def safe_cut(self, text: str, cut: int) -> int:

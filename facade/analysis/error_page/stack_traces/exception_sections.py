@@ -17,6 +17,8 @@ from common.formats.stack_trace_languages.language_interface import Frame, Raise
 from facade.analysis.error_page.schema import RaisedException, StackFrame
 
 LINE_NUMBER = r"(?P<line>\d{1,9}+)(?!\d)"  # for the patterns of frames
+ANY_LINE = ""  # a regular expression that matches every line
+NO_LINE = "(?!)"  # a regular expression that never matches
 
 
 @dataclass
@@ -53,29 +55,30 @@ class TraceSection:
         """Add a line, such as one of source code, to the text of the last frame."""
         self.frames[-1] = replace(self.frames[-1], text=f"{self.frames[-1].text}\n{line}")
 
-    def name(self, raised: Raised, *, until: str = "(?!)") -> None:
+    def name(self, raised: Raised, *, until: str = NO_LINE) -> None:
         """Set this exception's type and message from `raised`, and extend the message to all its lines.
 
         `raised` has only the start of the message. The rest is taken from `head`, the lines above the first frame, up
-        to the first line that matches the regular expression `until`. The default never matches, so all lines are
-        taken. With "", none are.
+        to the first line that matches the regular expression `until`.
         """
         self.type = raised.type
         self.message = raised.message
 
         # Find the line on which the message begins. A logger may repeat the message, so prefer a line that also has the
         # type, and among those the last.
-        lines_with_message = (index for index, line in enumerate(self.head) if raised.message in line)
-        index = max(lines_with_message, key=lambda index: (raised.type in self.head[index], index), default=None)
-        if not raised.message or index is None:
+        indices_with_message = [index for index, line in enumerate(self.head) if raised.message in line]
+        if not raised.message or not indices_with_message:
             return
-        line = self.head[index]
+        indices_with_type = [index for index in indices_with_message if raised.type in self.head[index]]
+        start = max(indices_with_type or indices_with_message)
+        first_line = self.head[start]
 
         # The parser saw only the first LINE_CHARACTERS of a long line, so restore the part that it cut off.
-        if len(line) > LINE_CHARACTERS and line[:LINE_CHARACTERS].rstrip().endswith(raised.message):
-            self.message = line[line.index(raised.message) :]
+        is_long = len(first_line) > LINE_CHARACTERS
+        if is_long and first_line[:LINE_CHARACTERS].rstrip().endswith(raised.message):
+            self.message = first_line[first_line.index(raised.message) :]
         lines = [self.message]
-        for line in self.head[index + 1 :]:
+        for line in self.head[start + 1 :]:
             if re.search(until, line[:LINE_CHARACTERS]):
                 break
             lines.append(line)
@@ -84,11 +87,17 @@ class TraceSection:
     def read_as(self, language_name: str) -> Raised:
         """Find the exception in this section's lines, using the parser of a language such as "java"."""
         language = LANGUAGES[language_name]
+        text = "\n".join(self.head + [frame.text for frame in self.frames])
+
         # The parser takes at most LINE_CHARACTERS of a line. A language may have its own way to shorten a longer one.
-        shorten = language.shorten or (lambda line, characters: line[:characters])
-        lines = "\n".join([*self.head, *(frame.text for frame in self.frames)]).split("\n")
-        lines = [shorten(line, LINE_CHARACTERS) if len(line) > LINE_CHARACTERS else line for line in lines]
-        return language.read([line.rstrip() for line in lines])
+        lines = []
+        for line in text.split("\n"):
+            if language.shorten and len(line) > LINE_CHARACTERS:
+                shortened = language.shorten(line, LINE_CHARACTERS)
+            else:
+                shortened = line[:LINE_CHARACTERS]
+            lines.append(shortened.rstrip())
+        return language.read(lines)
 
     def presented(self) -> RaisedException:
         """Convert this section to its form in a response. Its text consists of the lines above and below the frames."""
@@ -102,7 +111,8 @@ def frame_of(path: str | None, function: str | None, line: str | int | None, tex
     Whether it is the application's own code is decided by the same rules that classify errors.
     """
     in_app = is_of_application(Frame(path or "", function or ""), language)
-    return StackFrame(path or None, function or None, None if line is None else int(line), in_app, text)
+    line_number = None if line is None else int(line)
+    return StackFrame(path or None, function or None, line_number, in_app, text)
 
 
 def frame_in(line: str, patterns: Iterable[re.Pattern[str]], language: str) -> StackFrame | None:

@@ -6,7 +6,7 @@ the number of words such as `cause` in their names. Each depth gives the excepti
 """
 
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
 from common.formats import root_cause_exception
@@ -35,25 +35,8 @@ class _Trace(NamedTuple):
 
 def stack_of(text: str, fields: Mapping[str, object]) -> StackTraceBody | None:
     """Return the stack trace of a message, or None if it has neither an exception nor a field that holds a trace."""
-    # Treat the text as one more field, named _TEXT. If the text is a structured record, its members count as fields
-    # too.
-    inner_text, members = unwrapped(text)
-    values = {_TEXT: inner_text, **dict(from_fields.flattened({**members, **fields}))}
-
-    # Group the fields by their depth in the chain of causes: 0 for `err.stack`, 1 for `err.cause.stack`. Each depth may
-    # give a trace, and the deepest comes first.
-    by_depth = defaultdict[int, dict[str, str]](dict)
-    for name in from_fields.causes_first(values):
-        by_depth[len(_NESTING.findall(name))][name] = as_unicode(without_colours(values[name]))
-    traces = list(filter(None, map(_trace_among, by_depth.values())))
-
-    # Join the traces into one list with a section for each exception, the root cause first. A logger may both print a
-    # cause in the outer trace and give it fields of its own, so skip an exception that is already at the front.
-    sections: list[TraceSection] = []
-    for trace in reversed(traces):
-        printed = {(section.type, section.message) for section in sections[:1]}
-        causes = [section for section in trace.sections if (section.type, section.message) not in printed]
-        sections = causes + sections
+    traces = _traces_in(text, fields)
+    sections = _joined_sections(traces)
 
     # The root cause by which the message was classified may be known even without a trace, from a line such as
     # `KeyError: 7`.
@@ -61,7 +44,7 @@ def stack_of(text: str, fields: Mapping[str, object]) -> StackTraceBody | None:
     if not traces:
         if not cause:
             return None
-        traces = [_Trace(_TEXT, cause.printed, cause.language, [])]
+        traces = [_Trace(field=_TEXT, text=cause.printed, language=cause.language, sections=[])]
         sections = [TraceSection(head=[cause.printed])]
     root = sections[0]
     # Complete the first section from `cause`, unless it is another exception. Go's loggers, for example, keep the
@@ -72,12 +55,47 @@ def stack_of(text: str, fields: Mapping[str, object]) -> StackTraceBody | None:
         else:
             root.message = cause.message or root.message
         root.type = cause.type
+
+    languages = [trace.language for trace in traces if trace.language]
     return StackTraceBody(
-        language=next((trace.language for trace in traces if trace.language), None) or _language_of(sections),
+        language=languages[0] if languages else _language_of(sections),
         field=traces[-1].field or None,
         exceptions=[section.presented() for section in sections],
         text="\n".join(trace.text for trace in reversed(traces)),
     )
+
+
+def _traces_in(text: str, fields: Mapping[str, object]) -> list[_Trace]:
+    """Return the traces in a message, at most one for each depth in its chain of causes, the deepest first.
+
+    The message's text and `err.stack` have the depth 0, and `err.cause.stack` has the depth 1.
+    """
+    # The text is treated as one more field. If it is a structured record, its members count as fields too.
+    inner_text, members = unwrapped(text)
+    values = {_TEXT: inner_text}
+    values.update(from_fields.flattened({**members, **fields}))
+
+    values_by_depth = defaultdict[int, dict[str, str]](dict)
+    for name in from_fields.causes_first(values):
+        depth = len(_NESTING.findall(name))
+        values_by_depth[depth][name] = as_unicode(without_colours(values[name]))
+    traces = map(_trace_among, values_by_depth.values())
+    return [trace for trace in traces if trace]
+
+
+def _joined_sections(traces: list[_Trace]) -> list[TraceSection]:
+    """Join the exceptions of several traces into one chain. Both `traces` and the result begin with the root cause.
+
+    A logger may both print a cause in the outer trace and give it fields of its own. It is then listed only once.
+    """
+    chain: list[TraceSection] = []
+    for trace in reversed(traces):
+        causes = trace.sections
+        if chain:
+            already_listed = (chain[0].type, chain[0].message)
+            causes = [section for section in causes if (section.type, section.message) != already_listed]
+        chain = causes + chain
+    return chain
 
 
 def _trace_among(values: dict[str, str]) -> _Trace | None:
@@ -95,21 +113,30 @@ def _trace_among(values: dict[str, str]) -> _Trace | None:
         return trace
     if not trace:
         field = next(name for name, value in values.items() if value == declared.type)
-        trace = _Trace(field, declared.line, "", [TraceSection(head=[declared.line])])
+        trace = _Trace(field, declared.line, language="", sections=[TraceSection(head=[declared.line])])
 
-    section = trace.sections[-1]
-    section.type = declared.type
+    outermost = trace.sections[-1]
+    outermost.type = declared.type
+    # `declared.message` is only the first line, so look for the field that has all of it.
+    whole_messages = (text for text in _with_role(values, "message") if text.startswith(f"{declared.message}\n"))
+    outermost.message = next(whole_messages, declared.message)
 
-    # `declared.message` is only the first line, so look for the field that has all of it. `member_of(name)[1]` is the
-    # role of a field, such as "message" for `err.message`, or "file".
-    members = [(from_fields.member_of(name)[1], value) for name, value in values.items()]
-    messages = (value for role, value in members if role == "message" and value.startswith(f"{declared.message}\n"))
-    section.message = next(messages, declared.message)
     # Monolog has the place of the exception in a field of its own, and only the callers in the trace.
-    places = (frame_in(value, [json_array_traces.PHP_PLACE], "php") for role, value in members if role == "file")
-    if declared.frames and (place := next(filter(None, places), None)):
-        section.frames.insert(0, place)
+    if declared.frames:
+        for text in _with_role(values, "file"):
+            place = frame_in(text, [json_array_traces.PHP_PLACE], "php")
+            if place:
+                outermost.frames.insert(0, place)
+                break
     return trace
+
+
+def _with_role(values: dict[str, str], role: str) -> Iterator[str]:
+    """Yield the values of the fields that hold one part of an exception, such as `err.message` for "message"."""
+    for name, value in values.items():
+        _, role_of_field = from_fields.member_of(name)
+        if role_of_field == role:
+            yield value
 
 
 def _printed_trace(values: dict[str, str]) -> _Trace | None:
@@ -118,15 +145,17 @@ def _printed_trace(values: dict[str, str]) -> _Trace | None:
     The first trace that names its exception's type wins, or else the first of any. The same rule gives a message its
     kind, so the page shows the trace by which the error was grouped.
     """
-    # `has_clue` is a cheap test that spares most fields the parser. Each trace is a pair (root cause, unescaped text).
-    found = [
-        (name, trace)
-        for name, text in values.items()
-        if root_cause_exception.has_clue(text) and (trace := escaped_newlines.trace_in(text))
-    ]
-    if found:
-        with_type = [(name, (raised, text)) for name, (raised, text) in found if raised.type]
-        name, (raised, text) = (with_type or found)[0]
+    candidates = []
+    for name, value in values.items():
+        if not root_cause_exception.has_clue(value):  # This cheap test rules out most fields.
+            continue
+        trace = escaped_newlines.trace_in(value)
+        if trace:
+            raised, unescaped_text = trace
+            candidates.append((name, raised, unescaped_text))
+    if candidates:
+        with_type = ((name, raised, text) for name, raised, text in candidates if raised.type)
+        name, raised, text = next(with_type, candidates[0])
         sections = json_array_traces.sections_of(text, raised) or parse_printed_traces.sections_of(text, raised)
         return _Trace(name, text, raised.language, sections)
 
@@ -134,7 +163,7 @@ def _printed_trace(values: dict[str, str]) -> _Trace | None:
     # text.
     for name, text in values.items():
         if _TRACE_FIELD.search(name) and "\n" in text.strip():
-            return _Trace(name, text, "", [TraceSection(head=text.split("\n"))])
+            return _Trace(name, text, language="", sections=[TraceSection(head=text.split("\n"))])
     return None
 
 

@@ -33,11 +33,11 @@ def sections_of(text: str, raised: Raised) -> list[TraceSection] | None:
 
     `raised` is the root cause that has already been found in `text`. Only its language is needed to choose a parser.
     """
-    try:
-        items = json.loads(text) if text.startswith(('["', "[{")) else None
-    except (ValueError, RecursionError):
+    if not text.startswith(('["', "[{")):
         return None
-    if not items:
+    try:
+        items = json.loads(text)
+    except (ValueError, RecursionError):
         return None
 
     # Strings are the lines of a printed trace, or, if no language was recognised, Monolog's places such as
@@ -45,7 +45,9 @@ def sections_of(text: str, raised: Raised) -> list[TraceSection] | None:
     if all(isinstance(item, str) for item in items):
         if raised.language:
             return parse_printed_traces.sections_of("\n".join(items), raised)
-        return [TraceSection(frames=[frame_in(item, [PHP_PLACE], "php") or remark(item) for item in items])]
+        frames = [frame_in(item, [PHP_PLACE], "php") or remark(item) for item in items]
+        return [TraceSection(frames=frames)]
+
     # structlog writes an object for each exception, with the root cause last.
     if all(isinstance(item, dict) and "exc_type" in item for item in items):
         return [
@@ -58,8 +60,10 @@ def sections_of(text: str, raised: Raised) -> list[TraceSection] | None:
 
 
 def _frames(items: Any) -> list[StackFrame]:
-    """Convert a list of JSON objects to frames, the innermost first. Python lists that one last."""
-    frames = [_frame(item) for item in items] if isinstance(items, list) else []
+    """Convert a list of JSON objects to frames, the innermost first. Python's frames are reversed to get that order."""
+    if not isinstance(items, list):
+        return []
+    frames = [_frame(item) for item in items]
     is_python = any(frame.path and frame.path.endswith(".py") for frame in frames)
     return frames[::-1] if is_python else frames
 

@@ -7,6 +7,7 @@ root cause first, and in each of them the innermost frame first. Patterns see on
 import itertools
 import re
 from collections.abc import Callable
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -18,6 +19,7 @@ from common.formats.stack_trace_languages.parsing_helpers import PANIC, whole_li
 from common.text.lazy_regex import lazy_regex
 from facade.analysis.error_page.schema import StackFrame
 from facade.analysis.error_page.stack_traces.exception_sections import (
+    ANY_LINE,
     LINE_NUMBER,
     TraceSection,
     frame_in,
@@ -44,34 +46,34 @@ def _python(lines: list[str]) -> list[TraceSection]:
     """
     sections = [TraceSection()]
     depths = [0]  # for each section, the width of the margin, which shows how deeply it is nested in groups
-    is_named = False  # the last section's exception has been read, so further lines continue its message
-    follows_chain = False  # the last section began with one of the sentences in _PYTHON_CHAIN
+    is_in_message = False  # a line such as `KeyError: 7` has been read, so further lines continue its message
+    follows_separator = False  # the last section began with a sentence of a chain, or with a ruled line
     for number, printed in enumerate(lines):
         # With `stack_info=True`, the logger appends its own callers. They are not part of the exception, and stay text.
-        if is_named and printed == _PYTHON_LOGGER_STACK:
+        if is_in_message and printed == _PYTHON_LOGGER_STACK:
             sections[-1].tail += lines[number:]
             break
         margin = _PYTHON_MARGIN.match(printed)
         line = printed[margin.end() :] if margin else printed
         frame = frame_in(line, _PYTHON_FRAMES, "python")
-        is_chain = line.startswith(_PYTHON_CHAIN)
-        is_member = bool(_PYTHON_MEMBER.match(printed))
-        if is_chain and not is_named:  # A cause that was never raised has no traceback.
-            is_named = _name_by_last_line(sections[-1])
+        is_chain_sentence = line.startswith(_PYTHON_CHAIN)
+        is_separator = is_chain_sentence or bool(_PYTHON_MEMBER.match(printed))
+        if is_chain_sentence and not is_in_message:  # A cause that was never raised has no traceback.
+            is_in_message = _name_by_last_line(sections[-1])
 
         # The last exception is complete, and this line begins another one.
-        if is_named and (frame or is_chain or is_member or _PYTHON_TITLE.match(line)):
+        if is_in_message and (frame or is_separator or _PYTHON_TITLE.match(line)):
             sections.append(TraceSection())
             depths.append(0)
-            is_named = False
-            follows_chain = is_chain or is_member
+            is_in_message = False
+            follows_separator = is_separator
 
         section = sections[-1]
         if margin:
             depths[-1] = len(margin[1])
         if frame:
             section.add_frame(replace(frame, text=printed))
-        elif is_named:
+        elif is_in_message:
             section.message += f"\n{line}"
             section.add_line(printed)
         elif section.frames and not section.tail and line.startswith((" ", "\t", "│", "╰", "└")):
@@ -79,11 +81,11 @@ def _python(lines: list[str]) -> list[TraceSection]:
             section.continue_frame(printed)
         else:
             section.add_line(printed)
-            # A line such as `KeyError: 7` below the frames names the exception.
-            if (section.frames or follows_chain) and not is_chain and may_name_exception(line[:LINE_CHARACTERS]):
+            expects_exception = (section.frames or follows_separator) and not is_chain_sentence
+            if expects_exception and may_name_exception(line[:LINE_CHARACTERS]):
                 section.type, _, message = line.rstrip().partition(":")
                 section.message = message.removeprefix(" ")
-                is_named = True
+                is_in_message = True
 
     return _in_python_order(sections, depths)
 
@@ -94,6 +96,13 @@ def _name_by_last_line(section: TraceSection) -> bool:
     if line:
         section.name(whole_line(line[:LINE_CHARACTERS]))
     return bool(line)
+
+
+class _OpenGroup(NamedTuple):
+    """An exception that may be an ExceptionGroup with further members to come, and the width of its margin."""
+
+    section: TraceSection
+    depth: int
 
 
 def _in_python_order(sections: list[TraceSection], depths: list[int]) -> list[TraceSection]:
@@ -111,17 +120,17 @@ def _in_python_order(sections: list[TraceSection], depths: list[int]) -> list[Tr
     # An indented section may be a group, and must then follow its members. So it waits on the stack `open_groups`, with
     # its depth, until a section comes that is not deeper.
     ordered: list[TraceSection] = []
-    open_groups: list[tuple[int, TraceSection]] = []
+    open_groups: list[_OpenGroup] = []
     for section, depth in zip(sections, depths, strict=False):
         section.frames.reverse()
         section.message = section.message.rstrip()
-        while open_groups and open_groups[-1][0] >= depth:
-            ordered.append(open_groups.pop()[1])
+        while open_groups and open_groups[-1].depth >= depth:
+            ordered.append(open_groups.pop().section)
         if depth:
-            open_groups.append((depth, section))
+            open_groups.append(_OpenGroup(section, depth))
         else:
             ordered.append(section)
-    return ordered + [section for _, section in reversed(open_groups)]
+    return ordered + [group.section for group in reversed(open_groups)]
 
 
 _JAVA_FRAME = lazy_regex(
@@ -129,7 +138,7 @@ _JAVA_FRAME = lazy_regex(
     rf"\((?:(?P<path>[\w$-]++\.[\w.]++)|[^():]*+)(?::{LINE_NUMBER}|:-\d++)?\)"
 )
 _JAVA_OMITTED = lazy_regex(r"\s*+\.\.\. \d++ (?:more|common frames)")
-_JAVA_CAUSE = lazy_regex(r"\s*+(?:[Cc]aused|(?P<is_effect>Wrapped)) by: ")
+_JAVA_CAUSE = lazy_regex(r"\s*+(?:[Cc]aused|(?P<wrapped>Wrapped)) by: ")
 _JAVA_SUPPRESSED = lazy_regex(r"(\s++)Suppressed: ")
 
 
@@ -155,7 +164,8 @@ def _java(lines: list[str]) -> list[TraceSection]:
             section.add_frame(remark(line))
         elif cause := _JAVA_CAUSE.match(line):
             sections.append(TraceSection(head=[line]))
-            is_root_first |= bool(cause["is_effect"])
+            if cause["wrapped"]:
+                is_root_first = True
         else:
             section.add_line(line)
     _name_causes(sections, "java", _JAVA_CAUSE)
@@ -177,13 +187,18 @@ def _name_causes(sections: list[TraceSection], language: str, before_cause: re.P
         frames = next((section.frames for section in causes if section.frames), [])
         first.name(TraceSection(head=first.head, frames=frames).read_as(language))
     for section in causes:
-        section.name(whole_line(before_cause.sub("", section.head[0][:LINE_CHARACTERS], count=1)))
-    if not (first.frames or any(map(str.strip, first.head))):  # The text began with a cause.
+        first_line = section.head[0][:LINE_CHARACTERS]
+        without_prefix = before_cause.sub("", first_line, count=1)
+        section.name(whole_line(without_prefix))
+
+    is_first_empty = not first.frames and not any(line.strip() for line in first.head)
+    if is_first_empty:
         del sections[0]
 
 
 _DOTNET_FRAME = lazy_regex(rf"\s*+at (?P<function>[^\s(][^(]*+)\([^()]*+\)(?:\S*+ in (?P<path>.*):line {LINE_NUMBER})?")
 _DOTNET_CAUSE = lazy_regex(r"\s*+---> ")
+_DOTNET_END_OF_CAUSE = "--- End of inner exception"
 _DOTNET_BEFORE_CAUSE = lazy_regex(r"(?<=\S)(?= ---> )")  # .NET Framework prints all messages on one line.
 
 
@@ -195,33 +210,38 @@ def _dotnet(lines: list[str]) -> list[TraceSection]:
     The further members of an AggregateException follow all of that. They stay with it as text.
     """
     sections = [TraceSection()]
-    section_index = None  # the section whose frames are being printed; None until the first frame
-    for number, line in enumerate(lines):
-        frame = frame_in(line, [_DOTNET_FRAME], "dotnet")
-        ends_inner = "--- End of inner exception" in line
 
-        # Before the first frame come the messages. Each ` ---> ` begins a cause, even in the middle of a line.
-        if section_index is None and not (frame or ends_inner):
-            for piece in _DOTNET_BEFORE_CAUSE.split(line):
-                if _DOTNET_CAUSE.match(piece):
-                    sections.append(TraceSection())
-                sections[-1].add_line(piece)
-            continue
-        if section_index is None:
-            section_index = len(sections) - 1
+    # First come the messages. Each ` ---> ` begins a cause, even in the middle of a line.
+    message_lines = list(itertools.takewhile(_is_dotnet_message, lines))
+    for line in message_lines:
+        for piece in _DOTNET_BEFORE_CAUSE.split(line):
+            if _DOTNET_CAUSE.match(piece):
+                sections.append(TraceSection())
+            sections[-1].add_line(piece)
+
+    # Then come the frames, beginning with those of the last section, which is the root cause.
+    frame_lines = lines[len(message_lines) :]
+    section_index = len(sections) - 1
+    for number, line in enumerate(frame_lines):
+        frame = frame_in(line, [_DOTNET_FRAME], "dotnet")
         if frame:
             sections[section_index].add_frame(frame)
         elif _DOTNET_CAUSE.match(line) and section_index == 0:
             # A ` ---> ` below the outermost frames begins the further members of an AggregateException.
-            sections[0].tail += lines[number:]
+            sections[0].tail += frame_lines[number:]
             break
         else:
             sections[section_index].tail.append(line)
             # The frames that follow belong to the next outer exception.
-            if ends_inner:
+            if _DOTNET_END_OF_CAUSE in line:
                 section_index = max(section_index - 1, 0)
     _name_causes(sections, "dotnet", _DOTNET_CAUSE)
     return sections[::-1]
+
+
+def _is_dotnet_message(line: str) -> bool:
+    """Check whether a line of a .NET trace is neither a frame nor the marker that ends the frames of a cause."""
+    return not frame_in(line, [_DOTNET_FRAME], "dotnet") and _DOTNET_END_OF_CAUSE not in line
 
 
 _NODE_PLACE = rf'"?(?P<path>\S.*?)"?:{LINE_NUMBER}(?::\d++)?'
@@ -244,8 +264,9 @@ def _node(lines: list[str]) -> list[TraceSection]:
     Node.js prints each error above its frames, and its cause among the properties below them.
     """
     frames = [frame_in(line, _NODE_FRAMES, "node") for line in lines]
+    frames_below = [*frames[1:], None]
     sections = [TraceSection()]
-    for line, frame, frame_below in zip(lines, frames, [*frames[1:], None], strict=True):
+    for line, frame, frame_below in zip(lines, frames, frames_below, strict=True):
         section = sections[-1]
         if frame:
             section.add_frame(frame)
@@ -262,7 +283,7 @@ def _node(lines: list[str]) -> list[TraceSection]:
 
 
 _GO_PLACE = lazy_regex(rf"\s++(?P<path>\S.*\.(?:go|s)):{LINE_NUMBER}")
-_GO_CALL = lazy_regex(r"\s*+(?:created by )?(.*?)(?:\([^()]*+\)| in goroutine \d++)?$")
+_GO_CALL = lazy_regex(r"\s*+(?:created by )?(?P<function>.*?)(?:\([^()]*+\)| in goroutine \d++)?$")
 _GO_FURTHER_PANIC = "\tpanic: "
 
 
@@ -274,27 +295,7 @@ def _go(lines: list[str]) -> list[TraceSection]:
     A panic during a deferred call follows the first one. The package pkg/errors prints each wrapping message with a
     stack of its own, below those of its cause.
     """
-    sections = [TraceSection()]
-    places = [_GO_PLACE.match(line[:LINE_CHARACTERS]) for line in lines]
-    has_function_above = False  # the previous line has already taken this one as its place
-    for number, (line, place_below) in enumerate(zip(lines, [*places[1:], None], strict=True)):
-        section = sections[-1]
-        if has_function_above:
-            has_function_above = False
-        elif section.frames and line.startswith("goroutine "):
-            section.tail += lines[number:]
-            break
-        elif place_below and (call := _GO_CALL.match(line[:LINE_CHARACTERS].rstrip())):
-            # This line is a function, and the next one has its file and line number. A text between it and the previous
-            # frame is a wrapping message of pkg/errors, which begins a new exception. A line such as "...additional
-            # frames elided..." is not.
-            if section.tail and section.tail[-1].strip() and not section.tail[-1].startswith("..."):
-                sections.append(TraceSection(message=section.tail[-1], head=[section.tail.pop()]))
-            text = f"{line}\n{lines[number + 1]}"
-            sections[-1].add_frame(frame_of(place_below["path"], call[1], place_below["line"], text, "go"))
-            has_function_above = True
-        else:
-            section.add_line(line)
+    sections = _split_go_stacks(lines)
 
     # The panic's message ends at an empty line, or where the runtime's own output begins. An error of pkg/errors has no
     # type, so all lines above its frames are its message.
@@ -311,6 +312,43 @@ def _go(lines: list[str]) -> list[TraceSection]:
     # Each further panic is printed as an indented "panic: " line below the first one, without frames of its own.
     further = [line.removeprefix(_GO_FURTHER_PANIC) for line in root.head if line.startswith(_GO_FURTHER_PANIC)]
     return sections + [TraceSection(PANIC, message) for message in further]
+
+
+def _split_go_stacks(lines: list[str]) -> list[TraceSection]:
+    """Collect the frames of the first goroutine, and begin a new section at each wrapping message of pkg/errors."""
+    sections = [TraceSection()]
+    index = 0
+    while index < len(lines):
+        section = sections[-1]
+        if section.frames and lines[index].startswith("goroutine "):
+            section.tail += lines[index:]
+            break
+        is_last_line = index == len(lines) - 1
+        frame = None if is_last_line else _go_frame(lines[index], lines[index + 1])
+        if not frame:
+            section.add_line(lines[index])
+            index += 1
+            continue
+
+        # A text between two frames is a wrapping message, unless it is a line like "...additional frames elided...".
+        text_above = section.tail[-1] if section.tail else ""
+        if text_above.strip() and not text_above.startswith("..."):
+            section.tail.pop()
+            sections.append(TraceSection(message=text_above, head=[text_above]))
+        sections[-1].add_frame(frame)
+        index += 2
+    return sections
+
+
+def _go_frame(call_line: str, place_line: str) -> StackFrame | None:
+    """Parse two lines, such as `main.pay()` and an indented `/app/cart.go:12`. Return None if they are not a frame."""
+    place = _GO_PLACE.match(place_line[:LINE_CHARACTERS])
+    if not place:
+        return None
+    call = _GO_CALL.match(call_line[:LINE_CHARACTERS].rstrip())
+    if not call:
+        return None
+    return frame_of(place["path"], call["function"], place["line"], f"{call_line}\n{place_line}", "go")
 
 
 _RUBY_FRAME = lazy_regex(
@@ -336,11 +374,7 @@ def _ruby(lines: list[str]) -> list[TraceSection]:
             sections.append(TraceSection())
         section = sections[-1]
         if match:
-            # If the first frame was on the exception's own line, any lines between it and this second frame are the
-            # rest of the message. So move them from below the frames (`tail`) to above them (`head`).
-            if len(section.frames) == 1 and section.tail and section.head[-1:] == [section.frames[0].text]:
-                section.head += section.tail
-                section.tail = []
+            _complete_ruby_message(section)
             if has_error:
                 section.head.append(line)
             section.add_frame(frame_of(match["path"], match["function"], match["line"], line, "ruby"))
@@ -351,12 +385,34 @@ def _ruby(lines: list[str]) -> list[TraceSection]:
     for section in sections:
         # The message ends at a blank line, or at one that has only a tag in brackets.
         section.name(section.read_as("ruby"), until=r"^\s*$|^\[[^\]]*\]\s*$")
-        # A built-in method has no source, so it is printed with the place of its caller, and is not the application's
-        # code. A `block in pay` may share its caller's place too, but is the application's.
-        for index, (frame, caller) in enumerate(itertools.pairwise(section.frames)):
-            if (frame.path, frame.line) == (caller.path, caller.line) and " in " not in (frame.function or ""):
-                section.frames[index] = replace(frame, in_app=False)
+        _mark_ruby_builtins(section.frames)
     return sections[::-1]
+
+
+def _complete_ruby_message(section: TraceSection) -> None:
+    """Move the rest of a multiline message from below the frames (`tail`) to above them (`head`).
+
+    Ruby prints an uncaught exception on the line of its first frame, so the further lines of the message stand between
+    the first and the second frame. In any other case, this does nothing.
+    """
+    if len(section.frames) != 1 or not section.head:
+        return
+    is_frame_on_message_line = section.head[-1] == section.frames[0].text
+    if is_frame_on_message_line:
+        section.head += section.tail
+        section.tail = []
+
+
+def _mark_ruby_builtins(frames: list[StackFrame]) -> None:
+    """Mark the frames of built-in methods as library code, in place.
+
+    Such a method has no source, so Ruby prints it with the file and line of its caller.
+    """
+    for index, (frame, caller) in enumerate(itertools.pairwise(frames)):
+        has_place_of_caller = frame.path == caller.path and frame.line == caller.line
+        is_block = " in " in (frame.function or "")  # A `block in pay` may be on its caller's line too.
+        if has_place_of_caller and not is_block:
+            frames[index] = replace(frame, in_app=False)
 
 
 _PHP_CALL = lazy_regex(
@@ -372,42 +428,47 @@ def _php(lines: list[str]) -> list[TraceSection]:
     """Divide a PHP stack trace into one section for each exception, with the root cause first.
 
     PHP prints the root cause first, and "Next" before each later exception. Monolog prints the root cause last.
-
-    A line such as `#0 cart.php(5): pay()` says where `pay` was called. So it gives its function to the previous frame,
-    which is the place inside `pay`, and starts the frame of the caller.
     """
     sections = [TraceSection()]
     is_root_first = True
     for line in itertools.chain.from_iterable(map(_PHP_BEFORE_PREVIOUS.split, lines)):
-        if line.startswith(_PHP_PREVIOUS) or (line.startswith("Next ") and sections[-1].frames):
+        if line.startswith(_PHP_PREVIOUS):
             sections.append(TraceSection())
-            is_root_first = line.startswith("Next ")
-        section = sections[-1]
+            is_root_first = False
+        elif line.startswith("Next ") and sections[-1].frames:
+            sections.append(TraceSection())
+            is_root_first = True
         call = _PHP_CALL.match(line[:LINE_CHARACTERS])
-        if not call:
-            section.add_line(line)
-            continue
-        if not section.frames:
-            _start_php_frames(section)
-        if section.frames:
-            inner = section.frames[-1]
-            # Monolog's JSON doubles the backslashes of a namespace.
-            function = (call["main"] or call["function"]).replace("\\\\", "\\")
-            section.frames[-1] = replace(inner, function=function)
-
-        # The last line, `#2 {main}`, has no caller. A call from `[internal function]` has no place, and stays text.
-        if call["main"] and section.frames:
-            section.continue_frame(line)
-        elif call["path"]:
-            section.add_frame(frame_of(call["path"], None, call["line"], line, "php"))
+        if call:
+            _add_php_call(sections[-1], call, line)
         else:
-            section.add_frame(remark(line))
+            sections[-1].add_line(line)
     for section in sections:
-        # An empty `until` matches every line, so the message is only its first line.
-        section.name(section.read_as("php"), until="")
+        section.name(section.read_as("php"), until=ANY_LINE)  # Only the first line is the message.
         if not section.frames:
             _start_php_frames(section)
     return sections if is_root_first else sections[::-1]
+
+
+def _add_php_call(section: TraceSection, call: re.Match[str], line: str) -> None:
+    """Add a line such as `#0 cart.php(5): pay()` to a section. `call` is its match of _PHP_CALL.
+
+    The line says where `pay` was called. So `pay` is the function of the previous frame, and `cart.php(5)` is the place
+    of a new frame, whose function the next line will name.
+    """
+    if not section.frames:
+        _start_php_frames(section)
+    if section.frames:
+        # Monolog's JSON doubles the backslashes of a namespace.
+        function = (call["main"] or call["function"]).replace("\\\\", "\\")
+        section.frames[-1] = replace(section.frames[-1], function=function)
+
+    if call["main"] and section.frames:  # The last line, `#2 {main}`, has no caller.
+        section.continue_frame(line)
+    elif call["path"]:
+        section.add_frame(frame_of(call["path"], function=None, line=call["line"], text=line, language="php"))
+    else:  # A call from `[internal function]` has no place.
+        section.add_frame(remark(line))
 
 
 def _start_php_frames(section: TraceSection) -> None:
@@ -415,9 +476,11 @@ def _start_php_frames(section: TraceSection) -> None:
     for line in reversed(section.head):
         # The place, such as `in /app/cart.php:12`, is the last one in the line. Of a huge line, search only the end.
         end = line[-LINE_CHARACTERS:] if len(line) > 10 * LINE_CHARACTERS else line
-        if places := list(_PHP_PLACE.finditer(end)):
+        places = list(_PHP_PLACE.finditer(end))
+        if places:
             place = places[-1]
-            section.add_frame(frame_of(place["path"], None, place["line"], place[0].strip(), "php"))
+            text = place[0].strip()
+            section.add_frame(frame_of(place["path"], function=None, line=place["line"], text=text, language="php"))
             return
 
 
@@ -433,6 +496,26 @@ def _rust(lines: list[str]) -> list[TraceSection]:
 
     Rust prints a panic with its place, and perhaps a backtrace. The library anyhow lists the causes before that.
     """
+    section = _split_rust_backtrace(lines)
+    section.name(section.read_as("rust"), until="^note: |^[Ss]tack backtrace:|^$")
+
+    # A panic is a single exception. If the backtrace has no path of the application, as in a release build, the place
+    # in its line "panicked at src/cart.rs:12:5" becomes the first frame.
+    for line in section.head:
+        panic = _RUST_PANIC_PLACE.search(line[:LINE_CHARACTERS])
+        if not panic:
+            continue
+        if not any(frame.in_app and frame.path for frame in section.frames):
+            place = frame_of(panic["path"], function=None, line=panic["line"], text=panic["place"], language="rust")
+            section.frames.insert(0, place)
+        return [section]
+
+    outer_sections = [TraceSection(section.type, message) for message in _anyhow_contexts(section.head)]
+    return [section, *outer_sections]
+
+
+def _split_rust_backtrace(lines: list[str]) -> TraceSection:
+    """Put the lines of a Rust trace into one section: those of its backtrace as frames, and all others as text."""
     section = TraceSection()
     is_in_backtrace = False
     for line in lines:
@@ -441,34 +524,36 @@ def _rust(lines: list[str]) -> list[TraceSection]:
             # A line such as `3: shop::pay` begins a frame. The parser that classifies errors drops the functions of the
             # standard library and of well-known crates, so a frame that it keeps is the application's.
             in_app = bool(LANGUAGES["rust"].read([_RUST_TITLE, truncated]).frames)
-            section.add_frame(StackFrame(None, call["function"], None, in_app, line))
+            section.add_frame(StackFrame(path=None, function=call["function"], line=None, in_app=in_app, text=line))
         elif section.frames and not section.tail and (place := _RUST_PLACE.match(truncated)):
             # A line such as `at src/cart.rs:12` gives the place of the frame above it.
-            inner = section.frames.pop()
-            frame = frame_of(place["path"], inner.function, place["line"], f"{inner.text}\n{line}", "rust")
-            section.frames.append(replace(frame, in_app=frame.in_app and inner.in_app))
+            above = section.frames[-1]
+            frame = frame_of(place["path"], above.function, place["line"], f"{above.text}\n{line}", "rust")
+            section.frames[-1] = replace(frame, in_app=frame.in_app and above.in_app)
         else:
             section.add_line(line)
-            is_in_backtrace |= truncated.lower() == _RUST_TITLE
-    section.name(section.read_as("rust"), until="^note: |^[Ss]tack backtrace:|^$")
+            if truncated.lower() == _RUST_TITLE:
+                is_in_backtrace = True
+    return section
 
-    panics = (_RUST_PANIC_PLACE.search(line[:LINE_CHARACTERS]) for line in section.head)
-    # A panic is a single exception. If the backtrace has no path of the application, as in a release build, the place
-    # in its line "panicked at src/cart.rs:12:5" becomes the first frame.
-    if panic := next(filter(None, panics), None):
-        if not any(frame.in_app and frame.path for frame in section.frames):
-            section.frames.insert(0, frame_of(panic["path"], None, panic["line"], panic["place"], "rust"))
-        return [section]
-    if "Caused by:" not in section.head:
-        return [section]
 
-    # anyhow prints the outermost message, and then its causes down to the root. `section` already has the root cause
-    # and the frames, so add a section for each of the other messages, from the inside out.
-    caused_by_index = section.head.index("Caused by:")
-    outermost = LANGUAGES["rust"].read([line[:LINE_CHARACTERS] for line in section.head[:caused_by_index]]).message
-    causes = [line[cause.end() :] for line in section.head[caused_by_index:] if (cause := _RUST_CAUSE.match(line))]
-    messages_without_root = [outermost, *causes][:-1]
-    return [section, *(TraceSection(section.type, message) for message in reversed(messages_without_root))]
+def _anyhow_contexts(lines: list[str]) -> list[str]:
+    """Return the messages in which the library anyhow has wrapped an error's root cause, the innermost first.
+
+    It prints the outermost message, the line "Caused by:", and then the causes down to the root. So the message A with
+    the causes B and C gives [B, A].
+    """
+    if "Caused by:" not in lines:
+        return []
+    caused_by_index = lines.index("Caused by:")
+    outermost = LANGUAGES["rust"].read([line[:LINE_CHARACTERS] for line in lines[:caused_by_index]])
+    messages = [outermost.message]
+    for line in lines[caused_by_index:]:
+        prefix = _RUST_CAUSE.match(line)
+        if prefix:
+            messages.append(line[prefix.end() :])
+    without_root_cause = messages[:-1]
+    return without_root_cause[::-1]
 
 
 _ELIXIR_FRAME = lazy_regex(
@@ -495,7 +580,7 @@ def _elixir(lines: list[str]) -> list[TraceSection]:
             break
         match = _ELIXIR_FRAME.match(line[:LINE_CHARACTERS].rstrip())
         if match and match["builtin"]:
-            section.add_frame(StackFrame(None, match["builtin"], None, in_app=False, text=line))
+            section.add_frame(StackFrame(path=None, function=match["builtin"], line=None, in_app=False, text=line))
         elif match:
             # In `(ecto 3.1) lib/repo.ex:12`, only the application's name shows that the frame is a library's. So
             # include it for that decision, but show the path alone.
@@ -544,5 +629,8 @@ def sections_of(trace: str, raised: Raised) -> list[TraceSection]:
     if any(section.frames for section in sections):
         sections[-1].tail += lines[MOST_LINES:]
         return sections
-    frames = [frame_of(path, function, None, f"{path} {function}", raised.language) for path, function in raised.frames]
-    return [TraceSection(raised.type, raised.message, lines, frames)]
+    frames = [
+        frame_of(path, function, line=None, text=f"{path} {function}", language=raised.language)
+        for path, function in raised.frames
+    ]
+    return [TraceSection(raised.type, raised.message, head=lines, frames=frames)]

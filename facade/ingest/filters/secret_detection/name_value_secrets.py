@@ -1,8 +1,8 @@
 """Finds secrets that follow their name in a text, as in `password=x`, `--api-key x` and `Cookie: sid=x`.
 
-This is part of the built-in masks. It recognises the same syntaxes as the user's own masks (`named_values`), but
-matches any name. `secret_names` then decides whether the name implies a secret, and `secret_values` whether the value
-looks like one. Each result is an `Edit`: the range to mask, and the position (`origin`) at which its name begins.
+This is part of the built-in masks. It recognises the same syntaxes as the user's own masks (`find_secrets_by_name`),
+but matches any name. `secret_names` then decides whether the name implies a secret, and `secret_values` whether the
+value looks like one. Each result is an `Edit`: the range to mask, and the position (`origin`) at which its name begins.
 
 An unquoted value is one word. After a colon, that word may instead start a sentence, as in `cannot reset password: user
 not found`, and in a stack trace it may be source code. Neither is masked.
@@ -122,7 +122,8 @@ def _trailing_dotted_name(before: str) -> str:
 
 def _after_names(expression: re.Pattern[str], text: str) -> Iterator[tuple[str, Edit]]:
     """Yield (name, edit) for each secret that follows a name matched by the regular expression `expression`."""
-    position = count = 0
+    position = 0
+    count = 0
     while match := expression.search(text, position):
         position = match.end()
         count += 1
@@ -141,7 +142,9 @@ def _after_names(expression: re.Pattern[str], text: str) -> Iterator[tuple[str, 
         if text.endswith(('"', "'", "<"), 0, origin):
             origin -= 1
         edits = list(_edits(kind, text, (start, end), origin))
-        yield from ((name, edit) for edit in edits)
+        for edit in edits:
+            yield name, edit
+
         # The search normally goes on inside the value, because a harmless one may contain another name. Skip the value
         # if it was masked, or if it is so long that rescanning it would take quadratic time.
         if edits or end - start > EXAMINED_CHARACTERS:
@@ -161,12 +164,14 @@ def _whole_name(match: re.Match[str]) -> str:
     For the match `password=` in `db.password=x`, that is `db.password`. For `key: ` in `API key: x`, it is `API key`.
     """
     name = _DOTTED_NAME.match(match[0])
-    before = match.string[max(match.start() - NAME_CHARACTERS, 0) : match.start()]
     if not name:
         return ""
+    before = match.string[max(match.start() - NAME_CHARACTERS, 0) : match.start()]
     # `key` alone says little, so the word before it is included even across a space.
-    if name[0].lower() == "key" and (word := _WORD_BEFORE_KEY.search(before)):
-        return word[0] + name[0]
+    if name[0].lower() == "key":
+        qualifier = _WORD_BEFORE_KEY.search(before)
+        if qualifier:
+            return qualifier[0] + name[0]
     return _trailing_dotted_name(before) + name[0]
 
 
@@ -175,7 +180,8 @@ def _value_after(name: re.Match[str], kind: SecretKind) -> Span:
 
     The range is empty if there is no value, or if source code, prose or a nested structure follows instead.
     """
-    text, start = name.string, name.end()
+    text = name.string
+    start = name.end()
 
     # The named group that took part in the match tells the syntax, and `sign` is the `=` or `:` after the name.
     syntax = name.groupdict()
@@ -185,12 +191,14 @@ def _value_after(name: re.Match[str], kind: SecretKind) -> Span:
         return find_secrets_by_name.dumped_value(text, start)
     if syntax.get("element") or syntax.get("form_part"):
         start, end = find_secrets_by_name.value_after(name, text)
-        is_closed = not syntax["element"] or text.startswith("</", end)  # `<token>` alone need not be XML.
-        return start, end if is_closed else start
+        if syntax["element"] and not text.startswith("</", end):  # Without a closing tag, `<token>` need not be XML.
+            return start, start
+        return start, end
 
-    # A comparison, as in `password == x`, assigns no value.
     sign = syntax.get("sign") or ""
-    if sign.strip() in ("==", "===", "!=", "!==") or (sign and find_secrets_by_name.has_no_value(name, text)):
+    if sign.strip() in ("==", "===", "!=", "!=="):  # A comparison, as in `password == x`, assigns no value.
+        return start, start
+    if sign and find_secrets_by_name.has_no_value(name, text):
         return start, start
 
     # Skip a wrapper such as `Some(` in `Some("x")`, or the bracket of a list, as in Go's `Authorization:[Bearer x]`.
@@ -259,7 +267,8 @@ def _is_message(name: re.Match[str], value: str, end: int, before: str) -> bool:
     its colon, `value` is the word, `end` is the word's end in the text, and `before` is the text before the name.
     """
     # Only a colon is ambiguous. Nobody writes a sentence after `password=`.
-    if (name.groupdict().get("sign") or "").strip() != ":":
+    sign = name.groupdict().get("sign") or ""
+    if sign.strip() != ":":
         return False
 
     # The word is typical of a message, or the name is only the end of a path, as in `POST /oauth/token: 502`.
