@@ -54,7 +54,7 @@ def _groups(value: Any, path: str) -> Iterator[Group]:
                 yield {"": name}
             if not _is_scalar(member):
                 yield from _groups(member, prefix + name)
-    elif _is_named_pair(value):  # In ["password", "x"], the first item is the name of the second.
+    elif is_named_pair(value) and _is_scalar(value[1]):  # In ["password", "x"], the first item names the second.
         yield {path: unquoted(value[0])}
         yield {f"{path}.{unquoted(value[0])}": unquoted(value[1])}
     elif isinstance(value, list):
@@ -99,11 +99,11 @@ def _is_scalar(value: object) -> bool:
     return isinstance(value, str | int | float)
 
 
-def _is_named_pair(value: object) -> bool:
-    """True for an array such as ["Authorization", "Bearer x"], whose first item may say that the second is secret."""
+def is_named_pair(value: object) -> bool:
+    """Check whether a value is a list of a string and one more item, such as `["Accept", "text/html"]`."""
     match value:
-        case [str(), second]:
-            return _is_scalar(second)
+        case [str(), _]:
+            return True
     return False
 
 

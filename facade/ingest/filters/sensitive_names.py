@@ -16,7 +16,7 @@ from typing import Any
 from common.text.lazy_regex import lazy_regex
 from common.topics import BUILT_IN_MASK
 from facade.ingest.cooperative_yielding import checkpoint
-from facade.ingest.filters.nested_masking import requoted, unquoted
+from facade.ingest.filters.nested_masking import is_named_pair, requoted, unquoted
 from facade.ingest.filters.secret_detection.name_value_secrets import name_before
 
 _AUTH = "auth(?!or(?!i[sz]))"  # `authorization`, but not `author`
@@ -67,12 +67,12 @@ def masked_by_name(value: Any, name: str, is_exempt: Callable[[str], bool], *, i
     return _masked_in_text(value, is_exempt) if isinstance(value, str) else value
 
 
-def _name_of_pair(value: object) -> str:
+def _name_of_pair(value: Any) -> str:
     """Return "token" for a name and its value, such as `["token", "abc"]`, and "" for anything else."""
-    match value:
-        case [str(first), _] if _NAME.fullmatch(unquoted(first)):
-            return str(unquoted(first))
-    return ""
+    if not is_named_pair(value):
+        return ""
+    name: str = unquoted(value[0])
+    return name if _NAME.fullmatch(name) else ""
 
 
 def _masked_in_text(text: str, is_exempt: Callable[[str], bool]) -> str:

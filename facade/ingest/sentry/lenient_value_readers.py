@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from common.query import log_level_from_fields
+from facade.ingest.filters.nested_masking import is_named_pair
 
 _UUID = re.compile(r"[0-9a-f]{32}")
 
@@ -31,14 +32,6 @@ def as_mapping(value: object) -> dict[str, Any]:
     if isinstance(value, list):
         return {pair[0]: pair[1] for pair in value if is_named_pair(pair)}
     return as_object(value)
-
-
-def is_named_pair(value: object) -> bool:
-    """Check whether a value is a list of a name and a value, such as `["Accept", "text/html"]`."""
-    match value:
-        case [str(), _]:
-            return True
-    return False
 
 
 def as_entries(value: object) -> list[dict[str, Any]]:
