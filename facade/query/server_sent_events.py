@@ -39,13 +39,10 @@ def by_position(
         check_interval_s: seconds between two checks of the client's token.
         keep_alive_s: the longest time without any output.
     """
-    # `sent_s` is the time of the last output. It starts in the infinite past, so that an idle stream sends its position
-    # at once.
-    interval_s = min(check_interval_s, keep_alive_s / 2)
-    sent_s = float("-inf")
+    timer = _KeepAliveTimer(check_interval_s, keep_alive_s)  # It starts as due, so an idle stream sends its position.
     # After a gap in the log, the next message has `truncated`, because browsers ignore an event without data.
     has_unreported_gap = False
-    with closing(feed.batches(interval_s)) as batches:
+    with closing(feed.batches(timer.batch_interval_s)) as batches:
         yield RETRY
         for batch in batches:
             if batch.truncated and not has_unreported_gap:
@@ -57,15 +54,14 @@ def by_position(
                     yield from _events_with_positions(batch, feed.presenter, truncated=True)
                 else:
                     yield from batch.encoded(_events_with_positions, feed.presenter)
-                sent_s = time.monotonic()
+                timer.restart()
                 has_unreported_gap = False
-            elif time.monotonic() - sent_s >= keep_alive_s - interval_s:
-                # The stream is idle, and the next batch might come too late to keep the connection open.
+            elif timer.is_due():
                 position = feed.presenter.seal.sealed(batch.next)
                 # Until a message has reported the gap, the client keeps its old position, so a reconnect reports it
                 # again.
                 yield b": still here\n\n" if has_unreported_gap else b"id: %b\n\n" % position.encode()
-                sent_s = time.monotonic()
+                timer.restart()
 
 
 def by_id(
@@ -87,9 +83,9 @@ def by_id(
         keep_alive_s: the longest time without any output.
     """
     late_ms = feed.subscriptions.max_store_ms
-    interval_s = min(check_interval_s, keep_alive_s / 2)
+    timer = _KeepAliveTimer(check_interval_s, keep_alive_s)
     # The position of the new messages is fixed before the history is read, so that nothing falls between the two.
-    with closing(feed.batches(interval_s)) as batches:
+    with closing(feed.batches(timer.batch_interval_s)) as batches:
         cursor = EventCursor(after or ids.first_id(ids.now_ms()), late_ms, ids.now_ms)
         yield RETRY
 
@@ -109,16 +105,16 @@ def by_id(
                         yield cursor.line(page.next) + b"\n"
 
         # Then follow the new messages, without those already sent. A comment keeps an idle connection open.
-        sent_s = time.monotonic()
+        timer.restart()
         for batch in batches:
             if batch.truncated:
                 yield TRUNCATED
             if batch.entries:
                 yield from _events_with_ids(batch, feed.presenter, cursor, sent)
-                sent_s = time.monotonic()
-            elif time.monotonic() - sent_s >= keep_alive_s - interval_s:  # The next batch might come too late.
+                timer.restart()
+            elif timer.is_due():
                 yield b": still here\n\n"
-                sent_s = time.monotonic()
+                timer.restart()
 
 
 def with_refusal(chunks: Generator[bytes, None, None]) -> Generator[bytes, None, None]:
@@ -132,6 +128,27 @@ def with_refusal(chunks: Generator[bytes, None, None]) -> Generator[bytes, None,
         if isinstance(error.__cause__, CostlyQueryError):
             yield f"event: refused\n: {error}\n\n".encode()
         raise
+
+
+class _KeepAliveTimer:
+    """Tells an idle stream when it must send something, so that it is never silent for longer than `keep_alive_s`.
+
+    Attributes:
+        batch_interval_s: the longest time that the stream should wait for a batch before it gets an empty one.
+    """
+
+    def __init__(self, check_interval_s: float, keep_alive_s: float) -> None:
+        self.batch_interval_s = min(check_interval_s, keep_alive_s / 2)
+        # A stream can send only when it gets a batch, so it must act one interval before the limit.
+        self._due_after_s = keep_alive_s - self.batch_interval_s
+        self._last_output_s = float("-inf")
+
+    def restart(self) -> None:
+        """Count the silence from now on."""
+        self._last_output_s = time.monotonic()
+
+    def is_due(self) -> bool:
+        return time.monotonic() - self._last_output_s >= self._due_after_s
 
 
 class EventCursor:
