@@ -191,14 +191,12 @@ def _value_after(name: re.Match[str], kind: SecretKind) -> Span:
         return find_secrets_by_name.dumped_value(text, start)
     if syntax.get("element") or syntax.get("form_part"):
         start, end = find_secrets_by_name.value_after(name, text)
-        if syntax["element"] and not text.startswith("</", end):  # Without a closing tag, `<token>` need not be XML.
-            return start, start
-        return start, end
+        lacks_closing_tag = syntax["element"] and not text.startswith("</", end)  # `<token>` alone need not be XML.
+        return (start, start) if lacks_closing_tag else (start, end)
 
     sign = syntax.get("sign") or ""
-    if sign.strip() in ("==", "===", "!=", "!=="):  # A comparison, as in `password == x`, assigns no value.
-        return start, start
-    if sign and find_secrets_by_name.has_no_value(name, text):
+    is_comparison = sign.strip() in ("==", "===", "!=", "!==")  # `password == x` assigns no value.
+    if is_comparison or (sign and find_secrets_by_name.has_no_value(name, text)):
         return start, start
 
     # Skip a wrapper such as `Some(` in `Some("x")`, or the bracket of a list, as in Go's `Authorization:[Bearer x]`.
