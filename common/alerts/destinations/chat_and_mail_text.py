@@ -68,7 +68,7 @@ def heading(contents: Contents, *, rule_first: bool = False) -> str:
     severity, where mail filters look for it.
     """
     # The column `threefold.example` only chooses the example lines, and is not a value to show.
-    contents = [*map(_without_example_column, contents)]
+    contents = [_without_example_column(content) for content in contents]
     whole = combined(contents)
     notification = whole.notification
     if notification.occasion is Occasion.RESOLVED and len(contents) == 1:
@@ -76,14 +76,14 @@ def heading(contents: Contents, *, rule_first: bool = False) -> str:
 
     # Describe the first notification that fires. If it has neither a title nor a new error, use the wording for pagers.
     firing = [content for content in contents if content.notification.occasion.is_firing]
-    text = _statement(firing[0]) if firing else ""
+    text = _title_or_new_error(firing[0]) if firing else ""
     if not text:
         return rendering.headline(contents, plain(_error(whole), ERROR_BYTES))
 
-    # Add how many further new kinds or firing groups there are. If there are none, say if it is over or a reminder.
-    subject_count = notification.new_kinds or len(firing)
-    if subject_count > 1:
-        text += f", and {subject_count - 1:,} more"
+    # The text describes one problem, but the message may report several new kinds of errors, or several groups.
+    problem_count = notification.new_kinds or len(firing)
+    if problem_count > 1:
+        text += f", and {problem_count - 1:,} more"
     elif firing[0].is_past_burst:
         text = f"Already over: {text}"
     elif notification.occasion is Occasion.REMINDER:
@@ -173,8 +173,10 @@ class NoticeLayout(Layout):
         # An error with a stack frame is described by its root cause and that frame. Any other gets the usual short
         # description, and so does a failing HTTP request, which is named as in `GET /cart 500` even if it has a frame.
         text = _error(content)
-        if (frame := new_message_kinds_text.text_of(content.notification, FRAME)) and not _new_request_kind(content):
-            text = f"{new_message_kinds_text.text_of(content.notification, CAUSE)} at {frame}"
+        frame = new_message_kinds_text.text_of(content.notification, FRAME)
+        if frame and not _new_request_kind(content):
+            cause = new_message_kinds_text.text_of(content.notification, CAUSE)
+            text = f"{cause} at {frame}"
         if group := _group_values(content):
             text = f"{group}: {text}"
 
@@ -191,9 +193,9 @@ class NoticeLayout(Layout):
         return _entry_title(content) or super()._measure(_without_example_column(content))
 
     def _samples(self, content: NotificationContent, room: int) -> Iterator[str]:
-        """Yield the example lines in `room` bytes, each with its most useful fields in brackets.
+        """Yield an alert's example lines, truncated so that together they fit into `room` bytes.
 
-        For an alert about a group, a caption that names the examples' services and hosts comes first.
+        Each line ends with its most useful fields, as in "payment failed [order_id=17]".
         """
         messages = content.lines[:LINES]
 
@@ -204,19 +206,22 @@ class NoticeLayout(Layout):
             room -= len(f"{caption}\n".encode())
             yield caption
 
-        # Each message gets an equal share of the room, and its fields at most a third of that.
         for message in messages:
-            share = room // len(messages) - len(" []\n")
-
+            message_bytes = room // len(messages) - len(" []\n")
             line = _example_text(message, content)
-            fields = plain(_useful_fields(message, line, content), min(FIELDS_BYTES, share // 3), self.escapes)
-            text = plain(line, min(LINE_BYTES, share - len(fields.encode())), self.escapes)
+
+            # The fields may take up to a third of the message's bytes, and the text gets what they leave.
+            fields_bytes = min(FIELDS_BYTES, message_bytes // 3)
+            fields = plain(_useful_fields(message, line, content), fields_bytes, self.escapes)
+            text_bytes = min(LINE_BYTES, message_bytes - len(fields.encode()))
+            text = plain(line, text_bytes, self.escapes)
             yield f"{text} [{fields}]" if fields else text
 
     def _examples_caption(self, content: NotificationContent) -> str:
         """Return the line above the examples, such as "For example, from shop on web-1 (production):"."""
-        service_and_host = [_sources(content, name) for name in _SOURCES]
-        origin = " on ".join(name for name in service_and_host if name)
+        services = _sources(content, "@service")
+        hosts = _sources(content, "@host")
+        origin = f"{services} on {hosts}" if services and hosts else services or hosts
         if deployment := _deployment_beyond_group(content):
             origin = f"{plain(origin, VALUE_BYTES)} ({deployment})" if origin else deployment
 
@@ -234,19 +239,34 @@ def _before_trace(line: str) -> str:
     return without_preamble(line)
 
 
-def _statement(content: NotificationContent) -> str:
-    """Return what a firing notification says in its heading, or "" if it has nothing better than the default.
+def _title_or_new_error(content: NotificationContent) -> str:
+    """Return the main text of a firing alert's heading: the rule's title, or else the new error that it reports.
 
-    That is the rule's title. Without one, a new kind of error is described as in "cart in production: KeyError:
-    'total'". A kind that a user had marked as resolved begins with "Back again".
+    The result is "" if there is neither. It begins with "Back again" if a user had marked the error as resolved.
     """
-    text = _title(content)
-    if not text and content.notification.new_kinds and (error := _error(content)):
-        # The error of a failed systemd unit names the unit already, so it needs the host instead of the service.
-        dimension = "@host" if unit_failure_text.failed_unit(content.notification) else "@service"
-        place = content.group.get(dimension) or _sources(content, dimension)
-        text = f"{plain(place, NAME_BYTES)}{_in_environment(content)}: {error}" if place else error
-    return f"Back again: {text}" if text and _resolved_at(content) else text
+    text = _title(content) or _new_error_with_source(content)
+    if text and _resolved_at(content):
+        return f"Back again: {text}"
+    return text
+
+
+def _new_error_with_source(content: NotificationContent) -> str:
+    """Describe a new kind of error and where it occurred, as in "cart in production: KeyError: 'total'".
+
+    The result is "" if the notification does not report a new kind of error.
+    """
+    if not content.notification.new_kinds:
+        return ""
+    error = _error(content)
+    if not error:
+        return ""
+
+    # The error of a failed systemd unit names the unit already, so it needs the host instead of the service.
+    dimension = "@host" if unit_failure_text.failed_unit(content.notification) else "@service"
+    source = content.group.get(dimension) or _sources(content, dimension)
+    if not source:
+        return error
+    return f"{plain(source, NAME_BYTES)}{_in_environment(content)}: {error}"
 
 
 def _example_text(message: Message, content: NotificationContent) -> str:
@@ -272,8 +292,14 @@ def _title(content: NotificationContent) -> str:
     notification = content.notification
     rule = content.rule
     template = title_templates.template_of(rule)
-    is_join = rule.status_ms and content.is_event
-    if not template or (notification.shown_kind is not rule.kind and not is_join):  # The rule may have changed since.
+    if not template:
+        return ""
+
+    # If the rule was changed to another kind after it fired, its title no longer fits the notification. A rule that
+    # watches the cluster's status is exempt for one-time events, such as a host that joins, which have their own kind.
+    is_of_other_kind = notification.shown_kind is not rule.kind
+    is_cluster_event = rule.status_ms and content.is_event
+    if is_of_other_kind and not is_cluster_event:
         return ""
 
     cells: dict[str, title_templates.Cell] = {**content.group}
@@ -295,7 +321,9 @@ def _title_values_from_lines(content: NotificationContent, template: str) -> dic
         return {}
     line_fields = [fields_of(line.fields) for line in content.lines[:LINES]]
     values: dict[str, title_templates.Cell] = {}
-    for name in title_templates.placeholders(template).intersection(title_templates.names_from_lines(content.rule)):
+    used_names = title_templates.placeholders(template)
+    available_names = title_templates.names_from_lines(content.rule)
+    for name in used_names.intersection(available_names):
         distinct_values = dict.fromkeys(derived_record_values.value_of(name, fields) for fields in line_fields)
         values[name] = ", ".join(value for value in distinct_values if value) or None
     return values
@@ -357,13 +385,13 @@ def _dimensions_in_title(content: NotificationContent) -> set[str]:
 def _in_environment(content: NotificationContent) -> str:
     """Return a text such as " in production" for a heading, or "" if the environment is unknown.
 
-    If the alert is not grouped by environment, the example lines may tell it. They are trusted in two cases: the alert
-    reports a new kind of message, or it reports single matches (`is_event`) and every match is among the examples.
+    The environment comes from the alert's group. If that has none, it comes from the example lines, but only if the
+    alert reports a new kind of message, or if the examples are all the lines that it reports.
     """
     environment = content.group.get(ENVIRONMENT)
     notification = content.notification
-    are_examples_enough = notification.new_kinds or (content.is_event and notification.count <= len(content.lines))
-    if not environment and are_examples_enough:
+    shows_every_match = content.is_event and notification.count <= len(content.lines)
+    if not environment and (notification.new_kinds or shows_every_match):
         environment = _values_in_examples(content, ENVIRONMENT)
     return f" in {plain(environment, NAME_BYTES)}" if environment else ""
 
@@ -441,33 +469,37 @@ def _resolved_at(content: NotificationContent) -> str:
 
 
 def _facts(content: NotificationContent) -> list[tuple[str, str]]:
-    """Return the (caption, text) pairs of a body: where it happened, and the numbers that the heading lacks."""
+    """Return the facts at the top of an alert's body, such as [("Service", "cart"), ("Lines", "12")].
+
+    They say where the problem occurred, and add the details that the heading lacks.
+    """
     notification = _without_example_column(content).notification
-    if content.rule.status_ms and not content.has_ended:
+    watches_cluster_status = bool(content.rule.status_ms)
+    if watches_cluster_status and not content.has_ended:
         return rendering.problem_facts(notification)
+
     facts = _places(content)
-    unit = unit_failure_text.failed_unit(content.notification)
+    failed_unit = unit_failure_text.failed_unit(content.notification)
     title = _title(content)
 
     # Numbers that the title already shows are not repeated.
-    in_title = title_templates.placeholders(title_templates.template_of(content.rule)) if title else set()
+    names_in_title = title_templates.placeholders(title_templates.template_of(content.rule)) if title else set()
 
-    # The further facts depend on the case: an ended alert, a failed unit, a new kind, computed values, or a count.
     if content.has_ended:
         facts += _announced_facts(content.announced) if content.announced else [("Was", title)]
         if notification.kind is RuleKind.ABOVE and notification.count:
             facts.append(("While it lasted", counted(notification.count, "line")))
-    elif unit:
+    elif failed_unit:
         facts += _failed_unit_facts(content)
     elif notification.new_kinds:
         facts += _new_kind_facts(content)
     elif notification.values:
-        other_values = [(name, value) for name, value in notification.values if name not in in_title]
+        other_values = [(name, value) for name, value in notification.values if name not in names_in_title]
         facts.append(("Values", format_pairs(other_values)))
-    elif title and notification.count and "count" not in in_title:
+    elif title and notification.count and "count" not in names_in_title:
         facts.append(("Lines", f"{notification.count:,}"))
 
-    # It has example ids, but their lines were erased or could not be read in time.
+    # The notification refers to example lines, but they were erased or could not be read in time.
     if notification.ids and not content.lines:
         facts.append(("Examples", "not available"))
     return facts
@@ -514,9 +546,9 @@ def _announced_facts(announced: NotificationContent) -> list[tuple[str, str]]:
 def _places(content: NotificationContent) -> list[tuple[str, str]]:
     """Return the (caption, text) pairs that say where it happened, such as [("Service", "cart"), ("Host", "web-1")].
 
-    They cover the service and the host (_SOURCES), the environment and the release (_DEPLOYMENT), and the group's other
-    values. A report of matches or of a new kind (`is_event`) also takes them from its example lines. Other alerts are
-    about too many lines for that, and use only their group.
+    They come from the values by which the rule groups its alerts. An alert about single matches or a new kind of error
+    (`is_event`) also takes the service, host, environment and release from its example lines. Other alerts are about
+    too many lines for a few examples to be representative.
     """
     notification = content.notification
     places: dict[str, str] = {}
@@ -524,11 +556,11 @@ def _places(content: NotificationContent) -> list[tuple[str, str]]:
         places |= {name: _sources(content, name) for name in _SOURCES}
         places |= {name: _values_in_examples(content, name) for name in _DEPLOYMENT}
 
-    # Add the group's values, except those that only repeat the service or the host.
     for name, value in content.group.items():
-        if name in _DEPLOYMENT:  # Many logs have none, which is not worth a line.
+        repeats_service_or_host = bool(value) and value in (places.get("@service"), places.get("@host"))
+        if name in _DEPLOYMENT:  # Many logs have no environment or release, so "(none)" would only be noise.
             places[name] = value or ""
-        elif not value or value not in (places.get("@service"), places.get("@host")):
+        elif not repeats_service_or_host:
             places[name] = "(none)" if value is None else value
 
     # A value that comes only from the examples may not hold for the other matches, so say that.
@@ -548,15 +580,21 @@ def _places(content: NotificationContent) -> list[tuple[str, str]]:
 def _frame(content: NotificationContent) -> str:
     """Return where an error was raised, such as "cart.py:pay", or "" if that is unknown.
 
-    The frame comes from the stack trace of the first example line, or else from the notification. One in a library gets
-    the suffix "(library)". For a failing HTTP request (`_new_request_kind`), only an application's frame in the example
-    line is shown, because a library may merely have logged the request.
+    The frame comes from the stack trace of the first example line, or else from the notification.
     """
-    if content.lines and (cause := root_cause(content.lines[0].msg, fields_of(content.lines[0].fields))):
-        if cause.in_library:
-            return "" if _new_request_kind(content) else f"{cause.frame} (library)"
+    cause = None
+    if content.lines:
+        example = content.lines[0]
+        cause = root_cause(example.msg, fields_of(example.fields))
+    if cause and not cause.in_library:
         return cause.frame
-    return "" if _new_request_kind(content) else new_message_kinds_text.text_of(content.notification, FRAME)
+
+    # For a failing HTTP request, any other frame could mislead, because a library may merely have logged the request.
+    if _new_request_kind(content):
+        return ""
+    if cause:
+        return f"{cause.frame} (library)"
+    return new_message_kinds_text.text_of(content.notification, FRAME)
 
 
 def _sources(content: NotificationContent, dimension: str) -> str:
@@ -598,22 +636,24 @@ def _useful_fields(message: Message, line: str, content: NotificationContent) ->
     fields, such as a logger's `pid`, and those whose value the reader can already see in the line or above it.
     """
     notification = content.notification
-    # `failed_unit` names a failed systemd unit or container. If systemd logs no lines about it, it is a container.
-    is_container = unit_failure_text.failed_unit(notification) and not unit_failure_text.has_unit_lines(notification)
-    if is_container:
+    failed_unit_or_container = unit_failure_text.failed_unit(notification)
+    is_systemd_unit = unit_failure_text.has_unit_lines(notification)
+    if failed_unit_or_container and not is_systemd_unit:
         return ""  # The heading has already put the fields of a failed container into words.
 
-    # Collect what the reader sees anyway: the start of the line (its end may be truncated), the service and the host,
-    # and `fields_above`, which supplied the environment and the release that are shown above the lines.
+    # The reader sees the start of the line, whose end may be truncated. The service, host, environment and release are
+    # shown above it.
     start_of_line = line[: LINE_BYTES // 2]
-    service_and_host = (_sources(content, "@service"), _sources(content, "@host"))
+    shown_sources = (_sources(content, "@service"), _sources(content, "@host"))
     line_fields = fields_of(message.fields)
-    fields_above = {name for spelling in _DEPLOYMENT for name in derived_record_values.source_of(spelling, line_fields)}
+    environment_fields = derived_record_values.source_of(ENVIRONMENT, line_fields)
+    release_fields = derived_record_values.source_of(RELEASE, line_fields)
+
     fields = []
     for name, text in rendering.main_fields(message, content):
         is_in_line = len(text) >= DISTINCT_CHARACTERS and text.removesuffix("…") in start_of_line
         is_routine = is_bookkeeping(name, text) or (_LOGGER_FIELDS.fullmatch(name) and name not in content.rule.query)
-        is_shown_above = text in service_and_host or name in fields_above
+        is_shown_above = text in shown_sources or name in environment_fields or name in release_fields
         if not (is_routine or is_in_line or is_shown_above):
             fields.append((name, text))
     return format_pairs(fields)
@@ -635,11 +675,16 @@ def _time_range(content: NotificationContent) -> str:
         from_ms = notification.to_ms - notification.lasted_ms
     start = datetime.fromtimestamp(from_ms // 1_000, UTC)
     end = datetime.fromtimestamp(notification.to_ms // 1_000, UTC)
-    if notification.kind is RuleKind.ABSENT and notification.occasion.is_firing and not notification.is_over:
+
+    is_about_silence = notification.kind is RuleKind.ABSENT
+    is_ongoing = notification.occasion.is_firing and not notification.is_over
+    if is_about_silence and is_ongoing:
         return f"since {start:%F %T} UTC"
     if start == end:
         return f"{start:%F %T} UTC"
-    return f"{start:%F %T} to {end:%T} UTC" if start.date() == end.date() else f"{start:%F %T} to {end:%F %T} UTC"
+    if start.date() == end.date():
+        return f"{start:%F %T} to {end:%T} UTC"
+    return f"{start:%F %T} to {end:%F %T} UTC"
 
 
 def _duration(duration_ms: int) -> str:

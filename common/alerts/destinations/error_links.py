@@ -73,12 +73,12 @@ def _parameters(content: NotificationContent) -> dict[str, str]:
         return {}
     if notification.new_kinds > 1:  # It only counts several kinds, and names none.
         return {}
-    kind = new_message_kinds_text.text_of(notification, RECORD_KIND) if notification.new_kinds else ""
-    first_error = next(filter(_ERROR_LINES.matches, content.lines), None)
+    new_kind = new_message_kinds_text.text_of(notification, RECORD_KIND) if notification.new_kinds else ""
+    first_error = next((line for line in content.lines if _ERROR_LINES.matches(line)), None)
     if first_error:
-        parameters = _parameters_from_example(first_error, kind)
-    elif kind and not content.lines:
-        parameters = _parameters_without_example(content, kind)
+        parameters = _parameters_from_example(first_error, new_kind)
+    elif new_kind and not content.lines:
+        parameters = _parameters_without_example(content, new_kind)
     else:
         return {}
 

@@ -102,14 +102,27 @@ def _describe_container(failure: Message) -> UnitCrash:
     return UnitCrash(summary, [])
 
 
-def _describe_aftermath(lines: Sequence[Message], cause: str, *, was_stopped: bool) -> UnitCrash:
-    """Describe a unit's failure and what followed, as in "failed (exit status 1); it is running again".
+class _Aftermath(NamedTuple):
+    """What happened to a unit from its failure on.
 
-    `lines` are systemd's lines about the unit, starting with the failure. `cause` is a text such as "exit status 1".
-    `was_stopped` says that the unit had been asked to stop shortly before it failed.
+    Attributes:
+        failures: how often it failed, including the first time.
+        state: its latest state in words, such as "it is running again".
+        is_restarted: systemd has scheduled a restart at least once.
+        has_given_up: systemd now refuses to start it, because it was started too often.
     """
-    # Replay the lines, counting the failures and tracking the unit's latest state. A line's action is systemd's verb,
-    # such as "Started", and a line with a result, such as `exit-code`, reports a failure.
+
+    failures: int
+    state: str
+    is_restarted: bool
+    has_given_up: bool
+
+
+def _aftermath_in(lines: Sequence[Message]) -> _Aftermath:
+    """Follow systemd's lines about a unit in order, counting its failures and tracking its latest state.
+
+    A line's action is systemd's verb, such as "Started". A line with a result, such as `exit-code`, reports a failure.
+    """
     failures = 0
     state = ""
     is_restarted = False
@@ -130,22 +143,36 @@ def _describe_aftermath(lines: Sequence[Message], cause: str, *, was_stopped: bo
             # A missing line proves nothing: it may be late, dropped by the collector, or erased.
             period = "after the last one" if failures > 1 else f"within {AFTER_S} s"
             state = f"probably down, no restart seen {period}"
+    return _Aftermath(failures, state, is_restarted, has_given_up)
+
+
+def _describe_aftermath(lines: Sequence[Message], cause: str, *, was_stopped: bool) -> UnitCrash:
+    """Describe a unit's failure and what followed, as in "failed (exit status 1); it is running again".
+
+    `lines` are systemd's lines about the unit, starting with the failure. `cause` is a text such as "exit status 1".
+    `was_stopped` says that the unit had been asked to stop shortly before it failed.
+    """
+    failures, state, is_restarted, has_given_up = _aftermath_in(lines)
+    actions = [action for action in map(_action, lines) if action]
+    has_only_failed_to_start = actions == ["Failed to start"]
 
     # Choose the most specific summary that fits.
-    actions = [action for action in map(_action, lines) if action]
     if is_restarted and failures >= LOOP_FAILURES and not has_given_up:
         summary = f"is in a crash loop ({cause}): {failures} failures in {AFTER_S} s"
     elif failures > 1:
         summary = f"failed {failures} times in {AFTER_S} s ({cause}); {state}"
-    elif actions == ["Failed to start"] and was_stopped:  # as in a restart with a broken configuration
+    elif has_only_failed_to_start and was_stopped:  # as in a restart with a broken configuration
         summary = f"failed to start after a stop ({cause}); {state}"
-    elif actions == ["Failed to start"] and not is_restarted:
+    elif has_only_failed_to_start and not is_restarted:
         # systemd logs the same for a one-shot job as for a service that does not come up.
         summary = f"failed ({cause}); one run or start did not complete, no retry seen within {AFTER_S} s"
     else:
         summary = f"failed ({cause}); {state}"
-    restart_counters = [match[1] for line in lines if (match := _COUNTER.search(line.msg))]
-    return UnitCrash(summary, [("Restart counter", restart_counters[-1])] if restart_counters else [])
+
+    for line in reversed(lines):
+        if latest_counter := _COUNTER.search(line.msg):
+            return UnitCrash(summary, facts=[("Restart counter", latest_counter[1])])
+    return UnitCrash(summary, facts=[])
 
 
 def _cause(earlier: Sequence[Message], result: str) -> str:

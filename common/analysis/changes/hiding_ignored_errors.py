@@ -40,7 +40,8 @@ class IgnoredKinds:
         # Group by environment only if some mark names one, because that is slower, and nodes of 0.8.0 refuse it.
         by = f"@topic, @service, {ENVIRONMENT}" if self._marks.reads_record_values else "@topic, @service"
         for period in (timeline.range, *timeline.history):
-            rows = yield from reader.rows(replace(period, step_ms=0), "", f"| stats count() by {by}")
+            without_time_buckets = replace(period, step_ms=0)
+            rows = yield from reader.rows(without_time_buckets, "", f"| stats count() by {by}")
             for topic, service, *optional_environment, _count in rows:  # The environment is there only if `by` has it.
                 scope, environment = _place_of(topic, service, *optional_environment)
                 if scope.service in self._services:
@@ -74,10 +75,13 @@ class IgnoredKinds:
         # If the kind's own places (topics and environments) are unknown, assume all places of its service.
         places = self._places_by_kind.get((service, key)) or self._places_by_service.get(service, set())
         kind = classify_record.spelled(key)
-        # Each place contributes at most one mark, so equal numbers mean that every place has one.
-        marks = [mark for scope, environment in places if (mark := self._marks.find(scope, kind, environment))]
-        is_ignored_everywhere = len(marks) == len(places)
-        return marks if is_ignored_everywhere else []
+        marks = []
+        for scope, environment in places:
+            mark = self._marks.find(scope, kind, environment)
+            if mark is None:
+                return []
+            marks.append(mark)
+        return marks
 
 
 def _place_of(topic: str, service: str | None, environment: str | None = None) -> _Place:

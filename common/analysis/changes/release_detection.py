@@ -94,21 +94,23 @@ def find_releases(reader: LogReader, since_ms: int, until_ms: int) -> RequestGen
     """
     whole_log = reader.without_search()
     try:
-        found = yield from _new_releases(whole_log, since_ms, until_ms)
-        if not (found.releases and reader.has_search):
-            return found
+        unfiltered = yield from _new_releases(whole_log, since_ms, until_ms)
+        if not unfiltered.releases or not reader.has_search:
+            return unfiltered
+
+        # Unlike `whole_log`, `reader` applies the user's search, so this lists the services that have a match.
         table = f"| stats count() as lines by @service, {ENVIRONMENT} | sort lines desc | limit {MAX_ROWS}"
         rows = yield from reader.totals(since_ms, until_ms, "", table)
     except NotUpgradedError:
-        return NewReleases([], [NOT_UPGRADED])
+        return NewReleases(releases=[], notes=[NOT_UPGRADED])
     matching = {(service, environment) for service, environment, _lines in rows}
 
     def matches_search(release: NewRelease) -> bool:
         # A line without an environment, such as a crash on stderr, may belong to any of them.
         return release.deployment in matching or (release.deployment.service, None) in matching
 
-    releases = [release for release in found.releases if matches_search(release)]
-    return found._replace(releases=releases, others=len(found.releases) - len(releases))
+    releases = [release for release in unfiltered.releases if matches_search(release)]
+    return NewReleases(releases, unfiltered.notes, others=len(unfiltered.releases) - len(releases))
 
 
 class _Candidate(NamedTuple):
@@ -126,33 +128,53 @@ def _new_releases(reader: LogReader, since_ms: int, until_ms: int) -> RequestGen
     *deployment* (a service in one environment). A release first sighted inside the range may still be an old one that
     was silent, so it is then checked against the whole log.
     """
-    rows = yield from reader.totals(max(since_ms - BEFORE_MS, 0), until_ms, f"{RELEASE} = *", _SIGHTINGS)
+    start_ms = max(since_ms - BEFORE_MS, 0)
+    rows = yield from reader.totals(start_ms, until_ms, f"{RELEASE} = *", _SIGHTINGS)
     sightings = defaultdict[Deployment, list[_Sighting]](list)
     for service, environment, name, oldest, lines in rows:
-        sighting = _Sighting(times.ns_of_text(oldest) // 1_000_000, str(name), lines)
-        sightings[Deployment(service, environment)].append(sighting)
+        first_ms = times.ns_of_text(oldest) // 1_000_000
+        sightings[Deployment(service, environment)].append(_Sighting(first_ms, str(name), lines))
 
     candidates = _candidates(sightings, since_ms)
-
     releases = []
-    for deployment, (first_ms, name, lines), predecessor in candidates[:MAX_EXAMINED]:
-        # Skip the release if the log has an even older line of it.
-        first_lines = yield from reader.messages(0, first_ms + 1, f"{deployment.query} {_term(RELEASE, name)}", 1)
-        if not first_lines or ids.time_ms(first_lines[0].id) < first_ms:
-            continue
-        # Find the release that it replaced. The very first release of a deployment replaced none, and is not reported.
-        previous: str | None = predecessor
-        has_only_old_and_new = len(sightings[deployment]) == 2  # noqa: PLR2004
-        if not (has_only_old_and_new and previous):
-            # The sightings do not show which release ran just before this one: the service was silent, or may have been
-            # rolled back. So read the preceding line that names a release.
-            earlier = yield from reader.message_before(first_lines[0].id, f"{deployment.query} {RELEASE} = *")
-            previous = value_of(RELEASE, fields_of(earlier.fields)) if earlier else None
-        if previous:
-            releases.append(NewRelease(deployment, name, previous[:NAME_CHARACTERS], first_lines[0], lines))
+    for candidate in candidates[:MAX_EXAMINED]:
+        release = yield from _confirm_release(reader, candidate, sighted_releases=len(sightings[candidate.deployment]))
+        if release:
+            releases.append(release)
     releases.sort(key=lambda release: release.first_line.id)
     is_incomplete = len(candidates) > MAX_EXAMINED or len(rows) == MAX_ROWS
-    return NewReleases(releases, [TOO_MANY] if is_incomplete else [])
+    return NewReleases(releases, notes=[TOO_MANY] if is_incomplete else [])
+
+
+def _confirm_release(
+    reader: LogReader, candidate: _Candidate, *, sighted_releases: int
+) -> RequestGenerator[NewRelease | None]:
+    """Check against the whole log that a release is really new, and find out which release it replaced.
+
+    Return None if the release has logged before, or if it is the first one of its service and environment.
+    `sighted_releases` is how many releases logged there in the range or the hour before it, including this one.
+    """
+    deployment = candidate.deployment
+    sighting = candidate.sighting
+    query = f"{deployment.query} {_term(RELEASE, sighting.name)}"
+    oldest_lines = yield from reader.messages(0, sighting.first_ms + 1, query, 1)
+    if not oldest_lines:
+        return None
+    first_line = oldest_lines[0]
+    if ids.time_ms(first_line.id) < sighting.first_ms:
+        return None
+
+    previous: str | None
+    has_only_old_and_new = sighted_releases == 2  # noqa: PLR2004
+    if has_only_old_and_new and candidate.predecessor:
+        previous = candidate.predecessor
+    else:
+        # The service was silent before, or may have been rolled back. So read the preceding line that names a release.
+        earlier = yield from reader.message_before(first_line.id, f"{deployment.query} {RELEASE} = *")
+        previous = value_of(RELEASE, fields_of(earlier.fields)) if earlier else None
+    if not previous:
+        return None
+    return NewRelease(deployment, sighting.name, previous[:NAME_CHARACTERS], first_line, sighting.lines)
 
 
 def _candidates(sightings: dict[Deployment, list[_Sighting]], since_ms: int) -> list[_Candidate]:

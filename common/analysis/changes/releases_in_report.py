@@ -4,6 +4,7 @@ A release is not a problem, so its row is never `important`, and never displaces
 the first place.
 """
 
+from collections import defaultdict
 from collections.abc import Sequence
 from typing import NamedTuple
 
@@ -94,12 +95,37 @@ def with_releases(
     """Insert a row for each new release into a report. Return at most MAX_ROWS rows, and the number left out.
 
     `blamed` has a (row index, release) for each error that began with a release. Such a release is listed right after
-    its first error. Releases without errors go to the end, but only the latest one of each deployment, which is a
-    service in one environment.
+    the row of its first error. Releases without errors go to the end.
     """
     first_error_rows: dict[str, int] = {}  # by the id of a release's first line
-    for row, release in blamed:
-        first_error_rows.setdefault(release.first_line.id, row)
+    for error in blamed:
+        first_error_rows.setdefault(error.release.first_line.id, error.row)
+
+    release_rows_after = defaultdict[int, list[ChangeRow]](list)  # by the index of the row that they follow
+    release_rows_at_end = []
+    for release in _releases_to_list(releases, first_error_rows):
+        error_count = sum(error.release is release for error in blamed)
+        release_row = _row_of(release, error_count, until_ms)
+        error_index = first_error_rows.get(release.first_line.id)
+        if error_index is None:
+            release_rows_at_end.append(release_row)
+        else:
+            release_rows_after[error_index].append(release_row)
+
+    all_rows = []
+    for index, row in enumerate(rows):
+        all_rows += [row, *release_rows_after[index]]
+    all_rows += release_rows_at_end
+    listed = all_rows[:MAX_ROWS]
+    return listed, len(rows) + len(releases) - len(listed)
+
+
+def _releases_to_list(releases: Sequence[NewRelease], first_error_rows: dict[str, int]) -> list[NewRelease]:
+    """Choose up to MAX_RELEASE_ROWS releases for a report, preferring those with which an error began.
+
+    A release without errors is listed only if it is the latest one of its service and environment (its deployment).
+    `first_error_rows` maps the id of a release's first line to the index of the report's row with its first error.
+    """
     with_errors = [release for release in releases if release.first_line.id in first_error_rows]
     with_errors.sort(key=lambda release: first_error_rows[release.first_line.id])
 
@@ -107,17 +133,7 @@ def with_releases(
     latest = {release.deployment: release for release in releases}.values()
     without_errors = [release for release in latest if release not in with_errors]
     without_errors.sort(key=lambda release: release.began_ms, reverse=True)
-
-    # Each entry is (position, is a release, row). False sorts before True, so a release lands right after the error at
-    # its position. A release without errors gets the position after the last row.
-    placed = [(index, False, row) for index, row in enumerate(rows)]
-    for release in [*with_errors, *without_errors][:MAX_RELEASE_ROWS]:
-        error_count = sum(error.release is release for error in blamed)
-        position = first_error_rows.get(release.first_line.id, len(rows))
-        placed.append((position, True, _row_of(release, error_count, until_ms)))
-    placed.sort(key=lambda entry: entry[:2])
-    listed = [row for _index, _is_release, row in placed[:MAX_ROWS]]
-    return listed, len(rows) + len(releases) - len(listed)
+    return [*with_errors, *without_errors][:MAX_RELEASE_ROWS]
 
 
 def _row_of(release: NewRelease, error_count: int, until_ms: int) -> ChangeRow:

@@ -159,26 +159,33 @@ def _text_title(finding: Deviation, key: str, example: Message, *, is_ranked: bo
     """
     text, _wrapper_fields = unwrapped(example.msg)
 
-    # A ranked title leaves out the DETAIL and STATEMENT lines of a PostgreSQL error. If the text had any, replace the
-    # pattern by one for the error alone.
-    error_alone = postgresql_error_details.without_details(text) if is_ranked else text
-    if error_alone != text:
-        text = error_alone
-        if finding.series.members:  # It merges several kinds, and may cover other errors than its example.
-            key = postgresql_error_details.error_in_key(key) or key
-        else:
-            key = classify_record.key_of(text, {})
-
+    if is_ranked:
+        text, key = _without_postgresql_details(text, key, is_merged=bool(finding.series.members))
     text = without_colours(text[:EXAMPLE_CHARACTERS])
+
+    # A structured logger puts the error into a field, but the title should show it.
     error_field = masking_for_patterns.error_of(fields_of(example.fields))[:TITLE_CHARACTERS]
-    # Append the error that a structured logger has put into a field. Without one, this is "", which any text contains.
-    if error_field not in text:
+    if error_field and error_field not in text:
         text += f": {error_field}"
 
     # The values of a single line matter, such as the version of a deployment, so they are not masked.
     is_single = finding.type == "rare" or (finding.type == "new" and finding.lines == 1)
     pattern = " ".join(text.split()) if is_single else classify_record.shown(key, text)
     return _without_prefix(headline_of(pattern, text) if is_ranked else pattern)
+
+
+def _without_postgresql_details(text: str, key: str, *, is_merged: bool) -> tuple[str, str]:
+    """Remove the DETAIL and STATEMENT lines of a PostgreSQL error from an example `text` and from its pattern, `key`.
+
+    Return (text, key), which are unchanged if the text has no such lines. `is_merged` says that the pattern stands for
+    several kinds of messages. It may then cover other errors than the example's, so it cannot be rebuilt from the text.
+    """
+    error_alone = postgresql_error_details.without_details(text)
+    if error_alone == text:
+        return text, key
+    if is_merged:
+        return error_alone, postgresql_error_details.error_in_key(key) or key
+    return error_alone, classify_record.key_of(error_alone, {})
 
 
 def _without_prefix(text: str) -> str:

@@ -88,14 +88,17 @@ def _failure_totals(
     `by_key` has the counts of each kind of message, as pairs of a severity and its counts per step (time bucket).
     `requests` has the series of each kind of HTTP request.
     """
-    error_steps = [steps for by_level in by_key.values() for level, steps in by_level if level is Severity.ERROR]
+    error_steps = []
+    for counts_by_severity in by_key.values():
+        error_steps += [steps for severity, steps in counts_by_severity if severity is Severity.ERROR]
     # The key None means that the series is not limited to one kind of message.
     all_errors = LineSeries(
-        service, sum_steps(error_steps), None, Severity.ERROR, condition=_LEVEL_TERMS[Severity.ERROR]
+        service, sum_steps(error_steps), key=None, severity=Severity.ERROR, condition=_LEVEL_TERMS[Severity.ERROR]
     )
 
     totals = [all_errors]
-    for status in sorted({request.status for request in requests if request.status.startswith("5")}):
+    server_error_statuses = {request.status for request in requests if request.status.startswith("5")}
+    for status in sorted(server_error_statuses):
         steps = sum_steps(series.steps for request, series in requests.items() if request.status == status)
         # This key stands for all requests with the status, whatever their method and path.
         key = classify_record.exact(Request(ANY, ANY_PATH, status).kind)

@@ -155,28 +155,42 @@ def _most_significant_peak(
     most_lines = max(counts)
 
     best = (0.0, 0.0)
-
-    # The widths double until one covers the whole range. For 12 steps, they are 1, 2, 4, 8 and 12.
-    last_power = len(counts).bit_length()  # 2**last_power is the first power of two above the number of steps.
-    widths = {min(2**power, len(counts)) for power in range(last_power + 1)}
-    for width in widths:
-        usual = max(MIN_PEAK, width * scattered_lines / earlier_steps)
+    for width in _window_widths(len(counts)):
+        min_usual = max(MIN_PEAK, width * scattered_lines / earlier_steps)
         highest_possible_peak = min(all_lines, width * most_lines)
-        if not _stands_out(highest_possible_peak, usual, series.severity):
+        if not _stands_out(highest_possible_peak, min_usual, series.severity):
             continue  # This saves computing the sliding sums.
 
         peak = int(max(window_sums(counts, width)))
-        # Each source of history, such as the earlier days, gives a usual peak. `usual` is the highest so far. A higher
-        # one can only make the test fail, so the first failure spares computing the others.
-        for usual_peak in _usual_peaks(series, timeline, earlier_parts, width):
-            usual = max(usual, usual_peak)
-            if not _stands_out(peak, usual, series.severity):
-                break
-        else:  # The peak stands out against all of them.
-            # Measure it as `_stands_out` does, against twice the usual peak, as a safety margin.
-            log_ratio = log_likelihood_ratio(peak, 2 * usual)
-            best = max(best, (log_ratio, peak / width))
+        usual_peaks = _usual_peaks(series, timeline, earlier_parts, width)
+        significance = _significance(peak, usual_peaks, min_usual, series.severity)
+        if significance is not None:
+            best = max(best, (significance, peak / width))
     return best
+
+
+def _window_widths(step_count: int) -> list[int]:
+    """Return widths that double until one covers all steps: 1, 2, 4, 8 and 12 for 12 steps."""
+    widths = []
+    width = 1
+    while width < step_count:
+        widths.append(width)
+        width *= 2
+    return [*widths, step_count]
+
+
+def _significance(peak: int, usual_peaks: Iterator[float], min_usual: float, severity: Severity) -> float | None:
+    """Measure how far a peak number of lines exceeds the highest of the usual peaks, as a log-likelihood ratio.
+
+    Return None as soon as the peak fails to stand out against one of `usual_peaks`, which saves computing the others.
+    A usual peak below `min_usual` counts as `min_usual`.
+    """
+    highest_usual = min_usual
+    for usual_peak in usual_peaks:
+        highest_usual = max(highest_usual, usual_peak)
+        if not _stands_out(peak, highest_usual, severity):
+            return None
+    return log_likelihood_ratio(peak, 2 * highest_usual)  # The factor is the same safety margin as in `_stands_out`.
 
 
 def as_new_finding(series: LineSeries, period: SteppedPeriod) -> Deviation:
@@ -281,7 +295,10 @@ def _seconds_with_infrequent_kinds(service: ServiceSeries, timeline: Timeline) -
     """
     seconds = {severity: set[int]() for severity in Severity}
     # A series may merge several kinds, its `variants`. Those that are errors also count by themselves.
-    error_variants = [kind for series in service.kinds for kind in series.variants if kind.severity is Severity.ERROR]
+    error_variants = []
+    for series in service.kinds:
+        error_variants += [kind for kind in series.variants if kind.severity is Severity.ERROR]
+
     for series in (*service.kinds, *error_variants):
         active_steps = sum(len(series.within(period).lines) for period in timeline.history)
         if active_steps > INFREQUENT_STEPS:

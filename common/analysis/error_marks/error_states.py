@@ -21,7 +21,7 @@ ErrorState = Literal["open", "back", "resolved", "ignored"]
 
 
 class Occurrences(NamedTuple):
-    """The lines that have the same scope, environment, release and kind. `key` identifies the kind (`kinds.keys`).
+    """The lines that have the same scope, environment, release and kind. `key` identifies the kind.
 
     In a table with steps, they also have the same level and step of time, and only then are the last two members set.
     """
@@ -56,7 +56,8 @@ def occurrences_plan(step_ms: int = 0, *, with_record_values: bool = True) -> Pl
     if step_ms:
         group_by |= {"severity": LEVEL, TIME: TIME}
         columns.append(Aggregate("newest", "last", Value(ID)))
-    stats = Stats(tuple(columns), tuple(Dimension(name, Value(source)) for name, source in group_by.items()))
+    dimensions = tuple(Dimension(name, Value(source)) for name, source in group_by.items())
+    stats = Stats(tuple(columns), dimensions)
 
     # `math first as first` converts a time to a number of milliseconds.
     as_numbers = (Math(name, Value(name)) for name in ("first", "last"))

@@ -25,14 +25,19 @@ def markable_rows(
     for template, members in rows:
         kind = classify_record.spelled(template)
         wildcards = wildcards_of(kind) if len(members) > 1 else ()
-        # A mark covers a key if masking the key at the template's wildcards gives the template.
-        uncovered = {
-            key for key in paced(members) if wildcards and masked_kind(classify_record.spelled(key), wildcards) != kind
-        }
-        # The template keeps its row only if it still covers a key.
-        if len(uncovered) < len(members):
-            yield template, [key for key in members if key not in uncovered]
-        yield from ((key, [key]) for key in sorted(uncovered))
+        covered = []
+        uncovered = set()
+        for key in paced(members):
+            # Ignoring the template covers a key if masking the key at the template's wildcards gives the template.
+            if not wildcards or masked_kind(classify_record.spelled(key), wildcards) == kind:
+                covered.append(key)
+            else:
+                uncovered.add(key)
+
+        if covered:
+            yield template, covered
+        for key in sorted(uncovered):
+            yield key, [key]
 
 
 class FittingKeys:
@@ -56,15 +61,22 @@ class FittingKeys:
         if not wildcards:
             return [template]
 
-        # A key fits if replacing its words at the wildcards' positions by `<*>` gives the template. Only keys of the
-        # same family (the same punctuation, or the same HTTP status) can. The result is cached for all templates that
-        # have their wildcards at these positions.
+        # Only keys of the same family, which have the same punctuation or the same HTTP status, can fit.
         family = merging_similar_kinds.family_of(template)
+        return self._group_by_template(family, wildcards).get(kind, [])
+
+    def _group_by_template(self, family: str, wildcards: Wildcards) -> dict[str, list[str]]:
+        """Group the keys of a family by the template that results if their words at `wildcards` are replaced by `<*>`.
+
+        An example is {"user <*> left": ["user ann left", "user bob left"]}. The result is cached.
+        """
         if (family, wildcards) not in self._by_template:
-            groups = self._by_template[family, wildcards] = defaultdict(list)
+            groups = defaultdict[str, list[str]](list)
+            self._by_template[family, wildcards] = groups
             for key in self._paced(self._families[family]):
-                groups[masked_kind(classify_record.spelled(key), wildcards, keeps_trouble=False)].append(key)
-        return self._by_template[family, wildcards].get(kind, [])
+                template = masked_kind(classify_record.spelled(key), wildcards, keeps_trouble=False)
+                groups[template].append(key)
+        return self._by_template[family, wildcards]
 
     def exceptions(self, members: Collection[str], others: Iterable[str], template_of: Mapping[str, str]) -> list[str]:
         """Return what a row of the error list must exclude, so that its template selects only the row's own lines.

@@ -139,10 +139,12 @@ def marks_in_force(entries: Iterable[MarkEntry], topics: Topics, now_ms: int) ->
 
     Removed and expired marks are left out, and so are those outside `topics`. If `topics` is None, all topics count.
     """
-    # `entry.mark` is None for a removed mark. The same mark may be in both MARK_STORES. Then the later version
-    # overwrites the earlier one in the dictionary.
-    oldest_first = sorted(entries, key=lambda entry: entry.version)
-    marks = {entry.name: entry.mark for entry in oldest_first if entry.mark and not entry.mark.has_expired(now_ms)}
+    marks = {}
+    # The same mark may be in both MARK_STORES. Sorting lets its later version overwrite the earlier one.
+    for entry in sorted(entries, key=lambda entry: entry.version):
+        mark = entry.mark  # None if it was removed
+        if mark and not mark.has_expired(now_ms):
+            marks[entry.name] = mark
     return [mark for mark in marks.values() if topics is None or stored_name(mark.scope.topic) in topics]
 
 
@@ -173,13 +175,14 @@ class MarkIndex:
         # A mark stores only the hash of its template, such as "user <*> left", and the positions of its wildcards. So
         # mask the kind at each known set of positions, and look up those hashes.
         hashes = {hash_of(masked_kind(kind, wildcards)) for wildcards in self._wildcards.get(scope, ())}
-        applying = (
-            mark
-            for kind_hash in hashes
-            for mark in self._marks.get((scope, kind_hash), ())
-            if mark.environment is None or environment_key(mark.environment) == environment_key(environment)
-            if not (mark.excepted and mark.excepted.covers(kind))
-        )
+        applying = []
+        for kind_hash in hashes:
+            for mark in self._marks.get((scope, kind_hash), ()):
+                if mark.environment is not None and environment_key(mark.environment) != environment_key(environment):
+                    continue
+                if mark.excepted and mark.excepted.covers(kind):
+                    continue
+                applying.append(mark)
         return max(applying, key=_precedence, default=None)
 
     def is_ignored(self, scope: MarkScope, kind: str, environment: str | None) -> bool:

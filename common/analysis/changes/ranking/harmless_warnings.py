@@ -63,31 +63,32 @@ _DAMAGE = lazy_regex(
 def is_harmless_warning(finding: Deviation, text: str, service: ServiceSeries, timeline: Timeline) -> bool:
     """Check whether a rise in some log lines is only noise, such as deprecation notices or clients that disconnect.
 
-    Mainly the wording decides. `text` is an example line of the finding, or "" if none was fetched. `key` is the
-    pattern that all its lines share, and is used if there is no example. Do not call this for HTTP requests.
+    The decision rests mainly on the wording of `text`, an example line of the finding. If no example was fetched,
+    `text` is "", and the pattern that all the lines share is used instead. Do not call this for HTTP requests.
     """
-    key = finding.series.key
+    pattern = finding.series.key
 
-    # Without a key, the finding is about a total such as "all errors". It is noise if harmless lines alone explain it.
-    if key is None:
+    # A finding without a pattern is about a total such as "all errors". It is noise if harmless lines alone explain it.
+    if pattern is None:
         return is_due_to(lambda kind: _is_harmless_part(kind, finding), finding, service, timeline)
 
-    line = text or key
+    line = text or pattern
     is_few = finding.lines < MANY_WARNINGS
 
     # Even a healthy server logs a few errors such as a violated database constraint.
-    if is_routine(key, text):
+    if is_routine(pattern, text):
         return is_few
     # A few clients that disconnect are normal, and so is a short burst that has ended. If it lasts, the clients may be
     # crashing.
     if _CLIENT_DISCONNECT.search(line):
         is_over = finding.end_ms < timeline.range.end_ms
-        return is_few or (finding.type == "rose" and is_over and finding.end_ms - finding.start_ms <= SHORT_BURST_MS)
+        is_short_burst = finding.type == "rose" and finding.end_ms - finding.start_ms <= SHORT_BURST_MS
+        return is_few or (is_short_burst and is_over)
 
     # Python's "Exception ignored in ..." is harmless, unless the line has another alarming word than "Exception".
     if _IGNORED_EXCEPTION.search(line):
         return all(word == "Exception" for word in _DAMAGE.findall(line))
-    if _DAMAGE.search(key) or _ABORTED.search(line):
+    if _DAMAGE.search(pattern) or _ABORTED.search(line):
         return False
     return _is_mere_warning(finding, line, service, timeline)
 

@@ -47,11 +47,14 @@ def seriousness(finding: Deviation, max_size_points: float = math.inf) -> float:
     being errors, plus 1.5 if they say "out of memory".
     """
     series = finding.series
-    size_points = min(math.log10(max(1, abs(finding.lines - finding.usual))), max_size_points)
+    extra_or_missing_lines = max(1, abs(finding.lines - finding.usual))
+    size_points = min(math.log10(extra_or_missing_lines), max_size_points)
     if finding.is_fall:
-        # A missed job, or the near silence of a whole service (a series without a key), is worse than other drops.
-        is_silence = finding.is_missed_run or (finding.is_collapse and series.key is None)
+        # A missed job, or the near silence of a whole service, is worse than other drops.
+        is_whole_service = series.key is None
+        is_silence = finding.is_missed_run or (finding.is_collapse and is_whole_service)
         return size_points + (SILENCE_POINTS if is_silence else FALL_POINTS)
+
     points = size_points + SEVERITY_POINTS[series.severity]
     # Add up to one point, for a thousandfold slowdown. The service that causes a delay slows down by a higher factor
     # than its callers, whose durations include other work.

@@ -84,30 +84,30 @@ _LOCAL_NETWORKS = tuple(
 def is_about_refused_outsiders(finding: Deviation, text: str, service: ServiceSeries, timeline: Timeline) -> bool:
     """Check whether a finding is only internet noise: more or fewer scanners and password guessers were turned away.
 
-    `text` is an example line of the finding, or "" if none was fetched. `key` is the pattern that all its lines share,
-    or None if the finding is about a total such as "all errors".
+    `text` is an example line of the finding, or "" if none was fetched.
     """
-    key = finding.series.key
+    pattern = finding.series.key  # what all its lines share, or None for a total such as "all errors"
 
     # A drop or a total is noise if the lines about refused clients alone explain it.
-    if finding.is_fall or key is None:
+    if finding.is_fall or pattern is None:
         return is_due_to(is_refusal, finding, service, timeline)
-    if request := classify_record.request_of(key):
+    if request := classify_record.request_of(pattern):
         return _is_scanner_request(request, finding, service, timeline)
 
     # A refusal because of a full disk or an expired certificate is the server's fault.
-    if _SERVER_FAULT.search(text or key):
+    if _SERVER_FAULT.search(text or pattern):
         return False
-    if _says_client_was_rejected(finding.series, key) or _says_client_was_rejected(finding.series, text):
+    if _says_client_was_rejected(finding.series, pattern) or _says_client_was_rejected(finding.series, text):
         # Scanners do not follow a page's links, so many new refusals of linked images or scripts mean a broken site.
         is_site_broken = finding.type == "new" and finding.lines >= MANY_BROKEN_LINKS and _LINKED_ASSET.search(text)
         return not is_site_broken
 
-    # The only other noise is failed logins from outside. A login from this machine, or one that the service itself
-    # attempted, is not noise: an application probably has a wrong password.
-    if not is_refusal(finding.series) or _LOOPBACK.search(text) or _AS_CLIENT.search(text):
+    # The only other noise is failed logins from outside.
+    if not is_refusal(finding.series):
         return False
-    return _is_from_outside(text, service, timeline)
+    # If the login came from this machine, or from the service itself, an application probably has a wrong password.
+    is_own_login = _LOOPBACK.search(text) or _AS_CLIENT.search(text)
+    return not is_own_login and _is_from_outside(text, service, timeline)
 
 
 def _is_from_outside(text: str, service: ServiceSeries, timeline: Timeline) -> bool:

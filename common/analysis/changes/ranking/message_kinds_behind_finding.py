@@ -26,30 +26,38 @@ def is_due_to(
 
     # A series may merge several similar kinds, its `members`, which can be excluded one by one.
     remaining = []
+    is_anything_excluded = False
     for kind in kinds:
-        if not is_excluded(kind):
-            remaining += [part for part in kind.members or [kind] if not is_excluded(part)]
-
-    is_nothing_excluded = len(remaining) == sum(len(kind.members or [kind]) for kind in kinds)
-    if is_nothing_excluded:
+        is_wholly_excluded = is_excluded(kind)
+        for part in kind.members or [kind]:
+            if is_wholly_excluded or is_excluded(part):
+                is_anything_excluded = True
+            else:
+                remaining.append(part)
+    if not is_anything_excluded:
         return False
 
     remaining_series = replace(series, steps=sum_steps(part.steps for part in remaining))
     # For a finding about one host, the detector cannot run again, because kinds are not counted per host. Instead,
     # check whether the excluded kinds usually make up most of the service's lines.
     if series.host is not None:
-        return 2 * remaining_series.total(*timeline.history) < service.total.total(*timeline.history)
-    # If no kind remains, the excluded ones caused the finding. A missed run of a scheduled job is blamed on them in no
-    # other case.
-    if finding.is_missed_run or not remaining:
-        return not remaining
+        remaining_lines = remaining_series.total(*timeline.history)
+        service_lines = service.total.total(*timeline.history)
+        return 2 * remaining_lines < service_lines
+    return not remaining or not _is_still_detected(finding, remaining_series, timeline)
+
+
+def _is_still_detected(finding: Deviation, remaining_series: LineSeries, timeline: Timeline) -> bool:
+    """Check whether a finding would also be reported for `remaining_series`, which counts only some of its lines."""
+    if finding.is_missed_run:  # If a scheduled job did not run, all of its lines are missing.
+        return True
     if finding.is_fall:
-        return fall_of(remaining_series, timeline) is None
+        return fall_of(remaining_series, timeline) is not None
     if finding.type == "rose":
-        return rise_of(remaining_series, timeline) is None
+        return rise_of(remaining_series, timeline) is not None
 
     # A finding of any other type, such as `new`, disappears only if no lines are left in the range.
-    return not remaining_series.total(timeline.range)
+    return remaining_series.total(timeline.range) > 0
 
 
 def _kinds_covered_by(series: LineSeries, service: ServiceSeries) -> Sequence[LineSeries]:

@@ -25,14 +25,12 @@ def attach_rare_lines(rows: Sequence[Deviation], kinds: Sequence[LineSeries], ti
     candidates = sorted(rare_lines.rare_lines(paced(kinds), rows, timeline), key=lambda line: -line.strength)
     if not candidates:
         return
-    # The time before the log began shows nothing about how rare a line is.
-    oldest_ms = min(series.first_ms() for series in paced([*kinds, *(row.series for row in rows)]) if series.steps)
-    periods_ms = sum(period.length_ms for period in (timeline.range, *timeline.history))
-    observed_ms = min(periods_ms, timeline.range.end_ms - oldest_ms)
+    reported_kinds = [row.series for row in rows]
+    observed_ms = _observed_ms(paced([*kinds, *reported_kinds]), timeline)
 
     # The fewer steps (time buckets) a kind has lines in, the rarer it is.
-    step_counts = {kind: sum(len(active.lines) for active in kind.steps.values()) for kind in paced(kinds)}
-    actions = list(filter(rare_lines.is_action, paced(kinds)))
+    step_counts = {kind: _count_steps_with_lines(kind) for kind in paced(kinds)}
+    actions = [kind for kind in paced(kinds) if rare_lines.is_action(kind)]
 
     for line in candidates[:MAX_CANDIDATES]:
         # Estimate how often some other line (a rival) could have come at this time by chance. A line that sounds like
@@ -42,26 +40,41 @@ def attach_rare_lines(rows: Sequence[Deviation], kinds: Sequence[LineSeries], ti
         # A rival is similarly rare if it has lines in at most twice as many steps, or in only a few.
         most_steps = max(2 * step_counts[line.series], rare_lines.MAX_RARE_STEPS)
         similarly_rare = (kind for kind in paced(rivals) if step_counts[kind] <= most_steps)
-        rival_occurrences = _other_moments(similarly_rare, line.began_ms)
+        rival_occurrences = _count_occurrences(similarly_rare, excluded_ms=line.began_ms)
         # Add 1 for the line itself. Otherwise a short log without rivals would have a rate of 0.
         _attach_to_first_close_row(line, rows, rate_per_ms=(rival_occurrences + 1) / observed_ms)
     for row in rows:
         row.preceded_by.sort(key=lambda line: line.began_ms)
 
 
-def _other_moments(kinds: Iterable[LineSeries], excluded_ms: int) -> int:
+def _observed_ms(all_series: Iterable[LineSeries], timeline: Timeline) -> int:
+    """Return the length of time for which lines were counted: the report's range plus the periods it is compared with.
+
+    The result is at most the age of the oldest line, because the time before the log began says nothing about rarity.
+    """
+    oldest_ms = min(series.first_ms() for series in all_series if series.steps)
+    periods_ms = sum(period.length_ms for period in (timeline.range, *timeline.history))
+    return min(periods_ms, timeline.range.end_ms - oldest_ms)
+
+
+def _count_steps_with_lines(kind: LineSeries) -> int:
+    """Count the time buckets in which a kind of message has lines, across all periods."""
+    return sum(len(buckets.lines) for buckets in kind.steps.values())
+
+
+def _count_occurrences(kinds: Iterable[LineSeries], *, excluded_ms: int) -> int:
     """Count how often any of `kinds` occurred, leaving out the lines within MIN_LEAD_MS of `excluded_ms`.
 
-    A burst counts once: time is divided into *moments* of MIN_LEAD_MS, and the result is the number of moments with a
-    line. The counts keep no time for each line, so only the first line of each time bucket is used.
+    A burst should count only once, so time is divided into slots of MIN_LEAD_MS, and the slots with a line are counted.
+    A series does not keep the time of every line, so only the first line of each of its time buckets is used.
     """
-    moments = set[int]()
+    slots = set[int]()
     for kind in kinds:
-        for active in kind.steps.values():
-            for first_ms in active.firsts_ms:
+        for buckets in kind.steps.values():
+            for first_ms in buckets.firsts_ms:
                 if abs(first_ms - excluded_ms) > rare_lines.MIN_LEAD_MS:
-                    moments.add(first_ms // rare_lines.MIN_LEAD_MS)
-    return len(moments)
+                    slots.add(first_ms // rare_lines.MIN_LEAD_MS)
+    return len(slots)
 
 
 def _attach_to_first_close_row(line: Deviation, rows: Sequence[Deviation], *, rate_per_ms: float) -> None:

@@ -241,29 +241,35 @@ def _example_text(finding: Deviation, reader: LogReader) -> RequestGenerator[str
 def _group_into_rows(findings: Sequence[Deviation], step_ms: int, paced: Paced) -> list[Deviation]:
     """Group findings into the rows of a report, and merge drops in traffic that happened together into one row.
 
-    A row is a finding with the related ones in its `others`. Overlapping drops (*falls*) of one service are always
-    merged. Those of different services are merged only if at least LULL_SERVICES services fell at about the same time,
-    which suggests that there were just fewer visitors. `step_ms` is the length of a time bucket.
+    A row is a finding with the related ones in its `others`. `step_ms` is the length of a time bucket.
     """
     grouped = rows.group_in_order(findings, step_ms, paced)
     falls = [row for row in grouped if row.is_fall and not row.is_missed_run]
     absorbed = set[Deviation]()
-    # Counting from 1 makes `next_index` the index of the fall after `row`.
-    for next_index, row in enumerate(paced(falls[: rows.COMPARED_ROWS]), 1):
+    for index, row in enumerate(paced(falls[: rows.COMPARED_ROWS])):
         if row in absorbed:
             continue
-
-        # Find the later falls that overlap this one, and the services among them that began at about the same time.
-        overlapping = [fall for fall in falls[next_index:] if fall not in absorbed and fall.overlaps(row)]
-        services = {row.series.service} | {
-            fall.series.service
-            for fall in overlapping
-            if abs(fall.began_ms - row.began_ms) <= 2 * step_ms + fall.uncertainty_ms + row.uncertainty_ms
-        }
-        # Too few services fell together for a general drop, so merge only the falls of this row's service.
-        if len(services) < LULL_SERVICES:
-            services = {row.series.service}
-        merged_falls = [fall for fall in overlapping if fall.series.service in services]
-        row.others = [*merged_falls, *row.others, *(other for fall in merged_falls for other in fall.others)]
+        overlapping = [fall for fall in falls[index + 1 :] if fall not in absorbed and fall.overlaps(row)]
+        merged_falls = _falls_to_merge(row, overlapping, step_ms)
+        row.others = [*merged_falls, *row.others]
+        for fall in merged_falls:
+            row.others += fall.others
         absorbed.update(merged_falls)
     return [row for row in grouped if row not in absorbed]
+
+
+def _falls_to_merge(row: Deviation, overlapping: Sequence[Deviation], step_ms: int) -> list[Deviation]:
+    """Choose which of the `overlapping` drops in traffic (*falls*) belong in the same row as the drop `row`.
+
+    Those of the same service always do. Those of other services do only if at least LULL_SERVICES services fell at
+    about the same time, which suggests that there were just fewer visitors. `step_ms` is the length of a time bucket.
+    """
+    services_falling_together = {row.series.service}
+    for fall in overlapping:
+        tolerance_ms = 2 * step_ms + fall.uncertainty_ms + row.uncertainty_ms
+        if abs(fall.began_ms - row.began_ms) <= tolerance_ms:
+            services_falling_together.add(fall.series.service)
+
+    if len(services_falling_together) >= LULL_SERVICES:
+        return [fall for fall in overlapping if fall.series.service in services_falling_together]
+    return [fall for fall in overlapping if fall.series.service == row.series.service]
